@@ -75,7 +75,7 @@ class NoLeader(CommandRefused):
     """The command requires the leader, and no leader is known; nothing was changed."""
 
 
-class NotKept(DnslbError):
+class HistoryUnavailable(DnslbError):
     """The journal has no history for the requested time."""
 
 
@@ -136,7 +136,7 @@ class KubernetesAdmissionRefusal(KubernetesRefusal):
 class KubernetesTemporary(KubernetesError):
     """A Kubernetes API request failed and may succeed on retry.
 
-    A write was not applied, unless the error is a `KubernetesUnknown`.
+    A write was not applied, unless the error is a `KubernetesOutcomeUnknown`.
     """
 
 
@@ -148,14 +148,14 @@ class KubernetesThrottled(KubernetesTemporary):
         self.retry_after_s = retry_after_s
 
 
-class KubernetesUnknown(KubernetesTemporary):
+class KubernetesOutcomeUnknown(KubernetesTemporary):
     """A write to the API server has an unknown outcome; it may still be applied later."""
 
 
-class KubernetesNonsense(KubernetesError):
+class KubernetesInvalidResponse(KubernetesError):
     """A read returned something that is not a valid Kubernetes API response.
 
-    For a write, an invalid response raises `KubernetesUnknown` instead.
+    For a write, an invalid response raises `KubernetesOutcomeUnknown` instead.
     """
 
 
@@ -174,7 +174,7 @@ class ProviderTemporary(ProviderError):
         self.retry_after_s = retry_after_s
 
 
-class ServerSilent(ProviderTemporary):
+class ServerUnresponsive(ProviderTemporary):
     """A DNS server is unreachable or does not respond."""
 
     def __init__(self, message: str, server: str) -> None:
@@ -206,10 +206,10 @@ class MarkerChanged(FenceLost):
     """
 
 
-def leaves_of(group: BaseExceptionGroup[BaseException]) -> Iterator[BaseException]:
+def leaf_exceptions(group: BaseExceptionGroup[BaseException]) -> Iterator[BaseException]:
     """Yield the leaf exceptions of a possibly nested exception group, in order."""
     for error in group.exceptions:
         if isinstance(error, BaseExceptionGroup):
-            yield from leaves_of(error)
+            yield from leaf_exceptions(error)
         else:
             yield error

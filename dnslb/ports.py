@@ -15,11 +15,11 @@ from dnslb.model.loadbalancer import MonitorList
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.model.records import (
     Capabilities,
-    Expected,
+    ExpectedRRset,
     Plan,
-    Receipt,
     RRsetKey,
-    Sighting,
+    VerificationReport,
+    WriteReceipt,
     ZoneReading,
 )
 from dnslb.model.status import NO_FACTS, AlertFacts, ChangeView, LogEntry, Severity, Status
@@ -102,7 +102,7 @@ class Fence(Protocol):
         """
 
 
-class PreparedListing(Protocol):
+class PreparedMonitorListWrite(Protocol):
     """An update of the external monitor list that is ready to send."""
 
     async def send(self) -> None:
@@ -121,7 +121,7 @@ class MonitorListStore(Protocol):
     async def wait_differs(self, monitors: MonitorList) -> None:
         """Wait until the stored list is known to be missing or to differ from ``monitors``."""
 
-    async def prepare(self, monitors: MonitorList) -> PreparedListing | None:
+    async def prepare(self, monitors: MonitorList) -> PreparedMonitorListWrite | None:
         """Read the stored list and prepare its update; return None if it is already up to date.
 
         Raises `SourceError`.
@@ -153,13 +153,13 @@ class Archive(Protocol):
     """Read access to the history recorded in the journal.
 
     Every method reads files and therefore blocks. Times are wall-clock seconds. A time for which
-    there is no history raises `NotKept`.
+    there is no history raises `HistoryUnavailable`.
     """
 
     def status_at(self, wall: float) -> tuple[Status, Now]:
         """Return the status at a past time, and that instant on all three clocks."""
 
-    def kept_since(self) -> float:
+    def oldest_time(self) -> float:
         """Return the earliest time for which there is history, or infinity if there is none."""
 
     def events(self, since_wall: float) -> Iterator[LogEntry]:
@@ -207,7 +207,7 @@ class Operations(Protocol):
 class PreparedWrite(Protocol):
     """A DNS write that is ready to send."""
 
-    async def send(self) -> Receipt:
+    async def send(self) -> WriteReceipt:
         """Send the write and return the provider's receipt.
 
         This is called right after the lease check, so it must not wait before sending the first
@@ -218,16 +218,16 @@ class PreparedWrite(Protocol):
         """Release the resources that `prepare` acquired, whether or not the write was sent."""
 
 
-class ZoneNews(Protocol):
+class ZoneChangeListener(Protocol):
     """Callbacks through which a provider reports zone changes, so that they are re-read at once."""
 
     def zones(self) -> Collection[str]:
         """Return the zones to watch; empty while another instance may be writing."""
 
-    def touched(self, zones: Collection[str]) -> None:
+    def report_changed(self, zones: Collection[str]) -> None:
         """Report that ``zones`` may have changed since they were last read or written."""
 
-    def silent(self, error: ProviderError | None) -> None:
+    def report_unresponsive(self, error: ProviderError | None) -> None:
         """Report that the server has stopped responding.
 
         None clears the report: the server responds again, or is no longer polled.
@@ -304,7 +304,7 @@ class StateStore(Protocol):
         """
 
 
-class Standing(Protocol):
+class PublishedRecords(Protocol):
     """The records that this instance believes to be in DNS, for the verifier to compare against."""
 
     def names(self) -> Collection[str]:
@@ -316,10 +316,10 @@ class Standing(Protocol):
         Returns None if the records are unknown or about to change.
         """
 
-    def dead(self) -> Mapping[str, Collection[str]]:
+    def withdrawn_as_down(self) -> Mapping[str, Collection[str]]:
         """Return, by load balancer name, the addresses withdrawn because they are down."""
 
-    def doubt(self, zone: str) -> None:
+    def report_mismatch(self, zone: str) -> None:
         """Report that a name server returned unexpected records, so the zone may have changed."""
 
 
@@ -329,11 +329,11 @@ class Verifier(Protocol):
     DNS updates must never wait for it.
     """
 
-    def expect_nowait(self, zone: str, expected: Mapping[RRsetKey, Expected]) -> None:
+    def expect_nowait(self, zone: str, expected: Mapping[RRsetKey, ExpectedRRset]) -> None:
         """Set the records that the zone's name servers should return; if empty, stop querying."""
 
     async def run(
-        self, tell: Callable[[Sighting], None], standing: Standing, alerts: Alerts
+        self, tell: Callable[[VerificationReport], None], standing: PublishedRecords, alerts: Alerts
     ) -> None:
         """Query the name servers until cancelled, and pass each new result to ``tell`` once.
 

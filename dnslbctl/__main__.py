@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 from dnslbctl import streams
 
 if TYPE_CHECKING:
-    from dnslbctl.cli import Call
+    from dnslbctl.cli import Invocation
 
 OUTPUT_LOST = 5
 INTERRUPTED = 130
@@ -23,12 +23,12 @@ PIPE_CLOSED = 141
 
 def main(words: Sequence[str] | None = None) -> int:
     """Run `dnslbctl` with the given arguments (default: `sys.argv`) and return the exit code."""
-    return _end_well(_run, [*(sys.argv[1:] if words is None else words)])
+    return _run_guarded(_run, [*(sys.argv[1:] if words is None else words)])
 
 
-def _end_well(run: Callable[[list[str]], int], words: list[str]) -> int:
+def _run_guarded(run: Callable[[list[str]], int], words: list[str]) -> int:
     """Run a program, mapping Ctrl-C and failures of standard output to exit codes."""
-    streams.open_closed()
+    streams.reopen_closed_streams()
     try:
         code = run(words)
         sys.stdout.flush()  # a failed flush at exit would print a traceback
@@ -50,15 +50,15 @@ def _run(words: list[str]) -> int:
     from dnslbctl import cli  # noqa: PLC0415 - a ^C during these imports is caught, too
 
     try:
-        return _carry_out(cli.parse(words))
-    except cli.Usage as error:
-        verb = cli.find_verb(error.verb)
+        return _dispatch(cli.parse(words))
+    except cli.UsageError as error:
+        verb = cli.find_command(error.verb)
         usage = f"usage: {verb.usage}" if verb else "see dnslbctl --help for the list of commands"
         sys.stderr.write(f"dnslbctl: {error}\n{usage}\n")
         return 2
 
 
-def _carry_out(call: Call) -> int:
+def _dispatch(call: Invocation) -> int:
     """Run a parsed command line, print any `Failed` error, and return the exit code."""
     from dnslbctl import cli  # noqa: PLC0415 - as above
 
@@ -70,26 +70,26 @@ def _carry_out(call: Call) -> int:
     if call.has("--help"):
         from dnslbctl import help_text  # noqa: PLC0415 - as above
 
-        verb = cli.find_verb(call.verb)
+        verb = cli.find_command(call.verb)
         print(help_text.help_for(verb) if verb else help_text.overview())
         return 0
     from dnslbctl import commands, output  # noqa: PLC0415 - help and usage need neither
     from dnslbctl.client import Failed  # noqa: PLC0415
-    from dnslbctl.session import Session  # noqa: PLC0415
+    from dnslbctl.session import CommandSession  # noqa: PLC0415
 
     try:
-        carry_out = commands.VERBS[call.verb] if call.verb else commands.console
-        return carry_out(Session(call))
+        carry_out = commands.HANDLERS[call.verb] if call.verb else commands.console
+        return carry_out(CommandSession(call))
     except Failed as error:
         lines = str(error).split("\n")
         lines[0] = f"dnslbctl: {lines[0]}"
-        sys.stderr.write("".join(f"{output.plain(line)}\n" for line in lines))
+        sys.stderr.write("".join(f"{output.sanitize(line)}\n" for line in lines))
         return error.exit_code
 
 
 def raftadmin(words: Sequence[str] | None = None) -> int:
     """Run `raftadmin`, the drop-in replacement for the Go program, and return the exit code."""
-    return _end_well(_run_raftadmin, [*(sys.argv[1:] if words is None else words)])
+    return _run_guarded(_run_raftadmin, [*(sys.argv[1:] if words is None else words)])
 
 
 def _run_raftadmin(words: list[str]) -> int:

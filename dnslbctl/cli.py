@@ -2,7 +2,7 @@
 
 Help, shell completion and the test of the reference page all read this table. argparse is not used
 because it would add a tenth to the run time of `dnslbctl status`, and because `raft` has its own
-argument order. Anything unknown raises `Usage`; abbreviations are not accepted.
+argument order. Anything unknown raises `UsageError`; abbreviations are not accepted.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ _DURATION = re.compile(f"{_NUMBER}|" + "".join(f"(?:{_NUMBER}{u})?" for u in "dh
 _DURATION_S_MAX = 10 * 365 * 86400
 
 
-class Usage(Exception):
+class UsageError(Exception):
     """A command-line error.
 
     `verb` is the command whose usage line should be printed, or "" for the program's own.
@@ -58,7 +58,7 @@ class Option:
         return written if self.required else f"[{written}]"
 
 
-class Verb:
+class CommandSpec:
     """The definition of one dnslbctl command: its name, summary, arguments and options.
 
     `arguments` is written as in the usage line; its brackets and dots determine the minimum
@@ -89,7 +89,7 @@ class Verb:
         return " ".join(filter(None, [*words, *(option.usage for option in self.options)]))
 
 
-class Call:
+class Invocation:
     """A parsed command line.
 
     `given` maps the name of each option that was given to its value, which is "" for flags.
@@ -173,89 +173,93 @@ _WAIT = Option(
 _FOR = Option("--for", "D", "expire after this duration, such as 90, 30m or 2h")
 _FOR_FORCE = Option("--for", "D|forever", "expire after this duration, or never", required=True)
 
-VERBS = (
-    Verb("console", "open the interactive console (the default)", options=[_READ_ONLY]),
-    Verb("status", "show overall health, alerts and a summary", options=[_CHECK, _WATCH]),
-    Verb("members", "list the members of the cluster", options=[_WATCH]),
-    Verb(
+COMMANDS = (
+    CommandSpec("console", "open the interactive console (the default)", options=[_READ_ONLY]),
+    CommandSpec("status", "show overall health, alerts and a summary", options=[_CHECK, _WATCH]),
+    CommandSpec("members", "list the members of the cluster", options=[_WATCH]),
+    CommandSpec(
         "endpoints",
         "list endpoints with their health and DNS state",
         "[NAME]",
         [_STATE, _SITE, _SORT, _WATCH],
         "names",
     ),
-    Verb(
+    CommandSpec(
         "changes",
         "list pending, held and recent DNS changes",
         options=[_ALL, _SINCE, _WATCH],
     ),
-    Verb(
+    CommandSpec(
         "events",
         "show the event log, oldest first",
         options=[_FOLLOW, _SINCE, _LAST, _WATCH_EVENTS],
     ),
-    Verb(
+    CommandSpec(
         "availability",
         "report the uptime of names and endpoints",
         "[NAME]",
         [_PERIOD, _CSV, _WATCH],
         "names",
     ),
-    Verb("overrides", "list active drains, forces, pauses and approvals", options=[_WATCH]),
-    Verb(
+    CommandSpec("overrides", "list active drains, forces, pauses and approvals", options=[_WATCH]),
+    CommandSpec(
         "why",
         "explain why addresses are or are not in DNS",
         "NAME|ADDRESS",
         [_AT, _WATCH],
         "names",
     ),
-    Verb(
+    CommandSpec(
         "drain",
         "take endpoints out of DNS for maintenance",
         "ENDPOINT...",
         [_REASON, _FOR, _WAIT],
         "endpoints",
     ),
-    Verb(
+    CommandSpec(
         "force-up",
         "treat an endpoint as up, ignoring health checks",
         "ENDPOINT",
         [_REASON, _FOR_FORCE],
         "endpoints",
     ),
-    Verb(
+    CommandSpec(
         "force-down",
         "treat an endpoint as down, ignoring health checks",
         "ENDPOINT",
         [_REASON, _FOR_FORCE],
         "endpoints",
     ),
-    Verb("clear", "remove a drain, force-up or force-down", "ENDPOINT...", [_WAIT], "overridden"),
-    Verb("undrain", "alias of clear", "ENDPOINT...", [_WAIT], "overridden"),
-    Verb(
+    CommandSpec(
+        "clear", "remove a drain, force-up or force-down", "ENDPOINT...", [_WAIT], "overridden"
+    ),
+    CommandSpec("undrain", "alias of clear", "ENDPOINT...", [_WAIT], "overridden"),
+    CommandSpec(
         "pause",
         "pause all DNS updates, or those of a name or zone",
         "[NAME|ZONE]",
         [_REASON, _FOR],
         "scopes",
     ),
-    Verb("resume", "resume DNS updates after a pause", "[NAME|ZONE]", [], "names"),
-    Verb("approve", "approve held changes", "ID...", [], "held"),
-    Verb("drop", "reject held changes", "ID...", [], "held"),
-    Verb(
+    CommandSpec("resume", "resume DNS updates after a pause", "[NAME|ZONE]", [], "names"),
+    CommandSpec("approve", "approve held changes", "ID...", [], "held"),
+    CommandSpec("drop", "reject held changes", "ID...", [], "held"),
+    CommandSpec(
         "release",
         "stop tracking a name that is no longer configured",
         "NAME",
         [_DELETE],
         "released",
     ),
-    Verb("sync", "re-read records from the DNS provider now", "[NAME|ZONE...]", completes="scopes"),
-    Verb("learn", "reset the auto-detected checks of a name", "NAME", completes="names"),
-    Verb("reload", "reload the configuration"),
-    Verb("raft", "manage a Raft cluster", "COMMAND [ARGUMENTS]", [_ASYNC], free=True),
-    Verb("config", "convert the Go program's YAML to TOML", "convert F", free=True),
-    Verb("pki", "create a CA and issue certificates", "init|issue", free=True),
-    Verb(
+    CommandSpec(
+        "sync", "re-read records from the DNS provider now", "[NAME|ZONE...]", completes="scopes"
+    ),
+    CommandSpec("learn", "reset the auto-detected checks of a name", "NAME", completes="names"),
+    CommandSpec("reload", "reload the configuration"),
+    CommandSpec("raft", "manage a Raft cluster", "COMMAND [ARGUMENTS]", [_ASYNC], free=True),
+    CommandSpec("config", "convert the Go program's YAML to TOML", "convert F", free=True),
+    CommandSpec("pki", "create a CA and issue certificates", "init|issue", free=True),
+    CommandSpec(
         "completion",
         "print a shell completion script",
         "bash|zsh|fish",
@@ -278,15 +282,15 @@ _LISTED_BY = {
     "released": "status",
 }
 """For each kind of argument, the command that lists its valid values."""
-HANDED_OVER = ("config", "pki")
+DELEGATED_COMMANDS = ("config", "pki")
 """Commands that are passed on to `dnslb` with their arguments unparsed."""
 
 COMPLETE = "__complete"
 """The hidden command that the shell completion scripts call to get candidates."""
 
 
-def find_verb(name: str) -> Verb | None:
-    return next((verb for verb in VERBS if verb.name == name), None)
+def find_command(name: str) -> CommandSpec | None:
+    return next((verb for verb in COMMANDS if verb.name == name), None)
 
 
 def find_option(name: str, options: Sequence[Option]) -> Option | None:
@@ -295,37 +299,37 @@ def find_option(name: str, options: Sequence[Option]) -> Option | None:
     return next((option for option in options if option.name in (name, f"-{name}")), None)
 
 
-def parse(words: Sequence[str]) -> Call:
-    """Parse the arguments after the program name, raising `Usage` if they are invalid."""
+def parse(words: Sequence[str]) -> Invocation:
+    """Parse the arguments after the program name, raising `UsageError` if they are invalid."""
     given: dict[str, str] = {}
     rest = _take_options([*words], OPTIONS, given, "", stop=True)
     if "--help" in given or "--version" in given or not rest:
-        return Call("", [], given)
+        return Invocation("", [], given)
     name, *rest = rest
     if name in ("help", "version"):  # accepted as commands too, as in git and go
         given[f"--{name}"] = ""
-        return Call(_known_verb(rest[0]).name if rest else "", [], given)
+        return Invocation(_require_command(rest[0]).name if rest else "", [], given)
     if name == COMPLETE:
-        return Call(name, rest, given)
-    verb = _known_verb(name)
-    if name in HANDED_OVER:
-        return Call(name, rest, given)
+        return Invocation(name, rest, given)
+    verb = _require_command(name)
+    if name in DELEGATED_COMMANDS:
+        return Invocation(name, rest, given)
     allowed = [*verb.options, *OPTIONS]
     arguments = _take_options(rest, allowed, given, name, stop=name == "raft")
     if "--help" not in given:
         _resolve_output(given, name)
-        check_options(Call(name, arguments, given))
+        check_options(Invocation(name, arguments, given))
         if name != "raft":
-            _check(verb, arguments, given)
-    return Call(name, arguments, given)
+            _validate_arguments(verb, arguments, given)
+    return Invocation(name, arguments, given)
 
 
-def _known_verb(name: str) -> Verb:
-    if (verb := find_verb(name)) is not None:
+def _require_command(name: str) -> CommandSpec:
+    if (verb := find_command(name)) is not None:
         return verb
     if name in _DNSLB_COMMANDS:
-        raise Usage(f"unknown command {name!r}; did you mean dnslb {name}?")
-    raise Usage(f"unknown command {name!r}{nearest(name, [v.name for v in VERBS])}")
+        raise UsageError(f"unknown command {name!r}; did you mean dnslb {name}?")
+    raise UsageError(f"unknown command {name!r}{suggest_closest(name, [v.name for v in COMMANDS])}")
 
 
 def _resolve_output(given: dict[str, str], verb: str) -> None:
@@ -333,11 +337,13 @@ def _resolve_output(given: dict[str, str], verb: str) -> None:
     if (value := given.pop("--output", None)) is None:
         return
     if value.casefold() not in _FORMATS:
-        raise Usage(f"--output: invalid value {value!r}; expected {' or '.join(_FORMATS)}", verb)
+        raise UsageError(
+            f"--output: invalid value {value!r}; expected {' or '.join(_FORMATS)}", verb
+        )
     if value.casefold() == "json":
         given["--json"] = ""
     elif "--json" in given:
-        raise Usage("--output text and --json cannot be combined", verb)
+        raise UsageError("--output text and --json cannot be combined", verb)
 
 
 def _take_options(
@@ -361,72 +367,78 @@ def _take_options(
             word = f"-o={word[2:]}"
         name, equals, value = word.partition("=")
         if (option := find_option(name, allowed)) is None:
-            if not verb and (having := [v.name for v in VERBS if find_option(name, v.options)]):
-                raise Usage(f"{name} must follow its command: {', '.join(having)}")
+            if not verb and (having := [v.name for v in COMMANDS if find_option(name, v.options)]):
+                raise UsageError(f"{name} must follow its command: {', '.join(having)}")
             whose = f" for {verb}" if verb else ""
-            near = nearest(name, [option.name for option in allowed])
-            raise Usage(f"unknown option {name!r}{whose}{near}", verb)
+            near = suggest_closest(name, [option.name for option in allowed])
+            raise UsageError(f"unknown option {name!r}{whose}{near}", verb)
         name = option.name
         if not option.value:
             if equals:
-                raise Usage(f"{name} does not take a value", verb)
+                raise UsageError(f"{name} does not take a value", verb)
             value = ""
         elif not equals:
             if not words:
-                raise Usage(f"{name} requires a value: {name} {option.value}", verb)
+                raise UsageError(f"{name} requires a value: {name} {option.value}", verb)
             value = words.pop(0)
         given[name] = value
     return rest
 
 
-def _check(verb: Verb, arguments: list[str], given: dict[str, str]) -> None:
-    """Validate a command's arguments and its own options, raising `Usage` on the first error."""
+def _validate_arguments(verb: CommandSpec, arguments: list[str], given: dict[str, str]) -> None:
+    """Validate a command's arguments and its own options, raising `UsageError` on the
+    first error.
+    """
     # An empty argument usually comes from an unset shell variable.
     if len([word for word in arguments if word.strip()]) < verb.least:
         listed = _LISTED_BY.get(verb.completes)
         where = f"; dnslbctl {listed} lists them" if listed else ""
-        raise Usage(f"{verb.name} requires {verb.arguments}{where}", verb.name)
+        raise UsageError(f"{verb.name} requires {verb.arguments}{where}", verb.name)
     if verb.arguments == "ENDPOINT..." and not all(word.strip() for word in arguments):
-        raise Usage(f"{verb.name}: an ENDPOINT argument is empty", verb.name)
+        raise UsageError(f"{verb.name}: an ENDPOINT argument is empty", verb.name)
     if len(arguments) > verb.most:
         surplus = " ".join(arguments[verb.most :])
-        raise Usage(f"unexpected argument {surplus!r} for {verb.name}", verb.name)
+        raise UsageError(f"unexpected argument {surplus!r} for {verb.name}", verb.name)
     for one, other in (("--watch", "--at"), ("--watch", "--csv"), ("--csv", "--json")):
         if one in given and other in given:
-            raise Usage(f"{one} and {other} cannot be combined", verb.name)
+            raise UsageError(f"{one} and {other} cannot be combined", verb.name)
     for option in verb.options:
         if option.required and not given.get(option.name, "").strip():
-            raise Usage(f"{verb.name} requires {option.usage} ({option.text})", verb.name)
+            raise UsageError(f"{verb.name} requires {option.usage} ({option.text})", verb.name)
         if option.value and given.get(option.name) == "":  # probably an unset shell variable
-            raise Usage(f"{option.name} requires a value: {option.name} {option.value}", verb.name)
-        for part in parts(given.get(option.name, "")) if option.choices else ():
+            raise UsageError(
+                f"{option.name} requires a value: {option.name} {option.value}", verb.name
+            )
+        for part in split_commas(given.get(option.name, "")) if option.choices else ():
             if part not in option.choices:
                 known = f"{', '.join(option.choices[:-1])} or {option.choices[-1]}"
-                raise Usage(f"{option.name}: invalid value {part!r}; expected {known}", verb.name)
+                raise UsageError(
+                    f"{option.name}: invalid value {part!r}; expected {known}", verb.name
+                )
 
 
-def parts(value: str) -> list[str]:
+def split_commas(value: str) -> list[str]:
     """Split a comma-separated option value into lowercase items."""
     return [part.strip().casefold() for part in value.split(",")] if value else []
 
 
-def check_options(call: Call) -> None:
-    """Validate durations and connection options, raising `Usage` on the first error."""
+def check_options(call: Invocation) -> None:
+    """Validate durations and connection options, raising `UsageError` on the first error."""
     given, verb = call.given, call.verb
     for name in ("--timeout", "--for"):
         if name in given and (name, given[name]) != ("--for", FOREVER):
             try:
                 duration_s(given[name])
             except ValueError as error:
-                raise Usage(f"{name}: {error}", verb) from error
+                raise UsageError(f"{name}: {error}", verb) from error
     ways = [name for name in ("--socket", "--address", "--leader") if name in given]
     if len(ways) > 1:
-        raise Usage(f"{' and '.join(ways)} cannot be combined", verb)
+        raise UsageError(f"{' and '.join(ways)} cannot be combined", verb)
     pair = [name for name in ("--ca", "--crt", "--key") if name in given]
     if pair and ways not in (["--address"], ["--leader"]):
-        raise Usage(f"{pair[0]} requires --address or --leader", verb)
+        raise UsageError(f"{pair[0]} requires --address or --leader", verb)
     if len(pair) in (1, 2):
-        raise Usage("--ca, --crt and --key must be given together", verb)
+        raise UsageError("--ca, --crt and --key must be given together", verb)
 
 
 def duration_s(text: str) -> float:
@@ -443,7 +455,7 @@ def duration_s(text: str) -> float:
     return seconds
 
 
-def nearest(word: str, known: Sequence[str]) -> str:
+def suggest_closest(word: str, known: Sequence[str]) -> str:
     """Return "; did you mean X?" for the closest match in `known`, or "" if none is close."""
     import difflib  # noqa: PLC0415 - only after a typing mistake
 

@@ -101,7 +101,7 @@ class Deadline:
         return self._at - time.monotonic()
 
 
-class _Source(io.RawIOBase):
+class _DeadlineReader(io.RawIOBase):
     """A raw stream that reads from a socket until a deadline, however slowly data arrives.
 
     If `silence_s` is set, it replaces the deadline with a timeout for each read.
@@ -167,7 +167,7 @@ class Client:
         """
         deadline = Deadline(self.timeout_s)
         with self._connect(deadline.left_s) as sock:
-            stream = io.BufferedReader(_Source(sock, deadline))
+            stream = io.BufferedReader(_DeadlineReader(sock, deadline))
             self._send(sock, "GET", target, b"")
             try:
                 status, headers = self._read_head(stream)
@@ -193,7 +193,7 @@ class Client:
         """
         deadline = Deadline(self.timeout_s)
         with self._connect(connect_s or self.timeout_s) as sock:
-            source = _Source(sock, deadline)
+            source = _DeadlineReader(sock, deadline)
             stream = io.BufferedReader(source, CHUNK_BYTES)
             self._send(sock, "GET", "/watch", b"")
             try:
@@ -235,7 +235,7 @@ class Client:
     def _exchange(self, method: str, target: str, body: bytes, timeout_s: float) -> Reply:
         deadline = Deadline(timeout_s)
         with self._connect(timeout_s) as sock:
-            stream = io.BufferedReader(_Source(sock, deadline))
+            stream = io.BufferedReader(_DeadlineReader(sock, deadline))
             self._send(sock, method, target, body)
             answer = bytearray()
             try:
@@ -372,7 +372,7 @@ class RemoteClient(Client):
         """Return the exception to raise when connecting or the TLS handshake fails."""
         why = ""
         if isinstance(error, OSError) and not isinstance(error, ConnectionRefusedError):
-            why = self.credentials.why_refused(error) if self.credentials else ""
+            why = self.credentials.explain_handshake_error(error) if self.credentials else ""
         if why:
             return Unreached(f"{_NOT_REACHED} at {self.path}: {why}")
         return Unreached(self._why_unreached(error, timeout_s))
@@ -389,7 +389,7 @@ class RemoteClient(Client):
     def broken(self, error: OSError, limit_s: float) -> Unreached:
         # In TLS 1.3 the server verifies the client certificate after the request was sent, so a
         # rejection shows up here. The request was not executed.
-        why = self.credentials.why_told(error) if self.credentials else ""
+        why = self.credentials.explain_peer_alert(error) if self.credentials else ""
         if why:
             return Unreached(f"{_NOT_REACHED} at {self.path}: {why}")
         return super().broken(error, limit_s)
@@ -407,7 +407,7 @@ def find_leader(
     while True:
         heard, reasons = False, dict[str, str]()
         for member in members:
-            probe = _Probe(min(PROBE_S, max(deadline.left_s, 0.1)), credentials, reasons)
+            probe = _LeaderProbe(min(PROBE_S, max(deadline.left_s, 0.1)), credentials, reasons)
             leader = probe.ask(member)
             heard = heard or probe.heard
             if leader is not None:
@@ -415,9 +415,9 @@ def find_leader(
             if deadline.left_s <= 0:
                 break
         if not heard:
-            raise _unreached(reasons)
+            raise _no_member_error(reasons)
         if deadline.left_s <= PAUSE_S:
-            raise NoLeader(f"no leader found within {timeout_s:g} s:{_listed(reasons)}")
+            raise NoLeader(f"no leader found within {timeout_s:g} s:{_format_reasons(reasons)}")
         time.sleep(PAUSE_S)
 
 
@@ -439,10 +439,10 @@ def find_members(
             return clients[number:] + clients[:number]
     if len(reasons) == 1:
         raise reasons[members[0]]
-    raise _unreached({member: str(error) for member, error in reasons.items()})
+    raise _no_member_error({member: str(error) for member, error in reasons.items()})
 
 
-class _Probe:
+class _LeaderProbe:
     """One attempt to find the leader: query a member, then confirm with the leader it names.
 
     Each member that did not lead to a confirmed leader gets an explanation in `reasons`.
@@ -459,15 +459,15 @@ class _Probe:
 
     def ask(self, member: str) -> str | None:
         """Return the address of the leader that `member` names, if that leader confirms it."""
-        named = self._named_by(member)
+        named = self._leader_according_to(member)
         if named is None or named == member:
             return named
-        if self._named_by(named) == named:
+        if self._leader_according_to(named) == named:
             return named
         self._reasons.setdefault(member, f"reports {named} as the leader, which did not confirm it")
         return None
 
-    def _named_by(self, member: str) -> str | None:
+    def _leader_according_to(self, member: str) -> str | None:
         """Return the leader's address according to `member`, or None if it cannot name one."""
         client = RemoteClient(member, self._timeout_s, self._credentials)
         try:
@@ -489,15 +489,15 @@ class _Probe:
         return str(address)
 
 
-def _unreached(reasons: Mapping[str, str]) -> Unreached:
-    return Unreached(f"cannot reach any cluster member:{_listed(reasons)}\n{BY_OTHER_WAYS}")
+def _no_member_error(reasons: Mapping[str, str]) -> Unreached:
+    return Unreached(f"cannot reach any cluster member:{_format_reasons(reasons)}\n{BY_OTHER_WAYS}")
 
 
-def _listed(reasons: Mapping[str, str]) -> str:
-    return "".join(f"\n  {member}: {_short(why)}" for member, why in reasons.items())
+def _format_reasons(reasons: Mapping[str, str]) -> str:
+    return "".join(f"\n  {member}: {_strip_common_text(why)}" for member, why in reasons.items())
 
 
-def _short(why: str) -> str:
+def _strip_common_text(why: str) -> str:
     """Remove from one member's error the parts that the combined message states only once."""
     return why.removeprefix(f"{_NOT_REACHED}: ").removesuffix(f"; {BY_OTHER_WAYS}")
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from dnslbctl import cli, output
 from dnslbctl.client import Client, Deadline, NoLeader, Reply, Unreached
-from dnslbctl.session import COMMAND_TIMEOUT_S, Session
+from dnslbctl.session import COMMAND_TIMEOUT_S, CommandSession
 
 if TYPE_CHECKING:
     from dnslb.api import messages
@@ -18,13 +18,13 @@ RETRY_S = 0.5
 
 
 def send_command(
-    session: Session, kind: str, subjects: list[str], *, wait: bool = False, **fields: object
+    session: CommandSession, kind: str, subjects: list[str], *, wait: bool = False, **fields: object
 ) -> messages.CommandReply:
     """Send one command with the session's options, and return the daemon's reply.
 
     With `wait`, the daemon replies only once the change has propagated. Raises `Failed`.
     """
-    call, client = session.call, session.commander()
+    call, client = session.call, session.command_client()
     timeout_s = call.seconds("--timeout", WAIT_TIMEOUT_S if wait else COMMAND_TIMEOUT_S)
     if call.has("--wait") and not wait:  # --timeout is meant for the waiting that follows
         timeout_s = min(timeout_s, COMMAND_TIMEOUT_S)
@@ -45,12 +45,12 @@ def send_command(
     return value
 
 
-def show_reply(session: Session, reply: messages.CommandReply) -> None:
-    session.show(reply, lambda: map(output.plain, reply["sentences"]))
+def show_reply(session: CommandSession, reply: messages.CommandReply) -> None:
+    session.show(reply, lambda: map(output.sanitize, reply["sentences"]))
 
 
 def _post_with_retries(
-    session: Session, client: Client, request: dict[str, object], timeout_s: float
+    session: CommandSession, client: Client, request: dict[str, object], timeout_s: float
 ) -> Reply:
     """Send a --wait command, retrying until the timeout if the leader or daemon goes away.
 
@@ -66,4 +66,4 @@ def _post_with_retries(
                 raise
         time.sleep(RETRY_S)
         with contextlib.suppress(Unreached, NoLeader):
-            client = session.renewed().commander()
+            client = session.renewed().command_client()

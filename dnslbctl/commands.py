@@ -18,7 +18,7 @@ from dnslbctl.client import (
 )
 from dnslbctl.command_request import send_command, show_reply
 from dnslbctl.override_commands import run_override
-from dnslbctl.session import COMMAND_TIMEOUT_S, Session
+from dnslbctl.session import COMMAND_TIMEOUT_S, CommandSession
 
 COMPLETION_TIMEOUT = "2"
 NO_TERMINAL = (
@@ -27,19 +27,19 @@ NO_TERMINAL = (
 )
 
 
-def console(session: Session) -> int:
+def console(session: CommandSession) -> int:
     """Start the interactive console, which requires a terminal. This is the default command."""
     dumb = os.environ.get("TERM", "dumb") in ("", "dumb")
     if dumb or not (sys.stdin.isatty() and sys.stdout.isatty()):
         raise Failed(NO_TERMINAL)
-    watched = session.watched()
-    from dnslbctl.splash import Opening  # noqa: PLC0415 - only for the console
+    watched = session.console_clients()
+    from dnslbctl.splash import SplashScreen  # noqa: PLC0415 - only for the console
 
-    opening = Opening(watched[0], session.terminal)
+    opening = SplashScreen(watched[0], session.terminal)
     try:
         from dnslbctl.console.launch import run  # noqa: PLC0415 - no verb may load Textual
     except BaseException:  # including Ctrl-C
-        opening.undo()
+        opening.restore_terminal()
         raise
     opening.end()
     return run(watched, session.terminal, read_only=session.call.has("--read-only"))
@@ -48,7 +48,7 @@ def console(session: Session) -> int:
 # ------------------------------------------------------------------------------------- queries
 
 
-def look(session: Session) -> int:
+def run_read_command(session: CommandSession) -> int:
     """Run a read-only command and print its result, repeatedly with --watch."""
     take = read_commands.VIEWS[session.call.verb]
     if session.call.has("--watch"):
@@ -65,15 +65,15 @@ def look(session: Session) -> int:
     return view.exit_code or 0
 
 
-def events(session: Session) -> int:
+def events(session: CommandSession) -> int:
     from dnslbctl import event_stream  # noqa: PLC0415 - only this verb needs it
 
     return event_stream.events(session)
 
 
-def availability(session: Session) -> int:
+def availability(session: CommandSession) -> int:
     if not session.call.has("--csv"):
-        return look(session)
+        return run_read_command(session)
     from dnslbctl.pages.availability import to_csv  # noqa: PLC0415 - only here
 
     streams.write_bytes(to_csv(read_commands.availability(session).value).encode())
@@ -83,23 +83,25 @@ def availability(session: Session) -> int:
 # ------------------------------------------------------------------------------------- changes
 
 
-def perform(session: Session, kind: str, subjects: list[str], *, delete: bool | None = None) -> int:
+def perform(
+    session: CommandSession, kind: str, subjects: list[str], *, delete: bool | None = None
+) -> int:
     """Send one command to the daemon and print the outcome."""
     fields = {} if delete is None else {"delete": delete}
     show_reply(session, send_command(session, kind, subjects, wait=False, **fields))
     return 0
 
 
-def simple(session: Session) -> int:
+def forward_command(session: CommandSession) -> int:
     """Run a command whose arguments go to the daemon unchanged, such as `pause` or `approve`."""
     return perform(session, session.call.verb, session.call.arguments)
 
 
-def resume(session: Session) -> int:
+def resume(session: CommandSession) -> int:
     """List the pending changes, then end the pause."""
     from dnslbctl.pages.changes import changes_page  # noqa: PLC0415 - few verbs need it
 
-    client = session.commander()
+    client = session.command_client()
     if not session.json:
         reply = client.get("/changes")
         waiting = [change for change in reply.value if change["state"] == "pending"]
@@ -111,12 +113,12 @@ def resume(session: Session) -> int:
     return perform(session, "resume", session.call.arguments)
 
 
-def release(session: Session) -> int:
+def release(session: CommandSession) -> int:
     delete = session.call.has("--delete")
     return perform(session, "release", session.call.arguments, delete=delete)
 
 
-def raft(session: Session) -> int:
+def raft(session: CommandSession) -> int:
     """Run a `dnslbctl raft` subcommand, prompting first if it is destructive."""
     from dnslbctl import raft_usage  # noqa: PLC0415 - rare
 
@@ -131,40 +133,40 @@ def raft(session: Session) -> int:
     if words[:2] == ["snapshot", "save"]:
         return save_snapshot(session, words[2:])
     try:
-        command, arguments = raft_usage.check_words(words, raft_usage.DNSLBCTL)
-    except raft_usage.RaftUsage as error:
+        command, arguments = raft_usage.parse_raft_command(words, raft_usage.DNSLBCTL)
+    except raft_usage.RaftUsageError as error:
         sys.stderr.write(f"{error}\n")
         return 2
-    if command in raft_usage.ASKED_ABOUT and not is_sure:
-        ask_about(session, command, arguments)
+    if command in raft_usage.NEEDS_CONFIRMATION and not is_sure:
+        confirm_raft_command(session, command, arguments)
     _run_raft_command(session, command, arguments)
     return 0
 
 
-def _run_raft_command(session: Session, command: str, arguments: list[str]) -> None:
+def _run_raft_command(session: CommandSession, command: str, arguments: list[str]) -> None:
     """Send a Raft command and print its result, with a summary if standard error is a terminal."""
     from dnslbctl import raft_outcome  # noqa: PLC0415 - rare
 
     request: dict[str, object] = {"command": command, "arguments": arguments}
     if session.call.has("--async"):
         request["async"] = True
-    client = session.commander()
+    client = session.command_client()
     is_interactive = sys.stderr.isatty() and not session.call.has("--async")
     changes_members = is_interactive and command in raft_outcome.MEMBERSHIP_COMMANDS
     before = raft_outcome.fetch_members(client) if changes_members else None
     wait_s = session.call.seconds("--timeout", COMMAND_TIMEOUT_S)
     reply = client.post("/raft", request, wait_s).value
     values, summary = reply["values"], ""
-    session.show(values, lambda: map(output.plain, reply["lines"]))
+    session.show(values, lambda: map(output.sanitize, reply["lines"]))
     if changes_members:
         summary = raft_outcome.summarize_change(client, command, arguments[0], before)
     elif is_interactive and command.startswith("leadership_transfer"):
         summary = f"{values['id']} is now the leader (term {values['term']})"
     if summary:
-        sys.stderr.write(f"{output.plain(summary)}\n")
+        sys.stderr.write(f"{output.sanitize(summary)}\n")
 
 
-def ask_about(session: Session, command: str, arguments: list[str]) -> None:
+def confirm_raft_command(session: CommandSession, command: str, arguments: list[str]) -> None:
     """Show the effect of a destructive Raft command and prompt for confirmation.
 
     Raises `Refused` if the user declines or there is no terminal.
@@ -172,24 +174,28 @@ def ask_about(session: Session, command: str, arguments: list[str]) -> None:
     if not prompt.at_terminal():
         raise Refused(f"{command} requires --yes when not run from a terminal")
     if command in ("demote_voter", "remove_server"):
-        from dnslbctl.quorum_impact import consequences  # noqa: PLC0415 - rare
+        from dnslbctl.quorum_impact import describe_quorum_impact  # noqa: PLC0415 - rare
 
-        streams.print_lines(map(output.plain, consequences(session.client(), command, *arguments)))
+        streams.print_lines(
+            map(output.sanitize, describe_quorum_impact(session.client(), command, *arguments))
+        )
     prompt.confirm(f"Run {' '.join(session.call.arguments)}?")
 
 
-def save_snapshot(session: Session, arguments: list[str]) -> int:
+def save_snapshot(session: CommandSession, arguments: list[str]) -> int:
     """Run `raft snapshot save FILE`, replacing the file atomically."""
     if len(arguments) != 1:
-        raise cli.Usage("raft snapshot save requires exactly one FILE", "raft")
+        raise cli.UsageError("raft snapshot save requires exactly one FILE", "raft")
     from dnslbctl import snapshot_file  # noqa: PLC0415 - rare
 
     path = arguments[0]
     if stale := snapshot_file.save(path, session.get("/snapshot").value):
-        sys.stderr.write(f"dnslbctl: warning: the snapshot may be stale: {output.plain(stale)}\n")
+        sys.stderr.write(
+            f"dnslbctl: warning: the snapshot may be stale: {output.sanitize(stale)}\n"
+        )
     if not session.json:
         streams.print_lines(
-            [f"saved {output.plain(path)}; to restore it, use dnslb raft recover --from"]
+            [f"saved {output.sanitize(path)}; to restore it, use dnslb raft recover --from"]
         )
     return 0
 
@@ -197,13 +203,13 @@ def save_snapshot(session: Session, arguments: list[str]) -> int:
 # --------------------------------------------------------------------------------------- other
 
 
-def reload(session: Session) -> int:
+def reload(session: CommandSession) -> int:
     wait_s = session.call.seconds("--timeout", COMMAND_TIMEOUT_S)
-    show_reply(session, session.commander().post("/reload", {}, wait_s).value)
+    show_reply(session, session.command_client().post("/reload", {}, wait_s).value)
     return 0
 
 
-def hand_over(session: Session) -> int:
+def exec_dnslb(session: CommandSession) -> int:
     """Replace this process with `dnslb`, which implements `config` and `pki`."""
     words = ["dnslb", session.call.verb, *session.call.arguments]
     beside = os.path.join(os.path.dirname(os.path.abspath(sys.argv[0])), "dnslb")
@@ -217,19 +223,19 @@ def hand_over(session: Session) -> int:
         raise Failed(sentence) from error
 
 
-def completion(session: Session) -> int:
+def completion(session: CommandSession) -> int:
     from dnslbctl.completion import SHELLS, script  # noqa: PLC0415 - rare
 
     shell = session.call.arguments[0]
     if shell not in SHELLS:
-        raise cli.Usage(
+        raise cli.UsageError(
             f"unsupported shell {shell!r}; expected one of {', '.join(SHELLS)}", "completion"
         )
     streams.print_lines([script(shell)])
     return 0
 
 
-def complete(session: Session) -> int:
+def complete(session: CommandSession) -> int:
     """Print completion candidates, one per line, for the shell completion scripts.
 
     Prints nothing if the candidates require a daemon that is unreachable. Scripts from older
@@ -239,50 +245,50 @@ def complete(session: Session) -> int:
 
     def reach(given: Mapping[str, str]) -> Callable[[str], Reply]:
         where = {o: given[o] for o in ("--socket", *cli.REMOTE_OPTIONS) if o in given}
-        call = cli.Call("", [], {"--timeout": COMPLETION_TIMEOUT, **where})
+        call = cli.Invocation("", [], {"--timeout": COMPLETION_TIMEOUT, **where})
         cli.check_options(call)
-        return Session(call, warns=False).get
+        return CommandSession(call, warns=False).get
 
     how, *typed = session.call.arguments or [""]
     try:
         if how == completion.LINE:
-            found = completion.fitting(completion.split_line("".join(typed)), reach)
+            found = completion.complete_words(completion.split_line("".join(typed)), reach)
         elif how == completion.WORDS:
-            found = completion.fitting(typed, reach)
+            found = completion.complete_words(typed, reach)
         else:
-            found = [*completion.known(how, session.get)]
+            found = [*completion.candidates_of_kind(how, session.get)]
         streams.print_lines(found)
-    except (Failed, cli.Usage):
+    except (Failed, cli.UsageError):
         return 1
     return 0
 
 
-VERBS: dict[str, Callable[[Session], int]] = {
+HANDLERS: dict[str, Callable[[CommandSession], int]] = {
     "console": console,
-    "status": look,
-    "members": look,
-    "endpoints": look,
-    "changes": look,
+    "status": run_read_command,
+    "members": run_read_command,
+    "endpoints": run_read_command,
+    "changes": run_read_command,
     "events": events,
     "availability": availability,
-    "overrides": look,
-    "why": look,
+    "overrides": run_read_command,
+    "why": run_read_command,
     "drain": run_override,
     "force-up": run_override,
     "force-down": run_override,
     "clear": run_override,
     "undrain": run_override,
-    "pause": simple,
+    "pause": forward_command,
     "resume": resume,
-    "approve": simple,
-    "drop": simple,
+    "approve": forward_command,
+    "drop": forward_command,
     "release": release,
-    "sync": simple,
-    "learn": simple,
+    "sync": forward_command,
+    "learn": forward_command,
     "reload": reload,
     "raft": raft,
-    "config": hand_over,
-    "pki": hand_over,
+    "config": exec_dnslb,
+    "pki": exec_dnslb,
     "completion": completion,
     cli.COMPLETE: complete,
 }

@@ -12,8 +12,8 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from dnslbctl import cli
 from dnslbctl.client import Reply
-from dnslbctl.display_terms import FORCED
-from dnslbctl.output import plain
+from dnslbctl.display_terms import OVERRIDE_LABELS
+from dnslbctl.output import sanitize
 from dnslbctl.pages.changes import difference
 
 Get = Callable[[str], Reply]
@@ -120,11 +120,11 @@ def split_line(line: str) -> list[str]:
     return []
 
 
-class _Typed:
+class _PartialCommandLine:
     """The parsed part of a command line before the word that is being completed."""
 
     def __init__(self, words: Iterable[str]) -> None:
-        self.verb: cli.Verb | None = None
+        self.verb: cli.CommandSpec | None = None
         self.arguments: list[str] = []
         self.given: dict[str, str] = {}
         # The option that still expects its value, if any.
@@ -147,7 +147,7 @@ class _Typed:
             elif option is not None:
                 self.given[option.name] = _expanded(value)
         elif self.verb is None and not self.arguments:
-            self.verb = cli.find_verb(word)
+            self.verb = cli.find_command(word)
             self.arguments = [] if self.verb else [word]
         else:
             self.arguments.append(word)
@@ -158,14 +158,14 @@ def _expanded(word: str) -> str:
     return os.path.expanduser(os.path.expandvars(word))
 
 
-def fitting(words: Sequence[str], reach: Callable[[Mapping[str, str]], Get]) -> list[str]:
+def complete_words(words: Sequence[str], reach: Callable[[Mapping[str, str]], Get]) -> list[str]:
     """Return the completion candidates for the last of `words`.
 
     Each is a word, optionally followed by a tab and a description. `reach` takes the options typed
     so far and returns a function that queries the daemon they select.
     """
     *before, word = words or [""]
-    typed = _Typed(before)
+    typed = _PartialCommandLine(before)
     option, front = typed.waits, ""
     if option is None and word.startswith("-"):
         name, equals, _ = word.partition("=")
@@ -184,13 +184,13 @@ def fitting(words: Sequence[str], reach: Callable[[Mapping[str, str]], Get]) -> 
     if option.choices or option.completes == "sites":  # these accept a comma-separated list
         front += word.removeprefix(front).rpartition(",")[0]
         front += "," if "," in word else ""
-    found = dict.fromkeys(option.choices, "") or known(option.completes, get)
+    found = dict.fromkeys(option.choices, "") or candidates_of_kind(option.completes, get)
     return [FILES] if FILES in found else _lines({f"{front}{k}": v for k, v in found.items()}, word)
 
 
 def _lines(found: Mapping[str, str], word: str) -> list[str]:
     return [
-        f"{one}\t{plain(text)}" if text else one
+        f"{one}\t{sanitize(text)}" if text else one
         for one, text in found.items()
         if one.startswith(word)
     ]
@@ -202,19 +202,19 @@ def _options(options: Sequence[cli.Option], word: str) -> dict[str, str]:
     return {o.name[1:] if one_dash and o.name[1] == "-" else o.name: o.text for o in options}
 
 
-def _arguments(typed: _Typed, word: str, get: Get) -> Mapping[str, str]:
+def _arguments(typed: _PartialCommandLine, word: str, get: Get) -> Mapping[str, str]:
     verb = typed.verb
     if verb is None:
-        return {} if typed.arguments else {verb.name: verb.text for verb in cli.VERBS}
+        return {} if typed.arguments else {verb.name: verb.text for verb in cli.COMMANDS}
     if verb.name == "raft":
         return _raft_words(typed.arguments, get, dashed="-" in word)
-    if verb.name in cli.HANDED_OVER:
+    if verb.name in cli.DELEGATED_COMMANDS:
         return {FILES: ""}
     if len(typed.arguments) >= verb.most:
         return _options(typed.options, "--")
-    found = known(verb.completes, get)
+    found = candidates_of_kind(verb.completes, get)
     if word[:1].isdigit() and verb.completes in ("endpoints", "names"):
-        found |= known("addresses", get)
+        found |= candidates_of_kind("addresses", get)
     return {one: text for one, text in found.items() if one not in typed.arguments}
 
 
@@ -228,11 +228,11 @@ def _raft_words(arguments: Sequence[str], get: Get, *, dashed: bool = False) -> 
         return {"save": ""} if not others else {FILES: ""}
     expected = COMMANDS.get(canonical_name(command), ())[len(others) : len(others) + 1]
     if expected == ("id",):
-        return known("members", get)
-    return known("members at", get) if expected == ("address",) else {}
+        return candidates_of_kind("members", get)
+    return candidates_of_kind("members at", get) if expected == ("address",) else {}
 
 
-def known(kind: str, get: Get) -> dict[str, str]:
+def candidates_of_kind(kind: str, get: Get) -> dict[str, str]:
     """Return the candidates of one kind (such as "sites"), each with its description."""
     if kind == "files":
         return {FILES: ""}
@@ -240,7 +240,7 @@ def known(kind: str, get: Get) -> dict[str, str]:
         return dict.fromkeys(SHELLS, "")
     if kind == "raft":
         return dict.fromkeys(_raft_words((), get), "")
-    found = _ASKED[kind](get) if kind in _ASKED else {}
+    found = _DAEMON_QUERIES[kind](get) if kind in _DAEMON_QUERIES else {}
     # Omit candidates with characters that are special to the shell.
     return {
         word: found[word]
@@ -256,7 +256,7 @@ def _endpoints(get: Get) -> dict[str, str]:
     }
 
 
-_ASKED: Mapping[str, Callable[[Get], dict[str, str]]] = {
+_DAEMON_QUERIES: Mapping[str, Callable[[Get], dict[str, str]]] = {
     "endpoints": _endpoints,
     "addresses": lambda get: {e["address"]: e["lb"] for e in get("/endpoints").value},
     "names": lambda get: {e["lb"]: "" for e in get("/endpoints").value},
@@ -268,9 +268,9 @@ _ASKED: Mapping[str, Callable[[Get], dict[str, str]]] = {
         | {zone["name"]: "zone" for zone in get("/status").value["zones"]}
     ),
     "overridden": lambda get: {
-        order["subject"]: f"{FORCED[order['kind']]}: {order['reason']}"
+        order["subject"]: f"{OVERRIDE_LABELS[order['kind']]}: {order['reason']}"
         for order in get("/overrides").value
-        if order["kind"] in FORCED
+        if order["kind"] in OVERRIDE_LABELS
     },
     "held": lambda get: {
         change["id"]: f"{change['name']} {difference(change)}"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from dnslb.api.codec import from_time
-from dnslbctl.output import Terminal, brief, until
+from dnslbctl.output import Terminal, format_expiry, short_duration
 
 if TYPE_CHECKING:
     from dnslb.api import messages
@@ -34,7 +34,7 @@ CHANGES = {
     "superseded": ("info", "dim"),
 }
 """The symbol and tone for each state of a DNS change."""
-FORCED = {"drain": "drained", "force-up": "forced up", "force-down": "forced down"}
+OVERRIDE_LABELS = {"drain": "drained", "force-up": "forced up", "force-down": "forced down"}
 """The label for each kind of endpoint override."""
 TREATED_AS = {
     "living": "treated as up",
@@ -45,9 +45,12 @@ TREATED_AS = {
 """The label for each value of `counts_as`, an endpoint's state after damping and overrides."""
 
 
-def said_of(order: messages.EndpointOverride | messages.StandingOrder, at: str) -> str:
+def describe_override(order: messages.EndpointOverride | messages.StandingOrder, at: str) -> str:
     """Describe an override in one phrase: its kind, who set it, and when it expires."""
-    return f"{FORCED[order['kind']]} by {order['by']}, {until(order['expires_at'], at)}"
+    return (
+        f"{OVERRIDE_LABELS[order['kind']]} by {order['by']}, "
+        f"{format_expiry(order['expires_at'], at)}"
+    )
 
 
 def up_count(state: str, up: int) -> str:
@@ -55,13 +58,13 @@ def up_count(state: str, up: int) -> str:
     return "?" if state == "unknown" and not up else str(up)
 
 
-def at_provider(name: str, about: messages.Zone | messages.Why) -> str:
+def zone_label(name: str, about: messages.Zone | messages.Why) -> str:
     """Return a zone's name, followed by its provider if there are several providers."""
     provider = about.get("provider")
     return f"{name} at {provider}" if provider else name
 
 
-class Sight:
+class RenderContext:
     """The context in which console lines are rendered: the terminal and the current time."""
 
     def __init__(self, terminal: Terminal) -> None:
@@ -80,4 +83,4 @@ class Sight:
         return self.terminal.mark(name)
 
     def since(self, then: str | None) -> str:
-        return "-" if then is None else brief(self.now_s - from_time(then))
+        return "-" if then is None else short_duration(self.now_s - from_time(then))

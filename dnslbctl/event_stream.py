@@ -11,28 +11,28 @@ from typing import Any
 from dnslb.api.codec import from_time, to_time
 from dnslbctl import cli, streams
 from dnslbctl.client import Failed, Refused, query
-from dnslbctl.output import plain
+from dnslbctl.output import sanitize
 from dnslbctl.pages.events import event_line
-from dnslbctl.session import Session
+from dnslbctl.session import CommandSession
 
 PAUSE_S = 1.0
 STOPPED = "the daemon is shutting down and closed the stream"
 
 
-def events(session: Session) -> int:
+def events(session: CommandSession) -> int:
     """Print events; follow the stream with -f, and also reconnect with --watch."""
     given = session.call.given
     count = given.get("-n")
     if count is not None and not (count.isascii() and count.isdecimal()):
-        raise cli.Usage(f"-n: invalid value {count[:40]!r}; expected a whole number", "events")
+        raise cli.UsageError(f"-n: invalid value {count[:40]!r}; expected a whole number", "events")
     watches = "--watch" in given
     follow = "1" if watches or "-f" in given else None
     fields = query(follow=follow, since=given.get("--since"), last=count)
-    printer, trouble = Printer(session), ""
+    printer, trouble = EventPrinter(session), ""
 
     def on_missing(sentence: str) -> None:
         if not printer.since:
-            sys.stderr.write(f"{plain(sentence)}\n")
+            sys.stderr.write(f"{sanitize(sentence)}\n")
 
     while True:
         try:
@@ -47,17 +47,17 @@ def events(session: Session) -> int:
         if not watches:
             raise Failed(said)
         if said != trouble:
-            sys.stderr.write(f"dnslbctl: {plain(said)}; retrying\n")
+            sys.stderr.write(f"dnslbctl: {sanitize(said)}; retrying\n")
             trouble = said
         time.sleep(PAUSE_S)
         session = session.renewed()
         fields = query(follow=follow, since=printer.since) if printer.since else fields
 
 
-class Printer:
+class EventPrinter:
     """An event printer that skips duplicates when a reconnected stream overlaps the last one."""
 
-    def __init__(self, session: Session) -> None:
+    def __init__(self, session: CommandSession) -> None:
         self._session = session
         self._printed: deque[dict[str, Any]] = deque(maxlen=1000)
 

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from dnslb.api.codec import from_time
-from dnslbctl.output import plain, time_left
+from dnslbctl.output import sanitize, time_left
 
 if TYPE_CHECKING:
     from dnslb.api import messages
@@ -43,6 +43,6 @@ def still_cached(changes: Iterable[messages.Change], now_s: float) -> str:
     last_s, (name, address) = cached[-1]
     more = f" and {len(cached) - 1:,} more" if len(cached) > 1 else ""
     return (
-        f"resolvers may still return {plain(address)} of {plain(name)}{more} "
+        f"resolvers may still return {sanitize(address)} of {sanitize(name)}{more} "
         f"for {time_left(last_s - now_s)} (TTL)"
     )

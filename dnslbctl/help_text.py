@@ -6,7 +6,7 @@ import textwrap
 from collections.abc import Sequence
 
 from dnslbctl import cli, raft_usage
-from dnslbctl.cli import OPTIONS, PROGRAM, Option, Verb
+from dnslbctl.cli import OPTIONS, PROGRAM, CommandSpec, Option
 from dnslbctl.command_help import COMMAND_HELP
 
 GROUPS = (
@@ -34,7 +34,7 @@ def overview() -> str:
     lines = [f"usage: {PROGRAM} [options] COMMAND [arguments]", ""]
     for title, names in GROUPS:
         lines.append(f"{title}:")
-        for verb in filter(None, map(cli.find_verb, names)):
+        for verb in filter(None, map(cli.find_command, names)):
             call = f"{verb.name} {verb.arguments}".strip()
             lines.append(f"  {call:<26}{verb.text}")
         lines.append("")
@@ -42,7 +42,7 @@ def overview() -> str:
     return "\n".join([*lines, *CLOSING])
 
 
-def help_for(verb: Verb) -> str:
+def help_for(verb: CommandSpec) -> str:
     """Return the text of `dnslbctl COMMAND --help`."""
     details, *examples = COMMAND_HELP[verb.name]
     description = f"{verb.text[0].upper()}{verb.text[1:]}. {details}"
@@ -51,7 +51,7 @@ def help_for(verb: Verb) -> str:
         lines += ["", "commands:", *raft_usage.help_lines()]
     if verb.options:
         lines += ["", "options:", *_options(verb.options)]
-    if verb.name not in (*cli.HANDED_OVER, "completion"):
+    if verb.name not in (*cli.DELEGATED_COMMANDS, "completion"):
         lines += ["", f"For global options such as --socket and -o json, see {PROGRAM} --help."]
     lines += ["", "examples:", *(f"  {PROGRAM} {example}" for example in examples)]
     return "\n".join(lines)

@@ -17,7 +17,7 @@ def is_endpoint(text: str) -> bool:
     return ":" in text or text.strip("[]").rpartition(".")[2].isdecimal()
 
 
-def name_meant(text: str, names: Iterable[str]) -> str | None:
+def resolve_partial_name(text: str, names: Iterable[str]) -> str | None:
     """Return the one name that a partial name refers to, or None if nothing matches.
 
     Names whose first label is `text` take precedence over names that merely contain it. Raises
@@ -30,11 +30,11 @@ def name_meant(text: str, names: Iterable[str]) -> str | None:
     if len(found) > 1 and len(plain := {name.partition("@")[0] for name in found}) == 1:
         return plain.pop()
     if len(found) > 1:
-        raise Refused(f"{text} is ambiguous; it matches {listed(found)}")
+        raise Refused(f"{text} is ambiguous; it matches {format_candidates(found)}")
     return found[0] if found else None
 
 
-def listed(names: list[str]) -> str:
+def format_candidates(names: list[str]) -> str:
     """Format the candidates of an ambiguous name, one per line."""
     lines = "".join(f"\n  {name}" for name in names[:LISTED_MAX])
     more = len(names) - LISTED_MAX

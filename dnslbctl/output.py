@@ -48,7 +48,7 @@ class Terminal:
         self.light = light
 
     @classmethod
-    def of(
+    def detect(
         cls, environ: Mapping[str, str], *, columns: int | None, encoding: str | None
     ) -> Terminal:
         """Detect the capabilities from the environment and the output's encoding.
@@ -94,7 +94,7 @@ def _is_light(environ: Mapping[str, str]) -> bool:
     return environ.get("COLORFGBG", "").rpartition(";")[2] in ("7", "15")
 
 
-def plain(value: object) -> str:
+def sanitize(value: object) -> str:
     """Return `value` as text that is safe to print to a terminal.
 
     Control characters, bidirectional overrides and other unprintable characters are escaped.
@@ -126,7 +126,7 @@ def duration(seconds: float | None) -> str:
     return f"{whole // 86400}d{whole % 86400 // 3600:02}h"
 
 
-def brief(seconds: float) -> str:
+def short_duration(seconds: float) -> str:
     """Format a duration with one unit, rounded down, such as `42s`, `12m`, `3h` or `2d`."""
     whole = max(int(seconds), 0)
     if whole < 100:
@@ -137,8 +137,8 @@ def brief(seconds: float) -> str:
 
 
 def time_left(seconds: float) -> str:
-    """Format a countdown, with two units where `brief` would show 1h59m as `1h`."""
-    return brief(seconds) if seconds < 100 else duration(seconds)
+    """Format a countdown, with two units where `short_duration` would show 1h59m as `1h`."""
+    return short_duration(seconds) if seconds < 100 else duration(seconds)
 
 
 def milliseconds(seconds: float | None) -> str:
@@ -154,7 +154,7 @@ def since(then: str | None, at: str) -> str:
     return "-" if then is None else duration(from_time(at) - from_time(then))
 
 
-def until(then: str | None, at: str) -> str:
+def format_expiry(then: str | None, at: str) -> str:
     """Describe when an override expires, relative to the daemon's time `at`.
 
     An override can outlast its expiry time, until the daemon trusts its clock after a start.
@@ -169,7 +169,7 @@ def clock(when: str | None, at: str = "") -> str:
     """Format a timestamp as a UTC time of day, adding the date if it differs from that of `at`."""
     if when is None:
         return "-"
-    day, time = plain(when[:10]), plain(when[11:19])
+    day, time = sanitize(when[:10]), sanitize(when[11:19])
     return f"{time}Z" if day == at[:10] else f"{day} {time}Z"
 
 
@@ -185,14 +185,14 @@ def addresses(values: Sequence[str] | None, shown_max: int | None = None) -> str
     if not values:
         return "none"
     more = len(values) - (shown_max or len(values))
-    return ", ".join(map(plain, values[:shown_max])) + (f" and {more} more" if more > 0 else "")
+    return ", ".join(map(sanitize, values[:shown_max])) + (f" and {more} more" if more > 0 else "")
 
 
 def text_of(line: Line) -> str:
     return "".join(text for text, _ in line)
 
 
-def cells_wide(text: str) -> int:
+def display_width(text: str) -> int:
     """Return the display width of `text` in terminal cells."""
     if text.isascii():
         return len(text)
@@ -208,7 +208,7 @@ def wrap(text: str, width: int) -> list[str]:
     line = ""
     for word in text.split():
         longer = f"{line} {word}" if line else word
-        if line and cells_wide(longer) > width:
+        if line and display_width(longer) > width:
             lines.append(line)
             line = word
         else:
@@ -218,7 +218,7 @@ def wrap(text: str, width: int) -> list[str]:
 
 def paragraph(text: str, terminal: Terminal, indent: int = 0, first: str = "") -> list[str]:
     """Escape, wrap and indent `text`; `first` replaces the indentation of the first line."""
-    text = plain(text)
+    text = sanitize(text)
     width = (terminal.width or 10**9) - indent
     lines = wrap(text, max(width, 20)) if terminal.width else [text]
     return [
@@ -249,23 +249,23 @@ def table(
         right = [i - (i > optional) for i in right if i != optional]
     every = [titles, *laid] if any(header) else laid
     fixed = max((len(row) for row in every), default=1) - 1
-    widths = [max(cells_wide(row[i][0]) for row in every) for i in range(fixed)]
+    widths = [max(display_width(row[i][0]) for row in every) for i in range(fixed)]
     used = indent + sum(widths) + 2 * fixed
     left = (terminal.width - used) if terminal.width else 10**9
     if titles and left < _FLEXIBLE_MIN:
-        prose_widths = [cells_wide(row[fixed][0]) for row in laid if row[fixed][0]]
-        if not prose_widths or max(*prose_widths, cells_wide(titles[-1][0])) > left:
+        prose_widths = [display_width(row[fixed][0]) for row in laid if row[fixed][0]]
+        if not prose_widths or max(*prose_widths, display_width(titles[-1][0])) > left:
             titles[-1] = ("", "")  # that column is printed below each row, so omit its title
     lines: list[str] = []
     for row in every:
         start = " " * indent
         for i in range(fixed):
             text, tone = row[i]
-            space = " " * (widths[i] - cells_wide(text))
+            space = " " * (widths[i] - display_width(text))
             painted = terminal.paint(text, tone)
             start += (space + painted if i in right else painted + space) + "  "
         text, tone = row[fixed]
-        if left >= _FLEXIBLE_MIN or cells_wide(text) <= left:
+        if left >= _FLEXIBLE_MIN or display_width(text) <= left:
             prose = wrap(text, left) if terminal.width else [text]
             margin = " " * used
         else:  # too little room beside the other columns, so print it below them
@@ -278,4 +278,4 @@ def table(
 
 def _cell(cell: Cell) -> Span:
     text, tone = (cell, "") if isinstance(cell, str) else cell
-    return plain(text), tone
+    return sanitize(text), tone

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 from dnslbctl import output, prompt, streams
 from dnslbctl.client import Denied, Failed, Refused, query
 from dnslbctl.command_request import send_command, show_reply
-from dnslbctl.name_matching import is_endpoint, name_meant
-from dnslbctl.session import Session
+from dnslbctl.name_matching import is_endpoint, resolve_partial_name
+from dnslbctl.session import CommandSession
 
 if TYPE_CHECKING:
     from dnslb.api import messages
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 MATCHES_LISTED_MAX = 20
 
 
-def run_override(session: Session) -> int:
+def run_override(session: CommandSession) -> int:
     """Run `drain`, `force-up`, `force-down` or `clear` on each endpoint on the command line."""
     kind = "clear" if session.call.verb == "undrain" else session.call.verb
     subjects = [*dict.fromkeys(session.call.arguments)]
@@ -42,13 +42,13 @@ def run_override(session: Session) -> int:
     return 0
 
 
-def _find_matches(session: Session, kind: str, subject: str) -> list[messages.Endpoint]:
+def _find_matches(session: CommandSession, kind: str, subject: str) -> list[messages.Endpoint]:
     """Return the endpoints that an argument matches, raising `Refused` if there are none.
 
     `clear` needs no match, because an override can outlive its endpoint's configuration.
     """
     lb = session.call.given.get("--lb")
-    reply = session.commander().get("/endpoints" + query(lb=lb, called=subject))
+    reply = session.command_client().get("/endpoints" + query(lb=lb, called=subject))
     matches: list[messages.Endpoint] = reply.value
     if not matches and kind != "clear":
         _reject_load_balancer_name(session, kind, subject)
@@ -57,12 +57,12 @@ def _find_matches(session: Session, kind: str, subject: str) -> list[messages.En
     return matches
 
 
-def _reject_load_balancer_name(session: Session, kind: str, subject: str) -> None:
+def _reject_load_balancer_name(session: CommandSession, kind: str, subject: str) -> None:
     """Raise `Refused` if `subject` names a load balancer where an endpoint was expected."""
     if is_endpoint(subject):
         return
-    names = [endpoint["lb"] for endpoint in session.commander().get("/endpoints").value]
-    if name := name_meant(subject, names):
+    names = [endpoint["lb"] for endpoint in session.command_client().get("/endpoints").value]
+    if name := resolve_partial_name(subject, names):
         raise Refused(
             f"{name} is a load balancer, but {kind} takes an endpoint; "
             f"dnslbctl endpoints {name} lists them"
@@ -70,7 +70,7 @@ def _reject_load_balancer_name(session: Session, kind: str, subject: str) -> Non
 
 
 def _confirm_ambiguous(
-    session: Session, kind: str, matches: dict[str, list[messages.Endpoint]]
+    session: CommandSession, kind: str, matches: dict[str, list[messages.Endpoint]]
 ) -> None:
     """List what each argument matches if that is more than one address of one name.
 
@@ -89,13 +89,13 @@ def _confirm_ambiguous(
         lines += [f"  {e['lb']}  {e['endpoint']}" for e in endpoints[:MATCHES_LISTED_MAX]]
         if (more := len(endpoints) - MATCHES_LISTED_MAX) > 0:
             lines.append(f"  and {more} more")
-        streams.print_lines(map(output.plain, lines))
+        streams.print_lines(map(output.sanitize, lines))
     if prompt.at_terminal() and not session.call.has("--yes"):
         prompt.confirm(f"{kind} all of them?", " (--lb NAME selects one load balancer)")
         session.restart_timeout()
 
 
-def _send_each(session: Session, kind: str, subjects: list[str]) -> None:
+def _send_each(session: CommandSession, kind: str, subjects: list[str]) -> None:
     """Send the command for each subject, and report how far it got if one fails.
 
     With --wait, all are applied before waiting for any, so that their TTLs elapse together.

@@ -9,12 +9,12 @@ if TYPE_CHECKING:
     from dnslb.api import messages
 
 
-def is_lost(member: messages.Member) -> bool:
+def is_unreachable(member: messages.Member) -> bool:
     """Return whether another member is known to be unreachable."""
     return not member["self"] and member.get("reached") is False
 
 
-def is_unseen(member: messages.Member) -> bool:
+def is_reachability_unknown(member: messages.Member) -> bool:
     """Return whether it is unknown if a member is reachable; it then counts as neither."""
     return not member["self"] and member.get("reached") is None  # older daemons omit it
 
@@ -27,7 +27,7 @@ def quorum(voters: int) -> int:
     return voters // 2 + 1
 
 
-def spare_of(voters: int, reached: int, status: messages.Status) -> int:
+def failure_tolerance(voters: int, reached: int, status: messages.Status) -> int:
     """Return the failure tolerance: how many of the `reached` voters may still fail.
 
     A negative result is the number of voters missing for a quorum. The result is at most 0 if the

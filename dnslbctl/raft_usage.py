@@ -62,14 +62,14 @@ SAVE_TEXT = "back up the cluster's replicated state to a file"
 RAFTADMIN = "raftadmin <host:port>"
 MULTI = "multi:///"
 DNSLBCTL = "dnslbctl raft"
-ASKED_ABOUT = ("apply_log", "demote_voter", "remove_server", "shutdown")
+NEEDS_CONFIRMATION = ("apply_log", "demote_voter", "remove_server", "shutdown")
 """Destructive commands, which dnslbctl runs only after confirmation or with --yes."""
 OFFLINE = (
     "recover works offline: stop the member, then run on its host: dnslb raft recover --config FILE"
 )
 
 
-class RaftUsage(Exception):
+class RaftUsageError(Exception):
     """A usage error of a Raft command, whose message is printed to standard error unchanged."""
 
 
@@ -100,7 +100,7 @@ def help_for(command: str) -> list[str]:
         lines += [
             "With PREVIOUS_INDEX, the change fails unless get_configuration shows that index."
         ]
-    if command in ASKED_ABOUT:
+    if command in NEEDS_CONFIRMATION:
         lines += ["It prompts for confirmation; in a script, pass --yes before the command."]
     arguments = [_EXAMPLE_ARGUMENTS[name] for name in COMMANDS[command] if name != "previous_index"]
     return [*lines, *_example(" ".join([command.replace("_", "-"), *arguments]))]
@@ -120,27 +120,27 @@ def help_lines() -> list[str]:
     return lines
 
 
-def check_words(words: list[str], program: str) -> tuple[str, list[str]]:
+def parse_raft_command(words: list[str], program: str) -> tuple[str, list[str]]:
     """Validate a Raft command line, and return the command and its arguments.
 
     For dnslbctl, `previous_index` is optional and defaults to 0, which makes the change
-    unconditional. Raises `RaftUsage`.
+    unconditional. Raises `RaftUsageError`.
     """
     if not words:
         commands = ", ".join(sorted(COMMANDS))
         more = "\nSee dnslbctl raft --help for details." if program == DNSLBCTL else ""
-        raise RaftUsage(f"Usage: {program} <command> <args...>\nCommands: {commands}{more}")
+        raise RaftUsageError(f"Usage: {program} <command> <args...>\nCommands: {commands}{more}")
     command, arguments = canonical_name(words[0]), words[1:]
     if command == "recover":
-        raise RaftUsage(OFFLINE)
+        raise RaftUsageError(OFFLINE)
     if (names := COMMANDS.get(command)) is None:
         commands = ", ".join(sorted(COMMANDS))
-        raise RaftUsage(f"Unknown command {command!r}\nCommands: {commands}")
+        raise RaftUsageError(f"Unknown command {command!r}\nCommands: {commands}")
     if program == DNSLBCTL and names[len(arguments) :] == ("previous_index",):
         arguments.append("0")
     if len(arguments) != len(names):
         usage = "".join(f" <{name}>" for name in names)
         if program == DNSLBCTL:
             usage = usage.replace("<previous_index>", "[previous_index]")
-        raise RaftUsage(f"Usage: {program} {command}{usage}")
+        raise RaftUsageError(f"Usage: {program} {command}{usage}")
     return command, arguments

@@ -29,8 +29,8 @@ from dnslbctl.client import (
     Refused,
     Unreached,
 )
-from dnslbctl.raft_usage import COMMANDS, MULTI, RAFTADMIN, RaftUsage, check_words
-from dnslbctl.session import COMMAND_TIMEOUT_S, Session
+from dnslbctl.raft_usage import COMMANDS, MULTI, RAFTADMIN, RaftUsageError, parse_raft_command
+from dnslbctl.session import COMMAND_TIMEOUT_S, CommandSession
 
 PAUSE_S = 0.5
 _VALUES = ("ca", "crt", "health_check_service", "key", "timeout")
@@ -53,15 +53,15 @@ def run(words: Sequence[str]) -> int:
     try:
         given, rest = _read_options([*words])
         command, call = _read_call(given, rest)
-    except RaftUsage as error:
+    except RaftUsageError as error:
         log(str(error))
         return 1
-    except cli.Usage as error:
+    except cli.UsageError as error:
         log(str(error))
         return 2
     try:
-        _carry_out(command, call)
-    except cli.Usage as error:
+        _invoke(command, call)
+    except cli.UsageError as error:
         log(str(error))
         return 1
     except Failed as error:
@@ -83,7 +83,7 @@ def log(text: str) -> None:
 def _read_options(words: list[str]) -> tuple[dict[str, str], list[str]]:
     """Split the arguments into options and the rest, as Go's flag package does.
 
-    Raises `cli.Usage` for an unknown or malformed option.
+    Raises `cli.UsageError` for an unknown or malformed option.
     """
     given: dict[str, str] = {}
     while words and words[0].startswith("-"):
@@ -93,29 +93,29 @@ def _read_options(words: list[str]) -> tuple[dict[str, str], list[str]]:
         option, equals, value = word.removeprefix("-").removeprefix("-").partition("=")
         if option in _SWITCHES:
             if equals and value not in (*_TRUE, *_FALSE):
-                raise cli.Usage(f"-{option}: expected true or false, not {value!r}")
+                raise cli.UsageError(f"-{option}: expected true or false, not {value!r}")
             given.pop(option, None)
             if value not in _FALSE:
                 given[option] = ""
         elif option not in _VALUES:
             known = ", ".join(f"-{name}" for name in sorted((*_VALUES, *_SWITCHES)))
-            raise cli.Usage(f"unknown option {word!r}; expected one of {known}")
+            raise cli.UsageError(f"unknown option {word!r}; expected one of {known}")
         elif equals or words:
             given[option] = value if equals else words.pop(0)
         else:
-            raise cli.Usage(f"-{option} requires a value")
+            raise cli.UsageError(f"-{option} requires a value")
     return given, words
 
 
-def _read_call(given: dict[str, str], words: list[str]) -> tuple[str, cli.Call]:
+def _read_call(given: dict[str, str], words: list[str]) -> tuple[str, cli.Invocation]:
     """Translate a raftadmin command line to its command and the equivalent `dnslbctl` call."""
     where, *rest = words or [""]
     if rest:
         rest[0] = to_snake(rest[0])
-    command, arguments = check_words(rest, RAFTADMIN)
+    command, arguments = parse_raft_command(rest, RAFTADMIN)
     previous = dict(zip(COMMANDS[command], arguments, strict=True)).get("previous_index", "0")
     if not (previous.isascii() and previous.isdecimal()):
-        raise RaftUsage(f"previous_index: expected a whole number, not {previous!r}")
+        raise RaftUsageError(f"previous_index: expected a whole number, not {previous!r}")
     # dnslb's members know the leader, so no gRPC health check service is needed to find it.
     options = {
         f"--{name}": value
@@ -129,7 +129,7 @@ def _read_call(given: dict[str, str], words: list[str]) -> tuple[str, cli.Call]:
         options["--leader"] = MULTI + where
     else:
         options["--address"] = where
-    call = cli.Call("raft", [command, *arguments], options)
+    call = cli.Invocation("raft", [command, *arguments], options)
     cli.check_options(call)
     return command, call
 
@@ -149,10 +149,10 @@ def to_snake(word: str) -> str:
 # --------------------------------------------------------------------------------------- the call
 
 
-def _carry_out(command: str, call: cli.Call) -> None:
+def _invoke(command: str, call: cli.Invocation) -> None:
     """Send the command, and log the call and the response as the Go raftadmin does.
 
-    Raises `Failed` if there is no response, and `cli.Usage` for a malformed address.
+    Raises `Failed` if there is no response, and `cli.UsageError` for a malformed address.
     """
     session, client = _connect(call)
     arguments = call.arguments[1:]
@@ -165,13 +165,16 @@ def _carry_out(command: str, call: cli.Call) -> None:
         session.show(client.post("/raft", request, wait_s=wait_s).value["values"], list)
         return
     fields = zip(COMMANDS[command], arguments, strict=True)
-    log(f"Invoking {to_camel(command)}({to_text([(n, _written(n, v)) for n, v in fields])})")
+    log(
+        "Invoking "
+        f"{to_camel(command)}({to_protobuf_text([(n, _format_argument(n, v)) for n, v in fields])})"
+    )
     in_two_steps = command in FUTURES and not call.has("--async")
     if in_two_steps:
         # The Go raftadmin discards its token before it exits, so no script can use it. A made-up
         # token and a single request therefore suffice, and leadership cannot change between two
         # steps.
-        token = to_text([("operation_token", quoted(os.urandom(20).hex()))])
+        token = to_protobuf_text([("operation_token", quoted(os.urandom(20).hex()))])
         log(f"Response: {token}")
         log(f"Invoking Await({token})")
     try:
@@ -181,14 +184,14 @@ def _carry_out(command: str, call: cli.Call) -> None:
     except (Refused, NoLeader) as error:
         if not in_two_steps:
             raise
-        log(f"Response: {to_text([('error', quoted(str(error)))])}")
+        log(f"Response: {to_protobuf_text([('error', quoted(str(error)))])}")
         return
-    log(f"Response: {to_text(_response(command, reply['values']))}")
-    if not streams.are_one_file():
-        streams.print_lines(map(output.plain, reply["lines"]))
+    log(f"Response: {to_protobuf_text(_response(command, reply['values']))}")
+    if not streams.stdout_is_stderr():
+        streams.print_lines(map(output.sanitize, reply["lines"]))
 
 
-def _connect(call: cli.Call) -> tuple[Session, Client]:
+def _connect(call: cli.Invocation) -> tuple[CommandSession, Client]:
     """Wait until the member accepts connections or, given several, until one of them leads.
 
     Waits indefinitely unless `-timeout` is given.
@@ -196,12 +199,12 @@ def _connect(call: cli.Call) -> tuple[Session, Client]:
     deadline = Deadline(call.seconds("--timeout", math.inf))
     is_said = False
     while True:
-        session = Session(call, warns=False)
+        session = CommandSession(call, warns=False)
         try:
             client = session.client()
             client.probe()
         except (Unreached, NoLeader) as error:
-            if deadline.left_s < PAUSE_S or not _may_pass(error):
+            if deadline.left_s < PAUSE_S or not _is_transient(error):
                 raise
             if not is_said:
                 why = str(error).removesuffix(BY_OTHER_WAYS).rstrip("; \n")
@@ -212,7 +215,7 @@ def _connect(call: cli.Call) -> tuple[Session, Client]:
             return session, client
 
 
-def _may_pass(error: Failed) -> bool:
+def _is_transient(error: Failed) -> bool:
     """Return whether a connection error may go away once the member has started.
 
     A rejected certificate, for example, does not.
@@ -228,7 +231,7 @@ def _may_pass(error: Failed) -> bool:
 # ------------------------------------------------------------------------- protobuf's text format
 
 
-def to_text(fields: Sequence[tuple[str, Any]], indent: str = "") -> str:
+def to_protobuf_text(fields: Sequence[tuple[str, Any]], indent: str = "") -> str:
     """Render (name, value) pairs in protobuf text format, one field per line.
 
     A value is an already formatted scalar, or a list of pairs for a nested message. Empty values
@@ -237,7 +240,9 @@ def to_text(fields: Sequence[tuple[str, Any]], indent: str = "") -> str:
     lines = []
     for name, value in fields:
         if isinstance(value, list):
-            lines.append(f"{indent}{name}:  {{\n{to_text(value, indent + '  ')}{indent}}}\n")
+            lines.append(
+                f"{indent}{name}:  {{\n{to_protobuf_text(value, indent + '  ')}{indent}}}\n"
+            )
         elif value:
             lines.append(f"{indent}{name}:  {value}\n")
     return "".join(lines)
@@ -257,7 +262,7 @@ def quoted(text: str) -> str:
     return '"' + "".join(c if c.isprintable() else f"\\u{ord(c):04x}" for c in text) + '"'
 
 
-def _written(name: str, argument: str) -> str:
+def _format_argument(name: str, argument: str) -> str:
     return argument.lstrip("0") if name == "previous_index" else quoted(argument)
 
 

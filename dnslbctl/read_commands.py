@@ -1,4 +1,4 @@
-"""The read-only commands: each queries the daemon and returns a `View`.
+"""The read-only commands: each queries the daemon and returns a `CommandOutput`.
 
 They print nothing themselves, so that --watch can call them repeatedly.
 """
@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from dnslbctl import cli
 from dnslbctl.client import Denied, Elsewhere, Failed, Refused, Reply, query, quote
-from dnslbctl.session import Session
+from dnslbctl.session import CommandSession
 
 if TYPE_CHECKING:
     from dnslb.api import messages
@@ -22,7 +22,7 @@ WIDE = 120
 """The terminal width from which the endpoint table has room for a NAME column."""
 
 
-class View:
+class CommandOutput:
     """The result of a read-only command, ready to be printed as JSON or as text.
 
     `value` is the JSON value, `page` renders it as lines, and `at` is the daemon's time.
@@ -44,20 +44,20 @@ class View:
         self.top = top or (lambda height: page())
 
 
-def status(session: Session) -> View:
+def status(session: CommandSession) -> CommandOutput:
     from dnslbctl.pages.status import check_page, status_page  # noqa: PLC0415 - only this verb
 
     reply = session.get("/status")
     value: messages.Status = reply.value
     if not session.call.has("--check"):
-        known = [] if session.json else [_aside(session, f"/{what}") for what in _ASIDE]
-        return View(reply, lambda: status_page(value, session.terminal, *known))
+        known = [] if session.json else [_fetch_optional(session, f"/{what}") for what in _ASIDE]
+        return CommandOutput(reply, lambda: status_page(value, session.terminal, *known))
     urgent = any(row["severity"] != "info" for row in value["attention"])
     code = 4 if value["leader"] is None else int(urgent)
-    return View(reply, lambda: check_page(value, session.terminal), code)
+    return CommandOutput(reply, lambda: check_page(value, session.terminal), code)
 
 
-def _aside(session: Session, target: str) -> list[Any]:
+def _fetch_optional(session: CommandSession, target: str) -> list[Any]:
     """Fetch optional details for the status page, or return [] on an error or a slow response.
 
     The short timeout keeps a hung leader from delaying the page.
@@ -72,37 +72,42 @@ def _aside(session: Session, target: str) -> list[Any]:
         client.timeout_s = timeout_s
 
 
-def members(session: Session) -> View:
+def members(session: CommandSession) -> CommandOutput:
     from dnslbctl.pages.members import members_page  # noqa: PLC0415 - only this verb needs it
 
     reply = session.get("/members")
-    return View(reply, lambda: members_page(reply.value, session.terminal))
+    return CommandOutput(reply, lambda: members_page(reply.value, session.terminal))
 
 
-def endpoints(session: Session) -> View:
+def endpoints(session: CommandSession) -> CommandOutput:
     given = session.call.given
     if session.call.arguments:
         if "--lb" in given:
-            raise cli.Usage("NAME and --lb cannot be combined", "endpoints")
-        reply = _of_name(session, lambda name: session.get("/endpoints" + query(lb=name)))
+            raise cli.UsageError("NAME and --lb cannot be combined", "endpoints")
+        reply = _query_by_partial_name(
+            session, lambda name: session.get("/endpoints" + query(lb=name))
+        )
     else:
         reply = session.get("/endpoints" + query(lb=given.get("--lb")))
     # With --watch only one screenful is visible, so the worst endpoints must come first.
-    keys = cli.parts(given.get("--sort", "state" if "--watch" in given else ""))
-    states, sites = cli.parts(given.get("--state", "")), cli.parts(given.get("--site", ""))
+    keys = cli.split_commas(given.get("--sort", "state" if "--watch" in given else ""))
+    states, sites = (
+        cli.split_commas(given.get("--state", "")),
+        cli.split_commas(given.get("--site", "")),
+    )
     unfiltered = reply.value
     if keys or states or sites:
-        from dnslbctl.selection import chosen, ordered  # noqa: PLC0415 - few calls need it
+        from dnslbctl.selection import filter_endpoints, sort_endpoints  # noqa: PLC0415 - few calls need it
 
-        reply.value = ordered(chosen(reply.value, states, sites), keys)
+        reply.value = sort_endpoints(filter_endpoints(reply.value, states, sites), keys)
         if not reply.value and (states or sites):
-            return View(reply, lambda: ["no endpoints match the filter"])
+            return CommandOutput(reply, lambda: ["no endpoints match the filter"])
     return _endpoints_view(session, reply, unfiltered, mixed=keys[:1] not in ([], ["name"]))
 
 
 def _endpoints_view(
-    session: Session, reply: Reply, unfiltered: list[messages.Endpoint], *, mixed: bool
-) -> View:
+    session: CommandSession, reply: Reply, unfiltered: list[messages.Endpoint], *, mixed: bool
+) -> CommandOutput:
     """Build the view of the endpoint table.
 
     `mixed` means that the rows are not grouped by load balancer; they then get a NAME column if
@@ -117,11 +122,11 @@ def _endpoints_view(
         lines = endpoints_page(seen, reply.at, terminal, mixed=column, unfiltered=unfiltered)
         return lines + [""] * (len(reply.value) - len(seen))
 
-    return View(reply, page, top=page)
+    return CommandOutput(reply, page, top=page)
 
 
-def changes(session: Session) -> View:
-    from dnslbctl.pages.changes import changes_page, waiting_lines  # noqa: PLC0415 - few verbs
+def changes(session: CommandSession) -> CommandOutput:
+    from dnslbctl.pages.changes import changes_page, propagation_lines  # noqa: PLC0415 - few verbs
 
     zones = [] if session.json else session.get("/status").value["zones"]
     everything = "1" if session.call.has("--all") else None
@@ -129,42 +134,46 @@ def changes(session: Session) -> View:
     reply = session.get("/changes" + query(all=everything, since=since))
 
     def page() -> list[str]:
-        waiting = waiting_lines(reply.value, zones, reply.at, session.terminal)
+        waiting = propagation_lines(reply.value, zones, reply.at, session.terminal)
         return [*changes_page(reply.value, reply.at, session.terminal), *waiting]
 
-    return View(reply, page)
+    return CommandOutput(reply, page)
 
 
-def overrides(session: Session) -> View:
-    from dnslbctl.pages.overrides import orders_page  # noqa: PLC0415 - only this verb needs it
+def overrides(session: CommandSession) -> CommandOutput:
+    from dnslbctl.pages.overrides import overrides_page  # noqa: PLC0415 - only this verb needs it
 
     reply = session.get("/overrides")
-    return View(reply, lambda: orders_page(reply.value, reply.at, session.terminal))
+    return CommandOutput(reply, lambda: overrides_page(reply.value, reply.at, session.terminal))
 
 
-def why(session: Session) -> View:
+def why(session: CommandSession) -> CommandOutput:
     from dnslbctl.name_matching import is_endpoint  # noqa: PLC0415 - only this verb needs it
 
     if is_endpoint(session.call.arguments[0]):
         return _why_endpoint(session)
-    return _why_page(session, _of_name(session, lambda name: _explained(session, name)))
+    return _why_page(
+        session, _query_by_partial_name(session, lambda name: _fetch_why(session, name))
+    )
 
 
-def _explained(session: Session, name: str) -> Reply:
+def _fetch_why(session: CommandSession, name: str) -> Reply:
     return session.get(f"/why/{quote(name)}" + query(at=session.call.given.get("--at")))
 
 
-def _why_page(session: Session, reply: Reply) -> View:
+def _why_page(session: CommandSession, reply: Reply) -> CommandOutput:
     from dnslbctl.pages.why import why_page  # noqa: PLC0415 - only this verb needs it
 
     in_past = session.call.has("--at")
-    return View(reply, lambda: why_page(reply.value, reply.at, session.terminal, in_past=in_past))
+    return CommandOutput(
+        reply, lambda: why_page(reply.value, reply.at, session.terminal, in_past=in_past)
+    )
 
 
-def _why_endpoint(session: Session) -> View:
+def _why_endpoint(session: CommandSession) -> CommandOutput:
     """Explain an endpoint: show its load balancer's page, or a table if it serves several."""
     from dnslbctl.name_matching import is_endpoint  # noqa: PLC0415 - only this verb needs it
-    from dnslbctl.selection import ordered  # noqa: PLC0415 - few calls need it
+    from dnslbctl.selection import sort_endpoints  # noqa: PLC0415 - few calls need it
 
     text, lb = session.call.arguments[0], session.call.given.get("--lb")
     reply = session.get("/endpoints" + query(lb=lb, called=text))
@@ -176,7 +185,7 @@ def _why_endpoint(session: Session) -> View:
             return why(session)
         raise Refused(f"no endpoint matches {text}; dnslbctl endpoints lists them")
     if len(names) == 1 and not session.json:
-        told = _explained(session, names[0])
+        told = _fetch_why(session, names[0])
         called = {endpoint["endpoint"] for endpoint in reply.value}
         told.value["endpoints"] = [e for e in told.value["endpoints"] if e["endpoint"] in called]
         return _why_page(session, told)
@@ -184,13 +193,13 @@ def _why_endpoint(session: Session) -> View:
         raise Refused(
             f"{text} serves {len(names)} names; with --at, give one name, such as {names[0]}"
         )
-    reply.value = ordered(reply.value, ["state"])
+    reply.value = sort_endpoints(reply.value, ["state"])
     may_be_standby = any(one["priority"] and not one["published"] for one in reply.value)
     unfiltered = session.get("/endpoints" + query(lb=lb)).value if may_be_standby else reply.value
     return _endpoints_view(session, reply, unfiltered, mixed=True)
 
 
-def _of_name(session: Session, ask: Callable[[str], Reply]) -> Reply:
+def _query_by_partial_name(session: CommandSession, ask: Callable[[str], Reply]) -> Reply:
     """Call `ask` for the load balancer named by the first argument.
 
     The argument is a full name, or a part that matches only one name.
@@ -201,29 +210,29 @@ def _of_name(session: Session, ask: Callable[[str], Reply]) -> Reply:
     except (Denied, Elsewhere):
         raise
     except Refused as refused:
-        from dnslbctl.name_matching import name_meant  # noqa: PLC0415 - only for a partial name
+        from dnslbctl.name_matching import resolve_partial_name  # noqa: PLC0415 - only for a partial name
 
         names = [endpoint["lb"] for endpoint in session.get("/endpoints").value]
-        if (name := name_meant(text, names)) == text:
+        if (name := resolve_partial_name(text, names)) == text:
             raise  # the name exists, so the error has another cause
         if name is None:
-            raise Refused(f"{refused}{cli.nearest(text, names)}") from refused
+            raise Refused(f"{refused}{cli.suggest_closest(text, names)}") from refused
     session.call.arguments[0] = name  # keep the resolved name for later --watch refreshes
     return ask(name)
 
 
-def availability(session: Session) -> View:
+def availability(session: CommandSession) -> CommandOutput:
     from dnslbctl.pages.availability import availability_page  # noqa: PLC0415 - only this verb
 
     def ask(name: str | None) -> Reply:
         since = session.call.given.get("--since")
         return session.get("/availability" + query(since=since, lb=name))
 
-    reply = _of_name(session, ask) if session.call.arguments else ask(None)
-    return View(reply, lambda: availability_page(reply.value, session.terminal))
+    reply = _query_by_partial_name(session, ask) if session.call.arguments else ask(None)
+    return CommandOutput(reply, lambda: availability_page(reply.value, session.terminal))
 
 
-VIEWS: dict[str, Callable[[Session], View]] = {
+VIEWS: dict[str, Callable[[CommandSession], CommandOutput]] = {
     "status": status,
     "members": members,
     "endpoints": endpoints,

@@ -16,7 +16,9 @@ if TYPE_CHECKING:
 SITE = "site:"
 
 
-def chosen(endpoints: Endpoints, states: Sequence[str], sites: Sequence[str]) -> Endpoints:
+def filter_endpoints(
+    endpoints: Endpoints, states: Sequence[str], sites: Sequence[str]
+) -> Endpoints:
     """Return the endpoints that are in one of `states` and at one of `sites`.
 
     An empty filter matches everything. Raises `Refused` for a site that has no endpoints.
@@ -45,11 +47,11 @@ def _states(endpoint: messages.Endpoint) -> set[str]:
     return states
 
 
-WELL = 7
+RANK_HEALTHY = 7
 """The rank of an endpoint that needs no attention."""
 
 
-def rank(
+def urgency_rank(
     state: str,
     counts_as: str,
     priority: int,
@@ -61,13 +63,14 @@ def rank(
 ) -> int:
     """Return an endpoint's sort rank: the lower it is, the sooner it needs attention.
 
-    `WELL` means that nothing is wrong. Overridden endpoints rank after failures, because the
-    operator already knows about them. `is_settled` means that no change of `counts_as` is pending.
+    `RANK_HEALTHY` means that nothing is wrong. Overridden endpoints rank after failures, because
+    the operator already knows about them. `is_settled` means that no change of `counts_as` is
+    pending.
     """
     if is_overridden:
         return 5
     if state == "down" and counts_as == "living" and is_settled:
-        return WELL  # the same address is up at another priority
+        return RANK_HEALTHY  # the same address is up at another priority
     if state == "down":
         return 0 if is_published else 1
     if state == "unknown":
@@ -75,12 +78,12 @@ def rank(
     if counts_as != "living":
         return 4
     is_expected = is_published or priority > 0  # a standby is expected to be out of DNS
-    return WELL if is_expected and not has_down_vote else 6
+    return RANK_HEALTHY if is_expected and not has_down_vote else 6
 
 
 def urgency(endpoint: messages.Endpoint) -> int:
-    """Return the sort rank (see `rank`) of an endpoint from the control API."""
-    return rank(
+    """Return the sort rank (see `urgency_rank`) of an endpoint from the control API."""
+    return urgency_rank(
         endpoint["state"],
         endpoint["counts_as"],
         endpoint["priority"],
@@ -99,7 +102,7 @@ _KEYS: dict[str, Callable[[messages.Endpoint], object]] = {
 }
 
 
-def ordered(endpoints: Endpoints, keys: Sequence[str]) -> Endpoints:
+def sort_endpoints(endpoints: Endpoints, keys: Sequence[str]) -> Endpoints:
     """Sort endpoints stably by each of `keys` in turn.
 
     "state" puts the worst first, and "since" the most recently changed.

@@ -30,13 +30,13 @@ READ_TIMEOUT_S = 10.0
 COMMAND_TIMEOUT_S = 30.0
 
 
-class Session:
+class CommandSession:
     """The context of one command: its arguments, its client for the daemon, and its output.
 
     With `warns`, a world-readable private key causes a warning.
     """
 
-    def __init__(self, call: cli.Call, *, warns: bool = True) -> None:
+    def __init__(self, call: cli.Invocation, *, warns: bool = True) -> None:
         self.call = call
         self._warns = warns
         self.json = call.has("--json")
@@ -57,9 +57,9 @@ class Session:
         """Count --timeout from now, so that time spent at a prompt is not included."""
         self._began_at = time.monotonic()
 
-    def renewed(self) -> Session:
+    def renewed(self) -> CommandSession:
         """Return a new session for the same command line, which locates the daemon again."""
-        return Session(self.call, warns=False)
+        return CommandSession(self.call, warns=False)
 
     @property
     def terminal(self) -> Terminal:
@@ -68,18 +68,18 @@ class Session:
             columns = os.get_terminal_size(sys.stdout.fileno()).columns or 80
         except (OSError, ValueError):
             columns = None  # the output is a pipe or a file
-        return output.Terminal.of(os.environ, columns=columns, encoding=sys.stdout.encoding)
+        return output.Terminal.detect(os.environ, columns=columns, encoding=sys.stdout.encoding)
 
     def client(self) -> Client:
         """Return the client for the selected daemon, locating it on first use.
 
-        Raises `Failed` or `Usage`.
+        Raises `Failed` or `UsageError`.
         """
         if self._client is None:
             self._client = self._find()
         return self._client
 
-    def commander(self) -> Client:
+    def command_client(self) -> Client:
         """Return the client to use for commands that change state.
 
         For these, --timeout limits how long the daemon may work. The client's own timeout is added
@@ -89,7 +89,7 @@ class Session:
         client.timeout_s = min(client.timeout_s, READ_TIMEOUT_S)
         return client
 
-    def watched(self) -> Sequence[Client]:
+    def console_clients(self) -> Sequence[Client]:
         """Return the clients for the console: a reachable one first, then the fallbacks.
 
         Any member will do, leader or not, because all show the same state. A member that the
@@ -124,7 +124,7 @@ class Session:
     def _members(self) -> tuple[list[str], float, Credentials | None]:
         """Return the addresses from --address or --leader, the timeout and the TLS credentials.
 
-        Raises `Failed` or `Usage`.
+        Raises `Failed` or `UsageError`.
         """
         given = self.call.given
         option = "--address" if "--address" in given else "--leader"
@@ -132,7 +132,7 @@ class Session:
             members = [given[option]] if option == "--address" else split_members(given[option])
             split_address(members[0])
         except ValueError as error:
-            raise cli.Usage(f"{option}: {error}", self.call.verb) from error
+            raise cli.UsageError(f"{option}: {error}", self.call.verb) from error
         credentials = None
         if "--ca" in given:
             from dnslbctl.tls import Credentials  # noqa: PLC0415 - ssl is slow to import
@@ -140,7 +140,7 @@ class Session:
             credentials = Credentials(given["--ca"], given["--crt"], key := given["--key"])
             if self._warns and os.stat(key).st_mode & stat.S_IROTH:
                 warning = f"{key} is world-readable; fix it with chmod o-r"
-                sys.stderr.write(f"dnslbctl: --key: {output.plain(warning)}\n")
+                sys.stderr.write(f"dnslbctl: --key: {output.sanitize(warning)}\n")
         return members, self._timeout_s, credentials
 
     def get(self, target: str) -> Reply:
@@ -150,7 +150,7 @@ class Session:
         self.missing = reply.missing
         for sentence in (self.stale, self.missing):
             if sentence and not self.call.has("--watch"):
-                sys.stderr.write(f"{output.plain(sentence)}\n")
+                sys.stderr.write(f"{output.sanitize(sentence)}\n")
         return reply
 
     def show(self, value: object, lines: Callable[[], Iterable[str]]) -> None:

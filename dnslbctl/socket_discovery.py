@@ -25,7 +25,7 @@ def find_instance(environ: Mapping[str, str], timeout_s: float) -> Client:
     directories = search_directories(environ, uid)
     if paths := find_sockets(directories, uid):
         return choose_instance(paths, timeout_s)
-    raise _nobody(directories)
+    raise _no_socket_error(directories)
 
 
 def find_process(environ: Mapping[str, str], timeout_s: float) -> Client:
@@ -38,8 +38,8 @@ def find_process(environ: Mapping[str, str], timeout_s: float) -> Client:
     directories = search_directories(environ, uid)
     found = find_sockets(directories, uid)
     if not found:
-        raise _nobody(directories)
-    serving = {path: pid for path in found if (pid := served_by(path))}
+        raise _no_socket_error(directories)
+    serving = {path: pid for path in found if (pid := listener_pid(path))}
     meant = [path for path, pid in serving.items() if str(pid) == environ.get("MAINPID")]
     # If no socket has a listener, use the first so that its connection error is reported.
     paths = meant or [*serving] or found[:1]
@@ -51,7 +51,7 @@ def find_process(environ: Mapping[str, str], timeout_s: float) -> Client:
     return Client(paths[0], timeout_s)
 
 
-def served_by(path: str) -> int:
+def listener_pid(path: str) -> int:
     """Return the PID of the process listening on a socket, or 0 if connecting fails."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as sock:
         sock.settimeout(PROBE_S)
@@ -64,7 +64,7 @@ def served_by(path: str) -> int:
     return pid
 
 
-def _nobody(directories: list[str]) -> Unreached:
+def _no_socket_error(directories: list[str]) -> Unreached:
     return Unreached(
         f"cannot reach the daemon: no socket found in {', '.join(directories)}; is dnslb "
         "running? If its socket is elsewhere, use --socket PATH or DNSLB_SOCKET"

@@ -33,12 +33,12 @@ def _share(value: float | None, unicode: bool) -> str:
     return _BARS[6 - int(value * 6)] if unicode else "d"
 
 
-def is_quiet(values: Iterable[float | None]) -> bool:
+def has_no_failures(values: Iterable[float | None]) -> bool:
     """Return whether nothing was reported down in any of the values."""
     return all(value is None or value >= 1 for value in values)
 
 
-def shares(levels: str) -> list[float | None]:
+def parse_history(levels: str) -> list[float | None]:
     """Convert a `history` string of the control API to the values that `health` takes.
 
     Unknown and unrecognized characters become None.

@@ -16,10 +16,10 @@ _ENTER, _LEAVE = "\x1b[?1049h\x1b[H\x1b[2J\x1b[?25l", "\x1b[?25h\x1b[?1049l"
 """Escape sequences that enter and leave the alternate screen, hiding the cursor meanwhile."""
 
 
-class Opening:
+class SplashScreen:
     """The splash screen, fetched and drawn in a thread so that a hung daemon blocks nothing.
 
-    Call `end` or `undo` before printing anything else.
+    Call `end` or `restore_terminal` before printing anything else.
     """
 
     def __init__(self, client: Client, terminal: Terminal) -> None:
@@ -50,7 +50,7 @@ class Opening:
                 sys.stdout.flush()
 
     def _leave(self) -> None:
-        self.undo()
+        self.restore_terminal()
         os._exit(0)
 
     def end(self) -> None:
@@ -58,7 +58,7 @@ class Opening:
         with self._lock:
             self._has_ended = True
 
-    def undo(self) -> None:
+    def restore_terminal(self) -> None:
         """Restore the terminal when the console will not start."""
         self.end()
         if self._is_painted:

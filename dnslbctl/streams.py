@@ -22,12 +22,12 @@ def write_bytes(data: bytes) -> None:
     sys.stdout.buffer.flush()
 
 
-def are_one_file() -> bool:
+def stdout_is_stderr() -> bool:
     """Return whether standard output and standard error are the same file, pipe or terminal."""
     return os.path.sameopenfile(1, 2)
 
 
-def open_closed() -> None:
+def reopen_closed_streams() -> None:
     """Reopen each closed standard stream (`>&-`) on /dev/null.
 
     Python sets such a stream to None, and the next file opened would reuse its descriptor.

@@ -58,9 +58,9 @@ class Credentials:
         self.context.options &= ~ssl.OP_IGNORE_UNEXPECTED_EOF
         # Allow trusting an intermediate CA without its root, as curl and Go do.
         self.context.verify_flags |= ssl.VerifyFlags.VERIFY_X509_PARTIAL_CHAIN
-        _check(ca, "--ca", "CERTIFICATE")
-        _check(crt, "--crt", "CERTIFICATE")
-        _check(key, "--key", "PRIVATE KEY")
+        _check_pem_file(ca, "--ca", "CERTIFICATE")
+        _check_pem_file(crt, "--crt", "CERTIFICATE")
+        _check_pem_file(key, "--key", "PRIVATE KEY")
         try:
             self.context.load_verify_locations(ca)
         except ssl.SSLError as error:
@@ -84,16 +84,16 @@ class Credentials:
         """
         return self.context.wrap_socket(sock, server_hostname=host, suppress_ragged_eofs=False)
 
-    def why_refused(self, error: OSError) -> str:
+    def explain_handshake_error(self, error: OSError) -> str:
         """Explain a failed handshake, or return "" if TLS was not the cause."""
         if isinstance(error, ssl.SSLCertVerificationError):
             return f"its certificate {_OUR_REASONS.get(error.verify_code, error.verify_message)}"
         if isinstance(error, ConnectionError):
             return _HUNG_UP
         reason = error.reason if isinstance(error, ssl.SSLError) else None
-        return _NOT_TLS.get(reason or "") or self.why_told(error)
+        return _NOT_TLS.get(reason or "") or self.explain_peer_alert(error)
 
-    def why_told(self, error: OSError) -> str:
+    def explain_peer_alert(self, error: OSError) -> str:
         """Explain the TLS alert with which the member rejected us; "" if there is none."""
         reason = error.reason if isinstance(error, ssl.SSLError) else None
         return _THEIR_REASONS.get(reason or "", "")
@@ -103,7 +103,7 @@ class Credentials:
 _MARKED = (b"\xef\xbb\xbf-----BEGIN ", b"\xff\xfe", b"\xfe\xff")
 
 
-def _check(path: str, option: str, what: str) -> None:
+def _check_pem_file(path: str, option: str, what: str) -> None:
     """Check that a file is readable PEM of the expected type.
 
     Raises `Failed` with the file's name, which OpenSSL's own errors omit.

@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dnslb.api.codec import from_time
 from dnslb.api.legacy_text import about
-from dnslbctl.display_terms import FORCED
+from dnslbctl.display_terms import OVERRIDE_LABELS
 from dnslbctl.failovers import failover_times_s
-from dnslbctl.quorum import spare_of, voters_of
-from dnslbctl.selection import rank
+from dnslbctl.quorum import failure_tolerance, voters_of
+from dnslbctl.selection import urgency_rank
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -26,12 +26,12 @@ EVENTS_MAX = 2000
 OPEN = ("held", "failed", "applying", "pending", "applied")
 """The states of changes that are not finished, most urgent first."""
 Key = tuple[str, str]
-"""The key of an endpoint: its load balancer's name and its `Row.id`."""
+"""The key of an endpoint: its load balancer's name and its `EndpointRow.id`."""
 _PARTS = frozenset({"status", "agents", "members", "changes", "orders", "events", "rows"})
 _STATES = ("down", "unknown", "degraded", "healthy")
 
 
-class Row(NamedTuple):
+class EndpointRow(NamedTuple):
     """The state of one endpoint, with the fields of `messages.WATCH_ROW`."""
 
     endpoint: str
@@ -58,19 +58,19 @@ class Row(NamedTuple):
         return f"{self.endpoint}={self.address}"
 
     @property
-    def named(self) -> str:
+    def display_name(self) -> str:
         """The display name: the check's URL, the published address if it differs, and the site."""
         url = self.endpoint if self.id == self.endpoint else f"{self.address} {self.endpoint}"
         return f"{url} ({self.site})" if self.site else url
 
-    def levels(self, minute: int, count: int) -> str:
+    def recent_history(self, minute: int, count: int) -> str:
         """Return the `count` minutes of history up to `minute`, as in `Endpoint.history`."""
         return _levels(self.history_from, self.history, minute, count)
 
     @property
     def urgency(self) -> int:
-        """The endpoint's sort rank; see `rank`."""
-        return rank(
+        """The endpoint's sort rank; see `urgency_rank`."""
+        return urgency_rank(
             self.state,
             self.counts_as,
             self.priority,
@@ -80,16 +80,16 @@ class Row(NamedTuple):
             is_settled=self.settles_at is None,
         )
 
-    def text(self, lb: str) -> str:
+    def search_text(self, lb: str) -> str:
         """Return the lowercase text that the console's filter is matched against."""
-        order = "" if self.override is None else FORCED[self.override["kind"]]
+        order = "" if self.override is None else OVERRIDE_LABELS[self.override["kind"]]
         where = "in-dns" if self.published else "not-in-dns"
         site = f"site:{self.site}" if self.site else ""
         text = f"{lb} {self.endpoint} {self.address} {site} {self.state} {order} {where}"
         return f"{text} {self.reason}".casefold()
 
 
-class Balancer:
+class BalancerModel:
     """One load balancer and its endpoint rows, with cached sort order, counts and history."""
 
     __slots__ = (
@@ -97,7 +97,9 @@ class Balancer:
         *("head", "name", "places", "rows"),
     )
 
-    def __init__(self, name: str, head: messages.WatchLoadBalancer, rows: list[Row]) -> None:
+    def __init__(
+        self, name: str, head: messages.WatchLoadBalancer, rows: list[EndpointRow]
+    ) -> None:
         self.name = name
         self.head = head
         self.rows = rows
@@ -108,18 +110,18 @@ class Balancer:
         self._health: tuple[int, list[float | None]] = (0, [])
         self._texts: list[str] = []
 
-    def take(self, head: messages.WatchLoadBalancer) -> None:
+    def update_head(self, head: messages.WatchLoadBalancer) -> None:
         """Update the load balancer's own fields, keeping its rows."""
         self.head = head
         self._urgency = None
 
-    def put(self, index: int, row: Row) -> None:
+    def update_row(self, index: int, row: EndpointRow) -> None:
         """Replace the row at `index` with a newer state of the same endpoint."""
         if 0 <= index < len(self.rows):
             before, self.rows[index] = self.rows[index], row
             self._health = (0, [])
             if self._texts:
-                self._texts[index] = row.text(self.name)
+                self._texts[index] = row.search_text(self.name)
             if (before.counts_as, before.flaps) != (row.counts_as, row.flaps):
                 self._counts = self._urgency = None
             if before.urgency != row.urgency:
@@ -135,10 +137,10 @@ class Balancer:
             self._order = [keys[i] for i in indexes]
         return self._order
 
-    def found(self, keys: Iterable[Key], words: Iterable[str]) -> list[Key]:
+    def filter_keys(self, keys: Iterable[Key], words: Iterable[str]) -> list[Key]:
         """Return the keys whose row's search text contains all of `words`."""
         if not self._texts:
-            self._texts = [row.text(self.name) for row in self.rows]
+            self._texts = [row.search_text(self.name) for row in self.rows]
         texts, places = self._texts, self.places
         found = [*keys]
         for word in words:
@@ -152,7 +154,7 @@ class Balancer:
             first = min([row.urgency for row in self.rows], default=9)
             state = self.head["state"]
             known = _STATES.index(state) if state in _STATES else 0
-            living = self.living_count / max(len(self.rows), 1)
+            living = self.up_count / max(len(self.rows), 1)
             self._urgency = (self.head["frozen"] is None, known, first, living, self.name)
         return self._urgency
 
@@ -168,7 +170,7 @@ class Balancer:
         return self._counts
 
     @property
-    def living_count(self) -> int:
+    def up_count(self) -> int:
         return self.counts["living"]
 
     def health(self, minute: int, count: int) -> list[float | None]:
@@ -184,7 +186,7 @@ class Balancer:
         return self._health[1]
 
 
-class Picture:
+class ViewModel:
     """The console's copy of the daemon's whole state.
 
     It is empty until the first snapshot arrives, so check `known` before reading anything else.
@@ -200,16 +202,16 @@ class Picture:
         self.members: list[messages.Member] = []
         self.changes: list[messages.Change] = []
         self.orders: list[messages.StandingOrder] = []
-        self.lbs: dict[str, Balancer] = {}
+        self.lbs: dict[str, BalancerModel] = {}
         self.events: deque[dict[str, Any]] = deque(maxlen=EVENTS_MAX)
         self.newest_changes: dict[str, messages.Change] = {}
         """The newest change for each id; a repeated change reuses its id."""
         self.foretold: dict[bytes, messages.Preview] = {}
         """The daemon's cached previews of commands; see `console.forms.preview`."""
         self._open: dict[str, list[messages.Change]] = {}
-        self._sorted: list[Balancer] = []
+        self._sorted: list[BalancerModel] = []
         self._counts: Counter[str] | None = None
-        self._to_row: Callable[[list[Any]], Row] = Row._make
+        self._to_row: Callable[[list[Any]], EndpointRow] = EndpointRow._make
         self._words: dict[str, str] = {}
 
     # ------------------------------------------------------------------------------------ events
@@ -222,9 +224,9 @@ class Picture:
         or a similar error.
         """
         if "row" in event:
-            self._to_row = _reader(event["row"])
+            self._to_row = _row_decoder(event["row"])
             self.tells_history = "history" in event["row"]
-            self._drop_other_events(event["events"])
+            self._drop_unrelated_events(event["events"])
         self.at = event["at"]
         for part in ("status", "agents", "members", "changes", "orders"):
             if part in event:
@@ -243,12 +245,12 @@ class Picture:
             self._counts = None
         if "lbs" in event or "gone" in event:
             changed |= {"rows"}
-            if self._take_balancers(event):
+            if self._update_balancers(event):
                 changed |= {"names"}
         for name, rows in event.get("rows", {}).items():
             if (balancer := self.lbs.get(name)) is not None:
                 for index, values in rows.items():
-                    balancer.put(int(index), self._row(values))
+                    balancer.update_row(int(index), self._row(values))
         if "status" in event:
             self._complete_attention()
         self.known = True
@@ -261,7 +263,7 @@ class Picture:
                 said = row["kind"], row["subject"], row["sentence"], row["next"]
                 row["about"] = about(*said, self.lbs)
 
-    def _drop_other_events(self, newest: list[dict[str, Any]]) -> None:
+    def _drop_unrelated_events(self, newest: list[dict[str, Any]]) -> None:
         """Discard the stored events unless they overlap with those in a new snapshot.
 
         Without an overlap the daemon has probably restarted, and numbers its events from the start.
@@ -270,7 +272,7 @@ class Picture:
         if not any(ours.get(event["seq"]) == event for event in newest):
             self.events.clear()
 
-    def _take_balancers(self, event: dict[str, Any]) -> bool:
+    def _update_balancers(self, event: dict[str, Any]) -> bool:
         """Apply an event's load balancers; return whether they or their endpoint lists changed."""
         heads: dict[str, messages.WatchLoadBalancer] = event.get("lbs", {})
         gone = [*event.get("gone", ())]
@@ -281,9 +283,9 @@ class Picture:
             rows = head.pop("rows", None)
             known = self.lbs.get(name)
             if known is not None:
-                known.take(head)
-            if rows is not None and not (known and self._take_rows(known, rows)):
-                self.lbs[name] = Balancer(name, head, [self._row(values) for values in rows])
+                known.update_head(head)
+            if rows is not None and not (known and self._update_rows(known, rows)):
+                self.lbs[name] = BalancerModel(name, head, [self._row(values) for values in rows])
                 others = True
         for name in gone:
             others |= self.lbs.pop(name, None) is not None
@@ -291,7 +293,7 @@ class Picture:
             self._sorted = [*self.lbs.values()]
         return others
 
-    def _take_rows(self, known: Balancer, rows: list[list[Any]]) -> bool:
+    def _update_rows(self, known: BalancerModel, rows: list[list[Any]]) -> bool:
         """Update a load balancer's rows in place; return False if its endpoints are different.
 
         This keeps the caches when the daemon sends a full snapshot in which most rows are
@@ -305,13 +307,13 @@ class Picture:
             return False
         for index, (before, row) in enumerate(pairs):
             if before != row:
-                known.put(index, self._shared(row))
+                known.update_row(index, self._intern_strings(row))
         return True
 
-    def _row(self, values: list[Any]) -> Row:
-        return self._shared(self._to_row(values))
+    def _row(self, values: list[Any]) -> EndpointRow:
+        return self._intern_strings(self._to_row(values))
 
-    def _shared(self, row: Row) -> Row:
+    def _intern_strings(self, row: EndpointRow) -> EndpointRow:
         """Return the row with its strings interned, since thousands of rows share a few values."""
         word = self._words.setdefault
         if len(self._words) > 50_000:
@@ -327,7 +329,7 @@ class Picture:
     # ------------------------------------------------------------------------------------ looking
 
     def counts(self) -> Counter[str]:
-        """Return the sum of `Balancer.counts` over all load balancers."""
+        """Return the sum of `BalancerModel.counts` over all load balancers."""
         if self._counts is None:
             self._counts = Counter()
             for balancer in self.lbs.values():
@@ -338,11 +340,11 @@ class Picture:
         """Return the unfinished changes of one name."""
         return self._open.get(name, [])
 
-    def delays_s(self, name: str | None = None) -> list[float]:
+    def recent_failover_times_s(self, name: str | None = None) -> list[float]:
         """Return the latest failover times of this name or of all, the newest last."""
         return failover_times_s(one for one in self.changes if name in (None, one["name"]))
 
-    def dns_state(self, lb: str, row: Row) -> str:
+    def dns_state(self, lb: str, row: EndpointRow) -> str:
         """Return whether the endpoint's address is in DNS, in words."""
         if self.lbs[lb].head["published"] is None:
             return "DNS state unknown"
@@ -354,12 +356,12 @@ class Picture:
     def held_change(self, id_: str) -> messages.Change | None:
         return next((c for c in self.changes if c["id"] == id_ and c["state"] == "held"), None)
 
-    def held_in(self, row: messages.Attention) -> list[messages.Change]:
+    def held_changes_of_alert(self, row: messages.Attention) -> list[messages.Change]:
         """Return the held changes that an alert asks the operator to approve or drop."""
         ids = row["about"].get("held", ())
         return [c for c in self.changes if c["state"] == "held" and c["id"] in ids]
 
-    def find(self, key: Key) -> Row | None:
+    def find(self, key: Key) -> EndpointRow | None:
         """Return the endpoint with this key, or None if it does not exist."""
         if (balancer := self.lbs.get(key[0])) is None:
             return None
@@ -374,7 +376,7 @@ class Picture:
                     return key
         return None
 
-    def balancers(self, by_name: bool = False) -> list[Balancer]:
+    def balancers(self, by_name: bool = False) -> list[BalancerModel]:
         """Return all load balancers, sorted by urgency or by name."""
         # The list is kept between calls, because re-sorting a nearly sorted list is very cheap.
         if by_name:
@@ -390,9 +392,11 @@ class Picture:
     def voters(self) -> list[messages.Member]:
         return voters_of(self.members)
 
-    def spare(self, reached: int) -> int:
-        """Return the cluster's failure tolerance with `reached` voters up; see `spare_of`."""
-        return spare_of(len(self.voters()), reached, self.status)
+    def failure_tolerance(self, reached: int) -> int:
+        """Return the cluster's failure tolerance with `reached` voters up; see
+        `failure_tolerance`.
+        """
+        return failure_tolerance(len(self.voters()), reached, self.status)
 
 
 def _levels(first: int, history: str, minute: int, count: int) -> str:
@@ -408,7 +412,8 @@ def _levels(first: int, history: str, minute: int, count: int) -> str:
 def _share_up(found: list[tuple[str, int]], place: int) -> float | None:
     """Return the fraction of endpoints that were up in one minute, or None if unknown.
 
-    `found` pairs each history with its number of endpoints, and `place` is the minute's index.
+    `filter_keys` pairs each history with its number of endpoints, and `place` is the minute's
+    index.
     """
     known = [(levels[place], number) for levels, number in found if levels[place] != "?"]
     if not known:
@@ -418,15 +423,19 @@ def _share_up(found: list[tuple[str, int]], place: int) -> float | None:
     return up / sum([number for _, number in known])
 
 
-def _reader(names: list[str]) -> Callable[[list[Any]], Row]:
-    """Return a function that converts a list of values with these field names to a `Row`.
+def _row_decoder(names: list[str]) -> Callable[[list[Any]], EndpointRow]:
+    """Return a function that converts a list of values with these field names to a `EndpointRow`.
 
     The daemon may send additional fields, in any order. Older daemons omit the newest fields.
     """
-    known = tuple(name for name in Row._fields if name in names or name not in Row._field_defaults)
+    known = tuple(
+        name
+        for name in EndpointRow._fields
+        if name in names or name not in EndpointRow._field_defaults
+    )
     if tuple(names[: len(known)]) == known:
-        if len(names) == len(Row._fields):
-            return Row._make
-        return lambda values: Row(*values[: len(known)])
+        if len(names) == len(EndpointRow._fields):
+            return EndpointRow._make
+        return lambda values: EndpointRow(*values[: len(known)])
     pick = itemgetter(*(names.index(name) for name in known))
-    return lambda values: Row(*pick(values))
+    return lambda values: EndpointRow(*pick(values))

@@ -19,11 +19,11 @@ from typing import Any, NoReturn, Self
 from dnslb.api.codec import encode
 from dnslbctl import streams
 from dnslbctl.client import Deadline, Failed
-from dnslbctl.output import Terminal, clock, paragraph, plain
-from dnslbctl.read_commands import View
-from dnslbctl.session import Session
+from dnslbctl.output import Terminal, clock, paragraph, sanitize
+from dnslbctl.read_commands import CommandOutput
+from dnslbctl.session import CommandSession
 
-Take = Callable[[Session], View]
+FetchView = Callable[[CommandSession], CommandOutput]
 
 PAUSE_S, PAUSE_S_MAX = 1.0, 10.0
 PAUSE_RATIO = 10
@@ -39,7 +39,7 @@ _ENTER, _LEAVE = "\x1b[?1049h\x1b[?7l\x1b[?25l", "\x1b[?25h\x1b[?7h\x1b[?1049l"
 """xterm sequences that enter and leave the alternate screen, without wrapping or cursor."""
 
 
-class Look:
+class RefreshResult:
     """The result of one refresh: the latest view and any warnings about it.
 
     `missing` describes what the response lacks, and `trouble` why it may be out of date. Both are
@@ -48,55 +48,55 @@ class Look:
 
     __slots__ = ("missing", "trouble", "view")
 
-    def __init__(self, view: View, missing: str, trouble: str) -> None:
+    def __init__(self, view: CommandOutput, missing: str, trouble: str) -> None:
         self.view, self.missing, self.trouble = view, missing, trouble
 
     def lines(self, terminal: Terminal, height: int | None = None) -> list[str]:
-        """Render the page with any warning above it; `height` is passed to `View.top`."""
+        """Render the page with any warning above it; `height` is passed to `CommandOutput.top`."""
         page = [*(self.view.page() if height is None else self.view.top(height))]
         if self.missing and page:
             return [*paragraph(self.missing, terminal), "", *page]
         return page
 
 
-def watch(session: Session, take: Take) -> int:
+def watch(session: CommandSession, take: FetchView) -> int:
     """Show a command's view until interrupted.
 
     Raises `Failed` if the first request fails; later failures are retried.
     """
     at_screen = sys.stdout.isatty() and os.environ.get("TERM", "dumb") not in ("", "dumb")
-    follow = draw if at_screen and not session.json else report
-    follow(session, take, _look(session, take))
+    follow = draw if at_screen and not session.json else print_on_change
+    follow(session, take, _refresh(session, take))
     return 0
 
 
-def _look(session: Session, take: Take) -> Look:
+def _refresh(session: CommandSession, take: FetchView) -> RefreshResult:
     view = take(session)
-    return Look(view, session.missing, session.stale)
+    return RefreshResult(view, session.missing, session.stale)
 
 
-def looks(
-    session: Session, take: Take, first: Look, pause: Callable[[float], bool]
-) -> Iterator[Look]:
+def poll_view(
+    session: CommandSession, take: FetchView, first: RefreshResult, pause: Callable[[float], bool]
+) -> Iterator[RefreshResult]:
     """Yield the result of each refresh, until `pause` returns False."""
     look, pause_s = first, PAUSE_S
     yield look
     while pause(pause_s):
         asked = Deadline(0.0)
         try:
-            look = _look(session, take)
+            look = _refresh(session, take)
             pause_s = min(max(PAUSE_S, PAUSE_RATIO * -asked.left_s), PAUSE_S_MAX)
         except Failed as error:
             # Locate the daemon again: the leader may have changed, or a restart moved the socket.
             session, pause_s = session.renewed(), PAUSE_S
-            look = Look(look.view, look.missing, str(error).partition("\n")[0])
+            look = RefreshResult(look.view, look.missing, str(error).partition("\n")[0])
         yield look
 
 
 # ------------------------------------------------------------------------------ pipes and files
 
 
-def report(session: Session, take: Take, first: Look) -> None:
+def print_on_change(session: CommandSession, take: FetchView, first: RefreshResult) -> None:
     """Print the view to a pipe or file whenever it changes, and errors to standard error."""
 
     def pause(seconds: float) -> bool:
@@ -105,10 +105,10 @@ def report(session: Session, take: Take, first: Look) -> None:
 
     told: object = None
     trouble = ""
-    for look in looks(session, take, first, pause):
+    for look in poll_view(session, take, first, pause):
         if look.trouble != trouble:
             trouble = look.trouble
-            said = f"{plain(trouble)}; retrying" if trouble else "the daemon is responding again"
+            said = f"{sanitize(trouble)}; retrying" if trouble else "the daemon is responding again"
             sys.stderr.write(f"dnslbctl: {said}\n")
         if (lasting := without_ages(look.view.value)) != told:
             told = lasting
@@ -135,12 +135,12 @@ def without_ages(value: Any) -> Any:
 # ------------------------------------------------------------------------------------- terminals
 
 
-def draw(session: Session, take: Take, first: Look) -> None:
+def draw(session: CommandSession, take: FetchView, first: RefreshResult) -> None:
     """Redraw the view in place on a terminal, until the user presses `q` or Ctrl-C."""
     shown: list[str] = []
     size = (0, 0)
-    with Screen() as screen:
-        for look in looks(session, take, first, screen.pause):
+    with AlternateScreen() as screen:
+        for look in poll_view(session, take, first, screen.pause):
             now = screen.size()
             lines = frame(look, session, *now)
             anew = now != size
@@ -157,15 +157,15 @@ def draw(session: Session, take: Take, first: Look) -> None:
             shown, size = lines, now
 
 
-def frame(look: Look, session: Session, columns: int, height: int) -> list[str]:
+def frame(look: RefreshResult, session: CommandSession, columns: int, height: int) -> list[str]:
     """Return at most `height` lines: a heading, the page, and a count of hidden lines."""
     terminal: Terminal = session.terminal
     at = clock(look.view.at)
     if look.trouble:
-        said = f"{terminal.mark('bad')} last updated {at}: {plain(look.trouble)}"
+        said = f"{terminal.mark('bad')} last updated {at}: {sanitize(look.trouble)}"
         head = terminal.paint(said[:columns], "bad")
     else:
-        words = plain(" ".join([session.call.verb, *session.call.arguments]))
+        words = sanitize(" ".join([session.call.verb, *session.call.arguments]))
         head = terminal.paint(f"dnslbctl {words}  {at}  Ctrl-C to quit"[:columns], "dim")
     page = look.lines(terminal, height)
     if (more := len(page) - (height - 1)) > 0:
@@ -174,14 +174,14 @@ def frame(look: Look, session: Session, columns: int, height: int) -> list[str]:
     return [head, *page]
 
 
-class Screen:
+class AlternateScreen:
     """A context manager that takes over the terminal and restores it, even after SIGTERM."""
 
     def __init__(self) -> None:
         self._input = sys.stdin.fileno() if sys.stdin.isatty() else None
 
     def __enter__(self) -> Self:
-        signal.signal(signal.SIGTERM, _end)
+        signal.signal(signal.SIGTERM, _exit_on_signal)
         if self._input is not None:
             self._settings = termios.tcgetattr(self._input)
             changed = termios.tcgetattr(self._input)
@@ -211,5 +211,5 @@ class Screen:
         return not ready or os.read(self._input, 64)[:1] not in (b"q", b"Q", b"")
 
 
-def _end(number: int, where: FrameType | None) -> NoReturn:
+def _exit_on_signal(number: int, where: FrameType | None) -> NoReturn:
     sys.exit(128 + number)

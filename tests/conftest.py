@@ -53,7 +53,7 @@ def _restore_logging() -> Iterator[None]:
 @pytest.fixture(autouse=True, scope="session")
 def _patient_event_loops() -> None:
     """A loaded machine may need longer to read a certificate than an event loop waits for it."""
-    tls.LOOK_S_MAX = 10.0
+    tls.RELOAD_WAIT_S_MAX = 10.0
 
 
 @pytest.fixture(autouse=True, scope="session")

@@ -19,7 +19,7 @@ from urllib.parse import urlsplit
 
 import trio
 
-from dnslb.agent.upstream import Answer, Upstream, UpstreamError
+from dnslb.agent.upstream import MonitorListResponse, Upstream, UpstreamError
 from dnslb.errors import SourceError
 from dnslb.model.health import UNKNOWN, UP, Report
 from dnslb.model.loadbalancer import Monitor, MonitorList
@@ -27,7 +27,7 @@ from dnslb.model.reason import Reason
 from dnslb.net.clock import Backoff, Clock
 from dnslb.net.watchable import Watchable
 from dnslb.ports import Source
-from dnslb.sources.receiver.codec import ANEW, Announced, read_monitors, write_statuses
+from dnslb.sources.receiver.codec import ANEW, FetchedMonitorList, read_monitors, write_statuses
 
 NEVER = math.inf
 BACKOFF = Backoff(first_s=0.5, max_s=10.0)
@@ -36,7 +36,7 @@ READ_AT_ONCE_BYTES_MAX = 64 * 1024
 """A larger monitor list is parsed in a thread, so that checks keep running."""
 
 
-class _View(NamedTuple):
+class _UpstreamVotes(NamedTuple):
     """A report's votes on the monitors of one upstream."""
 
     votes: bytes
@@ -46,7 +46,7 @@ class _View(NamedTuple):
     """The monitors that are still voted up but whose last check failed; rich format only."""
 
 
-class Link:
+class UpstreamSession:
     """The agent's session with one upstream: its monitor list and the votes last posted to it.
 
     Votes are posted in the format and order of this upstream's own list.
@@ -54,7 +54,7 @@ class Link:
 
     def __init__(self, upstream: Upstream, *, interval_s: float) -> None:
         self.upstream = upstream
-        self.announced: Announced | None = None
+        self.announced: FetchedMonitorList | None = None
         # When the list is next due to be fetched.
         self.sync_at_mono = 0.0
         # When the votes are next due to be posted, even if unchanged.
@@ -64,8 +64,8 @@ class Link:
         self.shares_doubts = trio.Event()
         """Set once the upstream is known to support long polls for recheck requests."""
         self._interval_s = interval_s
-        self._answer: Answer | None = None
-        self._posted: _View | None = None
+        self._answer: MonitorListResponse | None = None
+        self._posted: _UpstreamVotes | None = None
         self._translation: tuple[MonitorList, MonitorList, list[int | None]] | None = None
         self._failures: dict[str, str] = {}
 
@@ -77,7 +77,7 @@ class Link:
     def works(self) -> bool:
         return self.announced is not None and not self._failures
 
-    def described(self) -> str | None:
+    def status_line(self) -> str | None:
         """Return a one-line status of this upstream; None if it has not been contacted yet."""
         for failure in self._failures.values():
             return failure
@@ -88,7 +88,7 @@ class Link:
 
     async def sync(self) -> bool:
         """Fetch the monitor list and return whether it changed. Raises `UpstreamError`."""
-        with self._noted("the list"):
+        with self._logging_failures("the list"):
             return await self._sync()
 
     async def _sync(self) -> bool:
@@ -127,12 +127,12 @@ class Link:
         index = dict(zip(self.announced.ids, self.announced.entries, strict=False))
         return [monitors[i] for id_ in ids if (i := index.get(id_)) is not None]
 
-    def is_news(self, report: Report | None) -> bool:
+    def has_unposted_results(self, report: Report | None) -> bool:
         """Return whether ``report`` contains results that have not been posted to this upstream."""
         if self.announced is None or report is None:
             return False
         seen = self._view(self.announced, report)
-        known = self._posted or _View(bytes(len(self.announced.monitors)), seen.complete)
+        known = self._posted or _UpstreamVotes(bytes(len(self.announced.monitors)), seen.complete)
         return seen[:2] != known[:2] or not seen.doubted <= known.doubted
 
     async def post(self, report: Report | None) -> None:
@@ -142,7 +142,7 @@ class Link:
         """
         announced = self.announced
         assert announced is not None
-        view = _View(bytes(len(announced.monitors)), False)
+        view = _UpstreamVotes(bytes(len(announced.monitors)), False)
         reasons: dict[int, Reason] = {}
         expiring: dict[int, float] = {}
         if report is not None:
@@ -166,14 +166,14 @@ class Link:
             expiring=expiring,
             has_reasons=self._answer is not None and self._answer.takes_reasons,
         )
-        with self._noted("posting"):
+        with self._logging_failures("posting"):
             await self.upstream.post(body, rich=announced.rich)
         self._posted = view
         self.posts += 1
         log.debug("%s took %d statuses, %d changed", self.name, len(view.votes), len(changed))
 
     @contextlib.contextmanager
-    def _noted(self, what: str) -> Iterator[None]:
+    def _logging_failures(self, what: str) -> Iterator[None]:
         """Log a failure of the operation ``what`` once per distinct error, and log its recovery."""
         try:
             yield
@@ -185,20 +185,20 @@ class Link:
         if self._failures.pop(what, None) is not None:
             log.info("%s: %s works again", self.name, what)
 
-    def _view(self, announced: Announced, report: Report) -> _View:
+    def _view(self, announced: FetchedMonitorList, report: Report) -> _UpstreamVotes:
         votes, reasons = report.votes, report.reasons
         if report.monitors is announced.monitors:
             doubted = [i for i in reasons if votes[i] == UP] if announced.rich else ()
-            return _View(votes, report.complete, frozenset(doubted))
+            return _UpstreamVotes(votes, report.complete, frozenset(doubted))
         index = self._indices(announced, report)
         doubts = {j for j in reasons if votes[j] == UP} if announced.rich else set()
-        return _View(
+        return _UpstreamVotes(
             bytes([UNKNOWN if j is None else votes[j] for j in index]),
             report.complete and None not in index,
             frozenset(i for i, j in enumerate(index) if j in doubts) if doubts else frozenset(),
         )
 
-    def _indices(self, announced: Announced, report: Report) -> list[int | None]:
+    def _indices(self, announced: FetchedMonitorList, report: Report) -> list[int | None]:
         """Return the index in ``report`` of each monitor in the upstream's list; None if absent."""
         known = self._translation
         if known is None or known[0] is not report.monitors or known[1] is not announced.monitors:
@@ -240,7 +240,7 @@ async def addresses_of(host: str) -> tuple[str, ...]:
 
 
 class ResolvedUpstream:
-    """Maintains a `Link` to every address of one upstream URL, for upstream mode "all".
+    """Maintains a `UpstreamSession` to every address of one upstream URL, for upstream mode "all".
 
     For example, a headless Kubernetes service has one address per replica. An address is dropped
     only when lookups omit it: twice in a row if its link is failing, otherwise `ABSENCES_MAX`
@@ -252,7 +252,7 @@ class ResolvedUpstream:
     def __init__(
         self,
         url: str,
-        open_link: Callable[[str], Link],
+        open_link: Callable[[str], UpstreamSession],
         *,
         resolve: Resolve = addresses_of,
         jitter: Callable[[], float] = random.random,
@@ -262,7 +262,7 @@ class ResolvedUpstream:
         self._open_link = open_link
         self._resolve = resolve
         self._jitter = jitter
-        self._links: dict[str, Link] = {}
+        self._links: dict[str, UpstreamSession] = {}
         self._scopes: dict[str, trio.CancelScope] = {}
         self._absences: dict[str, int] = {}
         self._left_out = 0
@@ -270,24 +270,24 @@ class ResolvedUpstream:
         self._asked = trio.Event()
 
     @property
-    def links(self) -> Sequence[Link]:
+    def links(self) -> Sequence[UpstreamSession]:
         return tuple(self._links.values())
 
-    def described(self) -> Iterator[str]:
+    def status_lines(self) -> Iterator[str]:
         """Yield a status line for each lookup problem and each address that has been contacted."""
         if self._failure is not None:
             yield self._failure
         for link in self._links.values():
-            if line := link.described():
+            if line := link.status_line():
                 yield line
         if self._left_out:
             yield self._left_out_sentence()
 
-    def look_again(self) -> None:
+    def request_lookup(self) -> None:
         """Request an early lookup after a link has failed, because its address may have changed."""
         self._asked.set()
 
-    async def run(self, keep: Callable[[Link], Awaitable[None]]) -> None:
+    async def run(self, keep: Callable[[UpstreamSession], Awaitable[None]]) -> None:
         """Resolve the host name periodically and run ``keep`` for each link, until cancelled."""
         failures = 0
         async with trio.open_nursery() as nursery:
@@ -302,7 +302,7 @@ class ResolvedUpstream:
                     failures = 0
                     self._note_answer()
                     for address in self._follow(found):
-                        nursery.start_soon(self._tend, address, keep)
+                        nursery.start_soon(self._run_link, address, keep)
                 if failures and not self._links:
                     await trio.sleep(BACKOFF.delay_s(failures, self._jitter()))
                     continue
@@ -310,7 +310,9 @@ class ResolvedUpstream:
                 with trio.move_on_after(RESOLVE_S - RESOLVE_GAP_S):
                     await self._asked.wait()
 
-    async def _tend(self, address: str, keep: Callable[[Link], Awaitable[None]]) -> None:
+    async def _run_link(
+        self, address: str, keep: Callable[[UpstreamSession], Awaitable[None]]
+    ) -> None:
         link = self._links[address]
         try:
             with self._scopes[address]:
@@ -370,7 +372,7 @@ GAP_S = 0.05
 """The minimum time between two POSTs; changes in between are sent together."""
 
 
-class Agent:
+class HealthAgent:
     """A remote health agent that runs its upstreams' checks and posts the results to them.
 
     It runs until cancelled; network errors are never raised.
@@ -383,7 +385,7 @@ class Agent:
 
     def __init__(
         self,
-        links: Sequence[Link],
+        links: Sequence[UpstreamSession],
         source: Source,
         clock: Clock,
         *,
@@ -412,17 +414,17 @@ class Agent:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._source.run, self._deliver, self._monitors)
                 for fan in self._fans:
-                    nursery.start_soon(fan.run, partial(self._keep, fan))
+                    nursery.start_soon(fan.run, partial(self._serve_with_retries, fan))
                 if self._links:
-                    nursery.start_soon(self._keep_one_of_all)
+                    nursery.start_soon(self._serve_with_failover)
         finally:
             for link in self._links:
                 await link.upstream.aclose()
 
-    def described(self) -> str:
+    def status_line(self) -> str:
         """Return the status of all upstreams in one line."""
-        stand = [link.described() for link in self._links]
-        stand += [line for fan in self._fans for line in fan.described()]
+        stand = [link.status_line() for link in self._links]
+        stand += [line for fan in self._fans for line in fan.status_lines()]
         return "; ".join(line for line in stand if line) or "no upstream has answered yet"
 
     async def _deliver(self, report: Report) -> None:
@@ -431,7 +433,7 @@ class Agent:
 
     # ------------------------------------------------------------------------------ which upstream
 
-    async def _keep(self, fan: ResolvedUpstream, link: Link) -> None:
+    async def _serve_with_retries(self, fan: ResolvedUpstream, link: UpstreamSession) -> None:
         """Report to one upstream forever, retrying with back-off (mode "all")."""
         failures = 0
         async with trio.open_nursery() as nursery:
@@ -440,11 +442,11 @@ class Agent:
                 posts = link.posts
                 with contextlib.suppress(UpstreamError):  # already logged by the link
                     await self._serve(link)
-                fan.look_again()
+                fan.request_lookup()
                 failures = failures + 1 if link.posts == posts else 1
                 await trio.sleep(BACKOFF.delay_s(failures, self._jitter()))
 
-    async def _keep_one_of_all(self) -> None:
+    async def _serve_with_failover(self) -> None:
         """Report to the first working upstream, and fail over to the next (mode "first")."""
         links, at, failures = self._links, 0, 0
         while True:
@@ -461,7 +463,9 @@ class Agent:
             if rounds and not rest:
                 await trio.sleep(BACKOFF.delay_s(rounds, self._jitter()))
 
-    async def _serve_until_better(self, link: Link, better: Sequence[Link]) -> int | None:
+    async def _serve_until_better(
+        self, link: UpstreamSession, better: Sequence[UpstreamSession]
+    ) -> int | None:
         """Report to ``link`` until it fails or a preferred upstream recovers.
 
         Returns the index of the recovered upstream in ``better``, or None after a failure.
@@ -492,15 +496,15 @@ class Agent:
 
     # ---------------------------------------------------------------------------- one upstream
 
-    async def _serve(self, link: Link) -> None:
+    async def _serve(self, link: UpstreamSession) -> None:
         """Keep fetching the list and posting votes, until a failure raises `UpstreamError`."""
         while True:
             now_mono = self._clock.now().mono
             if link.announced is None or now_mono >= link.sync_at_mono:
                 await self._sync(link)
-            self._engage(link)
+            self._update_monitors(link)
             revision, report = self._newest.revision, self._newest.value
-            if link.is_news(report) or self._clock.now().mono >= link.post_at_mono:
+            if link.has_unposted_results(report) or self._clock.now().mono >= link.post_at_mono:
                 await link.post(report)
                 link.post_at_mono = self._clock.now().mono + self._keep_alive_s
                 await trio.sleep(GAP_S)
@@ -508,7 +512,7 @@ class Agent:
             with trio.move_on_after(max(0.0, due_at_mono - self._clock.now().mono)):
                 await self._newest.wait_changed(revision)
 
-    async def _listen(self, link: Link) -> None:
+    async def _listen(self, link: UpstreamSession) -> None:
         """Long-poll the upstream for monitors that other agents see failing, and recheck them.
 
         This only speeds up detection; if it fails, the regular checks still find the outage.
@@ -518,7 +522,7 @@ class Agent:
         try:
             while True:
                 try:
-                    ids = await listener.wait_doubts()
+                    ids = await listener.poll_rechecks()
                 except UpstreamError as error:
                     log.debug("%s", error)
                     failures += 1
@@ -532,7 +536,7 @@ class Agent:
         finally:
             await listener.aclose()
 
-    async def _sync(self, link: Link) -> None:
+    async def _sync(self, link: UpstreamSession) -> None:
         """Fetch the monitor list; raise `UpstreamError` unless posting can still continue."""
         try:
             await link.sync()
@@ -545,7 +549,7 @@ class Agent:
             # Wait for the first results instead of posting blank statuses.
             link.post_at_mono = self._clock.now().mono + self._keep_alive_s
 
-    def _engage(self, link: Link) -> None:
+    def _update_monitors(self, link: UpstreamSession) -> None:
         """Set the monitors to check: this link's list or, in mode "all", the union of all lists."""
         engaged = [one for fan in self._fans for one in fan.links] or [link]
         lists = [one.announced.monitors for one in engaged if one.announced is not None]

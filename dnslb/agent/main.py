@@ -19,21 +19,21 @@ from functools import partial
 import trio
 
 from dnslb import __version__
-from dnslb.agent.agent import Agent, Link, ResolvedUpstream
+from dnslb.agent.agent import HealthAgent, ResolvedUpstream, UpstreamSession
 from dnslb.agent.options import HELP_PAGE, Options, read_options
 from dnslb.agent.upstream import Upstream
 from dnslb.config.arguments import asks_for_help
-from dnslb.config.errors import Findings
-from dnslb.config.value_parsing import is_open_to_all, open_to_all
-from dnslb.errors import LocalError, leaves_of
-from dnslb.metrics.families import Checks, Counters
+from dnslb.config.errors import ProblemCollector
+from dnslb.config.value_parsing import is_world_readable, world_readable_warning
+from dnslb.errors import LocalError, leaf_exceptions
+from dnslb.metrics.families import CheckCounters, Counters
 from dnslb.metrics.server import LIMITS, make_agent_handler
 from dnslb.net.clock import Clock, wall_s
 from dnslb.net.http.server import HttpServer
-from dnslb.net.journald import JournalFormatter, is_journal, print_error
+from dnslb.net.journald import JournaldFormatter, is_journald_stream, print_error
 from dnslb.net.listeners import bound_port, join_address, open_tcp
 from dnslb.net.resource_limits import raise_descriptor_limit
-from dnslb.net.sdnotify import Notifier
+from dnslb.net.sdnotify import SystemdNotifier
 from dnslb.net.tls import ReloadingContext, TlsError, TlsFiles, client_context
 from dnslb.sources.prober.prober import Prober
 
@@ -48,18 +48,18 @@ def run(argv: Sequence[str]) -> int:
     if asks_for_help(argv):
         print(HELP_PAGE.render())
         return 0
-    findings = Findings()
+    findings = ProblemCollector()
     options = read_options(argv, socket.gethostname(), findings)
     context = _open_files(options.tls, findings)
-    if context is None or findings.are_fatal:
+    if context is None or findings.has_errors:
         return _refuse(list(map(str, findings.problems)))
     _set_up_logging(options)
     log.info("dnslb %s starting as an agent", __version__)
     raise_descriptor_limit()
     for warning in findings.warnings:
         log.warning("%s", warning)
-    if options.tls.key is not None and is_open_to_all(options.tls.key):
-        log.warning("--key: %s", open_to_all(options.tls.key))
+    if options.tls.key is not None and is_world_readable(options.tls.key):
+        log.warning("--key: %s", world_readable_warning(options.tls.key))
     if options.keep_alive_s >= REPORT_MAX_AGE_S:
         log.warning(
             "-keep-alive %g: reports older than %g s count for nothing, so this agent's vote will "
@@ -71,20 +71,20 @@ def run(argv: Sequence[str]) -> int:
     try:
         trio.run(_run, options, context)
     except* LocalError as group:
-        faults += [str(error) for error in leaves_of(group)]
+        faults += [str(error) for error in leaf_exceptions(group)]
     return _refuse(faults) if faults else 0
 
 
 async def _run(options: Options, context: ReloadingContext) -> None:
-    clock, notifier = Clock(), Notifier.from_environment()
+    clock, notifier = Clock(), SystemdNotifier.from_environment()
 
-    def link(url: str, address: str | None = None) -> Link:
+    def link(url: str, address: str | None = None) -> UpstreamSession:
         upstream = Upstream(url, options.name, context.context, address=address)
-        return Link(upstream, interval_s=options.interval_s)
+        return UpstreamSession(upstream, interval_s=options.interval_s)
 
     to_all = options.mode == "all"
     prober = Prober(options.name, clock=clock, tell_late=_LateChecks().note)
-    agent = Agent(
+    agent = HealthAgent(
         [] if to_all else [link(url) for url in options.upstreams],
         prober,
         clock,
@@ -93,7 +93,7 @@ async def _run(options: Options, context: ReloadingContext) -> None:
         else [],
         sync_interval_s=options.sync_interval_s,
         keep_alive_s=options.keep_alive_s,
-        doubt=prober.doubt,
+        doubt=prober.recheck_if_up,
         recheck=prober.recheck,
     )
     with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
@@ -103,8 +103,8 @@ async def _run(options: Options, context: ReloadingContext) -> None:
             nursery.start_soon(agent.run)
             log.info("agent %s started", options.name)
             # Readiness does not depend on reaching an upstream; the agent keeps retrying by itself.
-            await notifier.insist_ready(agent.described())
-            nursery.start_soon(notifier.run, agent.described)
+            await notifier.ready_with_retry(agent.status_line())
+            nursery.start_soon(notifier.run, agent.status_line)
             async for number in signals:
                 log.info("agent %s stops: %s", options.name, signal.Signals(number).name)
                 notifier.stopping("stopping")
@@ -119,7 +119,7 @@ async def _serve_metrics(
 ) -> None:
     """Serve the agent's metrics and health endpoints until cancelled. Raises `ListenError`."""
     counts = prober.counts
-    counters = Counters(checks=lambda: Checks(counts.started, counts.missed, prober.held))
+    counters = Counters(checks=lambda: CheckCounters(counts.started, counts.missed, prober.held))
     host, port = address
     server = HttpServer(
         make_agent_handler(counters, wall_s()),
@@ -155,7 +155,7 @@ def _refuse(sentences: Sequence[str]) -> int:
     return 1
 
 
-def _open_files(files: TlsFiles, findings: Findings) -> ReloadingContext | None:
+def _open_files(files: TlsFiles, findings: ProblemCollector) -> ReloadingContext | None:
     """Load the TLS files; return None if none are given, or after recording an error."""
     if files == TlsFiles():
         return None
@@ -193,9 +193,9 @@ def _at(record: logging.LogRecord) -> str:
 
 def _set_up_logging(options: Options) -> None:
     handler = logging.StreamHandler()
-    in_journal = is_journal(handler.stream)
+    in_journal = is_journald_stream(handler.stream)
     formatter = _JsonFormatter() if options.json_logging else _TextFormatter(not in_journal)
-    handler.setFormatter(JournalFormatter(formatter) if in_journal else formatter)
+    handler.setFormatter(JournaldFormatter(formatter) if in_journal else formatter)
     root = logging.getLogger()
     root.handlers[:] = [handler]
     root.setLevel(logging.INFO)

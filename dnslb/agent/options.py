@@ -12,21 +12,21 @@ from typing import Any, Literal
 from urllib.parse import urlsplit
 
 from dnslb.config.arguments import read_arguments
-from dnslb.config.errors import Findings, FromFlag
+from dnslb.config.errors import FromFlag, ProblemCollector
 from dnslb.config.flag_types import (
     PATH,
     SWITCH,
     TEXT,
     Flag,
-    Kind,
-    Unshown,
+    SensitiveValueError,
+    ValueKind,
     choice,
     flags_of,
     repeated,
-    word,
+    text_matching,
 )
 from dnslb.config.help_page import HelpPage
-from dnslb.config.setting_values import Given, Values, read_value
+from dnslb.config.setting_values import RawValue, SettingValues, read_value
 from dnslb.errors import InvalidValue
 from dnslb.net.listeners import split_address
 from dnslb.net.tls import TlsFiles
@@ -38,7 +38,7 @@ _EXPECTED = "expected https://host[:port]"
 def _upstream(text: str) -> str:
     """Validate an upstream URL, and return it with "/" as the default path."""
     if "@" in text:
-        raise Unshown(
+        raise SensitiveValueError(
             f"{_EXPECTED} without a user; what was found has an @, and is not repeated, since it "
             "may hold a password"
         )
@@ -56,7 +56,7 @@ def _upstream(text: str) -> str:
     return text if url.path else text + "/"
 
 
-def _seconds(low: float, high: float) -> Kind[float]:
+def _seconds(low: float, high: float) -> ValueKind[float]:
     """Return the flag type for a duration given as a plain number of seconds, as in healthagent."""
 
     def read(text: str) -> float:
@@ -64,20 +64,22 @@ def _seconds(low: float, high: float) -> Kind[float]:
             raise ValueError
         return value
 
-    return Kind("S", f"{low:g} to {high:g} seconds", read)
+    return ValueKind("S", f"{low:g} to {high:g} seconds", read)
 
 
 def _place(text: str) -> tuple[str, int]:
     try:
         return split_address(text)
     except ValueError as error:
-        raise Unshown(str(error)) from error  # the message already quotes the value
+        raise SensitiveValueError(str(error)) from error  # the message already quotes the value
 
 
-UPSTREAM: Kind[str] = Kind("URL", "https://host[:port]", _upstream)
-AGENT = word("[!-~]{1,253}", "up to 253 printable ASCII characters, no spaces", "NAME")
-PLACE: Kind[tuple[str, int]] = Kind("HOST:PORT", "host:port with a port from 0 to 65535", _place)
-FILE = PATH.called("FILE")
+UPSTREAM: ValueKind[str] = ValueKind("URL", "https://host[:port]", _upstream)
+AGENT = text_matching("[!-~]{1,253}", "up to 253 printable ASCII characters, no spaces", "NAME")
+PLACE: ValueKind[tuple[str, int]] = ValueKind(
+    "HOST:PORT", "host:port with a port from 0 to 65535", _place
+)
+FILE = PATH.with_placeholder("FILE")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -92,7 +94,7 @@ class Options:
     )
     mode: Flag[Literal["first", "all"]] = Flag(
         "upstream-mode",
-        choice("first", "all").called("MODE"),
+        choice("first", "all").with_placeholder("MODE"),
         "first",
         "first: one at a time, in order, moving on when one fails (default)\n"
         "all: each of them, and each address of its host, independently",
@@ -159,21 +161,21 @@ HELP_PAGE = HelpPage(
 )
 
 
-def read_options(arguments: Sequence[str], host_name: str, findings: Findings) -> Options:
+def read_options(arguments: Sequence[str], host_name: str, findings: ProblemCollector) -> Options:
     """Parse the command line and record all errors in ``findings``.
 
     Invalid options keep their defaults.
     """
     given = read_arguments(arguments, {**FLAGS, **_IGNORED}, findings)
     # A mistyped flag must not also be reported as missing.
-    reports_missing = not findings.are_fatal
-    given.setdefault(Options.name.name, Given((host_name,), FromFlag(Options.name.name)))
+    reports_missing = not findings.has_errors
+    given.setdefault(Options.name.name, RawValue((host_name,), FromFlag(Options.name.name)))
     upstreams = given.get(Options.upstreams.name)
     if upstreams is None and reports_missing:
         findings.error("", "no upstream is given: expected -upstream https://host[:port]")
     elif upstreams is not None and (count := len(set(upstreams.raw))) > UPSTREAMS_MAX:
         findings.error("", f"{count} upstreams are given: expected at most {UPSTREAMS_MAX}")
-    values = Values()
+    values = SettingValues()
     for name, one in given.items():
         if name in FLAGS and (one.raw[-1] or name not in MAY_BE_EMPTY):
             read_value(FLAGS[name], one, values, {}, findings)

@@ -15,11 +15,11 @@ import httpx
 from dnslb.errors import SourceError
 from dnslb.model.bounded_text import bounded_message
 from dnslb.net.http.client import (
-    HttpAnswer,
+    ClientResponse,
     HttpClient,
     HttpFailure,
-    TooLarge,
-    TooSlow,
+    ResponseTimeout,
+    ResponseTooLarge,
 )
 from dnslb.sources.receiver.codec import (
     DOUBTS_HEADER,
@@ -27,7 +27,7 @@ from dnslb.sources.receiver.codec import (
     DOUBTS_WAIT_S,
     MONITORS_TYPE,
     REASONS_HEADER,
-    read_doubts,
+    decode_recheck_ids,
 )
 
 TIMEOUT_S = 3.0
@@ -53,13 +53,13 @@ class UpstreamError(SourceError):
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class MonitorListResponse:
     """An upstream's unparsed monitor list, and the protocol features that it announced."""
 
     body: bytes
     rich: bool
     shares_doubts: bool = False
-    """Whether the upstream supports `Upstream.wait_doubts`."""
+    """Whether the upstream supports `Upstream.poll_rechecks`."""
     takes_reasons: bool = False
     """Whether the upstream accepts reasons for unknown votes."""
 
@@ -95,15 +95,15 @@ class Upstream:
         self._timeouts = 0
         self._http = HttpClient(shows_certificate=True, idle_s_max=KEPT_OPEN_S)
 
-    async def fetch(self) -> Answer:
+    async def fetch(self) -> MonitorListResponse:
         """Fetch the monitor list, in the rich format if the upstream supports it.
 
         Raises `UpstreamError`.
         """
         accept = f"{MONITORS_TYPE}, application/json;q=0.5"
-        answer = await self._ask("GET", {"Accept": accept})
+        answer = await self._request("GET", {"Accept": accept})
         content_type = answer.headers.get("content-type", "")
-        return Answer(
+        return MonitorListResponse(
             answer.body,
             content_type.partition(";")[0].strip().lower() == MONITORS_TYPE,
             DOUBTS_HEADER in answer.headers,
@@ -111,61 +111,61 @@ class Upstream:
         )
 
     def listener(self) -> Upstream:
-        """Return a second client for this upstream, with its own connection for `wait_doubts`."""
+        """Return a second client for this upstream, with its own connection for `poll_rechecks`."""
         timeout_s = DOUBTS_WAIT_S + self._timeout_s
         return Upstream(
             self.url, self._agent, self._context, address=self._address, timeout_s=timeout_s
         )
 
-    async def wait_doubts(self) -> list[str]:
+    async def poll_rechecks(self) -> list[str]:
         """Long-poll for the ids of monitors that other agents see failing.
 
         The list is empty if the poll expires. Raises `UpstreamError`.
         """
-        answer = await self._ask("GET", {"Accept": DOUBTS_TYPE})
+        answer = await self._request("GET", {"Accept": DOUBTS_TYPE})
         try:
-            return read_doubts(answer.body)
+            return decode_recheck_ids(answer.body)
         except SourceError as error:
             raise UpstreamError(f"{self.name}: {error}", reached=True) from error
 
     async def post(self, body: bytes, *, rich: bool) -> None:
         """Post the statuses, and return once they are accepted. Raises `UpstreamError`."""
         content_type = MONITORS_TYPE if rich else "application/json"
-        await self._ask("POST", {"Content-Type": content_type}, body)
+        await self._request("POST", {"Content-Type": content_type}, body)
 
     async def aclose(self) -> None:
         """Close the connection."""
         await self._http.aclose()
 
-    async def _ask(
+    async def _request(
         self, method: str, headers: dict[str, str], body: bytes | None = None
-    ) -> HttpAnswer:
+    ) -> ClientResponse:
         """Send a request and return its successful response, or raise `UpstreamError`."""
-        await self._http.use(self._context())
+        await self._http.set_tls_context(self._context())
         timeout_s = self._timeout_s + MORE_S[min(self._timeouts, len(MORE_S) - 1)]
         try:
-            request = self._http.request(
+            request = self._http.build_request(
                 method,
                 self._place,
                 headers={**self._host, "X-Agent-Name": self._agent, **headers},
                 content=body,
                 server_name=self._server_name,
             )
-            answer = await self._http.ask(
+            answer = await self._http.send(
                 request, s_max=timeout_s, bytes_max=ANSWER_BYTES_MAX, may_repeat=True
             )
-        except TooLarge as failure:
+        except ResponseTooLarge as failure:
             self._timeouts = 0
             sentence = f"{self.name}: the answer is larger than {ANSWER_BYTES_MAX} bytes"
             raise UpstreamError(sentence, reached=True) from failure
         except HttpFailure as failure:
-            self._timeouts += isinstance(failure, TooSlow)
+            self._timeouts += isinstance(failure, ResponseTimeout)
             raise UpstreamError(f"{self.name}: {failure}") from failure
         self._timeouts = 0
         self._check(answer)
         return answer
 
-    def _check(self, answer: HttpAnswer) -> None:
+    def _check(self, answer: ClientResponse) -> None:
         if 200 <= answer.status <= 299:
             return
         said = bounded_message(answer.body[:1000].decode("utf-8", "replace")).rstrip(".")

@@ -5,22 +5,27 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from functools import partial
 
-from dnslb.cli.arguments import Arguments, split
+from dnslb.cli.arguments import Arguments, parse_arguments
 from dnslb.cli.help_pages import ADOPT
 from dnslb.cli.markers import (
     WORK_S_MAX,
-    act_on,
-    counted,
-    describe,
-    listed,
-    look_at,
-    means_all,
-    read_zone,
-    survey_markers,
-    take,
+    adopt_marker,
+    apply_to_zones,
+    describe_marker,
+    format_zone_count,
+    format_zone_list,
+    parse_zone_name,
+    read_configured_markers,
+    read_zone_marker,
+    wants_all_zones,
 )
 from dnslb.cli.options import ALL, FROM_OWNER
-from dnslb.cli.provider_access import ask, load, provider_of, with_provider
+from dnslb.cli.provider_access import (
+    load_command_config,
+    prompt_operator,
+    sole_provider_config_for,
+    with_provider,
+)
 from dnslb.errors import DnslbError
 
 USAGE = ADOPT.usage
@@ -31,12 +36,12 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
 
     Raises `DnslbError` if the marker is unreadable or the operator does not confirm.
     """
-    wanted = split(argv, (FROM_OWNER, ALL), USAGE)
-    if means_all(wanted, USAGE):
+    wanted = parse_arguments(argv, (FROM_OWNER, ALL), USAGE)
+    if wants_all_zones(wanted, USAGE):
         return _adopt_all(wanted, environ)
-    zone = read_zone(wanted.one_word("zone", USAGE))
-    config = provider_of(load(wanted.flags, environ), zone)
-    held = with_provider(config, partial(look_at, config, zone), limit_s=WORK_S_MAX)
+    zone = parse_zone_name(wanted.single_positional("zone", USAGE))
+    config = sole_provider_config_for(load_command_config(wanted.flags, environ), zone)
+    held = with_provider(config, partial(read_zone_marker, config, zone), limit_s=WORK_S_MAX)
     if held is None:
         print(
             f"{zone} has no ownership marker, so there is nothing to adopt: dnslb claims it "
@@ -45,7 +50,7 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
         return 0
     if isinstance(held, str):
         raise DnslbError(held)
-    print(describe(zone, held))
+    print(describe_marker(zone, held))
     if held.owner_id == config.owner_id:
         print(f"{zone} already has the owner id of this configuration: nothing to adopt.")
         return 0
@@ -56,10 +61,10 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
     )
     typed = wanted[FROM_OWNER]
     if typed is None:
-        typed = ask("To adopt the zone, type its current owner id", "--from OWNER")
+        typed = prompt_operator("To adopt the zone, type its current owner id", "--from OWNER")
     if typed != held.owner_id:
         raise DnslbError(f"{typed!r} is not the zone's current owner id; nothing was changed")
-    with_provider(config, lambda at, _: take(config, zone, held, at), limit_s=WORK_S_MAX)
+    with_provider(config, lambda at, _: adopt_marker(config, zone, held, at), limit_s=WORK_S_MAX)
     print(f"{zone} now belongs to {config.owner_id!r}.")
     print("A running dnslb claims the zone at its next retry; run 'dnslbctl sync' to retry now.")
     return 0
@@ -71,30 +76,30 @@ def _adopt_all(wanted: Arguments, environ: Mapping[str, str] | None) -> int:
     Returns 0 if no configured zone belongs to another owner afterwards, else 1. Raises
     `DnslbError`.
     """
-    config = load(wanted.flags, environ)
-    survey = survey_markers(config)
+    config = load_command_config(wanted.flags, environ)
+    survey = read_configured_markers(config)
     foreign = survey.with_owner(lambda owner: owner != config.owner_id)
     if not foreign:
         survey.require_complete()
-        print(f"No zone belongs to another owner id ({counted(survey.held)} checked).")
+        print(f"No zone belongs to another owner id ({format_zone_count(survey.held)} checked).")
         return 0
     owners = sorted({held.owner_id for held in foreign.values()})
     for owner in owners:
         zones = survey.with_owner(owner.__eq__)
-        print(f"Owner id {owner!r} holds {counted(zones)}: {listed(zones)}.")
+        print(f"Owner id {owner!r} holds {format_zone_count(zones)}: {format_zone_list(zones)}.")
     print(
         "First stop all instances with that owner id. A provider with fencing rejects their "
         "next write; others may let one more write through."
     )
     typed = wanted[FROM_OWNER]
     if typed is None:
-        typed = ask("Type the owner id whose zones you want to adopt", "--from OWNER")
+        typed = prompt_operator("Type the owner id whose zones you want to adopt", "--from OWNER")
     if typed not in owners:
         raise DnslbError(f"{typed!r} owns none of these zones; nothing was changed")
     theirs = survey.with_owner(typed.__eq__)
-    done = act_on(config, theirs, take)
+    done = apply_to_zones(config, theirs, adopt_marker)
     print(
-        f"Adopted {done} of {counted(theirs)} from {typed!r}; the new owner id is "
+        f"Adopted {done} of {format_zone_count(theirs)} from {typed!r}; the new owner id is "
         f"{config.owner_id!r}."
     )
     if left := len(foreign) - len(theirs):

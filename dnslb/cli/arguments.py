@@ -6,11 +6,11 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
-from dnslb.config.arguments import scan, spelling, unknown_flag_error
+from dnslb.config.arguments import format_flag, scan_arguments, unknown_flag_error
 from dnslb.config.config import FLAGS_BY_NAME
-from dnslb.config.errors import ConfigProblems, Findings, FromFlag, Problem, found
+from dnslb.config.errors import ConfigProblems, FromFlag, Problem, ProblemCollector, describe_found
 from dnslb.config.flag_types import Flag
-from dnslb.config.setting_values import Given, Values, read_value
+from dnslb.config.setting_values import RawValue, SettingValues, read_value
 from dnslb.errors import DnslbError
 
 T = TypeVar("T")
@@ -25,7 +25,7 @@ class Arguments:
     """The positional arguments."""
     flags: tuple[str, ...]
     """The daemon's flags as they were typed, to pass on to `load_config`."""
-    _values: Values
+    _values: SettingValues
     _times: Mapping[str, int]
     """How often each single-valued option was given, by name."""
     _unknown: tuple[Problem, ...]
@@ -33,29 +33,29 @@ class Arguments:
     def __getitem__(self, option: Flag[T]) -> T:
         return self._values[option]
 
-    def refuse_unknown(self) -> None:
+    def reject_unknown_flags(self) -> None:
         """Raise `ConfigProblems` for the unknown flags that ``leaves_mistakes`` let through."""
         if self._unknown:
             raise ConfigProblems(self._unknown)
 
-    def refuse_repeated(self) -> None:
+    def reject_repeated_options(self) -> None:
         """Raise `DnslbError` if a single-valued option was given more than once.
 
         Commands that write files call this instead of silently using one of the values.
         """
         for name, times in self._times.items():
             if times > 1:
-                raise DnslbError(f"{spelling(name)} is given {times} times; give it only once")
+                raise DnslbError(f"{format_flag(name)} is given {times} times; give it only once")
 
-    def one_word(self, what: str, usage: str) -> str:
+    def single_positional(self, what: str, usage: str) -> str:
         """Return the only positional argument. Raises `DnslbError` if there is not exactly one."""
         if len(self.words) != 1:
-            extra = found(self.words[1]) if self.words else "found nothing"
+            extra = describe_found(self.words[1]) if self.words else "found nothing"
             raise DnslbError(f"expected one {what}, {extra}; usage: {usage}")
         return self.words[0]
 
 
-def split(
+def parse_arguments(
     argv: Sequence[str],
     options: Options,
     usage: str,
@@ -68,15 +68,15 @@ def split(
 
     With ``of_daemon``, the daemon's flags are accepted too. With ``leaves_mistakes``, positional
     arguments are passed on with those flags so that `load_config` reports them, and unknown flags
-    are left to `Arguments.refuse_unknown`. With ``takes_empty``, ``--option=`` selects the default,
-    for compatibility. Raises `DnslbError` for invalid arguments.
+    are left to `Arguments.reject_unknown_flags`. With ``takes_empty``, ``--option=`` selects the
+    default, for compatibility. Raises `DnslbError` for invalid arguments.
     """
     own = {option.name: option for option in options}
     known = {**FLAGS_BY_NAME, **own} if of_daemon else own
     words, flags = list[str](), list[str]()
     unknown: list[Problem] = []
     texts: dict[str, list[str]] = {}
-    for argument in scan(argv, known):
+    for argument in scan_arguments(argv, known):
         if argument.name in own:
             if argument.value == "" and takes_empty:
                 continue
@@ -91,9 +91,9 @@ def split(
             unknown.append(Problem("command line", unknown_flag_error(argument, known)))
         else:
             raise DnslbError(unknown_flag_error(argument, known, f"; usage: {usage}"))
-    values, findings = Values(), Findings()
+    values, findings = SettingValues(), ProblemCollector()
     for name, given in texts.items():
-        read_value(own[name], Given(tuple(given), FromFlag(name)), values, {}, findings)
+        read_value(own[name], RawValue(tuple(given), FromFlag(name)), values, {}, findings)
     findings.raise_if_fatal()
     times = {name: len(given) for name, given in texts.items() if own[name].kind.split is None}
     return Arguments(tuple(words), tuple(flags), values, times, tuple(unknown))

@@ -7,12 +7,12 @@ from typing import TypeVar
 
 import trio
 
-from dnslb.errors import DnslbError, leaves_of
+from dnslb.errors import DnslbError, leaf_exceptions
 
 T = TypeVar("T")
 
 
-def run_verb(work: Callable[[], Awaitable[T]]) -> T:
+def run_async(work: Callable[[], Awaitable[T]]) -> T:
     """Run ``work`` under trio, and unwrap exception groups that hold only expected errors.
 
     A `KeyboardInterrupt` in the group is raised on its own. If all exceptions are `DnslbError` or
@@ -21,7 +21,7 @@ def run_verb(work: Callable[[], Awaitable[T]]) -> T:
     try:
         return trio.run(work)
     except BaseExceptionGroup as group:
-        leaves = list(leaves_of(group))
+        leaves = list(leaf_exceptions(group))
         if any(isinstance(leaf, KeyboardInterrupt) for leaf in leaves):
             raise KeyboardInterrupt from group
         if all(isinstance(leaf, DnslbError | BrokenPipeError) for leaf in leaves):

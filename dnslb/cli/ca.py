@@ -27,14 +27,14 @@ from dnslb.errors import DnslbError, LocalError
 from dnslb.net.file_access import read_file
 from dnslb.net.tls import INSTANCE_PREFIX, ROLE_PREFIX
 
-BEGUN_S = 3600.0
+BACKDATE_S = 3600.0
 """Certificates are backdated by this many seconds to tolerate clock skew."""
 FILE_BYTES_MAX = 65_536
 
 PrivateKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
 
 
-class Files(NamedTuple):
+class CertificateFiles(NamedTuple):
     """The paths of a certificate and its key, and the certificate's expiry time (UTC)."""
 
     cert: Path
@@ -42,7 +42,7 @@ class Files(NamedTuple):
     ends: datetime
 
 
-class Pair(NamedTuple):
+class PemKeyPair(NamedTuple):
     """A certificate and its key in PEM format, and the certificate's expiry time (UTC)."""
 
     cert: bytes
@@ -62,12 +62,12 @@ class CertificateRequest:
     """The lifetime in days. None means `DAYS`, capped at the CA's own expiry."""
 
 
-def make_authority(directory: Path, days: int, wall_s: float) -> Files:
+def create_ca(directory: Path, days: int, wall_s: float) -> CertificateFiles:
     """Create a CA in ``directory``, and the directory if needed.
 
     Raises `DnslbError` if it already has a CA or cannot be written.
     """
-    files = _files(directory, "ca", _end(wall_s, days))
+    files = _files(directory, "ca", _expiry(wall_s, days))
     _refuse_to_overwrite(files, "to create another CA, choose another directory with --dir")
     key = ec.generate_private_key(ec.SECP256R1())
     serial = x509.random_serial_number()
@@ -75,10 +75,10 @@ def make_authority(directory: Path, days: int, wall_s: float) -> Files:
     name = _common_name(f"dnslb CA {serial:x}"[:17])
     skid = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
     certificate = (
-        _builder(name, name, serial, wall_s, files.ends)
+        _certificate_builder(name, name, serial, wall_s, files.ends)
         .public_key(key.public_key())
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
-        .add_extension(_usage(signs_certificates=True), critical=True)
+        .add_extension(_key_usage(signs_certificates=True), critical=True)
         .add_extension(skid, critical=False)
         .sign(key, hashes.SHA256())
     )
@@ -90,8 +90,8 @@ def make_authority(directory: Path, days: int, wall_s: float) -> Files:
     return files
 
 
-class Authority:
-    """An existing CA that issues certificates, loaded from the files of `make_authority`.
+class CertificateAuthority:
+    """An existing CA that issues certificates, loaded from the files of `create_ca`.
 
     The constructor raises `DnslbError` if the CA is missing, invalid or expired.
     """
@@ -106,7 +106,7 @@ class Authority:
         self._key = _load_key(key)
         if self._key.public_key() != self._certificate.public_key():
             raise DnslbError(f"{key} does not match {cert}")
-        if not _may_sign(self._certificate):
+        if not _is_ca(self._certificate):
             raise DnslbError(f"{cert} is not a CA certificate")
         self._ends = self._certificate.not_valid_after_utc
         if self._ends.timestamp() <= wall_s:
@@ -117,21 +117,21 @@ class Authority:
         """The CA's certificate in PEM format."""
         return self._certificate.public_bytes(serialization.Encoding.PEM)
 
-    def issue(self, request: CertificateRequest) -> Files:
+    def issue_to_files(self, request: CertificateRequest) -> CertificateFiles:
         """Issue a certificate, and write it and its key to ``NAME.crt`` and ``NAME.key``.
 
         Raises `DnslbError` if either file exists.
         """
-        files = _files(self._directory, request.name, self._ends_of(request))
+        files = _files(self._directory, request.name, self._expiry_for(request))
         _refuse_to_overwrite(
             files,
             "to renew it, move the old certificate and key away; otherwise choose another name",
         )
-        _write_pair(files, self.make(request))
+        _write_pair(files, self.issue_in_memory(request))
         return files
 
-    def _ends_of(self, request: CertificateRequest) -> datetime:
-        ends = _end(self._wall_s, request.days or DAYS)
+    def _expiry_for(self, request: CertificateRequest) -> datetime:
+        ends = _expiry(self._wall_s, request.days or DAYS)
         if ends > self._ends:
             if request.days is not None:
                 raise DnslbError(
@@ -141,23 +141,25 @@ class Authority:
             ends = self._ends
         return ends
 
-    def make(self, request: CertificateRequest) -> Pair:
+    def issue_in_memory(self, request: CertificateRequest) -> PemKeyPair:
         """Issue a certificate with a new key, without writing any file.
 
         Raises `DnslbError` if the requested lifetime exceeds the CA's.
         """
-        ends = self._ends_of(request)
+        ends = self._expiry_for(request)
         key = ec.generate_private_key(ec.SECP256R1())
         serial = x509.random_serial_number()
         builder = (
-            _builder(
+            _certificate_builder(
                 _common_name(request.name), self._certificate.subject, serial, self._wall_s, ends
             )
             .public_key(key.public_key())
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
-            .add_extension(_usage(signs_certificates=False), critical=True)
-            .add_extension(x509.ExtendedKeyUsage(_purposes(request.role)), critical=False)
-            .add_extension(x509.SubjectAlternativeName(_names(request)), critical=False)
+            .add_extension(_key_usage(signs_certificates=False), critical=True)
+            .add_extension(
+                x509.ExtendedKeyUsage(_extended_key_usages(request.role)), critical=False
+            )
+            .add_extension(x509.SubjectAlternativeName(_subject_alt_names(request)), critical=False)
             .add_extension(
                 x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False
             )
@@ -178,7 +180,7 @@ def have_same_subject(one: bytes, other: bytes) -> bool:
     return len(subjects) == 1
 
 
-def _builder(
+def _certificate_builder(
     subject: x509.Name, issuer: x509.Name, serial: int, wall_s: float, ends: datetime
 ) -> x509.CertificateBuilder:
     return (
@@ -186,12 +188,12 @@ def _builder(
         .subject_name(subject)
         .issuer_name(issuer)
         .serial_number(serial)
-        .not_valid_before(datetime.fromtimestamp(wall_s - BEGUN_S, UTC))
+        .not_valid_before(datetime.fromtimestamp(wall_s - BACKDATE_S, UTC))
         .not_valid_after(ends)
     )
 
 
-def _end(wall_s: float, days: int) -> datetime:
+def _expiry(wall_s: float, days: int) -> datetime:
     return datetime.fromtimestamp(int(wall_s), UTC) + timedelta(days=days)
 
 
@@ -199,7 +201,7 @@ def _common_name(text: str) -> x509.Name:
     return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, text)])
 
 
-def _names(request: CertificateRequest) -> list[x509.GeneralName]:
+def _subject_alt_names(request: CertificateRequest) -> list[x509.GeneralName]:
     names: list[x509.GeneralName] = []
     for host in dict.fromkeys(request.hosts):
         try:
@@ -212,14 +214,14 @@ def _names(request: CertificateRequest) -> list[x509.GeneralName]:
     return names
 
 
-def _purposes(role: Role) -> list[x509.ObjectIdentifier]:
+def _extended_key_usages(role: Role) -> list[x509.ObjectIdentifier]:
     # Members connect to each other, so they need server and client usage; other roles are only
     # clients.
     serves = [ExtendedKeyUsageOID.SERVER_AUTH] if role == "member" else []
     return [*serves, ExtendedKeyUsageOID.CLIENT_AUTH]
 
 
-def _usage(*, signs_certificates: bool) -> x509.KeyUsage:
+def _key_usage(*, signs_certificates: bool) -> x509.KeyUsage:
     return x509.KeyUsage(
         digital_signature=not signs_certificates,
         key_cert_sign=signs_certificates,
@@ -241,7 +243,7 @@ def _authority_key(issuer: x509.Certificate) -> x509.AuthorityKeyIdentifier:
     return x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(skid)
 
 
-def _may_sign(certificate: x509.Certificate) -> bool:
+def _is_ca(certificate: x509.Certificate) -> bool:
     try:
         extensions = certificate.extensions
         return extensions.get_extension_for_class(x509.BasicConstraints).value.ca
@@ -252,8 +254,8 @@ def _may_sign(certificate: x509.Certificate) -> bool:
 # --------------------------------------------------------------------------------------- files
 
 
-def _files(directory: Path, stem: str, ends: datetime) -> Files:
-    return Files(directory / f"{stem}.crt", directory / f"{stem}.key", ends)
+def _files(directory: Path, stem: str, ends: datetime) -> CertificateFiles:
+    return CertificateFiles(directory / f"{stem}.crt", directory / f"{stem}.key", ends)
 
 
 def _load_certificate(path: Path) -> x509.Certificate:
@@ -288,27 +290,27 @@ def _read(path: Path) -> bytes:
     return content
 
 
-def _refuse_to_overwrite(files: Files, instead: str) -> None:
+def _refuse_to_overwrite(files: CertificateFiles, instead: str) -> None:
     for path in (files.cert, files.key):
         if path.exists() or path.is_symlink():
             raise DnslbError(f"{path} already exists; {instead}")
 
 
-def _to_pair(certificate: x509.Certificate, key: PrivateKey, ends: datetime) -> Pair:
+def _to_pair(certificate: x509.Certificate, key: PrivateKey, ends: datetime) -> PemKeyPair:
     key_bytes = key.private_bytes(
         serialization.Encoding.PEM,
         serialization.PrivateFormat.PKCS8,
         serialization.NoEncryption(),
     )
     cert_bytes = certificate.public_bytes(serialization.Encoding.PEM)
-    return Pair(cert_bytes, key_bytes, ends)
+    return PemKeyPair(cert_bytes, key_bytes, ends)
 
 
-def _write_pair(files: Files, pair: Pair) -> None:
-    write_new(((files.key, pair.key, 0o600), (files.cert, pair.cert, 0o644)))
+def _write_pair(files: CertificateFiles, pair: PemKeyPair) -> None:
+    create_files_exclusively(((files.key, pair.key, 0o600), (files.cert, pair.cert, 0o644)))
 
 
-def write_new(contents: Sequence[tuple[Path, bytes, int]]) -> None:
+def create_files_exclusively(contents: Sequence[tuple[Path, bytes, int]]) -> None:
     """Create all of the files, given as (path, content, mode), or none of them.
 
     Raises `LocalError` if one cannot be written or already exists.

@@ -12,7 +12,7 @@ from typing import Any
 
 from dnslb.cli.help_index import PAGES, find_page, subcommands, top_level_pages
 from dnslb.cli.help_pages import COMPLETION
-from dnslb.config.arguments import scan, spelling
+from dnslb.config.arguments import format_flag, scan_arguments
 from dnslb.config.flag_types import PATH, Flag
 from dnslb.config.help_page import HelpPage
 from dnslb.errors import DnslbError
@@ -143,11 +143,11 @@ def _offered(before: Sequence[str], word: str) -> Mapping[str, str]:
     page, rest = find_page(before or ["run"])
     if page is None:
         return {}
-    given = list(scan(rest, page.flags))
+    given = list(scan_arguments(rest, page.flags))
     if given and (flag := given[-1].flag) is not None and given[-1].value is None:
         return _values(flag, "")
     if word.startswith("-") and "=" in word:
-        [current] = scan([word], page.flags)
+        [current] = scan_arguments([word], page.flags)
         return _values(current.flag, word.partition("=")[0] + "=") if current.flag else {}
     if word.startswith("-"):
         return _flags(page, word)
@@ -160,7 +160,7 @@ def _offered(before: Sequence[str], word: str) -> Mapping[str, str]:
 
 def _flags(page: HelpPage, word: str) -> dict[str, str]:
     """Return the flags of a command, with a single dash if ``word`` was typed that way."""
-    offered = {spelling(name): flag.meaning.splitlines()[0] for name, flag in page.flags.items()}
+    offered = {format_flag(name): flag.meaning.splitlines()[0] for name, flag in page.flags.items()}
     offered["--help"] = "show the help"
     if word == "-" or word.startswith("--"):
         return offered

@@ -10,10 +10,10 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from dnslb.cli.arguments import split
+from dnslb.cli.arguments import parse_arguments
 from dnslb.cli.help_pages import CONFIG_CONVERT
 from dnslb.cli.options import CONVERT_OWNER_ID, OUTPUT
-from dnslb.config.errors import ConfigProblems, Problem, found
+from dnslb.config.errors import ConfigProblems, Problem, describe_found
 from dnslb.config.legacy.convert import convert
 from dnslb.config.legacy.yaml_nodes import read_yaml
 from dnslb.errors import DnslbError
@@ -25,10 +25,10 @@ def run(argv: Sequence[str]) -> int:
     """Run ``dnslb config convert``, and return 0. Raises `DnslbError` on failure."""
     verb, *rest = argv or [""]
     if verb != "convert":
-        raise DnslbError(f"expected config convert, {found(verb)}; usage: {USAGE}")
-    given = split(rest, (OUTPUT, CONVERT_OWNER_ID), USAGE, of_daemon=False)
-    given.refuse_repeated()
-    file = read_yaml(given.one_word("file", USAGE))
+        raise DnslbError(f"expected config convert, {describe_found(verb)}; usage: {USAGE}")
+    given = parse_arguments(rest, (OUTPUT, CONVERT_OWNER_ID), USAGE, of_daemon=False)
+    given.reject_repeated_options()
+    file = read_yaml(given.single_positional("file", USAGE))
     if isinstance(file, Problem):
         raise ConfigProblems((file,))
     conversion = convert(file, given[CONVERT_OWNER_ID])

@@ -16,21 +16,21 @@ from dnslb.api.codec import BODY_BYTES_MAX
 from dnslb.api.version import PREFIX
 from dnslb.errors import CommandRefused, LocalError
 
-ASK_S_MAX = 40.0
+REQUEST_TIMEOUT_S = 40.0
 
 
-class NotRunning(LocalError):
+class DaemonNotRunning(LocalError):
     """No daemon is listening on the control socket."""
 
 
-class Answer(NamedTuple):
+class ControlResponse(NamedTuple):
     """A control API response: the decoded JSON body, and the headers with lower-case names."""
 
     value: Any
     headers: Mapping[str, str]
 
 
-async def ask(socket: Path, path: str, body: object = None) -> Answer:
+async def call_control_api(socket: Path, path: str, body: object = None) -> ControlResponse:
     """Send a GET request to the control API, or a POST request if there is a ``body``.
 
     Raises `CommandRefused` with the daemon's message if it rejects the request, and `LocalError` if
@@ -41,7 +41,7 @@ async def ask(socket: Path, path: str, body: object = None) -> Answer:
     head = f"{method} {PREFIX}{path} HTTP/1.0\r\nHost: dnslb\r\nContent-Length: {len(data)}\r\n"
     answer = bytearray()
     try:
-        with trio.fail_after(ASK_S_MAX):
+        with trio.fail_after(REQUEST_TIMEOUT_S):
             async with await trio.open_unix_socket(str(socket)) as stream:
                 await stream.send_all(head.encode() + b"\r\n" + data)
                 async for part in stream:
@@ -53,15 +53,17 @@ async def ask(socket: Path, path: str, body: object = None) -> Answer:
             f"permission denied for {socket}: use sudo, or join the group set by --control-group"
         ) from error
     except (FileNotFoundError, ConnectionRefusedError) as error:
-        raise NotRunning(f"dnslb is not running at {socket}") from error
+        raise DaemonNotRunning(f"dnslb is not running at {socket}") from error
     except trio.TooSlowError as error:
-        raise LocalError(f"dnslb at {socket} did not respond within {ASK_S_MAX:g} s") from error
+        raise LocalError(
+            f"dnslb at {socket} did not respond within {REQUEST_TIMEOUT_S:g} s"
+        ) from error
     except (OSError, trio.BrokenResourceError) as error:
         raise LocalError(f"the connection to dnslb at {socket} failed: {error}") from error
-    return _read(bytes(answer), socket)
+    return _parse_response(bytes(answer), socket)
 
 
-def _read(answer: bytes, socket: Path) -> Answer:
+def _parse_response(answer: bytes, socket: Path) -> ControlResponse:
     top, _, content = answer.partition(b"\r\n\r\n")
     status, *lines = top.decode("latin-1").split("\r\n")
     pairs = (line.partition(":") for line in lines)
@@ -72,4 +74,4 @@ def _read(answer: bytes, socket: Path) -> Answer:
         raise LocalError(f"dnslb at {socket} sent an incomplete response") from error
     if status.split(" ")[1:2] != ["200"]:
         raise CommandRefused(str(value.get("error") or " ".join(value["sentences"])))
-    return Answer(value, headers)
+    return ControlResponse(value, headers)

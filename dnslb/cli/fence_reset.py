@@ -5,24 +5,29 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from functools import partial
 
-from dnslb.cli.arguments import Arguments, split
+from dnslb.cli.arguments import Arguments, parse_arguments
 from dnslb.cli.help_pages import FENCE_RESET
 from dnslb.cli.markers import (
     WORK_S_MAX,
-    act_on,
-    counted,
-    describe,
-    listed,
-    look_at,
-    means_all,
-    read_zone,
-    reset,
-    survey_markers,
+    apply_to_zones,
+    describe_marker,
+    format_zone_count,
+    format_zone_list,
+    parse_zone_name,
+    read_configured_markers,
+    read_zone_marker,
+    remove_marker,
+    wants_all_zones,
 )
 from dnslb.cli.options import ALL, YES
-from dnslb.cli.provider_access import ask, load, provider_of, with_provider
+from dnslb.cli.provider_access import (
+    load_command_config,
+    prompt_operator,
+    sole_provider_config_for,
+    with_provider,
+)
 from dnslb.errors import DnslbError, InvalidValue
-from dnslb.model.names import to_shown_name
+from dnslb.model.names import to_qualified_name
 
 USAGE = FENCE_RESET.usage
 AFTER_RESET = (
@@ -39,22 +44,22 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
     """
     if argv[:1] != ["reset"]:
         raise DnslbError(f"expected fence reset; usage: {USAGE}")
-    wanted = split(argv[1:], (YES, ALL), USAGE)
-    if means_all(wanted, USAGE):
+    wanted = parse_arguments(argv[1:], (YES, ALL), USAGE)
+    if wants_all_zones(wanted, USAGE):
         return _reset_all(wanted, environ)
-    zone = read_zone(wanted.one_word("zone", USAGE))
-    config = provider_of(load(wanted.flags, environ), zone)
-    held = with_provider(config, partial(look_at, config, zone), limit_s=WORK_S_MAX)
+    zone = parse_zone_name(wanted.single_positional("zone", USAGE))
+    config = sole_provider_config_for(load_command_config(wanted.flags, environ), zone)
+    held = with_provider(config, partial(read_zone_marker, config, zone), limit_s=WORK_S_MAX)
     if held is None:
         print(f"{zone} has no ownership marker: there is nothing to reset.")
         return 0
-    print(held if isinstance(held, str) else describe(zone, held))
+    print(held if isinstance(held, str) else describe_marker(zone, held))
     print(AFTER_RESET.format(f"{zone} is"))
     if not wanted[YES]:
-        typed = ask("To remove the marker, type the name of the zone", "--yes")
-        if not _is_called(typed, zone):
+        typed = prompt_operator("To remove the marker, type the name of the zone", "--yes")
+        if not _names_zone(typed, zone):
             raise DnslbError(f"{typed!r} is not {zone}; nothing was changed")
-    with_provider(config, lambda at, _: reset(config, zone, held, at), limit_s=WORK_S_MAX)
+    with_provider(config, lambda at, _: remove_marker(config, zone, held, at), limit_s=WORK_S_MAX)
     print(f"Removed the ownership marker of {zone}.")
     return 0
 
@@ -64,31 +69,36 @@ def _reset_all(wanted: Arguments, environ: Mapping[str, str] | None) -> int:
 
     Returns 0 if all were removed, else 1. Raises `DnslbError` if the operator does not confirm.
     """
-    config = load(wanted.flags, environ)
-    survey = survey_markers(config)
+    config = load_command_config(wanted.flags, environ)
+    survey = read_configured_markers(config)
     if foreign := survey.with_owner(lambda owner: owner != config.owner_id):
-        print(f"Skipping {counted(foreign)} with another owner id: {listed(foreign)}.")
+        print(
+            f"Skipping {format_zone_count(foreign)} with another owner id: "
+            f"{format_zone_list(foreign)}."
+        )
     ours = survey.with_owner(lambda owner: owner == config.owner_id)
     if not ours:
         survey.require_complete()
         print(
-            f"No zone has a marker with our owner id ({counted(survey.held)} checked): there is "
-            "nothing to reset."
+            f"No zone has a marker with our owner id ({format_zone_count(survey.held)} "
+            "checked): there is nothing to reset."
         )
         return 0
-    print(f"{counted(ours)} with our ownership marker: {listed(ours)}.")
+    print(f"{format_zone_count(ours)} with our ownership marker: {format_zone_list(ours)}.")
     print(AFTER_RESET.format("a zone is"))
     if not wanted[YES]:
-        typed = ask(f"To remove the markers, type the number of zones ({len(ours)})", "--yes")
+        typed = prompt_operator(
+            f"To remove the markers, type the number of zones ({len(ours)})", "--yes"
+        )
         if typed != str(len(ours)):
             raise DnslbError(f"{typed!r} is not {len(ours)}; nothing was changed")
-    done = act_on(config, ours, reset)
-    print(f"Removed the ownership marker from {done} of {counted(ours)}.")
+    done = apply_to_zones(config, ours, remove_marker)
+    print(f"Removed the ownership marker from {done} of {format_zone_count(ours)}.")
     return int(bool(survey.troubles) or done < len(ours))
 
 
-def _is_called(typed: str, zone: str) -> bool:
+def _names_zone(typed: str, zone: str) -> bool:
     try:
-        return to_shown_name(typed) == zone
+        return to_qualified_name(typed) == zone
     except InvalidValue:
         return False

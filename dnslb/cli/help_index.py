@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from dnslb.agent.options import HELP_PAGE as AGENT
 from dnslb.cli import help_pages as pages
-from dnslb.config.arguments import scan
+from dnslb.config.arguments import scan_arguments
 from dnslb.config.help_page import DAEMON_FLAGS_NOTE, HelpPage, two_columns
 from dnslb.config.reference import help_lines
 
@@ -78,7 +78,7 @@ def requested_help(argv: Sequence[str]) -> str | None:
         return None
     if page is pages.RUN:
         # The value of a flag, such as a password, may be "-h".
-        has_flag = any(one.name in ("h", "help") for one in scan(rest, page.flags))
+        has_flag = any(one.name in ("h", "help") for one in scan_arguments(rest, page.flags))
     else:
         has_flag = any(word in ("-h", "-help", "--help") for word in rest)
     # After a subcommand, "help" may be the name of a certificate, host or zone.

@@ -14,7 +14,7 @@ import sys
 from collections.abc import Callable, Sequence
 
 from dnslb import __version__
-from dnslb.config.errors import ConfigProblems, found, similar
+from dnslb.config.errors import ConfigProblems, describe_found, typo_hint
 from dnslb.errors import DnslbError
 
 GC_THRESHOLDS = (10_000, 2, 100)
@@ -23,7 +23,7 @@ GC_THRESHOLDS = (10_000, 2, 100)
 With Python's defaults, a change to 10,000 zones triggers full collections that stall the event loop
 for 0.2 s or more.
 """
-SWITCH_S = 0.001
+THREAD_SWITCH_INTERVAL_S = 0.001
 """The interpreter's thread switch interval, in seconds.
 
 A thread may wait this long for the GIL after each system call; with the default of 5 ms, replacing
@@ -34,11 +34,11 @@ a zone file took 0.1 s while the event loop was busy.
 def cli() -> None:
     """Run the ``dnslb`` console script, and exit with the command's exit code."""
     if os.getpid() == 1:
-        from dnslb.cli.pid1 import stay_behind  # noqa: PLC0415 - lazy: in containers alone
+        from dnslb.cli.pid1 import fork_and_act_as_init  # noqa: PLC0415 - lazy: in containers alone
 
-        stay_behind()
+        fork_and_act_as_init()
     gc.set_threshold(*GC_THRESHOLDS)
-    sys.setswitchinterval(SWITCH_S)
+    sys.setswitchinterval(THREAD_SWITCH_INTERVAL_S)
     sys.exit(run(sys.argv[1:]))
 
 
@@ -47,7 +47,7 @@ _VERSION = ("-version", "--version", "version")
 _OUTPUT_LOST = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO)
 
 
-VERBS = {
+COMMAND_MODULES = {
     "run": None,
     "init": "dnslb.cli.init.main",
     "check": "dnslb.cli.check.main",
@@ -136,14 +136,14 @@ def _dispatch(argv: list[str]) -> int:
         return 0
     if not first or first.startswith("-"):
         return _run_daemon(argv)
-    if first not in VERBS:
-        hint = similar(first, VERBS) or (
+    if first not in COMMAND_MODULES:
+        hint = typo_hint(first, COMMAND_MODULES) or (
             "; see 'dnslb --help', or use dnslbctl to inspect or control a running daemon"
         )
         if first.endswith(".toml"):
             hint = f"; to run the daemon with that file: dnslb run --config {first}"
-        raise DnslbError(f"expected a command, {found(first)}{hint}")
-    module = VERBS[first]
+        raise DnslbError(f"expected a command, {describe_found(first)}{hint}")
+    module = COMMAND_MODULES[first]
     return _run_daemon(argv[1:]) if module is None else _load(module)(argv[1:])
 
 

@@ -13,22 +13,22 @@ from functools import partial
 
 from dnslb.cli.arguments import Arguments
 from dnslb.cli.options import ALL
-from dnslb.cli.provider_access import each_provider, with_provider
+from dnslb.cli.provider_access import provider_configs, with_provider
 from dnslb.config.config import Config
-from dnslb.daemon.publish.provider_bundle import Publication
+from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.errors import DnslbError, InvalidValue, ProviderConflict, ProviderError, ProviderRefusal
 from dnslb.model.lease import NOBODYS_EPOCH, FencingToken, Takeover
-from dnslb.model.names import marker_name, plain_name, to_shown_name
+from dnslb.model.names import marker_name, plain_name, to_qualified_name
 from dnslb.net.clock import Clock
 from dnslb.ports import Fence
 
-Found = FencingToken | str | None
+MarkerReadResult = FencingToken | str | None
 """The result of reading a marker: its token, an error message if the record is malformed, or None
 if there is no marker.
 """
 
 
-def fence_of(config: Config, publication: Publication) -> Fence:
+def require_fence(config: Config, publication: ProviderBundle) -> Fence:
     """Return the provider's `Fence`.
 
     Raises `DnslbError` if the provider uses no ownership markers.
@@ -41,7 +41,7 @@ def fence_of(config: Config, publication: Publication) -> Fence:
     return publication.fence
 
 
-async def read(fence: Fence, zone: str) -> Found:
+async def read_marker(fence: Fence, zone: str) -> MarkerReadResult:
     """Read a zone's ownership marker.
 
     Return the error message if the provider rejects it.
@@ -52,19 +52,23 @@ async def read(fence: Fence, zone: str) -> Found:
         return str(refusal)
 
 
-async def take(config: Config, zone: str, held: Found, publication: Publication) -> None:
+async def adopt_marker(
+    config: Config, zone: str, held: MarkerReadResult, publication: ProviderBundle
+) -> None:
     """Replace the marker ``held`` with one that any instance with our owner id can claim."""
     assert isinstance(held, FencingToken)
     token = FencingToken(config.owner_id or "", NOBODYS_EPOCH, 0, secrets.token_hex(8))
-    await fence_of(config, publication).take(zone, token, Takeover(held.owner_id))
+    await require_fence(config, publication).take(zone, token, Takeover(held.owner_id))
 
 
-async def reset(config: Config, zone: str, shown: Found, publication: Publication) -> None:
+async def remove_marker(
+    config: Config, zone: str, shown: MarkerReadResult, publication: ProviderBundle
+) -> None:
     """Remove a zone's marker, unless it has changed since it was ``shown`` to the operator."""
-    fence = fence_of(config, publication)
+    fence = require_fence(config, publication)
     if isinstance(shown, FencingToken):
         await fence.reset(zone, only=shown)
-    elif await read(fence, zone) == shown:
+    elif await read_marker(fence, zone) == shown:
         await fence.reset(zone)
     else:
         raise ProviderConflict(f"the marker changed after it was shown; {zone} was not modified")
@@ -80,10 +84,10 @@ ZONE_S_MAX = 15.0
 AutoDNS needs about four API calls per zone, and commands are limited to one call every two seconds.
 """
 _SHOWN_MAX = 20
-Act = Callable[[Config, str, FencingToken, Publication], Awaitable[None]]
+MarkerAction = Callable[[Config, str, FencingToken, ProviderBundle], Awaitable[None]]
 
 
-class Survey:
+class ZoneMarkers:
     """The ownership markers of the configured zones."""
 
     def __init__(self) -> None:
@@ -105,22 +109,26 @@ class Survey:
             raise DnslbError("not all markers could be read; nothing was changed")
 
 
-def survey_markers(config: Config) -> Survey:
+def read_configured_markers(config: Config) -> ZoneMarkers:
     """Read the markers of all zones that contain a configured name, and print any read errors."""
     if not config.loadbalancers:
         raise DnslbError("no load balancer is configured, so there are no zones to check")
-    survey = Survey()
-    for one in each_provider(config):
+    survey = ZoneMarkers()
+    for one in provider_configs(config):
         if names := [lb.name for lb in one.loadbalancers]:
-            look = partial(look_at_all, one, names, survey)
+            look = partial(collect_markers, one, names, survey)
             with_provider(one, look, limit_s=_limit_s(names))
     for sentence in survey.troubles:
         print(sentence)
     return survey
 
 
-async def look_at_all(
-    config: Config, names: Sequence[str], survey: Survey, publication: Publication, clock: Clock
+async def collect_markers(
+    config: Config,
+    names: Sequence[str],
+    survey: ZoneMarkers,
+    publication: ProviderBundle,
+    clock: Clock,
 ) -> None:
     """Add the markers of the zones that contain ``names`` to ``survey``.
 
@@ -128,7 +136,7 @@ async def look_at_all(
     """
     if config.provider_name and publication.fence is None:
         return  # Another provider may use markers.
-    fence = fence_of(config, publication)
+    fence = require_fence(config, publication)
     seen: set[str] = set()
     for name in names:
         subject = name
@@ -143,10 +151,12 @@ async def look_at_all(
             survey.troubles.append(f"{subject}: {error}")
 
 
-def act_on(config: Config, zones: Mapping[str, FencingToken], act: Act) -> int:
+def apply_to_zones(config: Config, zones: Mapping[str, FencingToken], act: MarkerAction) -> int:
     """Apply ``act`` to each zone, print any failures, and return the number of successes."""
 
-    async def each(own: Mapping[str, FencingToken], publication: Publication, clock: Clock) -> int:
+    async def each(
+        own: Mapping[str, FencingToken], publication: ProviderBundle, clock: Clock
+    ) -> int:
         done = 0
         for zone, held in own.items():
             try:
@@ -157,8 +167,8 @@ def act_on(config: Config, zones: Mapping[str, FencingToken], act: Act) -> int:
         return done
 
     done = 0
-    for one in each_provider(config):
-        if own := {zone: held for zone, held in zones.items() if config.is_kept_by(zone, one)}:
+    for one in provider_configs(config):
+        if own := {zone: held for zone, held in zones.items() if config.is_served_by(zone, one)}:
             done += with_provider(one, partial(each, own), limit_s=_limit_s(own))
     return done
 
@@ -167,11 +177,11 @@ def _limit_s(many: Collection[str]) -> float:
     return S_MAX + ZONE_S_MAX * len(many)
 
 
-def counted(zones: Collection[str]) -> str:
+def format_zone_count(zones: Collection[str]) -> str:
     return f"{len(zones)} zone{'' if len(zones) == 1 else 's'}"
 
 
-def listed(zones: Collection[str]) -> str:
+def format_zone_list(zones: Collection[str]) -> str:
     shown = sorted(zones)[:_SHOWN_MAX]
     more = len(zones) - len(shown)
     return ", ".join(shown) + (f" and {more} more" if more else "")
@@ -180,17 +190,19 @@ def listed(zones: Collection[str]) -> str:
 WORK_S_MAX = 60.0
 
 
-async def look_at(config: Config, zone: str, publication: Publication, clock: Clock) -> Found:
+async def read_zone_marker(
+    config: Config, zone: str, publication: ProviderBundle, clock: Clock
+) -> MarkerReadResult:
     """Read the marker of one zone. Raises `DnslbError` if the provider has no such zone."""
-    fence = fence_of(config, publication)
+    fence = require_fence(config, publication)
     served = await publication.provider.find_zone(zone)
     if served != zone:
         where = f"that name is in the zone {served}" if served else "no zone contains that name"
         raise DnslbError(f"{zone} is not a zone at the provider: {where}; nothing was changed")
-    return await read(fence, zone)
+    return await read_marker(fence, zone)
 
 
-def means_all(wanted: Arguments, usage: str) -> bool:
+def wants_all_zones(wanted: Arguments, usage: str) -> bool:
     """Return whether ``--all`` was given. Raises `DnslbError` if a zone was given as well."""
     if not wanted[ALL]:
         return False
@@ -199,14 +211,14 @@ def means_all(wanted: Arguments, usage: str) -> bool:
     return True
 
 
-def read_zone(text: str) -> str:
+def parse_zone_name(text: str) -> str:
     try:
-        return to_shown_name(text)
+        return to_qualified_name(text)
     except InvalidValue as error:
         raise DnslbError(str(error)) from error
 
 
-def describe(zone: str, held: FencingToken) -> str:
+def describe_marker(zone: str, held: FencingToken) -> str:
     return (
         f"The ownership marker of {zone} (TXT {marker_name(plain_name(zone))}) has owner id "
         f"{held.owner_id!r}, epoch {held.epoch}, term {held.term}."

@@ -7,9 +7,9 @@ import sys
 from collections.abc import Sequence
 
 from dnslb.cli.help_pages import NOTIFY_TEST
-from dnslb.cli.provider_access import load_given
+from dnslb.cli.provider_access import load_required_config
 from dnslb.config.config import Config
-from dnslb.config.errors import found
+from dnslb.config.errors import describe_found
 from dnslb.errors import DnslbError
 
 USAGE = NOTIFY_TEST.usage
@@ -19,8 +19,8 @@ def run(argv: Sequence[str]) -> int:
     """Run ``dnslb notify test``, and return 0. Raises `DnslbError` if a delivery fails."""
     verb, *arguments = argv or [""]
     if verb != "test":
-        raise DnslbError(f"expected notify test, {found(verb)}; usage: {USAGE}")
-    config = load_given(arguments, os.environ)
+        raise DnslbError(f"expected notify test, {describe_found(verb)}; usage: {USAGE}")
+    config = load_required_config(arguments, os.environ)
     notify = config.notify
     if notify is None:
         raise DnslbError(
@@ -29,41 +29,41 @@ def run(argv: Sequence[str]) -> int:
     for warning in config.warnings:
         if ": notify" in warning:
             print(f"dnslb: warning: {warning}", file=sys.stderr)
-    from dnslb.cli.async_runner import run_verb  # noqa: PLC0415 - lazy: errors come first
+    from dnslb.cli.async_runner import run_async  # noqa: PLC0415 - lazy: errors come first
 
     if notify.receiver is not None:
-        run_verb(lambda: _send(config))
+        run_async(lambda: _send_test_alert(config))
         print(f"{notify.receiver} accepted a test alert and its resolution")
     if notify.heartbeat is not None:
         url = notify.heartbeat.reveal()
-        run_verb(lambda: _call(url, f"{notify.heartbeat_receiver}"))
+        run_async(lambda: _send_heartbeat(url, f"{notify.heartbeat_receiver}"))
         print(
             f"heartbeat sent to {notify.heartbeat_receiver}, which now expects regular heartbeats"
         )
     return 0
 
 
-async def _call(url: str, receiver: str) -> None:
-    from dnslb.daemon.notify.delivery import WebReceiver  # noqa: PLC0415 - as above
+async def _send_heartbeat(url: str, receiver: str) -> None:
+    from dnslb.daemon.notify.delivery import WebhookClient  # noqa: PLC0415 - as above
     from dnslb.net.clock import wall_s  # noqa: PLC0415
 
-    if (refused := await WebReceiver(url).ask("GET", wall_s())) is not None:
+    if (refused := await WebhookClient(url).ask("GET", wall_s())) is not None:
         raise DnslbError(f"notify test: {receiver} {refused.why}")
 
 
-async def _send(config: Config) -> None:
+async def _send_test_alert(config: Config) -> None:
     """Send a test alert and then its resolution, so that no incident stays open at the receiver."""
     from dnslb.daemon.notify.delivery import Delivery  # noqa: PLC0415 - as above
-    from dnslb.daemon.notify.incidents import Message  # noqa: PLC0415
+    from dnslb.daemon.notify.incidents import Notification  # noqa: PLC0415
     from dnslb.model.incident import Incident  # noqa: PLC0415
-    from dnslb.model.status import Attention  # noqa: PLC0415
+    from dnslb.model.status import StatusAlert  # noqa: PLC0415
     from dnslb.net.clock import wall_s  # noqa: PLC0415
 
     assert config.notify is not None
     delivery, wall = Delivery(config.notify, config.instance_id), wall_s()
     sentence = f"test alert from {config.instance_id}: nothing is wrong"
-    row = Attention("warning", "test", config.instance_id, wall, sentence, "no action is needed")
+    row = StatusAlert("warning", "test", config.instance_id, wall, sentence, "no action is needed")
     incident = Incident(f"test-{int(wall)}", "warning", wall, sentence, ())
-    for message in (Message(incident, "firing", (row,)), Message(incident, "resolved")):
+    for message in (Notification(incident, "firing", (row,)), Notification(incident, "resolved")):
         if (refused := await delivery.deliver(message, wall)) is not None:
             raise DnslbError(f"notify test: {refused.why}")

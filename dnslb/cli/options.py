@@ -15,14 +15,14 @@ from dnslb.config.flag_types import (
     SWITCH,
     TEXT,
     Flag,
-    Kind,
+    ValueKind,
     choice,
     integer,
     repeated,
 )
 from dnslb.config.value_parsing import EXPECTED_DURATION, parse_duration
 
-_FILE, _DIRECTORY = PATH.called("FILE"), PATH.called("DIR")
+_FILE, _DIRECTORY = PATH.with_placeholder("FILE"), PATH.with_placeholder("DIR")
 DEFAULT_PKI_DIRECTORY = Path("pki")
 
 CONFIG: Flag[Path | None] = Flag("cfg", _FILE, None, "the configuration file of the daemon")
@@ -35,13 +35,13 @@ OUTPUT: Flag[Path | None] = Flag(
 )
 INIT_OWNER_ID: Flag[str | None] = Flag(
     "owner-id",
-    TEXT.called("ID"),
+    TEXT.with_placeholder("ID"),
     None,
     "owner id for the ownership marker (default: the one in the zone's marker, else the zone name)",
 )
 CONVERT_OWNER_ID: Flag[str | None] = Flag(
     "owner-id",
-    NAME.called("ID"),
+    NAME.with_placeholder("ID"),
     None,
     "owner id for the ownership marker (default: derived from the configured names)",
 )
@@ -52,22 +52,25 @@ OFFLINE: Flag[bool] = Flag(
 )
 CANARY: Flag[str | None] = Flag(
     "canary",
-    TEXT.called("NAME"),
+    TEXT.with_placeholder("NAME"),
     None,
     "also write, time and delete a test record at NAME, which must be unused",
 )
 APPLY: Flag[str | None] = Flag(
-    "apply", TEXT.called("ID"), None, "have the running dnslb apply exactly the plan with this ID"
+    "apply",
+    TEXT.with_placeholder("ID"),
+    None,
+    "have the running dnslb apply exactly the plan with this ID",
 )
 DOWN: Flag[tuple[str, ...]] = Flag(
     "down",
-    repeated(TEXT.called("TARGET")),
+    repeated(TEXT.with_placeholder("TARGET")),
     (),
     "what fails: an endpoint, site:NAME or agent:NAME; repeatable",
 )
 SINCE: Flag[str | None] = Flag(
     "since",
-    TEXT.called("TIME"),
+    TEXT.with_placeholder("TIME"),
     None,
     "where to start: 15m (ago), 03:12 (UTC) or an RFC 3339 time "
     "(default: 24h; with --journal, its beginning)",
@@ -83,7 +86,7 @@ EXACT: Flag[bool] = Flag("exact", SWITCH, False, "compare every decision, not on
 # demo
 DURATION_S: Flag[float] = Flag(
     "duration",
-    Kind("S", EXPECTED_DURATION, parse_duration),
+    ValueKind("S", EXPECTED_DURATION, parse_duration),
     60.0,
     "how long to run, in seconds (default: 60)",
 )
@@ -93,12 +96,15 @@ CLUSTER: Flag[bool] = Flag("cluster", SWITCH, False, "show failures of the clust
 # adopt, fence reset, raft recover
 ALL: Flag[bool] = Flag("all", SWITCH, False, "act on all configured zones instead of ZONE")
 FROM_OWNER: Flag[str | None] = Flag(
-    "from", TEXT.called("OWNER"), None, "the current owner id; replaces the confirmation prompt"
+    "from",
+    TEXT.with_placeholder("OWNER"),
+    None,
+    "the current owner id; replaces the confirmation prompt",
 )
 YES: Flag[bool] = Flag("yes", SWITCH, False, "do not ask for confirmation")
 DEAD: Flag[tuple[str, ...]] = Flag(
     "dead",
-    repeated(TEXT.called("ID")),
+    repeated(TEXT.with_placeholder("ID")),
     (),
     "confirm that this member is permanently lost; repeatable",
 )
@@ -111,7 +117,7 @@ DRY_RUN: Flag[bool] = Flag("dry-run", SWITCH, False, "show what would be done, a
 # pki
 ROLE: Flag[Role | None] = Flag(
     "role",
-    choice(*ROLES).called("ROLE"),
+    choice(*ROLES).with_placeholder("ROLE"),
     None,
     "member: a dnslb instance; NAME is its --instance-id\n"
     "operator: a dnslbctl user who may run all commands\n"
@@ -139,7 +145,10 @@ SHARED_CONFIG: Flag[Path | None] = Flag(
     "the configuration that all members share; remembered for later cluster commands",
 )
 AGENTS: Flag[tuple[str, ...]] = Flag(
-    "agent", repeated(TEXT.called("ID=HOST")), (), "a host that only runs health checks; repeatable"
+    "agent",
+    repeated(TEXT.with_placeholder("ID=HOST")),
+    (),
+    "a host that only runs health checks; repeatable",
 )
 CLUSTER_DIRECTORY: Flag[Path] = Flag(
     "dir",
@@ -149,7 +158,7 @@ CLUSTER_DIRECTORY: Flag[Path] = Flag(
 )
 LISTEN: Flag[str | None] = Flag(
     "listen",
-    TEXT.called("HOST[:PORT]"),
+    TEXT.with_placeholder("HOST[:PORT]"),
     None,
     "the local address of this host, if it is behind NAT",
 )

@@ -10,19 +10,19 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
-from dnslb.cli.arguments import Arguments, split
+from dnslb.cli.arguments import Arguments, parse_arguments
 from dnslb.cli.ca import (
-    Authority,
+    CertificateAuthority,
+    CertificateFiles,
     CertificateRequest,
-    Files,
-    make_authority,
+    create_ca,
 )
 from dnslb.cli.certificate_profile import CA_DAYS
 from dnslb.cli.help_pages import PKI_INIT, PKI_ISSUE
 from dnslb.cli.options import DEFAULT_PKI_DIRECTORY, HOSTS, PKI_DIRECTORY, ROLE, VALID_DAYS
-from dnslb.config.errors import found, similar
+from dnslb.config.errors import describe_found, typo_hint
 from dnslb.config.flag_types import NAME, Flag
-from dnslb.config.value_parsing import is_open_to_all, open_to_all
+from dnslb.config.value_parsing import is_world_readable, world_readable_warning
 from dnslb.errors import DnslbError
 from dnslb.net.clock import wall_s
 
@@ -39,22 +39,26 @@ def run(argv: Sequence[str]) -> int:
     verbs: dict[str, Callable[[Arguments], None]] = {"init": _init, "issue": _issue}
     verb = argv[0] if argv else ""
     if verb not in verbs:
-        raise DnslbError(f"expected pki init or pki issue, {found(verb)}{similar(verb, verbs)}")
-    given = split(argv[1:], OPTIONS, USAGE[verb], of_daemon=False, takes_empty=True)
-    given.refuse_repeated()
+        raise DnslbError(
+            f"expected pki init or pki issue, {describe_found(verb)}{typo_hint(verb, verbs)}"
+        )
+    given = parse_arguments(argv[1:], OPTIONS, USAGE[verb], of_daemon=False, takes_empty=True)
+    given.reject_repeated_options()
     verbs[verb](given)
     return 0
 
 
 def _init(given: Arguments) -> None:
     if given.words:
-        raise DnslbError(f"pki init takes no name, {found(given.words[0])}; usage: {USAGE['init']}")
+        raise DnslbError(
+            f"pki init takes no name, {describe_found(given.words[0])}; usage: {USAGE['init']}"
+        )
     of_others: tuple[Flag[Any], ...] = (HOSTS, ROLE)
     for option in of_others:
         if given[option]:
             raise DnslbError(f"pki init does not take --{option.name}; usage: {USAGE['init']}")
     directory = given[PKI_DIRECTORY]
-    files = make_authority(directory, given[VALID_DAYS] or CA_DAYS, wall_s())
+    files = create_ca(directory, given[VALID_DAYS] or CA_DAYS, wall_s())
     print(f"Created {files.cert}. Every member, agent and dnslbctl user needs a copy.")
     print(f"Keep {files.key} private: anyone who has it can issue member certificates.")
     print(f"This CA is valid until {files.ends:%Y-%m-%d}. Next, for each instance:")
@@ -63,23 +67,25 @@ def _init(given: Arguments) -> None:
 
 
 def _issue(given: Arguments) -> None:
-    request = _request(given, given.one_word("name", USAGE["issue"]))
+    request = _build_request(given, given.single_positional("name", USAGE["issue"]))
     directory = given[PKI_DIRECTORY]
-    authority = Authority(directory, wall_s())
-    if is_open_to_all(directory / "ca.key"):
-        print(f"dnslb: warning: {open_to_all(directory / 'ca.key')}", file=sys.stderr)
-    files = authority.issue(request)
+    authority = CertificateAuthority(directory, wall_s())
+    if is_world_readable(directory / "ca.key"):
+        print(f"dnslb: warning: {world_readable_warning(directory / 'ca.key')}", file=sys.stderr)
+    files = authority.issue_to_files(request)
     print("\n".join(_next_steps(request, files, directory / "ca.crt")))
 
 
-def _request(given: Arguments, name: str) -> CertificateRequest:
+def _build_request(given: Arguments, name: str) -> CertificateRequest:
     role = given[ROLE]
     if role is None:
         raise DnslbError(f"--role is missing: expected {ROLE.kind.expected}")
     try:
         NAME.read(name)
     except ValueError:
-        raise DnslbError(f"invalid name: expected {NAME.expected}, {found(name)}") from None
+        raise DnslbError(
+            f"invalid name: expected {NAME.expected}, {describe_found(name)}"
+        ) from None
     if name.lower() == "ca":
         raise DnslbError(f"the name {name!r} is reserved for the CA's own files; choose another")
     hosts = tuple(host.rstrip(".") for host in given[HOSTS])
@@ -95,7 +101,7 @@ def _request(given: Arguments, name: str) -> CertificateRequest:
     return CertificateRequest(name, role, hosts, given[VALID_DAYS])
 
 
-def _next_steps(request: CertificateRequest, files: Files, ca: Path) -> list[str]:
+def _next_steps(request: CertificateRequest, files: CertificateFiles, ca: Path) -> list[str]:
     lines = [f"{files.cert} and {files.key}: {request.role} {request.name}"]
     lines[0] += f" at {', '.join(request.hosts)}" if request.hosts else ""
     lines[0] += f", valid until {files.ends:%Y-%m-%d}."

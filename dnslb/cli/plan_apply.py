@@ -18,14 +18,14 @@ import trio
 
 from dnslb.api.messages import Change, Endpoint, StandingOrder, Status
 from dnslb.api.version import STALE_HEADER
-from dnslb.cli.control_client import NotRunning, ask
+from dnslb.cli.control_client import DaemonNotRunning, call_control_api
 from dnslb.config.config import Config
 from dnslb.config.load import socket_directories
-from dnslb.decide.phrases import listed, plural
+from dnslb.decide.phrases import join_limited, plural
 from dnslb.errors import CommandRefused, LocalError
 from dnslb.model.fingerprint import digest_of
 from dnslb.model.loadbalancer import rtype_of
-from dnslb.model.operator_commands import scopes_over
+from dnslb.model.operator_commands import covering_scopes
 
 APPROVALS_MAX = 100
 """The maximum number of change ids in one approve command."""
@@ -61,15 +61,15 @@ def net_changes(changes: Iterable[Change]) -> tuple[NetChange, ...]:
     others are held for approval.
     """
     found: dict[tuple[str, str, str], NetChange] = {}
-    for change in sorted((c for c in changes if c["state"] in _OPEN), key=_step):
-        for rtype, before, after in _by_type(change):
+    for change in sorted((c for c in changes if c["state"] in _OPEN), key=_effect_order):
+        for rtype, before, after in _split_by_record_type(change):
             key = (change["zone"], change["name"], rtype)
             first = found[key].before if key in found else before
             found[key] = NetChange(*key, first, after, change["ttl"] if after else 0)
     return tuple(sorted(found.values()))
 
 
-def _step(change: Change) -> int:
+def _effect_order(change: Change) -> int:
     """Return a sort key for the order in which changes take effect.
 
     Changes that need no approval come first, then held ones, then held configuration changes.
@@ -79,7 +79,7 @@ def _step(change: Change) -> int:
     return 2 if change["cause"] == "configuration" else 1
 
 
-def _by_type(change: Change) -> Iterator[tuple[str, tuple[str, ...], tuple[str, ...]]]:
+def _split_by_record_type(change: Change) -> Iterator[tuple[str, tuple[str, ...], tuple[str, ...]]]:
     """Split a change into (record type, old addresses, new addresses).
 
     A held configuration change contains both the IPv4 and the IPv6 addresses of a name.
@@ -98,20 +98,20 @@ def plan_id(changes: Sequence[NetChange]) -> str:
     return digest_of(tuple(map(tuple, changes)), 6).hex()
 
 
-async def advise(config: Config, changes: Sequence[NetChange]) -> str | None:
+async def apply_advice(config: Config, changes: Sequence[NetChange]) -> str | None:
     """Return advice on getting the running leader to make these changes, or None if no daemon
     responds.
     """
     socket = _find_socket(config)
     with trio.move_on_after(ADVICE_S_MAX), suppress(CommandRefused, LocalError):
-        status: Status = (await ask(socket, "/status")).value
+        status: Status = (await call_control_api(socket, "/status")).value
         _check_leader(status)
-        rows: list[Change] = (await ask(socket, "/changes")).value
+        rows: list[Change] = (await call_control_api(socket, "/changes")).value
         theirs = net_changes(rows)
         if theirs != tuple(changes):
-            why = await why_different(config, changes, theirs)
+            why = await explain_plan_difference(config, changes, theirs)
             return f"the running dnslb has a different plan: {why}"
-        if (pause := _pause_on(changes, status)) is not None:
+        if (pause := _blocking_pause(changes, status)) is not None:
             return pause
         zones = {change.zone for change in changes}
         if errors := [z["error"] for z in status["zones"] if z["error"] and z["name"] in zones]:
@@ -135,7 +135,9 @@ def _find_socket(config: Config) -> Path:
     return next((path for path in (default, *others) if os.path.exists(path)), default)
 
 
-async def ask_leader(config: Config, *, to_write: bool = False) -> tuple[Status, list[Change]]:
+async def fetch_leader_changes(
+    config: Config, *, to_write: bool = False
+) -> tuple[Status, list[Change]]:
     """Fetch the running daemon's status and the leader's unfinished changes.
 
     Raises `DnslbError` if no daemon is running or there is no usable leader. With ``to_write``, a
@@ -143,44 +145,46 @@ async def ask_leader(config: Config, *, to_write: bool = False) -> tuple[Status,
     """
     socket = _find_socket(config)
     try:
-        status: Status = (await ask(socket, "/status")).value
-    except NotRunning as error:
+        status: Status = (await call_control_api(socket, "/status")).value
+    except DaemonNotRunning as error:
         advice = f"and {_ITSELF}" if to_write else "with --dry-run if it must not write to DNS"
         raise LocalError(f"{error}; start it, {advice}") from error
     if to_write or not status["dry_run"]:
         _check_leader(status)
-    answer = await ask(socket, "/changes")
+    answer = await call_control_api(socket, "/changes")
     if why := answer.headers.get(STALE_HEADER.lower()):
         raise CommandRefused(f"cannot reach the leader, so nothing was changed: {why}")
     return status, [change for change in answer.value if change["state"] in _OPEN]
 
 
-async def carry_out(config: Config, wanted: str) -> tuple[NetChange, ...] | None:
+async def apply_plan(config: Config, wanted: str) -> tuple[NetChange, ...] | None:
     """Have the leader apply the plan with the ID ``wanted``, and return None once DNS matches it.
 
     If the leader's plan differs, change nothing and return the leader's changes. Raises
     `DnslbError` if the plan cannot be applied.
     """
-    status, rows = await ask_leader(config, to_write=True)
+    status, rows = await fetch_leader_changes(config, to_write=True)
     changes = net_changes(rows)
     if plan_id(changes) != wanted:
         return changes
-    if (pause := _pause_on(changes, status)) is not None:
+    if (pause := _blocking_pause(changes, status)) is not None:
         raise CommandRefused(f"nothing was changed: {pause}")
     socket = _find_socket(config)
     held = [change for change in rows if change["state"] == "held"]
-    _check_rejected(held, (await ask(socket, "/overrides")).value)
+    _check_rejected(held, (await call_control_api(socket, "/overrides")).value)
     for start in range(0, len(held), APPROVALS_MAX):
         ids = [change["id"] for change in held[start : start + APPROVALS_MAX]]
         reason = f"dnslb plan --apply {wanted}"
-        await ask(socket, "/commands", {"kind": "approve", "subjects": ids, "reason": reason})
-    rows = await _wait_effect(socket, changes)
+        await call_control_api(
+            socket, "/commands", {"kind": "approve", "subjects": ids, "reason": reason}
+        )
+    rows = await _wait_until_applied(socket, changes)
     for change in changes:
-        print(_outcome(change, rows))
+        print(_describe_outcome(change, rows))
     return None
 
 
-def check_id(text: str) -> None:
+def validate_plan_id(text: str) -> None:
     """Raise `CommandRefused` unless ``text`` has the format of a plan ID."""
     if _ID.fullmatch(text):
         return
@@ -205,10 +209,10 @@ def _check_leader(status: Status) -> None:
         raise CommandRefused(f"nothing was changed: apply the plan on the leader, {leader['id']}")
 
 
-def _pause_on(changes: Iterable[NetChange], status: Status) -> str | None:
+def _blocking_pause(changes: Iterable[NetChange], status: Status) -> str | None:
     """Return a message about the pause that blocks any of these changes, or None."""
     providers = {zone["name"]: zone.get("provider", "") for zone in status["zones"]}
-    names = {s for c in changes for s in scopes_over(providers.get(c.zone, ""), c.zone, c.name)}
+    names = {s for c in changes for s in covering_scopes(providers.get(c.zone, ""), c.zone, c.name)}
     for pause in status["pauses"]:
         if (scope := pause["scope"]) in names:
             command = f"dnslbctl resume {scope}".rstrip()
@@ -231,7 +235,7 @@ def _check_rejected(held: Iterable[Change], orders: Iterable[StandingOrder]) -> 
             )
 
 
-async def _wait_effect(socket: Path, changes: Sequence[NetChange]) -> list[Change]:
+async def _wait_until_applied(socket: Path, changes: Sequence[NetChange]) -> list[Change]:
     """Wait until the changes are applied, and return the leader's list of changes.
 
     Raises `CommandRefused` with the reason if one fails or times out.
@@ -240,7 +244,7 @@ async def _wait_effect(socket: Path, changes: Sequence[NetChange]) -> list[Chang
     left: list[Change] = []
     with trio.move_on_after(EFFECT_S_MAX):
         while True:
-            rows = (await ask(socket, "/changes")).value
+            rows = (await call_control_api(socket, "/changes")).value
             still = {change.key for change in net_changes(rows)} & {c.key for c in changes}
             names = {name for _, name, _ in still}
             left = [row for row in rows if row["state"] in _OPEN and row["name"] in names]
@@ -256,7 +260,7 @@ async def _wait_effect(socket: Path, changes: Sequence[NetChange]) -> list[Chang
     return rows
 
 
-def _outcome(change: NetChange, rows: Iterable[Change]) -> str:
+def _describe_outcome(change: NetChange, rows: Iterable[Change]) -> str:
     """Describe an RRset's records after its latest applied change.
 
     ``rows`` lists the newest first.
@@ -266,34 +270,36 @@ def _outcome(change: NetChange, rows: Iterable[Change]) -> str:
     newest = next(done, None)
     if newest is None:
         return f"{what} no longer needs a change"
-    return f"{what} is now {listed(newest['after'])}"
+    return f"{what} is now {join_limited(newest['after'])}"
 
 
-def differences(ours: Sequence[NetChange], theirs: Sequence[NetChange]) -> Iterator[str]:
+def format_plan_differences(
+    ours: Sequence[NetChange], theirs: Sequence[NetChange]
+) -> Iterator[str]:
     """Yield lines that compare our plan with the leader's, for each RRset where they differ."""
     here, there = ({change.key: change for change in side} for side in (ours, theirs))
     different = sorted(key for key in here | there if here.get(key) != there.get(key))
     for key in different[:SHOWN_MAX]:
         zone, name, rtype = key
         yield f"{name} {rtype}  (zone {zone})"
-        yield f"  this plan:         {_told(here.get(key))}"
-        yield f"  the running dnslb: {_told(there.get(key))}"
+        yield f"  this plan:         {_describe_change(here.get(key))}"
+        yield f"  the running dnslb: {_describe_change(there.get(key))}"
     if (more := len(different) - SHOWN_MAX) > 0:
         yield f"and {plural(more, 'more difference')}"
 
 
-def _told(change: NetChange | None) -> str:
+def _describe_change(change: NetChange | None) -> str:
     if change is None:
         return "no change"
-    return f"{listed(change.before)} becomes {listed(change.after)} (ttl {change.ttl})"
+    return f"{join_limited(change.before)} becomes {join_limited(change.after)} (ttl {change.ttl})"
 
 
-async def why_different(
+async def explain_plan_difference(
     config: Config, ours: Sequence[NetChange], theirs: Sequence[NetChange]
 ) -> str:
     """Return the likely reason why the leader's plan differs from ours, with advice."""
     socket = _find_socket(config)
-    status: Status = (await ask(socket, "/status")).value
+    status: Status = (await call_control_api(socket, "/status")).value
     if status["gate"] is not None:
         return f"it is not updating DNS yet: {status['gate']}"
     different = sorted(set(ours) ^ set(theirs))
@@ -302,14 +308,14 @@ async def why_different(
             return f"it has a problem with zone {zone['name']}: {zone['error']}"
     names = sorted({change.name for change in different})
     for name in names[:SHOWN_MAX]:
-        if not await _knows(socket, config, name):
+        if not await _daemon_has_same_endpoints(socket, config, name):
             return (
                 f"it has a different configuration for {name}; run dnslbctl reload to load this one"
             )
     return f"its settings or health check results may differ; see dnslbctl why {names[0]}"
 
 
-async def _knows(socket: Path, config: Config, name: str) -> bool:
+async def _daemon_has_same_endpoints(socket: Path, config: Config, name: str) -> bool:
     """Return whether the running daemon has the same endpoints for ``name`` as ``config``."""
     lb = next((lb for lb in config.loadbalancers if lb.name == name), None)
     plain = set() if lb is None else {server.address for server in lb.visits.servers}
@@ -322,7 +328,7 @@ async def _knows(socket: Path, config: Config, name: str) -> bool:
 
     wanted = set() if lb is None else {key(e.label, e.address, e.priority) for e in lb.endpoints}
     try:
-        rows: list[Endpoint] = (await ask(socket, f"/endpoints?lb={name}")).value
+        rows: list[Endpoint] = (await call_control_api(socket, f"/endpoints?lb={name}")).value
     except CommandRefused:
         return not wanted
     known = {key(row["endpoint"], row["address"], row["priority"]) for row in rows}

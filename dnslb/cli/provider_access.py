@@ -13,33 +13,35 @@ from typing import TypeVar
 
 import trio
 
-from dnslb.cli.async_runner import run_verb
+from dnslb.cli.async_runner import run_async
 from dnslb.config.config import Config
 from dnslb.config.load import load_config
 from dnslb.daemon import factory
 from dnslb.daemon.logs import set_up_logging
-from dnslb.daemon.publish.provider_bundle import Publication
+from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.errors import DnslbError
-from dnslb.model.names import at_provider
+from dnslb.model.names import qualify_name
 from dnslb.net.clock import Clock
 
 T = TypeVar("T")
 CLOSE_S_MAX = 2.0
 
 
-def load_given(arguments: Sequence[str], environ: Mapping[str, str]) -> Config:
+def load_required_config(arguments: Sequence[str], environ: Mapping[str, str]) -> Config:
     """Load the configuration like `load_config`, but raise `DnslbError` if none was specified."""
     if not (arguments or environ.get("CFG") or environ.get("ELECTION")):
         raise DnslbError("--config FILE is required: the daemon's configuration")
     return load_config(arguments, environ)
 
 
-def load(arguments: Sequence[str], environ: Mapping[str, str] | None = None) -> Config:
+def load_command_config(
+    arguments: Sequence[str], environ: Mapping[str, str] | None = None
+) -> Config:
     """Load the daemon's configuration, and silence logging unless --debug or --dump-http is set.
 
     Raises `DnslbError` if the configuration is missing or invalid.
     """
-    config = load_given(arguments, os.environ if environ is None else environ)
+    config = load_required_config(arguments, os.environ if environ is None else environ)
     if config.debug or config.dump_http:
         set_up_logging(debug=config.debug, as_json=config.json_logging, secrets=config.secrets)
     else:
@@ -48,38 +50,38 @@ def load(arguments: Sequence[str], environ: Mapping[str, str] | None = None) -> 
     return config
 
 
-def each_provider(config: Config) -> tuple[Config, ...]:
+def provider_configs(config: Config) -> tuple[Config, ...]:
     """Return one configuration per provider. Raises `DnslbError` if no provider is configured."""
-    if not config.by_provider:
+    if not config.provider_configs:
         raise DnslbError("this command needs a DNS provider, but no --provider is configured")
-    return config.by_provider
+    return config.provider_configs
 
 
-def providers_of(config: Config, name: str) -> list[Config]:
+def provider_configs_for(config: Config, name: str) -> list[Config]:
     """Return the configuration of each provider that hosts this zone or name.
 
     Raises `DnslbError` if there is none.
     """
-    each_provider(config)
-    if not (found := config.keepers_of(name)):
+    provider_configs(config)
+    if not (found := config.providers_for(name)):
         raise DnslbError(f"no provider has a zone for {name} (configured: {config.provider_text})")
     return found
 
 
-def provider_of(config: Config, name: str) -> Config:
+def sole_provider_config_for(config: Config, name: str) -> Config:
     """Return the configuration of the one provider that hosts this zone or name.
 
     Raises `DnslbError` if there is none, or more than one.
     """
-    found = providers_of(config, name)
+    found = provider_configs_for(config, name)
     if len(found) > 1:
-        names = ", ".join(at_provider(name, one.provider_name) for one in found)
+        names = ", ".join(qualify_name(name, one.provider_name) for one in found)
         raise DnslbError(f"several providers host {name}; specify one of: {names}")
     return found[0]
 
 
 def with_provider(
-    config: Config, work: Callable[[Publication, Clock], Awaitable[T]], *, limit_s: float
+    config: Config, work: Callable[[ProviderBundle, Clock], Awaitable[T]], *, limit_s: float
 ) -> T:
     """Open the single provider of ``config``, run ``work`` with it, and close it.
 
@@ -88,7 +90,7 @@ def with_provider(
 
     async def run() -> T:
         clock = Clock()
-        publication = factory.make_publication(config, clock, beside=True)
+        publication = factory.make_provider_bundle(config, clock, beside=True)
         try:
             with trio.fail_after(limit_s):
                 return await work(publication, clock)
@@ -100,10 +102,10 @@ def with_provider(
             with trio.move_on_after(CLOSE_S_MAX, shield=True):
                 await publication.aclose()
 
-    return run_verb(run)
+    return run_async(run)
 
 
-def ask(question: str, instead: str) -> str:
+def prompt_operator(question: str, instead: str) -> str:
     """Prompt the operator, and return the line typed.
 
     Without a terminal, raises a `DnslbError` that suggests the option ``instead``.

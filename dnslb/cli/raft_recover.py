@@ -12,17 +12,17 @@ import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 
-from dnslb.cli.arguments import split
+from dnslb.cli.arguments import parse_arguments
 from dnslb.cli.help_index import render
 from dnslb.cli.help_pages import RAFT_RECOVER
 from dnslb.cli.options import DEAD, FROM_SNAPSHOT
-from dnslb.cli.provider_access import ask, load, with_provider
-from dnslb.cli.raft_restore import restore_from
+from dnslb.cli.provider_access import load_command_config, prompt_operator, with_provider
+from dnslb.cli.raft_restore import restore_snapshot
 from dnslb.config.config import Config
 from dnslb.daemon import factory
-from dnslb.daemon.publish.provider_bundle import Publication
-from dnslb.election.raft.log import BrokenLog, Configuration, Journal, Member
-from dnslb.election.raft.recovery import LostCluster, examine, found_new_cluster
+from dnslb.daemon.publish.provider_bundle import ProviderBundle
+from dnslb.election.raft.log import RaftConfiguration, RaftInvariantError, RaftLog, RaftServer
+from dnslb.election.raft.recovery import LostCluster, inspect_lost_cluster, recover_cluster
 from dnslb.election.raft.sqlite_store import SqliteStore, why_no_store
 from dnslb.election.state_directory import StateDirectory
 from dnslb.errors import DnslbError, LocalError, StoreError
@@ -47,29 +47,29 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
             f"expected raft recover, found {argv[0][:80]!r}; usage: {USAGE}. To manage a "
             "running cluster, use dnslbctl raft."
         )
-    wanted = split(argv[1:], (DEAD, FROM_SNAPSHOT), USAGE)
+    wanted = parse_arguments(argv[1:], (DEAD, FROM_SNAPSHOT), USAGE)
     if wanted.words:
         raise DnslbError(f"unexpected argument {wanted.words[0][:80]!r}; usage: {USAGE}")
     dead = wanted[DEAD]
-    config = load(wanted.flags, environ)
+    config = load_command_config(wanted.flags, environ)
     if config.raft is None:
         raise DnslbError(f"raft recover requires --election raft, not {config.election}")
     if (snapshot := wanted[FROM_SNAPSHOT]) is not None:
-        return restore_from(config, snapshot, lambda: _newest_marker(config))
+        return restore_snapshot(config, snapshot, lambda: _highest_marker_epoch(config))
     directory = config.raft.directory
     if (sentence := why_no_store(directory)) is not None:
         raise DnslbError(f"{sentence} Check --raft-dir and --instance-id. Nothing was changed.")
-    with _hold(config):
+    with _lock_state_directory(config):
         store = SqliteStore(directory)
         try:
             return _recover(config, store, dead)
-        except BrokenLog as e:
+        except RaftInvariantError as e:
             raise StoreError(f"The Raft store {store.path} is inconsistent: {e}.") from e
         finally:
             store.close()
 
 
-def _hold(config: Config) -> StateDirectory:
+def _lock_state_directory(config: Config) -> StateDirectory:
     """Lock the state directory. Raises `LocalError` if the daemon is still running."""
     try:
         return StateDirectory(config.state_dir)
@@ -79,37 +79,37 @@ def _hold(config: Config) -> StateDirectory:
 
 def _recover(config: Config, store: SqliteStore, dead: Sequence[str]) -> int:
     assert config.raft is not None
-    journal = Journal(store)
-    remains = examine(journal, config.instance_id)
-    us = Member(config.instance_id, str(config.raft.address), "voter", journal.incarnation)
-    _print(_what_is_there(config, remains))
-    _print(_what_becomes_of_it(config, remains, us))
-    _refuse_strangers(remains, dead)
-    newest = _newest_marker(config)
+    journal = RaftLog(store)
+    remains = inspect_lost_cluster(journal, config.instance_id)
+    us = RaftServer(config.instance_id, str(config.raft.address), "voter", journal.incarnation)
+    _print(_describe_stored_state(config, remains))
+    _print(_describe_recovery(config, remains, us))
+    _validate_dead_ids(remains, dead)
+    newest = _highest_marker_epoch(config)
     if config.dry_run:
         print("Nothing was changed (--dry-run).")
         return 0
-    _declare(remains, dead)
+    _confirm_members_lost(remains, dead)
     # The new epoch must exceed every epoch that the old cluster may have written to DNS.
     cluster_id, epoch = secrets.token_hex(8), next_epoch(wall_s(), remains.epoch, newest)
     store.commit(
-        found_new_cluster(
+        recover_cluster(
             journal, us, cluster_id=cluster_id, incarnation=secrets.token_hex(8), epoch=epoch
         )
     )
     store.close()
-    _print(_done(config, remains, _read_back(config, cluster_id)))
+    _print(_describe_next_steps(config, remains, _verify_recovered_store(config, cluster_id)))
     return 0
 
 
-def _newest_marker(config: Config) -> int:
+def _highest_marker_epoch(config: Config) -> int:
     """Return the highest epoch in the ownership markers with our owner id, or 0 if there is none.
 
     Unreadable markers are reported and skipped, since they must not block a recovery.
     """
     owner_id, seen = config.owner_id or config.instance_id, [0]
 
-    async def look(own: Config, publication: Publication, clock: Clock) -> None:
+    async def look(own: Config, publication: ProviderBundle, clock: Clock) -> None:
         fence, provider = publication.fence, publication.provider
         zones: set[str] = set()
         for lb in own.loadbalancers if fence is not None else ():
@@ -122,7 +122,7 @@ def _newest_marker(config: Config) -> int:
             if held is not None and held.owner_id == owner_id:
                 seen.append(held.epoch)
 
-    for one in config.by_provider:
+    for one in config.provider_configs:
         try:
             with_provider(one, partial(look, one), limit_s=MARKERS_S_MAX)
         except DnslbError as e:
@@ -132,11 +132,11 @@ def _newest_marker(config: Config) -> int:
     return max(seen)
 
 
-def _read_back(config: Config, cluster_id: str) -> Configuration:
+def _verify_recovered_store(config: Config, cluster_id: str) -> RaftConfiguration:
     """Reopen the store, verify that it contains the new cluster, and return the membership."""
     store = SqliteStore(config.state_dir)
     try:
-        found = Journal(store).configuration
+        found = RaftLog(store).configuration
     finally:
         store.close()
     if found.cluster_id != cluster_id or found.voters != {config.instance_id}:
@@ -149,7 +149,7 @@ def _read_back(config: Config, cluster_id: str) -> Configuration:
 # --------------------------------------------------------------------------- who is dead
 
 
-def _refuse_strangers(remains: LostCluster, dead: Collection[str]) -> None:
+def _validate_dead_ids(remains: LostCluster, dead: Collection[str]) -> None:
     """Raise `DnslbError` if ``--dead`` names this member or an unknown one."""
     names = [one.id for one in remains.others]
     for one in dead:
@@ -162,7 +162,7 @@ def _refuse_strangers(remains: LostCluster, dead: Collection[str]) -> None:
             )
 
 
-def _declare(remains: LostCluster, dead: Collection[str]) -> None:
+def _confirm_members_lost(remains: LostCluster, dead: Collection[str]) -> None:
     """Ask the operator to confirm the loss of each other member that is not in ``dead``.
 
     Raises `DnslbError` if one is not confirmed.
@@ -170,7 +170,9 @@ def _declare(remains: LostCluster, dead: Collection[str]) -> None:
     left = [one for one in remains.others if one.id not in dead]
     instead = " ".join(f"--dead {one.id}" for one in left)
     for one in left:
-        typed = ask(f"If {one.id} at {one.address} is permanently lost, type its id", instead)
+        typed = prompt_operator(
+            f"If {one.id} at {one.address} is permanently lost, type its id", instead
+        )
         if typed != one.id:
             raise DnslbError(f"{typed!r} is not {one.id}; nothing was changed")
 
@@ -183,7 +185,7 @@ def _print(lines: Iterable[str]) -> None:
         print(line)
 
 
-def _what_is_there(config: Config, remains: LostCluster) -> list[str]:
+def _describe_stored_state(config: Config, remains: LostCluster) -> list[str]:
     lines = [
         f"Raft state of {remains.us.id} in {config.state_dir}:",
         f"  cluster     {remains.cluster_id}, epoch {remains.epoch}, term {remains.term}",
@@ -192,7 +194,7 @@ def _what_is_there(config: Config, remains: LostCluster) -> list[str]:
     if remains.last == remains.commit:
         lines.append(f"{ends}; all committed")
     else:
-        logged = _span(remains.commit + 1, remains.last)
+        logged = _format_index_range(remains.commit + 1, remains.last)
         lines.append(f"{ends}; committed up to {remains.commit}")
         lines.append(f"              {logged} in the log, but not known to be committed")
     for one in (remains.us, *remains.others):
@@ -201,11 +203,11 @@ def _what_is_there(config: Config, remains: LostCluster) -> list[str]:
     return lines
 
 
-def _span(first: int, last: int) -> str:
+def _format_index_range(first: int, last: int) -> str:
     return f"{first} is" if first == last else f"{first} to {last} are"
 
 
-def _what_becomes_of_it(config: Config, remains: LostCluster, us: Member) -> list[str]:
+def _describe_recovery(config: Config, remains: LostCluster, us: RaftServer) -> list[str]:
     lines = [
         f"Recovery creates a new cluster with {us.id} at {us.address} as its only member, a new id"
     ]
@@ -221,18 +223,18 @@ def _what_becomes_of_it(config: Config, remains: LostCluster, us: Member) -> lis
         )
     if remains.us.suffrage == "nonvoter":
         lines.append(f"{us.id} was a non-voter, so another member may have a more recent log.")
-    lines += _about_writes(config)
+    lines += _describe_fencing(config)
     return lines
 
 
-def _about_writes(config: Config) -> Iterator[str]:
-    if not config.by_provider:
+def _describe_fencing(config: Config) -> Iterator[str]:
+    if not config.provider_configs:
         yield "No --provider is configured, so DNS is not updated."
-    for one in config.by_provider:
-        yield _about_writes_to(one)
+    for one in config.provider_configs:
+        yield _describe_provider_fencing(one)
 
 
-def _about_writes_to(config: Config) -> str:
+def _describe_provider_fencing(config: Config) -> str:
     if _is_fenced(config):
         return (
             f"Provider {config.provider_text} rejects an old member's writes to a zone only "
@@ -247,14 +249,16 @@ def _about_writes_to(config: Config) -> str:
 
 def _is_fenced(config: Config) -> bool:
     try:
-        publication = factory.make_publication(config, Clock(), beside=True)
+        publication = factory.make_provider_bundle(config, Clock(), beside=True)
     except DnslbError:
         # A provider that cannot be set up now must not prevent a recovery.
         return False
     return publication.provider.capabilities.fenced
 
 
-def _done(config: Config, remains: LostCluster, made: Configuration) -> list[str]:
+def _describe_next_steps(
+    config: Config, remains: LostCluster, made: RaftConfiguration
+) -> list[str]:
     [us] = made.members
     place = config.state_dir.parent
     lines = [

@@ -12,7 +12,7 @@ from dnslb.config.config import Config
 from dnslb.decide.phrases import plural
 from dnslb.election import state_codec
 from dnslb.election.raft.backup import is_empty
-from dnslb.election.raft.log import Member
+from dnslb.election.raft.log import RaftServer
 from dnslb.election.raft.recovery import restore
 from dnslb.election.raft.sqlite_store import DATABASE_NAME, SqliteStore
 from dnslb.election.state_directory import StateDirectory
@@ -24,7 +24,7 @@ from dnslb.net.file_access import read_file
 SNAPSHOT_BYTES_MAX = 256 << 20
 
 
-def restore_from(config: Config, path: Path, newest_marker: Callable[[], int]) -> int:
+def restore_snapshot(config: Config, path: Path, newest_marker: Callable[[], int]) -> int:
     """Create a single-member cluster from the snapshot at ``path``, and return the exit code.
 
     ``newest_marker`` returns the highest epoch in our ownership markers, which the new epoch must
@@ -48,7 +48,7 @@ def restore_from(config: Config, path: Path, newest_marker: Callable[[], int]) -
         return 0
     cluster_id = secrets.token_hex(8)
     epoch = next_epoch(wall_s(), newest_marker())
-    us = Member(config.instance_id, str(config.raft.address), "voter", secrets.token_hex(8))
+    us = RaftServer(config.instance_id, str(config.raft.address), "voter", secrets.token_hex(8))
     directory.parent.mkdir(parents=True, exist_ok=True)
     lock = StateDirectory(directory)
     try:

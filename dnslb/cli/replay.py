@@ -8,20 +8,20 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from dnslb.api.codec import Malformed, to_time
-from dnslb.cli.arguments import Arguments, split
+from dnslb.cli.arguments import Arguments, parse_arguments
 from dnslb.cli.help_pages import REPLAY
 from dnslb.cli.options import EXACT, JOURNAL, JSON, SINCE
-from dnslb.cli.provider_access import load
-from dnslb.control.why import parse_at
+from dnslb.cli.provider_access import load_command_config
+from dnslb.control.why import parse_past_time
 from dnslb.decide.phrases import plural
 from dnslb.errors import DnslbError
 from dnslb.journal.decision_filter import DecisionFilter
-from dnslb.journal.files import DIRECTORY, files_in
-from dnslb.journal.queries import Past
-from dnslb.journal.reader import explained
-from dnslb.journal.replay import LeftOut, replay
-from dnslb.journal.what_if import retell
-from dnslb.journal.what_if_diff import Compared, compare
+from dnslb.journal.files import DIRECTORY, list_journal_files
+from dnslb.journal.queries import JournalArchive
+from dnslb.journal.reader import translate_read_errors
+from dnslb.journal.replay import SkippedFile, replay
+from dnslb.journal.what_if import simulate_what_if
+from dnslb.journal.what_if_diff import ChangeComparison, compare
 from dnslb.model.decision_settings import Settings
 from dnslb.model.instant import Now
 from dnslb.net.clock import wall_s
@@ -37,34 +37,34 @@ def run(argv: Sequence[str]) -> int:
 
     Raises `DnslbError` if the journal or the configuration is unusable.
     """
-    wanted = split(argv, (SINCE, JOURNAL, JSON, EXACT), USAGE)
+    wanted = parse_arguments(argv, (SINCE, JOURNAL, JSON, EXACT), USAGE)
     if wanted.words:
         raise DnslbError(f"replay: unexpected argument {wanted.words[0][:80]!r}; usage: {USAGE}")
     if wanted[EXACT] and (wanted[SINCE] or wanted[JSON]):
         raise DnslbError("replay: --exact cannot be combined with --since or --json")
-    with explained():
-        directory, settings = _find(wanted)
+    with translate_read_errors():
+        directory, settings = _journal_and_settings(wanted)
         if wanted[EXACT]:
             return _replay_exactly(directory)
         return _replay(directory, settings, wanted)
 
 
 def _replay(directory: Path, settings: Settings | None, wanted: Arguments) -> int:
-    past = Past(directory)
-    begins_wall = since_wall = past.begins()
+    past = JournalArchive(directory)
+    begins_wall = since_wall = past.earliest_complete_time()
     if wanted[SINCE] or not wanted[JOURNAL]:
-        since_wall = _instant(wanted[SINCE] or _DEFAULT_SINCE)
+        since_wall = _parse_since(wanted[SINCE] or _DEFAULT_SINCE)
     if begins_wall > since_wall:
         print(f"dnslb: the journal begins at {to_time(begins_wall)}", file=sys.stderr)
         since_wall = begins_wall
-    retold = retell(past, settings, max(begins_wall, since_wall - _WARM_UP_S))
+    retold = simulate_what_if(past, settings, max(begins_wall, since_wall - _WARM_UP_S))
     real = [one for one in retold.real if (one.applied_wall or 0.0) > since_wall]
-    known = [one for one in real if not retold.was_absent(one)]
+    known = [one for one in real if not retold.was_inactive_during(one)]
     rows = compare(known, [made for made in retold.made if made.wall > since_wall])
     if wanted[JSON]:
-        print(json.dumps([_message(row) for row in rows]))
+        print(json.dumps([_row_to_json(row) for row in rows]))
     else:
-        _tell(rows, since_wall)
+        _print_comparison(rows, since_wall)
     if unseen := len(real) - len(known):
         print(
             f"dnslb: {plural(unseen, 'change')} cannot be compared: this "
@@ -74,20 +74,20 @@ def _replay(directory: Path, settings: Settings | None, wanted: Arguments) -> in
     return 2 if any(row.later_s is None for row in rows) else 0
 
 
-def _find(wanted: Arguments) -> tuple[Path, Settings | None]:
+def _journal_and_settings(wanted: Arguments) -> tuple[Path, Settings | None]:
     """Return the journal directory and the settings to replay with (None: the recorded ones)."""
     copy = wanted[JOURNAL]
-    if copy is not None and not files_in(copy):
+    if copy is not None and not list_journal_files(copy):
         raise DnslbError(f"{copy} contains no journal files (such as 00000001.jsonl.gz)")
     if copy is not None and not wanted.flags:
         return copy, None
-    config = load(wanted.flags)
+    config = load_command_config(wanted.flags)
     return copy or config.state_dir / DIRECTORY, config.to_settings()
 
 
-def _instant(since: str) -> float:
+def _parse_since(since: str) -> float:
     try:
-        return parse_at(since, Now(0.0, 0.0, wall_s()))
+        return parse_past_time(since, Now(0.0, 0.0, wall_s()))
     except Malformed as error:
         raise DnslbError(f"replay: --since: {error}") from error
 
@@ -96,9 +96,9 @@ def _replay_exactly(directory: Path) -> int:
     """Compare each replayed decision with the recorded one, and return 2 if one differs."""
     count, is_reworded = 0, False
     old, new = DecisionFilter(), DecisionFilter()
-    left_out: list[LeftOut] = []
+    left_out: list[SkippedFile] = []
     for part in replay(directory):
-        if isinstance(part, LeftOut):
+        if isinstance(part, SkippedFile):
             left_out.append(part)
             continue
         recorded, again = old.decisions(part.recorded), new.decisions(part.again)
@@ -128,7 +128,7 @@ def _replay_exactly(directory: Path) -> int:
     return 0
 
 
-def _message(row: Compared) -> dict[str, object]:
+def _row_to_json(row: ChangeComparison) -> dict[str, object]:
     real, retold = row.real_wall, row.retold_wall
     return {
         "name": row.key.name,
@@ -141,7 +141,7 @@ def _message(row: Compared) -> dict[str, object]:
     }
 
 
-def _tell(rows: Sequence[Compared], since_wall: float) -> None:
+def _print_comparison(rows: Sequence[ChangeComparison], since_wall: float) -> None:
     for row in rows:
         who = "real" if row.retold_wall is None else "new" if row.real_wall is None else "both"
         later = "" if row.later_s is None else f"{round(row.later_s, 1) + 0.0:+.1f} s"

@@ -9,19 +9,19 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from dnslb.model.auto_checks import Known, Way
+from dnslb.model.auto_checks import AutoCheck, StoredAutoCheck
 from dnslb.model.discovery import Target
 from dnslb.model.records import RRsetKey
 from dnslb.model.stored_state import (
     Flaps,
     GuardMemory,
-    Held,
+    HeldWithdrawals,
     Member,
-    Owned,
+    OwnedRRset,
     RecordDecisions,
-    Window,
+    WithdrawalWindow,
 )
-from dnslb.model.zone_holder import Holder
+from dnslb.model.zone_holder import ZoneHolder
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,14 +46,16 @@ def decode_flaps(stored: StoredFlaps) -> Flaps:
 
 
 _HOLDER = "@"
-"""The key prefix of a `Holder` that is stored in ``places``.
+"""The key prefix of a `ZoneHolder` that is stored in ``places``.
 
 Older releases read such a key as a zone without managed records.
 """
 _FINAL = "+"
 
 
-def encode_places(places: Mapping[str, str], naming: Mapping[str, Holder | None]) -> dict[str, str]:
+def encode_places(
+    places: Mapping[str, str], naming: Mapping[str, ZoneHolder | None]
+) -> dict[str, str]:
     """Return ``places`` with the zone holders merged in. A removed holder (None) becomes ""."""
     holders = {
         _HOLDER + zone: "" if one is None else one.provider + _FINAL * one.is_final
@@ -62,13 +64,13 @@ def encode_places(places: Mapping[str, str], naming: Mapping[str, Holder | None]
     return {**places, **holders}
 
 
-def decode_places(stored: Mapping[str, str]) -> tuple[dict[str, str], dict[str, Holder | None]]:
+def decode_places(stored: Mapping[str, str]) -> tuple[dict[str, str], dict[str, ZoneHolder | None]]:
     """Split stored ``places`` into write destinations and zone holders; see `encode_places`."""
     places: dict[str, str] = {}
-    naming: dict[str, Holder | None] = {}
+    naming: dict[str, ZoneHolder | None] = {}
     for key, text in stored.items():
         if key.startswith(_HOLDER):
-            holder = Holder(text.removesuffix(_FINAL), text.endswith(_FINAL)) if text else None
+            holder = ZoneHolder(text.removesuffix(_FINAL), text.endswith(_FINAL)) if text else None
             naming[key.removeprefix(_HOLDER)] = holder
         else:
             places[key] = text
@@ -79,8 +81,8 @@ def decode_places(stored: Mapping[str, str]) -> tuple[dict[str, str], dict[str, 
 class StoredGuard:
     """The form of `GuardMemory` in a Raft command."""
 
-    window: Window | None = None
-    held: Mapping[RRsetKey, Held] = field(default_factory=dict)
+    window: WithdrawalWindow | None = None
+    held: Mapping[RRsetKey, HeldWithdrawals] = field(default_factory=dict)
     flaps: Mapping[Member, StoredFlaps] = field(default_factory=dict)
     episodes: int = 0
     lost: Mapping[Member, float] = field(default_factory=dict)
@@ -91,7 +93,7 @@ class StoredGuard:
 class StoredDecisions:
     """The form of `RecordDecisions` in a Raft command."""
 
-    owned: Mapping[RRsetKey, Owned | None]
+    owned: Mapping[RRsetKey, OwnedRRset | None]
     guard: StoredGuard
     places: Mapping[str, str] = field(default_factory=dict)
 
@@ -123,7 +125,9 @@ Older releases can read it, and discard it like any source that they do not have
 _Found = Mapping[str, tuple[Target, ...] | None]
 
 
-def encode_ways(ways: Mapping[str, Known | None]) -> dict[str, tuple[Target, ...] | None]:
+def encode_auto_checks(
+    ways: Mapping[str, StoredAutoCheck | None],
+) -> dict[str, tuple[Target, ...] | None]:
     """Encode auto-detected checks as discovered endpoints.
 
     The first target is the check, with the HTTP status code as its priority. The others are the
@@ -132,26 +136,28 @@ def encode_ways(ways: Mapping[str, Known | None]) -> dict[str, tuple[Target, ...
     return {_WAY + name: None if one is None else _to_targets(one) for name, one in ways.items()}
 
 
-def _to_targets(known: Known) -> tuple[Target, ...]:
+def _to_targets(known: StoredAutoCheck) -> tuple[Target, ...]:
     way = known.way
     first = Target("", way.port, way.protocol, name=way.leads_to, priority=way.status)
     return (first, *map(Target, known.lived))
 
 
-def decode_ways(found: _Found) -> dict[str, Known | None]:
-    """Return the auto-detected checks that `encode_ways` put among the discovered endpoints."""
-    ways: dict[str, Known | None] = {}
+def decode_auto_checks(found: _Found) -> dict[str, StoredAutoCheck | None]:
+    """Return the auto-detected checks that `encode_auto_checks` put among the
+    discovered endpoints.
+    """
+    ways: dict[str, StoredAutoCheck | None] = {}
     for source, targets in found.items():
-        if is_way(source):
+        if is_auto_check_source(source):
             ways[source.removeprefix(_WAY)] = _to_known(*targets) if targets else None
     return ways
 
 
-def _to_known(first: Target, *lived: Target) -> Known:
-    way = Way(first.protocol or "https", first.port, first.priority, first.name)
-    return Known(way, tuple(one.host for one in lived))
+def _to_known(first: Target, *lived: Target) -> StoredAutoCheck:
+    way = AutoCheck(first.protocol or "https", first.port, first.priority, first.name)
+    return StoredAutoCheck(way, tuple(one.host for one in lived))
 
 
-def is_way(source: str) -> bool:
+def is_auto_check_source(source: str) -> bool:
     """Return whether a stored discovery source stands for an auto-detected check."""
     return source.startswith(_WAY)

@@ -10,11 +10,17 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from dnslb.config.errors import Findings, FromFlag, closest, found, lookalike
+from dnslb.config.errors import (
+    FromFlag,
+    ProblemCollector,
+    closest_match,
+    describe_found,
+    lookalike_hint,
+)
 from dnslb.config.flag_types import Flag
-from dnslb.config.setting_values import Given
+from dnslb.config.setting_values import RawValue
 
-FILES = (".toml", ".yaml", ".yml")
+CONFIG_SUFFIXES = (".toml", ".yaml", ".yml")
 CONFIG_FLAG = "cfg"
 _CONFIG_ALIASES = ("config", "c")
 """Aliases of ``-cfg``.
@@ -23,7 +29,7 @@ They have no environment variable, because ``CONFIG`` is too common a name.
 """
 
 
-class Argument(NamedTuple):
+class ParsedArgument(NamedTuple):
     """One parsed command-line argument: a flag with its value, or a positional argument."""
 
     written: tuple[str, ...]
@@ -41,7 +47,7 @@ class Argument(NamedTuple):
         return self.written[0].partition("=")[0]
 
 
-def spelling(name: str) -> str:
+def format_flag(name: str) -> str:
     """Return a flag as help and advice show it: ``--port``, ``--config``, ``-o``."""
     if name == CONFIG_FLAG:
         return "--config"
@@ -52,35 +58,41 @@ def _resolve_alias(name: str, flags: Collection[str]) -> str:
     return CONFIG_FLAG if name in _CONFIG_ALIASES and CONFIG_FLAG in flags else name
 
 
-def unknown_flag_error(argument: Argument, flags: Collection[str], otherwise: str = "") -> str:
+def unknown_flag_error(
+    argument: ParsedArgument, flags: Collection[str], otherwise: str = ""
+) -> str:
     """Describe an unknown flag. The text ends with a suggestion, or else with ``otherwise``."""
-    meant = closest(argument.name, [*flags, "config"] if CONFIG_FLAG in flags else flags)
-    hint = f"; did you mean {spelling(meant)}?" if meant else otherwise
+    meant = closest_match(argument.name, [*flags, "config"] if CONFIG_FLAG in flags else flags)
+    hint = f"; did you mean {format_flag(meant)}?" if meant else otherwise
     return f"unknown flag {argument.written_name[:80]!r}{hint}"
 
 
-def scan(argv: Sequence[str], flags: Mapping[str, Flag[Any]]) -> Iterator[Argument]:
+def scan_arguments(argv: Sequence[str], flags: Mapping[str, Flag[Any]]) -> Iterator[ParsedArgument]:
     """Split ``argv`` into flags and positional arguments, given the known ``flags`` by name."""
     rest = list(argv)
     while rest:
         text = rest.pop(0)
-        if CONFIG_FLAG in flags and text.lower().endswith(FILES) and not text.startswith("-"):
+        if (
+            CONFIG_FLAG in flags
+            and text.lower().endswith(CONFIG_SUFFIXES)
+            and not text.startswith("-")
+        ):
             text = f"-cfg={text}"
         name, equals, value = text.lstrip("-").partition("=")
         if not name or text.startswith("---") or not text.startswith("-"):
-            yield Argument((text,))
+            yield ParsedArgument((text,))
             continue
         name = _resolve_alias(name, flags)
         flag = flags.get(name)
         if equals or (flag is not None and flag.kind.is_switch):
-            yield Argument((text,), name, flag, value if equals else "true")
-        elif rest and not _is_next(rest[0], flag, flags):
-            yield Argument((text, rest[0]), name, flag, rest.pop(0))
+            yield ParsedArgument((text,), name, flag, value if equals else "true")
+        elif rest and not _is_next_flag(rest[0], flag, flags):
+            yield ParsedArgument((text, rest[0]), name, flag, rest.pop(0))
         else:
-            yield Argument((text,), name, flag)
+            yield ParsedArgument((text,), name, flag)
 
 
-def _is_next(text: str, flag: Flag[Any] | None, flags: Mapping[str, Flag[Any]]) -> bool:
+def _is_next_flag(text: str, flag: Flag[Any] | None, flags: Mapping[str, Flag[Any]]) -> bool:
     """Return whether ``text`` is the next flag rather than the value of ``flag``.
 
     A value may start with a dash, so after a known flag only another known flag counts.
@@ -91,19 +103,19 @@ def _is_next(text: str, flag: Flag[Any] | None, flags: Mapping[str, Flag[Any]]) 
 
 
 def read_arguments(
-    argv: Sequence[str], flags: Mapping[str, Flag[Any]], findings: Findings
-) -> dict[str, Given]:
+    argv: Sequence[str], flags: Mapping[str, Flag[Any]], findings: ProblemCollector
+) -> dict[str, RawValue]:
     """Return the raw value of each flag in ``argv``, by flag name.
 
     Errors are recorded in ``findings`` and do not stop parsing.
     """
     texts: dict[str, list[str]] = {}
     origins: dict[str, FromFlag] = {}
-    before: Argument | None = None
-    for argument in scan(argv, flags):
+    before: ParsedArgument | None = None
+    for argument in scan_arguments(argv, flags):
         name, flag, value = argument.name, argument.flag, argument.value
         if not name:
-            _refuse_word(argument.written[0], before, findings)
+            _report_stray_argument(argument.written[0], before, findings)
         elif flag is None:
             findings.error("command line", unknown_flag_error(argument, flags))
         elif value is None:
@@ -120,16 +132,18 @@ def read_arguments(
             given.append(value)
             origins[name] = _origin(argument)
         before = argument
-    return {name: Given(tuple(given), origins[name]) for name, given in texts.items()}
+    return {name: RawValue(tuple(given), origins[name]) for name, given in texts.items()}
 
 
-def _origin(argument: Argument) -> FromFlag:
+def _origin(argument: ParsedArgument) -> FromFlag:
     """Return the origin that errors report for a flag, keeping an alias such as ``-c``."""
     written = argument.written_name.lstrip("-")
     return FromFlag(written if written in _CONFIG_ALIASES else argument.name)
 
 
-def _refuse_word(text: str, before: Argument | None, findings: Findings) -> None:
+def _report_stray_argument(
+    text: str, before: ParsedArgument | None, findings: ProblemCollector
+) -> None:
     """Report an unexpected positional argument.
 
     If it is "true" or "false" and follows the boolean flag ``before``, suggest ``--flag=value``.
@@ -141,7 +155,9 @@ def _refuse_word(text: str, before: Argument | None, findings: Findings) -> None
             f"--{before.name}", f"a boolean flag takes its value after '='; use {wanted}"
         )
     else:
-        findings.error("command line", f"expected a flag, {found(text)}{lookalike(text)}")
+        findings.error(
+            "command line", f"expected a flag, {describe_found(text)}{lookalike_hint(text)}"
+        )
 
 
 def expand_abbreviations(argv: Sequence[str], names: Collection[str]) -> list[str]:

@@ -42,9 +42,9 @@ from dnslb.config.flag_types import (
     flags_of,
     host_port,
     integer,
-    lb_items,
-    listed,
+    list_of,
     number_or_share,
+    split_lb_items,
 )
 from dnslb.config.notify import NotifyConfig
 from dnslb.config.octodns_guard_tables import OctodnsTable
@@ -92,7 +92,7 @@ class Config:
     )
     lb: Flag[tuple[str, ...]] = Flag(
         "lb",
-        listed(LB_ITEM, lb_items),
+        list_of(LB_ITEM, split_lb_items),
         (),
         "a load balancer, as a DNS name and its endpoints: "
         "www.example.org=http://192.0.2.1:80,tcp://[2001:db8::1]:443; may be repeated",
@@ -101,7 +101,7 @@ class Config:
     )
     agents: Flag[tuple[str, ...]] = Flag(
         "agent",
-        listed(AGENT_NAME),
+        list_of(AGENT_NAME),
         (),
         "an agent that votes on endpoint health; may be repeated, and is required with --etcd "
         "or --healthd-listen. This instance runs health checks only if its own name is listed",
@@ -188,7 +188,7 @@ class Config:
     )
     anchors: Flag[tuple[Monitor, ...]] = Flag(
         "anchor",
-        listed(ANCHOR),
+        list_of(ANCHOR),
         (),
         "a reference target that agents check to detect their own network failure, such as "
         "tcp://192.0.2.1:53; an agent that reaches no anchor loses its vote; may be repeated",
@@ -223,7 +223,7 @@ class Config:
     )
     verify_servers: Flag[tuple[Address, ...]] = Flag(
         "verify-servers",
-        listed(VERIFY_SERVER),
+        list_of(VERIFY_SERVER),
         (),
         "the name servers to query to verify that a DNS update has propagated; off disables "
         "verification",
@@ -321,19 +321,19 @@ class Config:
         return sum(len(lb.as_written) for lb in self.loadbalancers)
 
     @property
-    def by_provider(self) -> tuple[Config, ...]:
+    def provider_configs(self) -> tuple[Config, ...]:
         """One single-provider configuration for each configured provider."""
         return self.providers or ((self,) if self.provider is not None else ())
 
     @cached_property
     def _by_zone(self) -> dict[str, list[Config]]:
         found: dict[str, list[Config]] = {}
-        for one in self.by_provider:
+        for one in self.provider_configs:
             for zone in one.zones or ("",):
                 found.setdefault(zone, []).append(one)
         return found
 
-    def keepers_of(self, name: str) -> list[Config]:
+    def providers_for(self, name: str) -> list[Config]:
         """Return the providers responsible for a zone or DNS name.
 
         A name of the form ``name@provider`` matches only that provider.
@@ -341,9 +341,11 @@ class Config:
         keepers = of_closest_zone(plain_name(name), self._by_zone) or ()
         return [one for one in keepers if provider_in(name) in ("", one.provider_name)]
 
-    def is_kept_by(self, name: str, provider: Config) -> bool:
-        """Return whether ``provider``, an item of `by_provider`, is responsible for ``name``."""
-        return any(one is provider for one in self.keepers_of(name))
+    def is_served_by(self, name: str, provider: Config) -> bool:
+        """Return whether ``provider``, an item of `provider_configs`, is responsible
+        for ``name``.
+        """
+        return any(one is provider for one in self.providers_for(name))
 
     @property
     def provider_text(self) -> str:
@@ -355,16 +357,16 @@ class Config:
             return f"{self.provider_name} ({self.provider})"
         return ", ".join(one.provider_text for one in self.providers) or self.provider or ""
 
-    def to_provider(self, capabilities: Capabilities) -> ProviderSettings:
+    def to_provider_settings(self, capabilities: Capabilities) -> ProviderSettings:
         """Return the controller's settings for this configuration's only provider."""
         return ProviderSettings(
             self.provider or "",
             self.provider_name,
             self.zones,
             capabilities,
-            self.unverified(capabilities),
-            self.place,
-            self.guesses_servers,
+            self.unverified_reason(capabilities),
+            self.destination_digest,
+            self.guesses_name_servers,
         )
 
     def to_settings(
@@ -391,17 +393,17 @@ class Config:
             digest=self.digest if self.raft is not None and not self.dry_run else "",
             owner_id=self.owner_id or self.instance_id,
             anchors=self.anchors,
-            unlisted=self._unlisted,
+            unlisted=self._unlisted_instance,
         )
 
     @property
-    def _unlisted(self) -> str:
+    def _unlisted_instance(self) -> str:
         """This instance's ID if it is not an agent and no other agent can report; otherwise ""."""
         others_report = self.raft is not None or self.healthd is not None or self.etcd is not None
         return "" if others_report or self.local_agent else self.instance_id
 
     @cached_property
-    def place(self) -> str:
+    def destination_digest(self) -> str:
         """A digest that identifies where DNS is written and under which owner ID.
 
         It is "" without a provider. It includes the name of the TSIG key, which may select a view
@@ -422,14 +424,14 @@ class Config:
             return ""
         return digest_of((self.provider, self.owner_id or "", *where), 8).hex()
 
-    def place_after(self, reloaded: Config) -> str:
-        """Return the value that `place` will have after a reload.
+    def destination_after_reload(self, reloaded: Config) -> str:
+        """Return the value that `destination_digest` will have after a reload.
 
         Of its inputs, a reload can change only the BIND server and key.
         """
         if self.bind is None or reloaded.bind is None:
-            return self.place
-        return replace(self, bind=reloaded.bind).place
+            return self.destination_digest
+        return replace(self, bind=reloaded.bind).destination_digest
 
     @cached_property
     def digest(self) -> str:
@@ -444,13 +446,13 @@ class Config:
         return digest_of(shared, 8).hex()
 
     @property
-    def guesses_servers(self) -> bool:
+    def guesses_name_servers(self) -> bool:
         """Whether dnslb must guess the name servers, because zone files are written and none is
         configured.
         """
         return self.file is not None and not self.verify.servers
 
-    def unverified(self, capabilities: Capabilities) -> str | None:
+    def unverified_reason(self, capabilities: Capabilities) -> str | None:
         """Return the reason why DNS updates are not verified, or None if they are."""
         if not self.verify.enabled:
             return "--verify-servers is off"
@@ -485,7 +487,7 @@ class EtcdConfig:
     needs: ClassVar[Requirement] = ("etcd", "")
     urls: Flag[tuple[str, ...]] = Flag(
         "etcd",
-        listed(URL),
+        list_of(URL),
         (),
         "URL of the etcd server in which healthd stores the agents' reports; may be repeated",
         "none",
@@ -565,7 +567,7 @@ class RaftConfig:
     )
     first_members: Flag[tuple[tuple[str, Address], ...]] = Flag(
         "raft-first-members",
-        listed(MEMBER),
+        list_of(MEMBER),
         (),
         "the initial members of a new cluster, which bootstraps once all of them have "
         "connected; ignored if this instance already belongs to a cluster",
@@ -605,7 +607,7 @@ class RaftConfig:
     )
     moved: Flag[tuple[tuple[Address, Address], ...]] = Flag(
         "raft-moved",
-        listed(MOVED),
+        list_of(MOVED),
         (),
         "the old and new address of a member whose address has changed; may be repeated",
         "none",

@@ -6,7 +6,7 @@ from dnslb.config.config import Config
 from dnslb.model.fingerprint import digest_of
 
 
-def parts_of(config: Config) -> dict[str, dict[str, str]]:
+def digest_parts(config: Config) -> dict[str, dict[str, str]]:
     """Return a digest of each item that `Config.digest` covers, grouped by subject.
 
     A subject is a load balancer, "agents", "anchors" or "guard". The items of a load balancer are

@@ -6,7 +6,7 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
-from dnslb.config.errors import found
+from dnslb.config.errors import describe_found
 from dnslb.errors import InvalidValue
 from dnslb.model.exec_check import EXEC
 from dnslb.model.loadbalancer import (
@@ -20,9 +20,9 @@ from dnslb.model.names import to_name
 
 SOURCES_MAX = 20
 """Maximum number of ``endpoints-from`` entries per load balancer."""
-PLACE_LENGTH_MAX = 1024
+SOURCE_LENGTH_MAX = 1024
 SRV = "srv://"
-EXPECTED_PLACE = (
+EXPECTED_SOURCE = (
     'the absolute path of a file, such as "/etc/dnslb/web.json", '
     'or an SRV record, such as "srv://_http._tcp.web.example.org"'
 )
@@ -48,7 +48,7 @@ def _to_host(text: str) -> str:
     return to_name(text) + ("." if text.endswith(".") else "")
 
 
-def read_places(
+def read_sources(
     raw: object, plain: Mapping[str, Any], http: Mapping[str, Any], **options: Any
 ) -> tuple[EndpointSource, ...]:
     """Parse the value of ``endpoints-from`` into discovery sources.
@@ -58,16 +58,16 @@ def read_places(
     """
     texts = raw if isinstance(raw, list) else [raw]
     if not texts:
-        raise InvalidValue(f"expected {EXPECTED_PLACE}, found an empty list")
+        raise InvalidValue(f"expected {EXPECTED_SOURCE}, found an empty list")
     if len(texts) > SOURCES_MAX:
         raise InvalidValue(f"expected at most {SOURCES_MAX} discovery sources, found {len(texts)}")
-    sources = tuple(_read_place(text, plain, http, options) for text in texts)
+    sources = tuple(_read_source(text, plain, http, options) for text in texts)
     if len({source.place for source in sources}) < len(sources):
         raise InvalidValue("a discovery source is listed twice")
     return sources
 
 
-def _read_place(
+def _read_source(
     text: object, plain: Mapping[str, Any], http: Mapping[str, Any], options: Mapping[str, Any]
 ) -> EndpointSource:
     def pattern(protocol: str, path: str = "") -> Endpoint:
@@ -75,14 +75,14 @@ def _read_place(
         monitor = Monitor.from_url(f"{protocol}://{ANY_ADDRESS}:1{path}", **more)
         return Endpoint(monitor, ANY_ADDRESS, **options)
 
-    if isinstance(text, str) and len(text) <= PLACE_LENGTH_MAX and text.isprintable():
+    if isinstance(text, str) and len(text) <= SOURCE_LENGTH_MAX and text.isprintable():
         if text.startswith("/"):
             return EndpointSource(text, (pattern("tcp"), pattern("http")))
         if text.startswith(SRV):
             name, slash, path = text.removeprefix(SRV).partition("/")
             name = _to_host(name)
             return EndpointSource(SRV + name, (pattern(_protocol_of(name, slash), slash + path),))
-    raise InvalidValue(f"expected {EXPECTED_PLACE}, {found(text)}")
+    raise InvalidValue(f"expected {EXPECTED_SOURCE}, {describe_found(text)}")
 
 
 def _protocol_of(name: str, slash: str) -> str:

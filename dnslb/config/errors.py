@@ -49,7 +49,7 @@ class ConfigProblems(ConfigError):
 _LOOKALIKES = re.compile("[\u00a0\u2000-\u200b\u2010-\u201f\u202f\u205f\u2212\u3000\ufeff]")
 
 
-def lookalike(text: str) -> str:
+def lookalike_hint(text: str) -> str:
     """Return a hint if ``text`` has a Unicode look-alike of a space, hyphen or quote; otherwise "".
 
     Such characters usually come from text that was pasted from a web page or a document.
@@ -65,7 +65,7 @@ def lookalike(text: str) -> str:
     )
 
 
-class Findings:
+class ProblemCollector:
     """Collects configuration errors and warnings up to a limit, and counts any further errors."""
 
     def __init__(self) -> None:
@@ -101,16 +101,16 @@ class Findings:
     def problems(self) -> tuple[Problem, ...]:
         """All errors: first those of flags and variables, then those of the file by line."""
         more = Problem("", f"{self._surplus} more errors are not shown")
-        found = sorted(self._problems, key=_line)
+        found = sorted(self._problems, key=_line_number)
         return (*found, more) if self._surplus else tuple(found)
 
     @property
     def warnings(self) -> tuple[str, ...]:
-        told = [str(problem) for problem in sorted(self._warnings, key=_line)]
+        told = [str(problem) for problem in sorted(self._warnings, key=_line_number)]
         is_beside = self.source is not None and self.source.absolute().parent == Path.cwd()
-        return (*told, *(() if is_beside else _relative_paths(self._relative)))
+        return (*told, *(() if is_beside else _relative_path_warnings(self._relative)))
 
-    def take_back(self, count: int) -> tuple[Problem, ...]:
+    def pop_errors_after(self, count: int) -> tuple[Problem, ...]:
         """Remove and return all errors recorded after the first ``count``.
 
         Nothing is removed if one of them has no location (it affects the whole configuration), or
@@ -129,7 +129,7 @@ class Findings:
         return len(self._problems) + self._surplus
 
     @property
-    def are_fatal(self) -> bool:
+    def has_errors(self) -> bool:
         return bool(self._problems)
 
     def raise_if_fatal(self) -> None:
@@ -137,7 +137,7 @@ class Findings:
             raise ConfigProblems(self.problems, self.warnings)
 
 
-def _relative_paths(paths: Mapping[str, Path]) -> Iterator[str]:
+def _relative_path_warnings(paths: Mapping[str, Path]) -> Iterator[str]:
     if paths:
         told = ", ".join(f"{name} is {path.absolute()}" for name, path in paths.items())
         yield (
@@ -146,12 +146,12 @@ def _relative_paths(paths: Mapping[str, Path]) -> Iterator[str]:
         )
 
 
-def _line(problem: Problem) -> int:
+def _line_number(problem: Problem) -> int:
     match = _LINE.search(problem.place)
     return int(match[1]) if match else 0
 
 
-def found(value: object) -> str:
+def describe_found(value: object) -> str:
     """Return a short, printable "found ..." phrase that describes an invalid value."""
     match value:
         case bool():
@@ -178,7 +178,7 @@ def _is_short(value: object) -> bool:
     return type(value) is int and value.bit_length() <= 32
 
 
-def key_text(path: Iterable[str | int]) -> str:
+def format_key_path(path: Iterable[str | int]) -> str:
     """Format a key path in TOML notation, such as ``lb."www.example.org".endpoints[0]``."""
     text = ""
     for part in path:
@@ -190,7 +190,7 @@ def key_text(path: Iterable[str | int]) -> str:
     return text
 
 
-def closest(word: str, words: Iterable[str]) -> str | None:
+def closest_match(word: str, words: Iterable[str]) -> str | None:
     """Return the known word that ``word`` is probably a typo of, but never its opposite."""
     import difflib  # noqa: PLC0415 - lazy: only errors need it
 
@@ -199,9 +199,9 @@ def closest(word: str, words: Iterable[str]) -> str | None:
     return close[0] if close and not are_opposites(word, close[0]) else None
 
 
-def similar(word: str, words: Iterable[str]) -> str:
+def typo_hint(word: str, words: Iterable[str]) -> str:
     """Return ``; did you mean ...?`` for a likely typo, or an empty string."""
-    meant = closest(word, words)
+    meant = closest_match(word, words)
     return f"; did you mean {meant}?" if meant else ""
 
 

@@ -15,17 +15,17 @@ from pathlib import Path
 from typing import Any, Generic, NamedTuple, TypeVar, cast, overload
 from urllib.parse import urlsplit
 
-from dnslb.config.errors import Findings, Origin, found
+from dnslb.config.errors import Origin, ProblemCollector, describe_found
 from dnslb.config.toml import FromFile
 from dnslb.config.value_parsing import (
     EXPECTED_DURATION,
     EXPECTED_SHARE,
     format_duration,
-    is_open_to_all,
-    open_to_all,
+    is_world_readable,
     parse_duration,
     parse_share,
     read_secret,
+    world_readable_warning,
 )
 from dnslb.errors import InvalidValue
 from dnslb.model.fingerprint import record
@@ -44,7 +44,7 @@ _BOOLEANS = {  # the spellings that Go's strconv.ParseBool accepts
 _HOST = re.compile(r"(?=.{1,253}\Z)[A-Za-z0-9_]([A-Za-z0-9_-]*[A-Za-z0-9_])?(\.[A-Za-z0-9_-]+)*\.?")
 
 
-class Unshown(InvalidValue):
+class SensitiveValueError(InvalidValue):
     """An invalid value that the error message must not quote, because it may contain a secret."""
 
 
@@ -58,12 +58,14 @@ class Address(NamedTuple):
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
     def fingerprint(self) -> str:
-        """Return the text that `Config.place` hashes; see `dnslb.model.fingerprint`."""
+        """Return the text that `Config.destination_digest` hashes; see
+        `dnslb.model.fingerprint`.
+        """
         return record("Address", {"host": self.host, "port": self.port})
 
 
 @dataclass(frozen=True, slots=True)
-class Kind(Generic[T]):
+class ValueKind(Generic[T]):
     """The type of a setting's value: how to parse it and how to describe it."""
 
     word: str
@@ -85,7 +87,7 @@ class Kind(Generic[T]):
     choices: tuple[str, ...] = ()
     """All valid values, if they are a few fixed words. Shell completion offers them."""
 
-    def called(self, word: str) -> Kind[T]:
+    def with_placeholder(self, word: str) -> ValueKind[T]:
         """Return a copy of this type with a different placeholder in the help."""
         return replace(self, word=word)
 
@@ -94,7 +96,9 @@ def _commas(text: str) -> list[str]:
     return [item.strip() for item in text.split(",")]
 
 
-def listed(kind: Kind[T], split: Callable[[str], list[str]] = _commas) -> Kind[tuple[T, ...]]:
+def list_of(
+    kind: ValueKind[T], split: Callable[[str], list[str]] = _commas
+) -> ValueKind[tuple[T, ...]]:
     """Return the type of a list of ``kind`` values.
 
     It is an array in TOML. Elsewhere, the flag is repeated or its text is divided by ``split``.
@@ -102,9 +106,9 @@ def listed(kind: Kind[T], split: Callable[[str], list[str]] = _commas) -> Kind[t
     return replace(kind, split=split)  # type: ignore[return-value]
 
 
-def repeated(kind: Kind[T]) -> Kind[tuple[T, ...]]:
+def repeated(kind: ValueKind[T]) -> ValueKind[tuple[T, ...]]:
     """Return the type of a list that is given only by repeating the flag, without separators."""
-    return listed(kind, lambda text: [text])
+    return list_of(kind, lambda text: [text])
 
 
 def _boolean(text: str) -> bool:
@@ -117,32 +121,34 @@ def _on_off(text: str) -> bool:
     return _boolean({"on": "true", "off": "false"}.get(text, text))
 
 
-SWITCH: Kind[bool] = Kind("", "true or false", _boolean, (bool,), is_switch=True)
-ON_OFF: Kind[bool] = Kind("on|off", "on or off", _on_off, (bool, str))
-SECRET: Kind[Any] = Kind(
+SWITCH: ValueKind[bool] = ValueKind("", "true or false", _boolean, (bool,), is_switch=True)
+ON_OFF: ValueKind[bool] = ValueKind("on|off", "on or off", _on_off, (bool, str))
+SECRET: ValueKind[Any] = ValueKind(
     "SECRET", "a string, env:NAME or file:PATH", lambda text: text, is_secret=True
 )
 
 
-def choice(*words: str) -> Kind[str]:
+def choice(*words: str) -> ValueKind[str]:
     def read(text: str) -> str:
         if text not in words:
             raise ValueError
         return text
 
-    return Kind("|".join(words), f"{', '.join(words[:-1])} or {words[-1]}", read, choices=words)
+    return ValueKind(
+        "|".join(words), f"{', '.join(words[:-1])} or {words[-1]}", read, choices=words
+    )
 
 
-def integer(low: int, high: int) -> Kind[int]:
+def integer(low: int, high: int) -> ValueKind[int]:
     def read(text: str) -> int:
         if not re.fullmatch(r"-?[0-9]{1,18}", text) or not low <= int(text) <= high:
             raise ValueError
         return int(text)
 
-    return Kind("N", f"a whole number from {low} to {high}", read, (int,))
+    return ValueKind("N", f"a whole number from {low} to {high}", read, (int,))
 
 
-def duration(low_s: float, high_s: float) -> Kind[float]:
+def duration(low_s: float, high_s: float) -> ValueKind[float]:
     bounds = f"from {format_duration(low_s)} to {format_duration(high_s)}"
 
     def read(text: str) -> float:
@@ -150,10 +156,10 @@ def duration(low_s: float, high_s: float) -> Kind[float]:
             raise InvalidValue(f"expected a duration {bounds}")
         return seconds
 
-    return Kind("D", f"{EXPECTED_DURATION}, {bounds}", read, (int, float, str))
+    return ValueKind("D", f"{EXPECTED_DURATION}, {bounds}", read, (int, float, str))
 
 
-def whole_seconds(low: int, high: int) -> Kind[int]:
+def whole_seconds(low: int, high: int) -> ValueKind[int]:
     """Return the kind of a duration without fractions of a second, such as a TTL."""
 
     def read(text: str) -> int:
@@ -166,23 +172,23 @@ def whole_seconds(low: int, high: int) -> Kind[int]:
         return int(seconds)
 
     expected = f'whole seconds from {low} to {high}, such as 60, "30s" or "5m"'
-    return Kind("D", expected, read, (int, str))
+    return ValueKind("D", expected, read, (int, str))
 
 
-SHARE: Kind[float] = Kind("N%", EXPECTED_SHARE, parse_share)
+SHARE: ValueKind[float] = ValueKind("N%", EXPECTED_SHARE, parse_share)
 
 
-def number_or_share(low: int, high: int) -> Kind[int | float]:
+def number_or_share(low: int, high: int) -> ValueKind[int | float]:
     """Return the type of a count (parsed as int) or a percentage (float, even for 0% and 100%)."""
     number = integer(low, high)
 
     def read(text: str) -> int | float:
         return parse_share(text) if text.endswith("%") else number.read(text)
 
-    return Kind("N|N%", f"{number.expected}, or {EXPECTED_SHARE}", read, (int, str))
+    return ValueKind("N|N%", f"{number.expected}, or {EXPECTED_SHARE}", read, (int, str))
 
 
-def word(pattern: str, expected: str, hint: str, refused: str = "") -> Kind[str]:
+def text_matching(pattern: str, expected: str, hint: str, refused: str = "") -> ValueKind[str]:
     """Return the type of a string that fully matches ``pattern`` and is not ``refused``."""
     compiled = re.compile(pattern)
 
@@ -191,7 +197,7 @@ def word(pattern: str, expected: str, hint: str, refused: str = "") -> Kind[str]
             raise ValueError
         return text
 
-    return Kind(hint, expected, read)
+    return ValueKind(hint, expected, read)
 
 
 def _printable(text: str) -> str:
@@ -217,9 +223,9 @@ def _path(text: str) -> Path:
     return Path(text)
 
 
-TEXT: Kind[str] = Kind("TEXT", "printable text", _printable)
-COMMAND: Kind[str] = Kind("TEXT", "a command and its arguments", _command)
-PATH: Kind[Path] = Kind("PATH", "the path of a file or directory", _path)
+TEXT: ValueKind[str] = ValueKind("TEXT", "printable text", _printable)
+COMMAND: ValueKind[str] = ValueKind("TEXT", "a command and its arguments", _command)
+PATH: ValueKind[Path] = ValueKind("PATH", "the path of a file or directory", _path)
 
 
 def _ip_address(text: str) -> str:
@@ -252,12 +258,12 @@ def _host_header(text: str) -> str:
     return text
 
 
-HOST_HEADER: Kind[str] = Kind("HOST", "a host name, or host name:port", _host_header)
-IP_ADDRESS: Kind[str] = Kind("ADDRESS", "an IPv4 or IPv6 address", _ip_address)
-HOST: Kind[str] = Kind("HOST", "an IP address or a host name", _host)
+HOST_HEADER: ValueKind[str] = ValueKind("HOST", "a host name, or host name:port", _host_header)
+IP_ADDRESS: ValueKind[str] = ValueKind("ADDRESS", "an IPv4 or IPv6 address", _ip_address)
+HOST: ValueKind[str] = ValueKind("HOST", "an IP address or a host name", _host)
 
 
-def is_name(host: str) -> bool:
+def is_host_name(host: str) -> bool:
     """Return whether ``host`` is a host name rather than an IP address."""
     try:
         ipaddress.ip_address(host)
@@ -274,7 +280,7 @@ def is_loopback(host: str) -> bool:
         return host.rstrip(".") == "localhost"
 
 
-def host_port(default_port: int | None = None) -> Kind[Address]:
+def host_port(default_port: int | None = None) -> ValueKind[Address]:
     """Return the type of a ``host:port`` value. The port is optional if ``default_port`` is set."""
 
     def read(text: str) -> Address:
@@ -288,11 +294,11 @@ def host_port(default_port: int | None = None) -> Kind[Address]:
         return Address(_host(host), int(port))
 
     if default_port is None:
-        return Kind("HOST:PORT", "host:port, such as 192.0.2.1:443 or [2001:db8::1]:443", read)
-    return Kind("HOST[:PORT]", f"a host or host:port (default port {default_port})", read)
+        return ValueKind("HOST:PORT", "host:port, such as 192.0.2.1:443 or [2001:db8::1]:443", read)
+    return ValueKind("HOST[:PORT]", f"a host or host:port (default port {default_port})", read)
 
 
-def _moved(text: str) -> tuple[Address, Address]:
+def _address_move(text: str) -> tuple[Address, Address]:
     old, equals, new = text.partition("=")
     if not equals:
         raise ValueError
@@ -300,12 +306,14 @@ def _moved(text: str) -> tuple[Address, Address]:
     return read(old.strip()), read(new.strip())
 
 
-MOVED: Kind[tuple[Address, Address]] = Kind("OLD=NEW", "OLD=NEW, each as host:port", _moved)
+MOVED: ValueKind[tuple[Address, Address]] = ValueKind(
+    "OLD=NEW", "OLD=NEW, each as host:port", _address_move
+)
 
 
 def _url(text: str) -> str:
     if "@" in text:
-        raise Unshown(
+        raise SensitiveValueError(
             "expected a URL without credentials; set the user name and password with their own "
             "flags"
         )
@@ -321,22 +329,22 @@ def _url(text: str) -> str:
     return text.rstrip("/")
 
 
-URL: Kind[str] = Kind("URL", "a URL such as https://192.0.2.1:2379", _url)
+URL: ValueKind[str] = ValueKind("URL", "a URL such as https://192.0.2.1:2379", _url)
 
 
 def _anchor(text: str) -> Monitor:
     return Monitor.from_url(read_url(text.strip()))
 
 
-ANCHOR: Kind[Monitor] = Kind("URL", "a URL such as tcp://192.0.2.1:53", _anchor)
+ANCHOR: ValueKind[Monitor] = ValueKind("URL", "a URL such as tcp://192.0.2.1:53", _anchor)
 
 
-def lb_items(text: str) -> list[str]:
+def split_lb_items(text: str) -> list[str]:
     # Commas separate endpoints, so load balancers are separated by semicolons or whitespace.
     return [item for item in re.split(r"[;\s]+", re.sub(r"\s*+([,=])\s*+", r"\1", text)) if item]
 
 
-NAME = word(
+NAME = text_matching(
     r"[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?",
     "1 to 63 letters, digits, '-', '_' or '.', with a letter or digit at each end",
     "NAME",
@@ -350,19 +358,21 @@ def _member(text: str) -> tuple[str, Address]:
     return NAME.read(name.strip()), host_port().read(address)
 
 
-MEMBER: Kind[tuple[str, Address]] = Kind("ID=HOST:PORT", "ID=HOST:PORT of a member", _member)
+MEMBER: ValueKind[tuple[str, Address]] = ValueKind(
+    "ID=HOST:PORT", "ID=HOST:PORT of a member", _member
+)
 # "monitors" is reserved: healthd stores the monitor list under that key, next to the agents' keys.
-AGENT_NAME = word(
+AGENT_NAME = text_matching(
     r"[A-Za-z0-9]([A-Za-z0-9._-]{0,251}[A-Za-z0-9])?",
     "an agent name (letters, digits, '-', '_' or '.'; \"monitors\" is reserved)",
     "NAME",
     refused="monitors",
 )
 _LABEL = r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?"
-LABEL = word(_LABEL, "a Kubernetes name without dots", "NAME")
-SUBDOMAIN = word(rf"(?=.{{1,253}}$){_LABEL}(\.{_LABEL})*", "a Kubernetes name", "NAME")
-CLASS = word(r"[A-Za-z_]\w*(\.[A-Za-z_]\w*)+", "a dotted class name", "CLASS")
-LB_ITEM: Kind[str] = Kind("NAME=URL,...", "name=url,url,...", lambda text: text)
+LABEL = text_matching(_LABEL, "a Kubernetes name without dots", "NAME")
+SUBDOMAIN = text_matching(rf"(?=.{{1,253}}$){_LABEL}(\.{_LABEL})*", "a Kubernetes name", "NAME")
+CLASS = text_matching(r"[A-Za-z_]\w*(\.[A-Za-z_]\w*)+", "a dotted class name", "CLASS")
+LB_ITEM: ValueKind[str] = ValueKind("NAME=URL,...", "name=url,url,...", lambda text: text)
 
 
 def _zone_file(text: str) -> tuple[str, Path]:
@@ -372,9 +382,9 @@ def _zone_file(text: str) -> tuple[str, Path]:
     return to_name(zone.strip()), _path(path.strip())
 
 
-ZONE_FILES: Kind[Any] = replace(
-    listed(
-        Kind(
+ZONE_FILES: ValueKind[Any] = replace(
+    list_of(
+        ValueKind(
             "ZONE=FILE,...",
             'zones and their files, such as { "example.org" = "/etc/bind/db.example.org" }',
             _zone_file,
@@ -383,7 +393,7 @@ ZONE_FILES: Kind[Any] = replace(
     is_table=True,
 )
 VERIFY_OFF = Address("off", 53)
-VERIFY_SERVER: Kind[Address] = Kind("HOST,...|off", HOST.expected, host_port(53).read)
+VERIFY_SERVER: ValueKind[Address] = ValueKind("HOST,...|off", HOST.expected, host_port(53).read)
 
 
 Requirement = tuple[str, str]
@@ -400,7 +410,7 @@ class Flag(Generic[T]):
     """
 
     name: str
-    kind: Kind[Any]
+    kind: ValueKind[Any]
     default: T | None
     """The default value. None may also mean required or computed at load time; see
     ``shown_default``.
@@ -440,7 +450,7 @@ class Flag(Generic[T]):
         vars(config)[self.field_name] = value if is_given else self.default
 
     @property
-    def is_of_provider(self) -> bool:
+    def is_per_provider(self) -> bool:
         """Whether each provider has its own value of this setting, if there are several."""
         return self.for_provider or (
             self.belongs_to is not None and self.belongs_to[0] == "provider"
@@ -462,7 +472,7 @@ def flags_of(part: type) -> list[Flag[Any]]:
     return [value for value in vars(part).values() if isinstance(value, Flag)]
 
 
-def _pairs(table: dict[str, object]) -> list[object]:
+def _flatten_table(table: dict[str, object]) -> list[object]:
     """Flatten a TOML table into ``name=value`` strings.
 
     TOML parses an unquoted name with dots as nested tables, so their keys are joined again.
@@ -480,17 +490,17 @@ def _pairs(table: dict[str, object]) -> list[object]:
     return pairs
 
 
-class Reader:
-    """Parses the raw value of one setting according to its `Kind`, and records any errors.
+class ValueReader:
+    """Parses the raw value of one setting according to its `ValueKind`, and records any errors.
 
     No error message quotes the value of a secret.
     """
 
     def __init__(
         self,
-        kind: Kind[Any],
+        kind: ValueKind[Any],
         origin: Origin,
-        findings: Findings,
+        findings: ProblemCollector,
         environ: Mapping[str, str],
     ) -> None:
         self._kind = kind
@@ -515,25 +525,29 @@ class Reader:
         if isinstance(raw, list):
             return raw
         if isinstance(raw, dict) and self._kind.is_table:
-            return _pairs(raw)
+            return _flatten_table(raw)
         if isinstance(raw, str) and self._kind.split is not None:
             return [*self._kind.split(raw)] or [""]
-        self._fail((), f"expected a list, {found(raw)}")
+        self._fail((), f"expected a list, {describe_found(raw)}")
         return []
 
     def _read_one(self, raw: object, below: tuple[int, ...] = ()) -> object:
-        shown = "found another value (not shown)" if self._kind.is_secret and raw else found(raw)
+        shown = (
+            "found another value (not shown)"
+            if self._kind.is_secret and raw
+            else describe_found(raw)
+        )
         text = self._text(raw)
         if not text:
-            self._fail(below, f"expected {self._kind.expected}, {shown}{self._quotes(raw)}")
+            self._fail(below, f"expected {self._kind.expected}, {shown}{self._quoting_hint(raw)}")
             return None
         try:
             if self._kind.is_secret:
                 secret = read_secret(text, self._environ)
-                self._warn_if_open(text)
+                self._warn_if_world_readable(text)
                 return secret
             return self._kind.read(text)
-        except Unshown as error:
+        except SensitiveValueError as error:
             self._fail(below, str(error))
         except InvalidValue as error:
             self._fail(below, str(error) if self._kind.is_secret else f"{error}, {shown}")
@@ -541,15 +555,15 @@ class Reader:
             self._fail(below, f"expected {self._kind.expected}, {shown}")
         return None
 
-    def _warn_if_open(self, text: str) -> None:
+    def _warn_if_world_readable(self, text: str) -> None:
         """Warn if the file that holds the secret is world-readable."""
         path = None
         if text.startswith("file:"):
             path = Path(text.removeprefix("file:"))
         elif isinstance(self._origin, FromFile) and not text.startswith("env:"):
             path = Path(self._origin.document.name)
-        if path is not None and is_open_to_all(path):
-            self._findings.warn(self._origin.place(), open_to_all(path))
+        if path is not None and is_world_readable(path):
+            self._findings.warn(self._origin.place(), world_readable_warning(path))
 
     def _text(self, raw: object) -> str | None:
         """Convert a raw value to text, or return None if it has the wrong TOML type."""
@@ -563,7 +577,7 @@ class Reader:
             return raw if self._kind.is_secret else raw.strip()
         return repr(raw)
 
-    def _quotes(self, raw: object) -> str:
+    def _quoting_hint(self, raw: object) -> str:
         """Return a hint if the TOML value would be valid with quotes added or removed; otherwise
         "".
         """

@@ -6,7 +6,7 @@ import textwrap
 from collections.abc import Iterator, Sequence
 from typing import Any, Literal, NamedTuple
 
-from dnslb.config.arguments import CONFIG_FLAG, spelling
+from dnslb.config.arguments import CONFIG_FLAG, format_flag
 from dnslb.config.config import FLAGS_BY_NAME
 from dnslb.config.flag_types import Flag
 
@@ -53,18 +53,18 @@ class HelpPage(NamedTuple):
         for paragraph in self.description.split("\n\n"):
             lines += ["", *wrap(paragraph)]
         if self.options:
-            rows = [(option_head(option), option.meaning) for option in self.options]
+            rows = [(format_option(option), option.meaning) for option in self.options]
             lines += ["", "Options:", *two_columns(rows)]
         lines += listing
         lines += ["", "Examples:" if len(self.examples) > 1 else "Example:"]
         return "\n".join([*lines, *(textwrap.indent(one, "  ") for one in self.examples)])
 
 
-def option_head(option: Flag[Any]) -> str:
+def format_option(option: Flag[Any]) -> str:
     """Return the spellings of an option with its placeholder, such as ``--since TIME``."""
     if option.name == CONFIG_FLAG:
         return "-c, --config FILE"
-    return f"{spelling(option.name)} {option.kind.word}".rstrip()
+    return f"{format_flag(option.name)} {option.kind.word}".rstrip()
 
 
 def wrap(text: str, first: str = "", others: str = "") -> list[str]:

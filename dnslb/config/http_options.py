@@ -11,10 +11,10 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from dnslb.config.flag_types import Kind, Unshown, listed
-from dnslb.config.value_parsing import Secret, is_open_to_all, read_secret
+from dnslb.config.flag_types import SensitiveValueError, ValueKind, list_of
+from dnslb.config.value_parsing import Secret, is_world_readable, read_secret
 from dnslb.errors import InvalidValue
-from dnslb.model.http_options import Sourced
+from dnslb.model.http_options import SourcedValue
 from dnslb.model.loadbalancer import LoadBalancer
 from dnslb.net.file_access import read_file
 from dnslb.net.pem import find_damage
@@ -27,13 +27,13 @@ _CERTIFICATE = re.compile(rb"-----BEGIN CERTIFICATE-----[A-Za-z0-9+/=\s]+-----EN
 def _pair(text: str) -> tuple[str, str]:
     name, equals, value = text.partition("=")
     if not equals:
-        raise Unshown(f"expected {HEADERS.expected}")
+        raise SensitiveValueError(f"expected {HEADERS.expected}")
     return name.strip(), value.strip()
 
 
-HEADERS: Kind[Any] = replace(
-    listed(
-        Kind(
+HEADERS: ValueKind[Any] = replace(
+    list_of(
+        ValueKind(
             "NAME=VALUE",
             'a table such as { Authorization = "env:TOKEN", X-Probe = "dnslb" }',
             _pair,
@@ -45,7 +45,7 @@ HEADERS: Kind[Any] = replace(
 
 def read_headers(
     pairs: tuple[tuple[str, str], ...], environ: Mapping[str, str]
-) -> tuple[tuple[str, Sourced], ...]:
+) -> tuple[tuple[str, SourcedValue], ...]:
     """Return the headers with their ``env:`` and ``file:`` references resolved.
 
     Raises `InvalidValue`, also for a credential header that is written in plain text.
@@ -54,7 +54,7 @@ def read_headers(
     for name, given in pairs:
         if given.startswith(("env:", "file:")):
             try:
-                headers.append((name, Sourced(given, read_secret(given, environ).reveal())))
+                headers.append((name, SourcedValue(given, read_secret(given, environ).reveal())))
             except InvalidValue as error:
                 raise InvalidValue(f"{name}: {error}") from error
         elif name.lower() in _SECRET_HEADERS:
@@ -62,7 +62,7 @@ def read_headers(
                 f"the {name} header must not be written in plain text; use env:NAME or file:PATH"
             )
         else:
-            headers.append((name, Sourced(given, given)))
+            headers.append((name, SourcedValue(given, given)))
     return tuple(headers)
 
 
@@ -94,7 +94,7 @@ def read_login(
     return f"Basic {b64encode(f'{name}:{password.reveal()}'.encode()).decode()}"
 
 
-def _forms(value: str) -> Iterator[str]:
+def _secret_forms(value: str) -> Iterator[str]:
     """Yield the strings to redact for a header: its value, token and any Basic password."""
     yield value
     scheme, _, rest = value.partition(" ")
@@ -105,18 +105,18 @@ def _forms(value: str) -> Iterator[str]:
             yield b64decode(rest).decode().partition(":")[2]
 
 
-def secrets_in(headers: Iterable[tuple[str, Sourced]]) -> set[Secret]:
+def secrets_in(headers: Iterable[tuple[str, SourcedValue]]) -> set[Secret]:
     """Return the secrets in headers that came from ``env:``, ``file:`` or credentials."""
     values = {value.value for _, value in headers if value.source != value.value}
-    return {Secret(form) for value in values for form in _forms(value) if form}
+    return {Secret(form) for value in values for form in _secret_forms(value) if form}
 
 
-def files_open_to_all(headers: Iterable[tuple[str, Sourced]]) -> Iterator[Path]:
+def world_readable_files(headers: Iterable[tuple[str, SourcedValue]]) -> Iterator[Path]:
     """Yield the world-readable files among those that header values are read from."""
     for _, value in headers:
         if value.source.startswith("file:"):
             path = Path(value.source.removeprefix("file:"))
-            if is_open_to_all(path):
+            if is_world_readable(path):
                 yield path
 
 
@@ -126,7 +126,7 @@ def secrets_in_headers(loadbalancers: Iterable[LoadBalancer]) -> set[Secret]:
     return secrets_in({header for one in options for header in one.headers})
 
 
-def read_ca(path: Path) -> tuple[Sourced, str | None]:
+def read_ca(path: Path) -> tuple[SourcedValue, str | None]:
     """Read the certificates from a PEM file, dropping any other content.
 
     Also returns a warning if a certificate is incomplete. Raises `InvalidValue`.
@@ -148,4 +148,4 @@ def read_ca(path: Path) -> tuple[Sourced, str | None]:
     except ssl.SSLError as error:
         raise InvalidValue(f"{str(path)!r} contains a corrupt certificate") from error
     damage = find_damage(content, one_line_is_enough=True)
-    return Sourced(str(path), pem), damage and f"{str(path)!r}, {damage}, and is ignored"
+    return SourcedValue(str(path), pem), damage and f"{str(path)!r}, {damage}, and is ignored"

@@ -19,31 +19,31 @@ from dnslb.config.config import (
     KubernetesConfig,
     RaftConfig,
 )
-from dnslb.config.errors import Findings, Problem
-from dnslb.config.flag_types import Address, is_loopback, is_name
+from dnslb.config.errors import Problem, ProblemCollector
+from dnslb.config.flag_types import Address, is_host_name, is_loopback
 from dnslb.config.http_options import secrets_in_headers
-from dnslb.config.loadbalancers import Reading
+from dnslb.config.loadbalancers import LoadBalancerReader
 from dnslb.config.notify import NotifyConfig, read_notify
 from dnslb.config.octodns_guard_tables import OctodnsTable, read_guard, read_octodns
-from dnslb.config.precedence import gather
+from dnslb.config.precedence import gather_values
 from dnslb.config.providers import (
-    OneProvider,
-    keepers,
+    ProviderParts,
+    providers_by_zone,
     read_provider,
     read_providers,
     with_providers,
 )
-from dnslb.config.setting_values import Values
+from dnslb.config.setting_values import SettingValues
 from dnslb.config.table_keys import DEFAULT_KEYS, read_keys
 from dnslb.config.toml import FromFile
-from dnslb.config.validation import check
+from dnslb.config.validation import validate_settings
 from dnslb.model.decision_settings import GuardSettings
 from dnslb.model.loadbalancer import LoadBalancer
-from dnslb.net.file_access import in_time
+from dnslb.net.file_access import call_with_timeout
 
 SYSTEM_SOCKETS = Path("/run/dnslb")
 SYSTEM_STATE = Path("/var/lib/dnslb")
-IN_A_POD = "KUBERNETES_SERVICE_HOST"
+POD_MARKER_VARIABLE = "KUBERNETES_SERVICE_HOST"
 
 
 def load_config(
@@ -56,15 +56,15 @@ def load_config(
 
     Raises `ConfigProblems` with all errors and warnings.
     """
-    findings = Findings()
-    values = gather(argv, environ, findings)
-    _name_instance(values, findings)
+    findings = ProblemCollector()
+    values = gather_values(argv, environ, findings)
+    _set_default_instance_id(values, findings)
     loadbalancers, faults = _read_loadbalancers(values, environ, findings, spares=at_start)
     guard, octodns = _read_tables(values, environ, findings)
     notify = _read_notify(values, environ, findings)
     tables = read_providers(values, loadbalancers, environ, findings)
-    check(values, loadbalancers, findings, has_tables=bool(tables))
-    if IN_A_POD in environ and not values.is_given(Config.election):
+    validate_settings(values, loadbalancers, findings, has_tables=bool(tables))
+    if POD_MARKER_VARIABLE in environ and not values.is_given(Config.election):
         findings.warn(
             "",
             "if the daemon in this pod is configured with flags, repeat them here: kubectl "
@@ -72,12 +72,12 @@ def load_config(
         )
     provider = read_provider(values, octodns, findings)
     findings.raise_if_fatal()
-    config = _compose(values, loadbalancers, guard, provider, notify, environ, findings)
+    config = _build_config(values, loadbalancers, guard, provider, notify, environ, findings)
     config = replace(config, faults=tuple(map(str, faults))) if faults else config
     return with_providers(config, tables, findings) if tables else config
 
 
-def _name_instance(values: Values, findings: Findings) -> None:
+def _set_default_instance_id(values: SettingValues, findings: ProblemCollector) -> None:
     flag = Config.instance_id
     if values.is_given(flag):
         return
@@ -88,20 +88,20 @@ def _name_instance(values: Values, findings: Findings) -> None:
             f"--{flag.name}", "required, because the host name is not a valid instance ID"
         )
         return
-    values.typed[flag.name] = _earlier_name(values, name, findings) or name
+    values.typed[flag.name] = _previous_member_id(values, name, findings) or name
 
 
-def _earlier_name(values: Values, name: str, findings: Findings) -> str | None:
+def _previous_member_id(values: SettingValues, name: str, findings: ProblemCollector) -> str | None:
     """Return the ID that this Raft member had before its host was renamed, or None."""
     directory, address = values.get(RaftConfig.directory), values.get(RaftConfig.address)
     if values[Config.election] != "raft" or directory is None or address is None:
         return None
     earlier = None
     with contextlib.suppress(OSError):  # startup reports any problem with this directory
-        if not in_time((directory / name).exists):
-            from dnslb.election.raft.sibling_directories import earlier_name  # noqa: PLC0415
+        if not call_with_timeout((directory / name).exists):
+            from dnslb.election.raft.sibling_directories import previous_member_id  # noqa: PLC0415
 
-            earlier = in_time(partial(earlier_name, directory, str(address)))
+            earlier = call_with_timeout(partial(previous_member_id, directory, str(address)))
     if earlier is not None:
         findings.warn(
             f"--{Config.instance_id.name}",
@@ -113,11 +113,13 @@ def _earlier_name(values: Values, name: str, findings: Findings) -> str | None:
 
 
 def _read_loadbalancers(
-    values: Values, environ: Mapping[str, str], findings: Findings, *, spares: bool
+    values: SettingValues, environ: Mapping[str, str], findings: ProblemCollector, *, spares: bool
 ) -> tuple[tuple[LoadBalancer, ...], tuple[Problem, ...]]:
     """Return the load balancers, and the errors of those that were marked as faulty."""
     defaults = _read_defaults(values, findings)
-    reading = Reading(findings, environ, spares, keepers(values), defaults=defaults)
+    reading = LoadBalancerReader(
+        findings, environ, spares, providers_by_zone(values), defaults=defaults
+    )
     in_file = values.document.values.get("lb") if values.document else None
     if values.document is not None and in_file is not None:
         table = FromFile(values.document, ("lb",))
@@ -125,7 +127,7 @@ def _read_loadbalancers(
             reading.add_table(in_file, table)
         else:
             # The flag overrides the file's load balancers, but their errors are still reported.
-            Reading(findings, environ).add_table(in_file, table)
+            LoadBalancerReader(findings, environ).add_table(in_file, table)
             findings.warn(values.place(Config.lb), f"overrides all of {table.place()}")
     if (origin := values.origins.get(Config.lb.name)) is not None:
         texts: tuple[str, ...] = values[Config.lb]
@@ -133,7 +135,7 @@ def _read_loadbalancers(
     return tuple(reading.loadbalancers), reading.faults
 
 
-def _read_defaults(values: Values, findings: Findings) -> dict[str, object]:
+def _read_defaults(values: SettingValues, findings: ProblemCollector) -> dict[str, object]:
     """Return the `Policy` fields that the top of the file sets for all load balancers."""
     if (document := values.document) is None:
         return {}
@@ -142,7 +144,7 @@ def _read_defaults(values: Values, findings: Findings) -> dict[str, object]:
 
 
 def _read_tables(
-    values: Values, environ: Mapping[str, str], findings: Findings
+    values: SettingValues, environ: Mapping[str, str], findings: ProblemCollector
 ) -> tuple[GuardSettings, OctodnsTable]:
     document = values.document
     guard: GuardSettings = GuardSettings()
@@ -159,7 +161,7 @@ def _read_tables(
 
 
 def _read_notify(
-    values: Values, environ: Mapping[str, str], findings: Findings
+    values: SettingValues, environ: Mapping[str, str], findings: ProblemCollector
 ) -> NotifyConfig | None:
     document = values.document
     if document is None or "notify" not in document.values:
@@ -168,14 +170,14 @@ def _read_notify(
     return read_notify(document.values["notify"], origin, environ, findings)
 
 
-def _compose(
-    v: Values,
+def _build_config(
+    v: SettingValues,
     loadbalancers: tuple[LoadBalancer, ...],
     guard: GuardSettings,
-    provider: OneProvider,
+    provider: ProviderParts,
     notify: NotifyConfig | None,
     environ: Mapping[str, str],
-    findings: Findings,
+    findings: ProblemCollector,
 ) -> Config:
     """Build the `Config` from validated values; all required settings are known to be present."""
     election, instance_id = v[Config.election], v[Config.instance_id]
@@ -206,7 +208,7 @@ def _compose(
     )
 
 
-def _healthd(v: Values, raft: RaftConfig | None) -> HealthdConfig:
+def _healthd(v: SettingValues, raft: RaftConfig | None) -> HealthdConfig:
     """Return the settings of the agent report receiver.
 
     If it is configured on the member's host name, it listens on all interfaces, as Raft does.
@@ -217,9 +219,9 @@ def _healthd(v: Values, raft: RaftConfig | None) -> HealthdConfig:
     return v.make(HealthdConfig, listen=listen)
 
 
-def _raft(v: Values) -> RaftConfig:
+def _raft(v: SettingValues) -> RaftConfig:
     address: Address = v[RaftConfig.address]
-    if is_name(address.host) and not is_loopback(address.host):
+    if is_host_name(address.host) and not is_loopback(address.host):
         # Listen on all interfaces: locally, the name may resolve to a non-local address or to
         # loopback (Debian's /etc/hosts).
         address = Address("", address.port)

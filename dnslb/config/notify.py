@@ -11,22 +11,22 @@ from dataclasses import dataclass, replace
 from functools import partial
 from urllib.parse import urlsplit
 
-from dnslb.config.errors import Findings, found
+from dnslb.config.errors import ProblemCollector, describe_found
 from dnslb.config.flag_types import URL, is_loopback
 from dnslb.config.http_options import (
     AUTHORIZATION,
     LOGIN,
-    files_open_to_all,
     read_headers,
     read_login,
     secrets_in,
+    world_readable_files,
 )
 from dnslb.config.table_keys import NOTIFY_KEYS, NotifyKeys, read_keys
 from dnslb.config.toml import FromFile
-from dnslb.config.value_parsing import Secret, open_to_all
+from dnslb.config.value_parsing import Secret, world_readable_warning
 from dnslb.errors import InvalidValue
-from dnslb.model.http_options import HttpOptions, Sourced
-from dnslb.net.file_access import in_time
+from dnslb.model.http_options import HttpOptions, SourcedValue
+from dnslb.net.file_access import call_with_timeout
 
 KEY_BYTES_MIN, KEY_BYTES_MAX = 24, 64
 """The signing key lengths that the Standard Webhooks specification allows."""
@@ -45,7 +45,7 @@ class NotifyConfig:
     webhook: Secret | None = None
     webhook_secret: Secret | None = None
     """The key that signs webhook requests, or None to send them unsigned."""
-    webhook_headers: tuple[tuple[str, Sourced], ...] = ()
+    webhook_headers: tuple[tuple[str, SourcedValue], ...] = ()
     user: str | None = None
     password: Secret | None = None
     token: Secret | None = None
@@ -55,7 +55,7 @@ class NotifyConfig:
     """The URL that is requested periodically while dnslb is working (a dead man's switch)."""
 
     @property
-    def tells(self) -> bool:
+    def sends_alerts(self) -> bool:
         """Whether a command or a webhook is configured to receive alerts."""
         return bool(self.command) or self.webhook is not None
 
@@ -80,10 +80,10 @@ class NotifyConfig:
         return (*texts, *(one for one in given if one is not None))
 
     @property
-    def headers(self) -> tuple[tuple[str, Sourced], ...]:
+    def headers(self) -> tuple[tuple[str, SourcedValue], ...]:
         """All configured webhook headers, including Authorization."""
         login = self.login
-        more = ((AUTHORIZATION, Sourced("", login.reveal())),) if login else ()
+        more = ((AUTHORIZATION, SourcedValue("", login.reveal())),) if login else ()
         return (*self.webhook_headers, *more)
 
     @property
@@ -98,11 +98,11 @@ class NotifyConfig:
 
 
 def read_notify(
-    table: object, origin: FromFile, environ: Mapping[str, str], findings: Findings
+    table: object, origin: FromFile, environ: Mapping[str, str], findings: ProblemCollector
 ) -> NotifyConfig | None:
     """Parse the ``[notify]`` table, or record an error and return None."""
     if not isinstance(table, dict):
-        findings.error(origin.place(), f"expected a table [notify], {found(table)}")
+        findings.error(origin.place(), f"expected a table [notify], {describe_found(table)}")
         return None
     read = read_keys(table, NOTIFY_KEYS, origin, environ, findings)
     header_flag = NotifyKeys.webhook_headers
@@ -123,7 +123,7 @@ def read_notify(
     if config.command and config.webhook is not None:
         findings.error(origin.place(), "expected either a command or a webhook, found both")
         return None
-    if not config.tells and config.heartbeat is None:
+    if not config.sends_alerts and config.heartbeat is None:
         findings.error(origin.place(), "expected a command, a webhook or a heartbeat")
         return None
     if config.command:
@@ -153,8 +153,8 @@ def _read_headers(
     pairs: tuple[tuple[str, str], ...],
     origin: FromFile,
     environ: Mapping[str, str],
-    findings: Findings,
-) -> tuple[tuple[str, Sourced], ...] | None:
+    findings: ProblemCollector,
+) -> tuple[tuple[str, SourcedValue], ...] | None:
     """Resolve and validate the webhook headers, or record an error and return None."""
     try:
         headers = read_headers(pairs, environ)
@@ -162,19 +162,19 @@ def _read_headers(
     except InvalidValue as error:
         findings.error(origin.place(), str(error))
         return None
-    for path in files_open_to_all(headers):
-        findings.warn(origin.place(), open_to_all(path))
+    for path in world_readable_files(headers):
+        findings.warn(origin.place(), world_readable_warning(path))
     return headers
 
 
-def _check_command(config: NotifyConfig, origin: FromFile, findings: Findings) -> None:
+def _check_command(config: NotifyConfig, origin: FromFile, findings: ProblemCollector) -> None:
     """Warn if the notification command cannot be found.
 
     This is not an error, because failover must work even if notifications do not.
     """
     program = config.command[0]
     try:
-        if in_time(partial(shutil.which, program)) is None:
+        if call_with_timeout(partial(shutil.which, program)) is None:
             findings.warn(
                 origin.place("command"), f"program {program!r} was not found or is not executable"
             )
@@ -184,7 +184,7 @@ def _check_command(config: NotifyConfig, origin: FromFile, findings: Findings) -
         )
 
 
-def _check_url(url: Secret, origin: FromFile, findings: Findings) -> None:
+def _check_url(url: Secret, origin: FromFile, findings: ProblemCollector) -> None:
     """Validate a webhook or heartbeat URL without quoting it, because it may be secret."""
     if not is_url(url):
         findings.error(origin.place(), "expected a URL such as https://host/path")
@@ -203,7 +203,7 @@ def is_url(url: Secret) -> bool:
         return False
 
 
-def _check_key(config: NotifyConfig, origin: FromFile, findings: Findings) -> None:
+def _check_key(config: NotifyConfig, origin: FromFile, findings: ProblemCollector) -> None:
     try:
         _ = config.key
     except (binascii.Error, ValueError):

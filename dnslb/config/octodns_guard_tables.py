@@ -9,16 +9,21 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Literal
 
-from dnslb.config.errors import Findings, found
+from dnslb.config.errors import ProblemCollector, describe_found
 from dnslb.config.table_keys import GUARD_KEYS, OCTODNS_KEYS, read_keys
 from dnslb.config.toml import FromFile
-from dnslb.config.value_parsing import Secret, is_open_to_all, open_to_all, read_secret
+from dnslb.config.value_parsing import (
+    Secret,
+    is_world_readable,
+    read_secret,
+    world_readable_warning,
+)
 from dnslb.errors import InvalidValue
 from dnslb.model.decision_settings import GuardSettings
 
 DEPTH_MAX = 8
 OWN_PREFIX = "dnslb-"
-Accepted = Literal["rrset", "gap", "zone"]
+WriteMode = Literal["rrset", "gap", "zone"]
 # octoDNS's own syntax for environment variables, which its provider classes do not expand.
 _OCTODNS_ENV = re.compile(r"env/([A-Za-z_]\w*)(/.*)?")
 
@@ -34,13 +39,13 @@ class OctodnsTable:
     """
     zones: tuple[str, ...] = ()
     """The zones to manage. Empty means all zones that the class lists."""
-    accepted: Accepted = "rrset"
+    accepted: WriteMode = "rrset"
     """The least safe write mode that the operator accepts."""
     ownership: bool = True
 
 
 def read_octodns(
-    table: object, origin: FromFile, environ: Mapping[str, str], findings: Findings
+    table: object, origin: FromFile, environ: Mapping[str, str], findings: ProblemCollector
 ) -> OctodnsTable:
     """Parse the ``[octodns]`` table into provider class arguments and dnslb's own settings.
 
@@ -49,21 +54,23 @@ def read_octodns(
     secrets. Invalid values are recorded as errors and omitted.
     """
     if not isinstance(table, dict):
-        findings.error(origin.place(), f"expected a table [octodns], {found(table)}")
+        findings.error(origin.place(), f"expected a table [octodns], {describe_found(table)}")
         return OctodnsTable()
     own = {key: value for key, value in table.items() if key.startswith(OWN_PREFIX)}
     settings = {
-        key: _Settings(origin, environ, findings).convert(value, (key,))
+        key: _ArgumentConverter(origin, environ, findings).convert(value, (key,))
         for key, value in table.items()
         if key not in own
     }
     return OctodnsTable(settings, **read_keys(own, OCTODNS_KEYS, origin, {}, findings))
 
 
-class _Settings:
+class _ArgumentConverter:
     """Converts TOML values to arguments of the provider class, resolving references to secrets."""
 
-    def __init__(self, origin: FromFile, environ: Mapping[str, str], findings: Findings) -> None:
+    def __init__(
+        self, origin: FromFile, environ: Mapping[str, str], findings: ProblemCollector
+    ) -> None:
         self._origin = origin
         self._environ = environ
         self._findings = findings
@@ -98,8 +105,8 @@ class _Settings:
         except InvalidValue as error:
             self._findings.error(place, str(error))
             return None
-        if text.startswith("file:") and is_open_to_all(path := Path(text.removeprefix("file:"))):
-            self._findings.warn(place, open_to_all(path))
+        if text.startswith("file:") and is_world_readable(path := Path(text.removeprefix("file:"))):
+            self._findings.warn(place, world_readable_warning(path))
         return secret
 
 
@@ -116,7 +123,7 @@ def secrets_within(value: object) -> Iterator[Secret]:
                 yield from secrets_within(inner)
 
 
-def revealed(value: object) -> Any:
+def reveal_secrets(value: object) -> Any:
     """Return ``value`` with its secrets in plain text.
 
     Pass the result only to the provider class.
@@ -125,19 +132,19 @@ def revealed(value: object) -> Any:
         case Secret():
             return value.reveal()
         case dict():
-            return {key: revealed(inner) for key, inner in value.items()}
+            return {key: reveal_secrets(inner) for key, inner in value.items()}
         case list():
-            return [revealed(inner) for inner in value]
+            return [reveal_secrets(inner) for inner in value]
     return value
 
 
-def read_guard(table: object, origin: FromFile, findings: Findings) -> GuardSettings:
+def read_guard(table: object, origin: FromFile, findings: ProblemCollector) -> GuardSettings:
     """Parse the ``[guard]`` table.
 
     An invalid value is recorded as an error and keeps its default.
     """
     if not isinstance(table, dict):
-        findings.error(origin.place(), f"expected a table [guard], {found(table)}")
+        findings.error(origin.place(), f"expected a table [guard], {describe_found(table)}")
         return GuardSettings()
     unknown = "unknown [guard] key"
     return GuardSettings(**read_keys(table, GUARD_KEYS, origin, {}, findings, unknown=unknown))

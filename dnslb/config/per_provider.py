@@ -10,10 +10,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from dnslb.config.errors import found, similar
+from dnslb.config.errors import describe_found, typo_hint
 from dnslb.config.table_keys import FROM
 
-NOT_THERE = object()
+NOT_PUBLISHED = object()
 """Placeholder for an endpoint that a provider does not publish."""
 
 
@@ -29,7 +29,7 @@ def table_for(table: Mapping[str, Any], provider: str) -> dict[str, Any]:
         if provider in places:
             own[FROM] = places[provider]
         elif own.get("endpoints", []) == []:
-            own["endpoints"] = [NOT_THERE]
+            own["endpoints"] = [NOT_PUBLISHED]
     return own
 
 
@@ -37,17 +37,19 @@ def _endpoint_for(item: Any, provider: str) -> Any:
     addresses = item.get("address") if isinstance(item, dict) else None
     if not isinstance(addresses, dict):
         return item
-    return {**item, "address": addresses[provider]} if provider in addresses else NOT_THERE
+    return {**item, "address": addresses[provider]} if provider in addresses else NOT_PUBLISHED
 
 
 def is_published(table: Mapping[str, Any]) -> bool:
     """Return whether a table from `table_for` leaves its provider any endpoint to publish."""
     endpoints = table.get("endpoints")
-    is_empty = isinstance(endpoints, list) and all(one is NOT_THERE for one in endpoints)
+    is_empty = isinstance(endpoints, list) and all(one is NOT_PUBLISHED for one in endpoints)
     return FROM in table or not (endpoints and is_empty)
 
 
-def mistakes(table: Mapping[str, Any], providers: Sequence[str]) -> Iterator[tuple[str | int, str]]:
+def find_errors(
+    table: Mapping[str, Any], providers: Sequence[str]
+) -> Iterator[tuple[str | int, str]]:
     """Yield the key or endpoint index and the message of each error in per-provider tables."""
     endpoints = table.get("endpoints")
     given: list[tuple[str | int, object]] = [(key, table.get(key)) for key in ("fallback", FROM)]
@@ -67,4 +69,4 @@ def mistakes(table: Mapping[str, Any], providers: Sequence[str]) -> Iterator[tup
         for one in addresses:
             if any(providers) and one not in providers:
                 known = f"expected a provider of this name's zone ({', '.join(providers)})"
-                yield place, f"{known}, {found(one)}{similar(one, providers)}"
+                yield place, f"{known}, {describe_found(one)}{typo_hint(one, providers)}"

@@ -10,31 +10,33 @@ from typing import TYPE_CHECKING
 
 from dnslb.config.arguments import read_arguments
 from dnslb.config.config import FLAGS, FLAGS_BY_KEY, FLAGS_BY_NAME, TABLES, BindConfig, Config
-from dnslb.config.errors import Findings, FromVariable, KeyPath, Problem
+from dnslb.config.errors import FromVariable, KeyPath, Problem, ProblemCollector
 from dnslb.config.octodns_guard_tables import OWN_PREFIX
-from dnslb.config.setting_values import Given, Values, read_value
-from dnslb.config.table_keys import DEFAULT_KEYS, GUARD_KEYS, KEYS, hint
+from dnslb.config.setting_values import RawValue, SettingValues, read_value
+from dnslb.config.table_keys import DEFAULT_KEYS, GUARD_KEYS, KEYS, unknown_key_hint
 from dnslb.config.toml import Document, FromFile, read_document
-from dnslb.config.value_parsing import is_open_to_all, open_to_all
+from dnslb.config.value_parsing import is_world_readable, world_readable_warning
 from dnslb.errors import ConfigError
 
 if TYPE_CHECKING:
     from dnslb.providers.bind.server import TsigKey
 
 
-def gather(argv: Sequence[str], environ: Mapping[str, str], findings: Findings) -> Values:
+def gather_values(
+    argv: Sequence[str], environ: Mapping[str, str], findings: ProblemCollector
+) -> SettingValues:
     """Return the effective value of each setting, along with the parsed file for reading its
     tables.
     """
     by_flag = read_arguments(argv, FLAGS_BY_NAME, findings)
-    is_malformed = findings.are_fatal
+    is_malformed = findings.has_errors
     by_variable = {
-        flag.name: Given((text,), FromVariable(flag.variable))
+        flag.name: RawValue((text,), FromVariable(flag.variable))
         for flag in FLAGS
         if (text := environ.get(flag.variable))
     }
     # A mistyped flag could have meant any setting, so do not report any as missing.
-    values = Values(broken={flag.name for flag in FLAGS} if is_malformed else set())
+    values = SettingValues(broken={flag.name for flag in FLAGS} if is_malformed else set())
     named = {**by_variable, **by_flag}
     if (cfg := named.get("cfg")) is not None:
         read_value(Config.source, cfg, values, environ, findings)
@@ -47,13 +49,13 @@ def gather(argv: Sequence[str], environ: Mapping[str, str], findings: Findings) 
         given = named.get(flag.name, below)
         if below is not None and given is not below:
             # The file's value is overridden, but its errors are still reported.
-            read_value(flag, below, Values(), environ, findings)
+            read_value(flag, below, SettingValues(), environ, findings)
         if given is not None:
             read_value(flag, given, values, environ, findings)
     return values
 
 
-def _read_file(values: Values, findings: Findings) -> Document | None:
+def _read_file(values: SettingValues, findings: ProblemCollector) -> Document | None:
     path = findings.source = values[Config.source]
     if path is None:
         return None
@@ -65,7 +67,7 @@ def _read_file(values: Values, findings: Findings) -> Document | None:
     return document
 
 
-def _file_flags(document: Document, findings: Findings) -> dict[str, Given]:
+def _file_flags(document: Document, findings: ProblemCollector) -> dict[str, RawValue]:
     given = {}
     for key, value in document.values.items():
         is_table = key in TABLES or (key == Config.provider.key and isinstance(value, dict))
@@ -74,18 +76,18 @@ def _file_flags(document: Document, findings: Findings) -> dict[str, Given]:
         if (flag := FLAGS_BY_KEY.get(key)) is None:
             findings.error(document.place((key,)), _unknown_key(key))
         else:
-            given[flag.name] = Given((value,), FromFile(document, (key,)))
-    for path, value in _misplaced(document):
+            given[flag.name] = RawValue((value,), FromFile(document, (key,)))
+    for path, value in _pop_misplaced_keys(document):
         findings.error(
             document.place(path), "is a top-level key; move it above the first [table] header"
         )
         given.setdefault(
-            FLAGS_BY_KEY[str(path[-1])].name, Given((value,), FromFile(document, path))
+            FLAGS_BY_KEY[str(path[-1])].name, RawValue((value,), FromFile(document, path))
         )
     return given
 
 
-def _misplaced(document: Document) -> list[tuple[KeyPath, object]]:
+def _pop_misplaced_keys(document: Document) -> list[tuple[KeyPath, object]]:
     """Remove and return top-level settings that were written below a ``[table]`` header.
 
     TOML makes them part of that table, so ``etcd`` below ``[lb]`` would become a load balancer.
@@ -96,14 +98,14 @@ def _misplaced(document: Document) -> list[tuple[KeyPath, object]]:
         if not isinstance(table, dict):
             continue
         for key, value in list(table.items()):
-            if key in FLAGS_BY_KEY and _is_foreign(path, key, value):
+            if key in FLAGS_BY_KEY and _is_misplaced(path, key, value):
                 found.append(((*path, key), table.pop(key)))
             elif path == ("lb",):
                 tables.append(((*path, key), value))
     return found
 
 
-def _is_foreign(path: KeyPath, key: str, value: object) -> bool:
+def _is_misplaced(path: KeyPath, key: str, value: object) -> bool:
     if path == ("octodns",):
         return "-" in key and not key.startswith(OWN_PREFIX)  # no Python argument has a hyphen
     if path == ("guard",):
@@ -117,10 +119,10 @@ def _unknown_key(key: str) -> str:
     known = FLAGS_BY_NAME.get(key)
     if known is not None:
         return f"unknown key; did you mean {known.key}?"
-    return f"unknown key{hint(key, (*FLAGS_BY_KEY, *DEFAULT_KEYS, *TABLES))}"
+    return f"unknown key{unknown_key_hint(key, (*FLAGS_BY_KEY, *DEFAULT_KEYS, *TABLES))}"
 
 
-def read_tsig_key(values: Values, findings: Findings) -> TsigKey | None:
+def read_tsig_key(values: SettingValues, findings: ProblemCollector) -> TsigKey | None:
     """Load the TSIG key of the bind provider; return None for other providers or an invalid file.
 
     The key is loaded with the configuration so that its errors are reported with all others.
@@ -135,6 +137,6 @@ def read_tsig_key(values: Values, findings: Findings) -> TsigKey | None:
     except ConfigError as error:
         findings.error(values.place(BindConfig.key_file), str(error))
         return None
-    if is_open_to_all(path):
-        findings.warn(values.place(BindConfig.key_file), open_to_all(path))
+    if is_world_readable(path):
+        findings.warn(values.place(BindConfig.key_file), world_readable_warning(path))
     return key

@@ -21,21 +21,27 @@ from dnslb.config.config import (
     OctodnsConfig,
     PowerdnsConfig,
 )
-from dnslb.config.errors import Findings, FromVariable, KeyPath, found, key_text
-from dnslb.config.flag_types import NAME, Kind, Reader
+from dnslb.config.errors import (
+    FromVariable,
+    KeyPath,
+    ProblemCollector,
+    describe_found,
+    format_key_path,
+)
+from dnslb.config.flag_types import NAME, ValueKind, ValueReader
 from dnslb.config.octodns_guard_tables import OctodnsTable, read_octodns, secrets_within
 from dnslb.config.precedence import read_tsig_key
-from dnslb.config.setting_values import Given, Values, read_value
-from dnslb.config.table_keys import ZONES, hint
+from dnslb.config.setting_values import RawValue, SettingValues, read_value
+from dnslb.config.table_keys import ZONES, unknown_key_hint
 from dnslb.config.toml import FromFile
-from dnslb.config.validation import check_table
+from dnslb.config.validation import validate_provider_table
 from dnslb.config.value_parsing import Secret
 from dnslb.model.loadbalancer import LoadBalancer
 from dnslb.model.names import of_closest_zone, plain_name
 
 TYPE, OCTODNS = "type", "octodns"
-OWN_FLAGS = {flag.key: flag for flag in FLAGS if flag.is_of_provider}
-_SHARED = {flag.name for flag in FLAGS if not flag.is_of_provider} - {Config.provider.name}
+PROVIDER_FLAGS = {flag.key: flag for flag in FLAGS if flag.is_per_provider}
+_SHARED = {flag.name for flag in FLAGS if not flag.is_per_provider} - {Config.provider.name}
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,16 +54,16 @@ class ProviderTable:
 
     Empty means all that no other provider lists.
     """
-    values: Values
+    values: SettingValues
     """The table's own settings together with all global settings."""
-    provider: OneProvider
+    provider: ProviderParts
 
 
 def read_providers(
-    values: Values,
+    values: SettingValues,
     loadbalancers: Iterable[LoadBalancer],
     environ: Mapping[str, str],
-    findings: Findings,
+    findings: ProblemCollector,
 ) -> list[ProviderTable]:
     """Parse all provider tables.
 
@@ -77,7 +83,7 @@ def read_providers(
     if values.is_given(Config.provider):
         findings.warn(values.place(Config.provider), f"overrides all of {origin.place()}")
         return []
-    _warn_of_flat_settings(values, findings)
+    _warn_of_top_level_settings(values, findings)
     if not tables:
         sentence = "expected at least one table, such as [provider.internal]"
         findings.error(origin.place(), sentence)
@@ -86,7 +92,7 @@ def read_providers(
     return read
 
 
-def keepers(values: Values) -> dict[str, tuple[str, ...]]:
+def providers_by_zone(values: SettingValues) -> dict[str, tuple[str, ...]]:
     """Return the sorted provider names for each zone; the key "" covers all unlisted zones.
 
     Errors in the tables are ignored here, because `read_providers` reports them.
@@ -98,8 +104,8 @@ def keepers(values: Values) -> dict[str, tuple[str, ...]]:
     found: dict[str, tuple[str, ...]] = {}
     for name, table in sorted(tables.items()):
         if isinstance(table, dict):
-            given = Given((table.get("zones", []),), FromFile(document, ()))
-            for zone in dict.fromkeys(_read_one(ZONES, given, Findings()) or ("",)):
+            given = RawValue((table.get("zones", []),), FromFile(document, ()))
+            for zone in dict.fromkeys(_read_one(ZONES, given, ProblemCollector()) or ("",)):
                 found[zone] = (*found.get(zone, ()), name)
     return found
 
@@ -108,13 +114,14 @@ def _read(
     name: str,
     table: object,
     origin: FromFile,
-    values: Values,
+    values: SettingValues,
     environ: Mapping[str, str],
-    findings: Findings,
+    findings: ProblemCollector,
 ) -> ProviderTable | None:
     if not isinstance(table, dict):
         sentence = (
-            f"expected a table for each provider, such as [provider.internal], {found(table)}"
+            "expected a table for each provider, such as [provider.internal], "
+            f"{describe_found(table)}"
         )
         findings.error(origin.place(), sentence)
         return None
@@ -127,44 +134,44 @@ def _read(
     zones: Any = ()
     octodns = OctodnsTable()
     for key, value in table.items():
-        given = Given((value,), origin.below(key))
+        given = RawValue((value,), origin.below(key))
         if key == TYPE:
             read_value(Config.provider, given, own, environ, findings)
         elif key == "zones":
             zones = _read_one(ZONES, given, findings) or ()
         elif key == OCTODNS:
             octodns = read_octodns(value, origin.below(key), environ, findings)
-        elif flag := OWN_FLAGS.get(key):
+        elif flag := PROVIDER_FLAGS.get(key):
             read_value(flag, given, own, environ, findings)
         elif key in FLAGS_BY_KEY and key != Config.provider.key:
             findings.error(
                 origin.place(key), "is a top-level key; move it above the first [table] header"
             )
         else:
-            where = hint(key, (TYPE, "zones", OCTODNS, *OWN_FLAGS))
+            where = unknown_key_hint(key, (TYPE, "zones", OCTODNS, *PROVIDER_FLAGS))
             findings.error(origin.place(key), f"unknown provider key{where}")
     if TYPE not in table:
         sentence = f"required: expected {Config.provider.kind.expected}"
         findings.error(origin.place(TYPE), sentence)
-    check_table(own, findings)
+    validate_provider_table(own, findings)
     _warn_of_other_types(own, OCTODNS in table, findings)
     provider = read_provider(own, octodns, findings)
     return ProviderTable(name, tuple(dict.fromkeys(zones)), own, provider)
 
 
-def _read_one(kind: Kind[Any], given: Given, findings: Findings) -> Any:
-    reader = Reader(kind, given.origin, findings, {})
+def _read_one(kind: ValueKind[Any], given: RawValue, findings: ProblemCollector) -> Any:
+    reader = ValueReader(kind, given.origin, findings, {})
     value = reader.read(given.raw)
     return None if reader.failed else value
 
 
-def _warn_of_other_types(own: Values, has_octodns: bool, findings: Findings) -> None:
+def _warn_of_other_types(own: SettingValues, has_octodns: bool, findings: ProblemCollector) -> None:
     kind = own[Config.provider]
     if kind is None:
         return
     wanted = {
         own.place(f): f.belongs_to[1]
-        for f in OWN_FLAGS.values()
+        for f in PROVIDER_FLAGS.values()
         if own.is_given(f) and f.belongs_to
     }
     if has_octodns and own.table is not None:
@@ -174,13 +181,13 @@ def _warn_of_other_types(own: Values, has_octodns: bool, findings: Findings) -> 
             findings.warn(place, f'has no effect without type = "{type_}"')
 
 
-def _warn_of_flat_settings(values: Values, findings: Findings) -> None:
+def _warn_of_top_level_settings(values: SettingValues, findings: ProblemCollector) -> None:
     """Warn about provider settings that are outside the provider tables and so have no effect.
 
     Environment variables are exempt, because a table may refer to them with ``env:``.
     """
     sentence = "has no effect when [provider.NAME] tables are used; move it into one of them"
-    for flag in OWN_FLAGS.values():
+    for flag in PROVIDER_FLAGS.values():
         if values.is_given(flag) and not isinstance(values.origins[flag.name], FromVariable):
             findings.warn(values.place(flag), sentence)
     if values.document is not None and OCTODNS in values.document.values:
@@ -188,7 +195,7 @@ def _warn_of_flat_settings(values: Values, findings: Findings) -> None:
 
 
 @dataclass(frozen=True, slots=True)
-class OneProvider:
+class ProviderParts:
     """The configuration sections and secrets of one provider."""
 
     parts: Mapping[str, Any]
@@ -196,14 +203,16 @@ class OneProvider:
     secrets: tuple[Secret, ...]
 
 
-def read_provider(v: Values, octodns: OctodnsTable, findings: Findings) -> OneProvider:
+def read_provider(
+    v: SettingValues, octodns: OctodnsTable, findings: ProblemCollector
+) -> ProviderParts:
     """Build the configuration of one provider; the result is empty if any error has been recorded.
 
     This also loads the TSIG key, so that its errors are reported with all others.
     """
     key = read_tsig_key(v, findings)
-    if findings.are_fatal:
-        return OneProvider({}, ())
+    if findings.has_errors:
+        return ProviderParts({}, ())
     provider = v[Config.provider]
     parts = {
         "file": v.make(FileConfig) if provider == "file" else None,
@@ -216,10 +225,12 @@ def read_provider(v: Values, octodns: OctodnsTable, findings: Findings) -> OnePr
     secrets = [*own, *secrets_within(octodns.settings)]
     if key is not None:
         secrets.append(Secret(b64encode(key.secret).decode()))
-    return OneProvider(parts, tuple(secret for secret in secrets if secret is not None))
+    return ProviderParts(parts, tuple(secret for secret in secrets if secret is not None))
 
 
-def with_providers(config: Config, tables: list[ProviderTable], findings: Findings) -> Config:
+def with_providers(
+    config: Config, tables: list[ProviderTable], findings: ProblemCollector
+) -> Config:
     """Return ``config`` with one sub-configuration per provider table. Raises `ConfigProblems`."""
     secrets = list(config.secrets)
     providers = []
@@ -233,29 +244,29 @@ def with_providers(config: Config, tables: list[ProviderTable], findings: Findin
                 provider_name=table.name,
                 zones=table.zones,
                 verify_servers=v[Config.verify_servers],
-                by_flag={flag.name: v[flag] for flag in OWN_FLAGS.values()},
+                by_flag={flag.name: v[flag] for flag in PROVIDER_FLAGS.values()},
                 **table.provider.parts,
             )
         )
-    _check_places(providers, tables, findings)
+    _check_distinct_destinations(providers, tables, findings)
     whole = replace(config, providers=tuple(providers), secrets=tuple(secrets))
-    return replace(whole, providers=tuple(_with_own_names(one, whole) for one in providers))
+    return replace(whole, providers=tuple(_with_own_loadbalancers(one, whole) for one in providers))
 
 
-def _with_own_names(provider: Config, whole: Config) -> Config:
-    lbs = (lb for lb in whole.loadbalancers if whole.is_kept_by(lb.name, provider))
+def _with_own_loadbalancers(provider: Config, whole: Config) -> Config:
+    lbs = (lb for lb in whole.loadbalancers if whole.is_served_by(lb.name, provider))
     return replace(provider, loadbalancers=tuple(lbs))
 
 
-def _check_places(
-    providers: Iterable[Config], tables: list[ProviderTable], findings: Findings
+def _check_distinct_destinations(
+    providers: Iterable[Config], tables: list[ProviderTable], findings: ProblemCollector
 ) -> None:
     """Reject two providers with the same destination, which would share rate limits and ownership
     markers.
     """
     owners: dict[str, str] = {}
     for one, table in zip(providers, tables, strict=True):
-        owner = owners.setdefault(one.place, table.name)
+        owner = owners.setdefault(one.destination_digest, table.name)
         if owner != table.name and table.values.table is not None:
             sentence = (
                 f"writes to the same destination as provider {owner}; merge them into one table "
@@ -265,20 +276,20 @@ def _check_places(
     findings.raise_if_fatal()
 
 
-def _place(path: KeyPath, values: Values) -> str:
+def _place(path: KeyPath, values: SettingValues) -> str:
     """Return the location of a load balancer: its line in the file, or its key if a flag defines
     it.
     """
     if values.document is None or values.is_given(Config.lb):
-        return key_text(path)
+        return format_key_path(path)
     return values.document.place(path)
 
 
 def _check_names(
     tables: list[ProviderTable],
     loadbalancers: Iterable[LoadBalancer],
-    values: Values,
-    findings: Findings,
+    values: SettingValues,
+    findings: ProblemCollector,
 ) -> None:
     owners = {zone: table for table in tables for zone in table.zones or ("",)}
     for lb in loadbalancers:

@@ -6,10 +6,10 @@ import json
 from collections.abc import Iterable
 from typing import Any
 
-from dnslb.config.arguments import spelling
+from dnslb.config.arguments import format_flag
 from dnslb.config.config import FLAGS
 from dnslb.config.flag_types import SHARE, SWITCH, Flag
-from dnslb.config.help_page import option_head
+from dnslb.config.help_page import format_option
 from dnslb.config.table_keys import (
     LB_KEYS,
     CheckKeys,
@@ -23,7 +23,7 @@ from dnslb.model.http_options import HttpOptions
 from dnslb.model.loadbalancer import Monitor, Policy
 
 _CHECK = Monitor("tcp", "192.0.2.1", 1)
-_BARE: dict[type, object] = {
+_DEFAULT_OBJECTS: dict[type, object] = {
     **dict.fromkeys((CheckKeys, HttpCheckKeys, CommandKeys), _CHECK),
     RequestKeys: HttpOptions(),
     PolicyKeys: Policy(),
@@ -71,7 +71,7 @@ def help_lines(width: int = 80) -> list[str]:
     for title, members in sections():
         lines += ["", f"{title}:"]
         for flag in members:
-            lines.append(f"  {option_head(flag)}")
+            lines.append(f"  {format_option(flag)}")
             text = f"{flag.meaning} (default: {default_text(flag)})"
             lines += textwrap.wrap(text, width, initial_indent=" " * 8, subsequent_indent=" " * 8)
     return lines
@@ -86,7 +86,7 @@ def flag_tables() -> str:
         for flag in members:
             value = f"`{_cell(flag.kind.word)}`" if flag.kind.word else "(switch)"
             cells = (
-                f"`{spelling(flag.name)}`"
+                f"`{format_flag(flag.name)}`"
                 + (f" (key `{flag.key}`)" if flag.key not in ("", flag.name) else ""),
                 value,
                 _cell(default_text(flag)),
@@ -121,7 +121,7 @@ def option_default(option: Flag[Any]) -> str:
     """Return the default of a load balancer key in TOML notation, formatted for Markdown."""
     if option.shown_default:
         return option.shown_default
-    default = getattr(_BARE[option.owner], option.field_name)
+    default = getattr(_DEFAULT_OBJECTS[option.owner], option.field_name)
     if default is None:
         return "none"
     if option.kind is SHARE:

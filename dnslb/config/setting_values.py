@@ -6,8 +6,8 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Any, TypeVar, cast
 
-from dnslb.config.errors import Findings, Origin
-from dnslb.config.flag_types import Flag, Reader, flags_of
+from dnslb.config.errors import Origin, ProblemCollector
+from dnslb.config.flag_types import Flag, ValueReader, flags_of
 from dnslb.config.toml import Document, FromFile
 
 P = TypeVar("P")
@@ -15,7 +15,7 @@ T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
-class Given:
+class RawValue:
     """The unparsed value of a setting (strings, or one TOML value) and where it came from."""
 
     raw: tuple[object, ...]
@@ -23,7 +23,7 @@ class Given:
 
 
 @dataclass(slots=True)
-class Values:
+class SettingValues:
     """The parsed value and the origin of each setting, by flag name."""
 
     origins: dict[str, Origin] = field(default_factory=dict)
@@ -37,9 +37,9 @@ class Values:
     table: FromFile | None = None
     """The provider table that these values belong to, if there are several providers."""
 
-    def for_table(self, table: FromFile, shared: Collection[str]) -> Values:
+    def for_table(self, table: FromFile, shared: Collection[str]) -> SettingValues:
         """Return a copy with only the ``shared`` settings, as the base for a provider ``table``."""
-        return Values(
+        return SettingValues(
             {name: origin for name, origin in self.origins.items() if name in shared},
             self.broken & set(shared),
             self.document,
@@ -64,7 +64,7 @@ class Values:
     def is_given(self, flag: Flag[Any]) -> bool:
         return flag.name in self.origins
 
-    def is_known(self, flag: Flag[Any]) -> bool:
+    def is_valid(self, flag: Flag[Any]) -> bool:
         """Return whether the flag's value can be relied on, meaning that it had no parse error."""
         return flag.name not in self.broken
 
@@ -73,23 +73,23 @@ class Values:
         origin = self.origins.get(flag.name)
         if origin is not None:
             return origin.place(*below)
-        if self.table is not None and flag.is_of_provider:
+        if self.table is not None and flag.is_per_provider:
             return self.table.place(flag.key)
         return f"--{flag.name}"
 
 
 def read_value(
     flag: Flag[Any],
-    given: Given,
-    values: Values,
+    given: RawValue,
+    values: SettingValues,
     environ: Mapping[str, str],
-    findings: Findings,
+    findings: ProblemCollector,
 ) -> None:
     """Parse a raw value and store it in ``values``, or record the error and mark the flag as
     broken.
     """
     values.origins[flag.name] = given.origin
-    reader = Reader(flag.kind, given.origin, findings, environ)
+    reader = ValueReader(flag.kind, given.origin, findings, environ)
     typed = reader.read(given.raw)
     if reader.failed:
         values.broken.add(flag.name)

@@ -10,7 +10,7 @@ import shlex
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from dnslb.config.errors import Findings, similar
+from dnslb.config.errors import ProblemCollector, typo_hint
 from dnslb.config.flag_types import (
     HOST,
     HOST_HEADER,
@@ -21,13 +21,13 @@ from dnslb.config.flag_types import (
     SWITCH,
     TEXT,
     Flag,
-    Kind,
-    Reader,
+    ValueKind,
+    ValueReader,
     choice,
     duration,
     flags_of,
     integer,
-    listed,
+    list_of,
     number_or_share,
     whole_seconds,
 )
@@ -54,8 +54,8 @@ def _command(text: str) -> tuple[str, ...]:
     return arguments
 
 
-ZONES: Kind[tuple[str, ...]] = listed(Kind("ZONE,...", "a zone name", _zone))
-SITE: Kind[str] = Kind("SITE", "a site name such as fra or eu-west-1a", to_site)
+ZONES: ValueKind[tuple[str, ...]] = list_of(ValueKind("ZONE,...", "a zone name", _zone))
+SITE: ValueKind[str] = ValueKind("SITE", "a site name such as fra or eu-west-1a", to_site)
 
 # ------------------------------------------------------------------------------- load balancers
 
@@ -110,7 +110,7 @@ class HttpCheckKeys:
     )
     expect = Flag[Any](
         "expect",
-        listed(integer(100, 599)),
+        list_of(integer(100, 599)),
         None,
         "the range of HTTP status codes that count as healthy, as lowest and highest; add "
         "more pairs for more ranges",
@@ -189,7 +189,7 @@ class CommandKeys:
 
     dead_codes = Flag[Any](
         "dead-codes",
-        listed(integer(1, 255)),
+        list_of(integer(1, 255)),
         None,
         "exit codes of an `exec` check that mean unhealthy, in addition to 2 (Nagios CRITICAL)",
         "none",
@@ -237,7 +237,7 @@ class PolicyKeys:
     )
     fallback = Flag[Any](
         "fallback",
-        listed(HOST),
+        list_of(HOST),
         None,
         "the addresses or host names to publish when all endpoints are unhealthy and "
         '`when-all-down = "fallback"`',
@@ -301,7 +301,7 @@ class NotifyKeys:
 
     command = Flag[Any](
         "command",
-        Kind("TEXT", "a command and its arguments", _command),
+        ValueKind("TEXT", "a command and its arguments", _command),
         None,
         "the command to run when an alert fires or resolves",
     )
@@ -347,11 +347,11 @@ class OctodnsKeys:
     )
 
 
-def by_key(*tables: type) -> dict[str, Flag[Any]]:
+def flags_by_key(*tables: type) -> dict[str, Flag[Any]]:
     return {flag.key: flag for table in tables for flag in flags_of(table)}
 
 
-LB_KEYS = by_key(CheckKeys, HttpCheckKeys, RequestKeys, CommandKeys, PolicyKeys, EndpointKeys)
+LB_KEYS = flags_by_key(CheckKeys, HttpCheckKeys, RequestKeys, CommandKeys, PolicyKeys, EndpointKeys)
 FROM = "endpoints-from"
 KEYS = ("endpoints", FROM, *LB_KEYS)
 """All valid keys of a load balancer table."""
@@ -362,9 +362,9 @@ They have no flag or environment variable, because an unrelated variable such as
 take effect.
 """
 ENDPOINT_KEYS = ("monitor", "address", "priority", "site")
-GUARD_KEYS = by_key(GuardKeys)
-NOTIFY_KEYS = by_key(NotifyKeys)
-OCTODNS_KEYS = by_key(OctodnsKeys)
+GUARD_KEYS = flags_by_key(GuardKeys)
+NOTIFY_KEYS = flags_by_key(NotifyKeys)
+OCTODNS_KEYS = flags_by_key(OctodnsKeys)
 _TABLES: dict[str, Iterable[str]] = {
     'a table [lb."NAME"]': KEYS,
     "[guard]": GUARD_KEYS,
@@ -373,14 +373,14 @@ _TABLES: dict[str, Iterable[str]] = {
 }
 
 
-def hint(key: str, known: Iterable[str]) -> str:
+def unknown_key_hint(key: str, known: Iterable[str]) -> str:
     """Return a hint for an unknown key: the table that it belongs in, a similar ``known`` key, or
     "".
     """
     for table, keys in _TABLES.items():
         if key in keys:
             return f"; this key belongs in {table}"
-    return similar(key, known)
+    return typo_hint(key, known)
 
 
 def read_keys(
@@ -388,7 +388,7 @@ def read_keys(
     keys: Mapping[str, Flag[Any]],
     origin: FromFile,
     environ: Mapping[str, str],
-    findings: Findings,
+    findings: ProblemCollector,
     *,
     unknown: str = "unknown key",
 ) -> dict[str, Any]:
@@ -399,9 +399,9 @@ def read_keys(
     read = {}
     for key, raw in table.items():
         if (flag := keys.get(key)) is None:
-            findings.error(origin.place(key), f"{unknown}{hint(key, keys)}")
+            findings.error(origin.place(key), f"{unknown}{unknown_key_hint(key, keys)}")
             continue
-        reader = Reader(flag.kind, origin.below(key), findings, environ)
+        reader = ValueReader(flag.kind, origin.below(key), findings, environ)
         value = reader.read((raw,))
         if not reader.failed:
             read[flag.field_name] = value

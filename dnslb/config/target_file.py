@@ -19,7 +19,7 @@ from dnslb.errors import InvalidValue
 from dnslb.model.discovery import Target
 from dnslb.model.loadbalancer import ADDRESSES_MAX, ANY_ADDRESS, Monitor
 from dnslb.model.normalize import read_url
-from dnslb.net.file_access import read_file, to_text
+from dnslb.net.file_access import decode_text, read_file
 
 _TARGET_LENGTH_MAX = 2048
 _EXPECTED = 'expected a list of groups such as {"targets": ["10.1.0.2:80"]}'
@@ -43,7 +43,7 @@ def read_targets(path: str, warn: Warn = lambda warning: None) -> tuple[ListedTa
         content = read_file(path, FILE_BYTES_MAX)
         if len(content) > FILE_BYTES_MAX:
             raise InvalidValue(f"{path} is larger than {FILE_BYTES_MAX} bytes")
-        targets = parse_targets(path, to_text(content), warn)
+        targets = parse_targets(path, decode_text(content), warn)
     except OSError as error:
         raise InvalidValue(f"{path} cannot be read: {error.strerror}") from error
     except UnicodeDecodeError as error:

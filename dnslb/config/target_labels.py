@@ -12,7 +12,7 @@ import unicodedata
 from collections.abc import Callable, Mapping
 from typing import NamedTuple, TypeVar
 
-from dnslb.config.errors import similar
+from dnslb.config.errors import typo_hint
 from dnslb.config.legacy.yaml_nodes import Node, YamlFile
 from dnslb.errors import InvalidValue
 from dnslb.model.normalize import read_address
@@ -64,7 +64,7 @@ class GroupReader:
             if name.lower() in _LABELS:
                 self._ignored(key, f"key {_quoted(name)} is ignored here; move it into labels")
             elif name not in _GROUP_KEYS:
-                hint = similar(name.lower(), _GROUP_KEYS) or "; a group has targets and labels"
+                hint = typo_hint(name.lower(), _GROUP_KEYS) or "; a group has targets and labels"
                 self._ignored(key, f"unknown key {_quoted(name)} is ignored{hint}")
         return self._by_key(group, _GROUP_KEYS)
 

@@ -8,8 +8,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import cached_property
 
-from dnslb.config.errors import KeyPath, Problem, key_text, lookalike
-from dnslb.net.file_access import read_file, to_text
+from dnslb.config.errors import KeyPath, Problem, format_key_path, lookalike_hint
+from dnslb.net.file_access import decode_text, read_file
 
 FILE_BYTES_MAX = 4 * 1024 * 1024
 _AT = re.compile(r" \(at (?:line (\d+), column (\d+)|end of document)\)")
@@ -28,7 +28,7 @@ def read_document(path: str) -> Document | Problem:
     if len(content) > FILE_BYTES_MAX:
         return Problem(name, f"is larger than {FILE_BYTES_MAX // 1024 // 1024} MiB")
     try:
-        text = to_text(content)
+        text = decode_text(content)
     except UnicodeDecodeError as error:
         line = content.count(b"\n", 0, error.start) + 1
         return Problem(f"{name}:{line}", "invalid UTF-8; save the file as UTF-8")
@@ -56,11 +56,13 @@ def parse_document(name: str, text: str) -> Document | Problem:
         line = int(at[1]) if at[1] else text.count("\n") + 1
         column = f", column {at[2]}" if at[2] else ""
         written = text.split("\n")[line - 1]
-        hint = lookalike(written.partition("#")[0]) or _hint(written, int(at[2] or 0) - 1, sentence)
+        hint = lookalike_hint(written.partition("#")[0]) or _syntax_hint(
+            written, int(at[2] or 0) - 1, sentence
+        )
         return Problem(f"{name}:{line}", f"invalid TOML: {sentence}{column}{hint}")
 
 
-def _hint(line: str, at: int, sentence: str) -> str:
+def _syntax_hint(line: str, at: int, sentence: str) -> str:
     """Return a hint for a common syntax error, such as INI or YAML syntax in TOML, or "".
 
     The hint never quotes the line, which may contain a secret.
@@ -98,7 +100,7 @@ class Document:
 
     @cached_property
     def _lines(self) -> dict[KeyPath, int]:
-        return locate(self.text)
+        return locate_keys(self.text)
 
     def place(self, path: KeyPath) -> str:
         """Return the location of a key, such as ``dnslb.toml:12: port``.
@@ -107,8 +109,8 @@ class Document:
         """
         for length in range(len(path), 0, -1):
             if line := self._lines.get(path[:length]):
-                return f"{self.name}:{line}: {key_text(path)}"
-        return f"{self.name}: {key_text(path)}"
+                return f"{self.name}:{line}: {format_key_path(path)}"
+        return f"{self.name}: {format_key_path(path)}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,7 +148,7 @@ _ESCAPE = re.compile(r"\\(?:u([0-9A-Fa-f]{4})|U([0-9A-Fa-f]{8})|(.))", re.DOTALL
 _ESCAPED = {"b": "\b", "t": "\t", "n": "\n", "f": "\f", "r": "\r"}
 
 
-def locate(text: str) -> dict[KeyPath, int]:
+def locate_keys(text: str) -> dict[KeyPath, int]:
     """Return the line number (from 1) of each key path and array element in a valid TOML document.
 
     Neither `tomllib` nor any other TOML library reports line numbers. The first occurrence of a key

@@ -27,11 +27,11 @@ from dnslb.config.config import (
     PowerdnsConfig,
     RaftConfig,
 )
-from dnslb.config.errors import Findings, key_text
+from dnslb.config.errors import ProblemCollector, format_key_path
 from dnslb.config.flag_types import PATH, VERIFY_OFF, ZONE_FILES, Address, Flag, is_loopback
-from dnslb.config.setting_values import Values
-from dnslb.config.value_parsing import format_duration, is_open_to_all, open_to_all
-from dnslb.model.config_warnings import pitfalls
+from dnslb.config.setting_values import SettingValues
+from dnslb.config.value_parsing import format_duration, is_world_readable, world_readable_warning
+from dnslb.model.config_warnings import find_config_warnings
 from dnslb.model.decision_settings import AGENTS_MAX
 from dnslb.model.exec_check import EXEC
 from dnslb.model.loadbalancer import ANY_ADDRESS, LoadBalancer
@@ -43,10 +43,10 @@ _KEEP_ALIVE_S = 30.0  # a health agent sends a report at least this often
 _SOCKET_PATH_BYTES_MAX = 107  # unix(7)
 
 
-def check(
-    values: Values,
+def validate_settings(
+    values: SettingValues,
     loadbalancers: Sequence[LoadBalancer],
-    findings: Findings,
+    findings: ProblemCollector,
     *,
     has_tables: bool = False,
 ) -> None:
@@ -66,31 +66,33 @@ def check(
     _check_etcd(values, findings)
     _check_no_effect(values, findings, has_tables)
     _check_report_age(values, loadbalancers, findings)
-    _check_commands(values, loadbalancers, findings)
+    _check_exec_quorum(values, loadbalancers, findings)
     _check_pitfalls(loadbalancers, findings)
-    if not loadbalancers and not findings.are_fatal:
+    if not loadbalancers and not findings.has_errors:
         findings.warn("", "no load balancer is configured, so there is nothing to publish")
-    if not has_tables and values[Config.provider] is None and values.is_known(Config.provider):
+    if not has_tables and values[Config.provider] is None and values.is_valid(Config.provider):
         findings.warn(
             "", "no --provider is configured: dnslb shows its decisions but does not update DNS"
         )
 
 
-def _require(values: Values, findings: Findings, wanted_by: str, *wanted: Flag[Any]) -> None:
+def _require(
+    values: SettingValues, findings: ProblemCollector, wanted_by: str, *wanted: Flag[Any]
+) -> None:
     for flag in wanted:
-        if not values.is_given(flag) and values.is_known(flag):
+        if not values.is_given(flag) and values.is_valid(flag):
             where = f" (configuration key: {flag.key})" if flag.key and values.table is None else ""
             findings.error(values.place(flag), f"required with {wanted_by}{where}")
 
 
-def _check_election(values: Values, findings: Findings) -> None:
-    if not values.is_given(Config.election) and values.is_known(Config.election):
+def _check_election(values: SettingValues, findings: ProblemCollector) -> None:
+    if not values.is_given(Config.election) and values.is_valid(Config.election):
         findings.error("--election", f"required: expected {Config.election.kind.expected}")
 
 
-def _check_agents(values: Values, findings: Findings) -> None:
+def _check_agents(values: SettingValues, findings: ProblemCollector) -> None:
     agents = values[Config.agents]
-    if not values.is_known(Config.agents):
+    if not values.is_valid(Config.agents):
         return
     receivers = [flag for flag in (EtcdConfig.urls, HealthdConfig.listen) if values.is_given(flag)]
     for receiver in receivers[: 0 if agents else 1]:
@@ -99,7 +101,7 @@ def _check_agents(values: Values, findings: Findings) -> None:
         findings.error(values.place(Config.agents), f"agent {agent} is configured twice")
     if len(agents) > AGENTS_MAX:
         findings.error(values.place(Config.agents), f"more than {AGENTS_MAX} agents are configured")
-    if values[Config.election] == "raft" or not values.is_known(Config.election):
+    if values[Config.election] == "raft" or not values.is_valid(Config.election):
         return
     count = len(agents)
     if agents and count < 3:
@@ -109,7 +111,7 @@ def _check_agents(values: Values, findings: Findings) -> None:
             "are needed to tolerate one faulty agent",
         )
     elsewhere = [agent for agent in agents if agent != values[Config.instance_id]]
-    if elsewhere and not receivers and values.is_known(HealthdConfig.listen):
+    if elsewhere and not receivers and values.is_valid(HealthdConfig.listen):
         findings.warn(
             values.place(Config.agents),
             "cannot receive votes from "
@@ -119,7 +121,7 @@ def _check_agents(values: Values, findings: Findings) -> None:
         )
 
 
-def check_table(values: Values, findings: Findings) -> None:
+def validate_provider_table(values: SettingValues, findings: ProblemCollector) -> None:
     """Validate the settings of one ``[provider.NAME]`` table."""
     _check_provider(values, findings)
     _check_verification(values, findings)
@@ -127,7 +129,7 @@ def check_table(values: Values, findings: Findings) -> None:
     _note_paths(values, findings, of_provider=True)
 
 
-def _check_provider(values: Values, findings: Findings) -> None:
+def _check_provider(values: SettingValues, findings: ProblemCollector) -> None:
     provider = values[Config.provider]
     needs: dict[str | None, tuple[Flag[Any], ...]] = {
         "autodns": (Config.owner_id, AutodnsConfig.username, AutodnsConfig.password),
@@ -141,13 +143,13 @@ def _check_provider(values: Values, findings: Findings) -> None:
         ("autodns", AutodnsConfig.url, "password"),
         ("powerdns", PowerdnsConfig.url, "API key"),
     ):
-        if provider == name and not _keeps_credentials(url := values[flag]):
+        if provider == name and not _is_secure_url(url := values[flag]):
             findings.error(
                 values.place(flag), f"{url} would receive the {secret} unencrypted; use https"
             )
     election = values[Config.election]
     is_local = (
-        provider == "file" and not values[FileConfig.shared] and values.is_known(FileConfig.shared)
+        provider == "file" and not values[FileConfig.shared] and values.is_valid(FileConfig.shared)
     )
     if is_local and election in ("raft", "k8s"):
         findings.error(
@@ -157,7 +159,7 @@ def _check_provider(values: Values, findings: Findings) -> None:
         )
 
 
-def _check_verification(values: Values, findings: Findings) -> None:
+def _check_verification(values: SettingValues, findings: ProblemCollector) -> None:
     servers = values[Config.verify_servers]
     if VERIFY_OFF in servers and len(servers) > 1:
         findings.error(
@@ -166,16 +168,16 @@ def _check_verification(values: Values, findings: Findings) -> None:
         )
 
 
-def _check_raft(values: Values, findings: Findings) -> None:
+def _check_raft(values: SettingValues, findings: ProblemCollector) -> None:
     if values[Config.election] != "raft":
         return
     _require(values, findings, "election raft", RaftConfig.address, RaftConfig.directory)
     _check_first_members(values, findings)
     tls = (RaftConfig.ca, RaftConfig.crt, RaftConfig.key)
-    _check_complete(values, findings, tls)
+    _require_all_or_none(values, findings, tls)
     if any(map(values.is_given, tls)) or values[RaftConfig.insecure]:
         return
-    known = values.is_known(RaftConfig.insecure)
+    known = values.is_valid(RaftConfig.insecure)
     bind = RaftConfig.bind if values.is_given(RaftConfig.bind) else RaftConfig.address
     address = values.get(bind)
     if address is not None and known and not is_loopback(address.host):
@@ -186,7 +188,7 @@ def _check_raft(values: Values, findings: Findings) -> None:
         )
 
 
-def _check_first_members(values: Values, findings: Findings) -> None:
+def _check_first_members(values: SettingValues, findings: ProblemCollector) -> None:
     flag = RaftConfig.first_members
     members: tuple[tuple[str, Address], ...] = values[flag]
     if not members:
@@ -209,13 +211,13 @@ def _check_first_members(values: Values, findings: Findings) -> None:
         )
 
 
-def _check_kubernetes(values: Values, findings: Findings) -> None:
+def _check_kubernetes(values: SettingValues, findings: ProblemCollector) -> None:
     if values[Config.election] != "k8s":
         return
     _require(values, findings, "election k8s", KubernetesConfig.lock_namespace)
     if not all(
         map(
-            values.is_known,
+            values.is_valid,
             (
                 KubernetesConfig.lease_duration_s,
                 KubernetesConfig.renew_deadline_s,
@@ -248,18 +250,20 @@ def _check_kubernetes(values: Values, findings: Findings) -> None:
         )
 
 
-def _check_etcd(values: Values, findings: Findings) -> None:
+def _check_etcd(values: SettingValues, findings: ProblemCollector) -> None:
     if values[EtcdConfig.password] is None:
         return
     for url in values[EtcdConfig.urls]:
-        if not _keeps_credentials(url):
+        if not _is_secure_url(url):
             findings.warn(
                 values.place(EtcdConfig.urls),
                 f"{url} receives the password unencrypted; use https",
             )
 
 
-def _check_complete(values: Values, findings: Findings, flags: Sequence[Flag[Any]]) -> None:
+def _require_all_or_none(
+    values: SettingValues, findings: ProblemCollector, flags: Sequence[Flag[Any]]
+) -> None:
     """Record an error if some, but not all, of ``flags`` are set."""
     missing = [flag for flag in flags if not values.is_given(flag)]
     given = [flag for flag in flags if values.is_given(flag)]
@@ -267,12 +271,12 @@ def _check_complete(values: Values, findings: Findings, flags: Sequence[Flag[Any
         _require(values, findings, f"--{given[0].name}", *missing)
 
 
-def _check_files(values: Values, findings: Findings) -> None:
+def _check_files(values: SettingValues, findings: ProblemCollector) -> None:
     if values.is_given(HealthdConfig.listen):
         wanted = (HealthdConfig.ca, HealthdConfig.crt, HealthdConfig.key)
         _require(values, findings, "--healthd-listen", *wanted)
-    _check_complete(values, findings, (EtcdConfig.crt, EtcdConfig.key))
-    _check_complete(values, findings, (EtcdConfig.user, EtcdConfig.password))
+    _require_all_or_none(values, findings, (EtcdConfig.crt, EtcdConfig.key))
+    _require_all_or_none(values, findings, (EtcdConfig.user, EtcdConfig.password))
     readable = (
         *(HealthdConfig.ca, HealthdConfig.crt, HealthdConfig.key),
         *(RaftConfig.ca, RaftConfig.crt, RaftConfig.key),
@@ -289,14 +293,14 @@ def _check_files(values: Values, findings: Findings) -> None:
         )
 
 
-def _note_paths(values: Values, findings: Findings, *, of_provider: bool) -> None:
+def _note_paths(values: SettingValues, findings: ProblemCollector, *, of_provider: bool) -> None:
     """Record the configured paths for the warning about relative paths.
 
     With ``of_provider``, only per-provider settings are recorded.
     """
     table = "" if values.table is None else f"{values.table.place()}."
     for flag in FLAGS:
-        if flag is Config.source or not values.is_given(flag) or flag.is_of_provider < of_provider:
+        if flag is Config.source or not values.is_given(flag) or flag.is_per_provider < of_provider:
             continue
         if flag.kind is PATH and (path := values.get(flag)) is not None:
             findings.note_path(f"{table}{flag.key}", path)
@@ -307,16 +311,16 @@ def _note_paths(values: Values, findings: Findings, *, of_provider: bool) -> Non
 
 _PRIVATE = (HealthdConfig.key, RaftConfig.key, EtcdConfig.key, KubernetesConfig.kubeconfig)
 
-Look = Callable[[Path], str | None]
+PathCheck = Callable[[Path], str | None]
 """A function that checks a path and returns an error message, or None."""
 
 
 def _check_paths(
-    values: Values, findings: Findings, looks: Iterable[tuple[Flag[Any], Look]]
+    values: SettingValues, findings: ProblemCollector, looks: Iterable[tuple[Flag[Any], PathCheck]]
 ) -> None:
     """Check all paths concurrently, so that a hung mount costs only one timeout."""
     begun = [
-        (flag, path, file_access.Attempt(partial(look, path)))
+        (flag, path, file_access.BackgroundCall(partial(look, path)))
         for flag, look in looks
         if (path := values.get(flag)) is not None
     ]
@@ -331,8 +335,8 @@ def _check_paths(
             why = f"{str(path)!r} cannot be read: {error.strerror}"
         if why is not None:
             findings.error(values.place(flag), why)
-        elif flag in _PRIVATE and is_open_to_all(path):
-            findings.warn(values.place(flag), open_to_all(path))
+        elif flag in _PRIVATE and is_world_readable(path):
+            findings.warn(values.place(flag), world_readable_warning(path))
 
 
 def _why_unreadable(path: Path) -> str | None:
@@ -353,22 +357,22 @@ def _why_no_directory(path: Path) -> str | None:
     return f"expected an existing directory, found {str(path)!r}"
 
 
-def _check_no_effect(values: Values, findings: Findings, has_tables: bool) -> None:
+def _check_no_effect(values: SettingValues, findings: ProblemCollector, has_tables: bool) -> None:
     for flag in FLAGS:
         if flag.belongs_to is None or not values.is_given(flag):
             continue
-        if has_tables and flag.is_of_provider:
+        if has_tables and flag.is_per_provider:
             continue
         owner = FLAGS_BY_NAME[flag.belongs_to[0]]
         wanted = flag.belongs_to[1]
-        if not values.is_known(owner):
+        if not values.is_valid(owner):
             continue
         if values[owner] != wanted if wanted else not values.is_given(owner):
             findings.warn(
                 values.place(flag), f"has no effect without --{owner.name} {wanted}".rstrip()
             )
     document = values.document
-    if document is None or "octodns" not in document.values or not values.is_known(Config.provider):
+    if document is None or "octodns" not in document.values or not values.is_valid(Config.provider):
         return
     if has_tables:
         return
@@ -377,7 +381,7 @@ def _check_no_effect(values: Values, findings: Findings, has_tables: bool) -> No
 
 
 def _check_report_age(
-    values: Values, loadbalancers: Sequence[LoadBalancer], findings: Findings
+    values: SettingValues, loadbalancers: Sequence[LoadBalancer], findings: ProblemCollector
 ) -> None:
     age = values[Config.report_max_age_s]
     receives = values.is_given(HealthdConfig.listen) or values.is_given(EtcdConfig.urls)
@@ -400,8 +404,8 @@ def _check_report_age(
         )
 
 
-def _check_commands(
-    values: Values, loadbalancers: Sequence[LoadBalancer], findings: Findings
+def _check_exec_quorum(
+    values: SettingValues, loadbalancers: Sequence[LoadBalancer], findings: ProblemCollector
 ) -> None:
     agents, instance_id = values[Config.agents], values[Config.instance_id]
     if not agents or not any(
@@ -417,18 +421,18 @@ def _check_commands(
         )
 
 
-def _check_pitfalls(loadbalancers: Sequence[LoadBalancer], findings: Findings) -> None:
+def _check_pitfalls(loadbalancers: Sequence[LoadBalancer], findings: ProblemCollector) -> None:
     names = {lb.name for lb in loadbalancers}
     for lb in loadbalancers:
         configured = [one.address for one in lb.configured]
         here = any(is_loopback(source.place) for source in lb.sources)
         if here and ANY_ADDRESS in configured:
             configured.append("127.0.0.1")
-        for one in pitfalls(lb, [a for a in configured if a != ANY_ADDRESS], names):
-            findings.warn(key_text(("lb", lb.name)), f"{one.sentence}; {one.mend}")
+        for one in find_config_warnings(lb, [a for a in configured if a != ANY_ADDRESS], names):
+            findings.warn(format_key_path(("lb", lb.name)), f"{one.sentence}; {one.mend}")
 
 
-def _keeps_credentials(url: str) -> bool:
+def _is_secure_url(url: str) -> bool:
     """Return whether credentials are safe to send to ``url``, which must be HTTPS or loopback."""
     parts = urlsplit(url)
     return parts.scheme == "https" or is_loopback(parts.hostname or "")

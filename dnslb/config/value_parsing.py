@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import NoReturn
 
 from dnslb.errors import InvalidValue
-from dnslb.net.file_access import in_time, read_file, to_text
+from dnslb.net.file_access import call_with_timeout, decode_text, read_file
 
 EXPECTED_DURATION = "a duration such as 30 (seconds), 250ms, 1.5s or 1h30m"
 EXPECTED_SHARE = 'a percentage from 0% to 100%, such as "50%"'
@@ -86,7 +86,7 @@ class Secret:
                 return Secret(_from_file(str(self.file)), self.file)
         return self
 
-    def renew(self) -> bool:
+    def refresh_in_place(self) -> bool:
         """Reread the secret's file and update this object in place; return whether the value
         changed.
         """
@@ -161,7 +161,7 @@ def _from_file(path: str) -> str:
     if len(content) > SECRET_BYTES_MAX:
         raise InvalidValue(f"secret file {path!r} is larger than {SECRET_BYTES_MAX} bytes")
     try:
-        text = _trimmed(to_text(content))
+        text = _trimmed(decode_text(content))
     except UnicodeDecodeError:
         # Drop the original exception, which contains the secret bytes.
         raise InvalidValue(f"secret file {path!r} is not valid UTF-8") from None
@@ -170,13 +170,13 @@ def _from_file(path: str) -> str:
     return text
 
 
-def is_open_to_all(path: Path) -> bool:
+def is_world_readable(path: Path) -> bool:
     """Return whether the file's mode is world-readable; parent directories are not checked."""
     try:
-        return bool(in_time(path.stat).st_mode & stat.S_IROTH)
+        return bool(call_with_timeout(path.stat).st_mode & stat.S_IROTH)
     except (OSError, ValueError):
         return False
 
 
-def open_to_all(path: Path) -> str:
+def world_readable_warning(path: Path) -> str:
     return f"secret file is world-readable: {str(path)!r}; restrict it with chmod o-r"

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Container
 
 from dnslb.api import legacy_text, messages
-from dnslb.model.status import Attention
+from dnslb.model.status import StatusAlert
 
 
-def about_message(alert: Attention, names: Container[str]) -> messages.About:
+def about_message(alert: StatusAlert, names: Container[str]) -> messages.About:
     """Return the machine-readable facts about an alert.
 
     ``names`` contains the names of all load balancers.

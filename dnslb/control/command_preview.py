@@ -12,12 +12,12 @@ from typing import NamedTuple
 
 from dnslb.api import messages
 from dnslb.compat.overrides import decode_subject
-from dnslb.control.serializers import Votes
+from dnslb.control.serializers import VoteLookup
 from dnslb.errors import InvalidValue
-from dnslb.model.draining import Rest, rest_of
+from dnslb.model.draining import DrainRemainder, classify_remainder
 from dnslb.model.instant import Now
-from dnslb.model.names import plain_name, to_shown_name, ways_to_say
-from dnslb.model.normalize import read_called
+from dnslb.model.names import name_spellings, plain_name, to_qualified_name
+from dnslb.model.normalize import normalize_selector
 from dnslb.model.operator_commands import Command
 from dnslb.model.sites import site_in, to_subject
 from dnslb.model.status import EndpointView, LoadBalancerView, Status
@@ -28,7 +28,7 @@ _HELD_ID = re.compile("[0-9a-f]{8}")
 _ON_ENDPOINTS = ("drain", "force-up", "force-down", "clear")
 
 
-class Concerned(NamedTuple):
+class TargetedEndpoints(NamedTuple):
     """A load balancer and those of its endpoints that the previewed commands target."""
 
     view: LoadBalancerView
@@ -45,18 +45,20 @@ class Concerned(NamedTuple):
         return self.view.name
 
     @property
-    def leaving(self) -> frozenset[str]:
+    def targeted_addresses(self) -> frozenset[str]:
         """The addresses of the targeted endpoints."""
         return frozenset(one.endpoint.address for one in self.endpoints)
 
     @property
-    def rest(self) -> Rest:
+    def remainder(self) -> DrainRemainder:
         """Whether draining the targeted endpoints would leave enough addresses, too few or none."""
         view = self.view
-        return rest_of(self.living, self.leaving, view.desired, view.min_published)
+        return classify_remainder(
+            self.living, self.targeted_addresses, view.desired, view.min_published
+        )
 
 
-def concerned(orders: Sequence[Command], status: Status) -> Iterator[Concerned | None]:
+def find_targets(orders: Sequence[Command], status: Status) -> Iterator[TargetedEndpoints | None]:
     """Yield, for each candidate load balancer, the endpoints that the commands target.
 
     Yields None for a load balancer without a match, so that the caller can let other tasks run
@@ -65,17 +67,19 @@ def concerned(orders: Sequence[Command], status: Status) -> Iterator[Concerned |
     if orders[0].kind not in _ON_ENDPOINTS:
         return
     wanted = [
-        (place, order.lb and to_shown_name(order.lb), read_called(order.subjects[0]))
+        (place, order.lb and to_qualified_name(order.lb), normalize_selector(order.subjects[0]))
         for place, order in enumerate(orders)
     ]
     plain = {name and plain_name(name) for _, name, _ in wanted}
     for name, view in status.loadbalancers.items():
         if None in plain or plain_name(name) in plain:
-            said = (None, *ways_to_say(name, status.provider_of(name)))
-            yield _concerned(view, [(i, text) for i, of, text in wanted if of in said])
+            said = (None, *name_spellings(name, status.provider_of(name)))
+            yield _match_targets(view, [(i, text) for i, of, text in wanted if of in said])
 
 
-def _concerned(view: LoadBalancerView, wanted: Sequence[tuple[int, str]]) -> Concerned | None:
+def _match_targets(
+    view: LoadBalancerView, wanted: Sequence[tuple[int, str]]
+) -> TargetedEndpoints | None:
     """Match commands against the endpoints of one load balancer; return None if none matches.
 
     ``wanted`` holds each command's position in the list and its endpoint selector.
@@ -91,19 +95,19 @@ def _concerned(view: LoadBalancerView, wanted: Sequence[tuple[int, str]]) -> Con
     dead = {one.endpoint.address for one in view.endpoints if one.counts_as != "living"}
     living = frozenset(one.endpoint.address for one in view.endpoints) - dead
     leaving = {one.endpoint.address for one in named}
-    return Concerned(view, tuple(named), places, living, living - leaving)
+    return TargetedEndpoints(view, tuple(named), places, living, living - leaving)
 
 
-class Preview:
+class PreviewBuilder:
     """Builds the preview of a list of commands that are all of one kind.
 
-    ``found`` holds the results of `concerned`, and ``changes`` the leader's DNS changes.
+    ``found`` holds the results of `find_targets`, and ``changes`` the leader's DNS changes.
     """
 
     def __init__(
         self,
         orders: Sequence[Command],
-        found: Sequence[Concerned],
+        found: Sequence[TargetedEndpoints],
         status: Status,
         changes: Collection[messages.Change],
         now: Now,
@@ -125,7 +129,7 @@ class Preview:
         """Return the preview as an API message. Raises `InvalidValue` for a malformed subject."""
         order = self._orders[0]
         if order.kind in ("approve", "drop"):
-            self._decide(order.kind)
+            self._preview_approval(order.kind)
         elif order.kind == "release":
             self._release(order)
         elif order.kind == "drain" and site_in(order.subjects[0]):
@@ -133,12 +137,12 @@ class Preview:
         elif order.kind == "clear" and (site := site_in(order.subjects[0])):
             self._clear_site(site)
         elif len(self._orders) == 1 and len(self._found) <= 1:
-            self._one(order)
+            self._preview_single(order)
         else:
-            self._several(order.kind)
+            self._preview_batch(order.kind)
         return self._told
 
-    def _say(self, text: str, name: str = "", *, warns: bool = False) -> None:
+    def _add_effect(self, text: str, name: str = "", *, warns: bool = False) -> None:
         effect: messages.Effect = {"text": text}
         if name:
             effect["name"] = name
@@ -147,14 +151,14 @@ class Preview:
         self._told["effects"].append(effect)
 
     def _warn(self, text: str, name: str = "") -> None:
-        self._say(text, name, warns=True)
+        self._add_effect(text, name, warns=True)
 
     # ------------------------------------------------------------------------------ one endpoint
 
-    def _one(self, order: Command) -> None:
+    def _preview_single(self, order: Command) -> None:
         if not self._found:
             if order.kind == "clear" and self._is_overridden(order):
-                self._say("health checks apply again")
+                self._add_effect("health checks apply again")
             elif order.kind == "clear":
                 self._told["forbids"] = "it no longer has an override"
             else:
@@ -172,42 +176,44 @@ class Preview:
             case "clear":
                 self._clear_one(one, order)
 
-    def _drain_one(self, one: Concerned) -> None:
-        if not one.living & one.leaving:
-            self._say("it is already down or unknown; healthy endpoints are not affected")
-            if one.rest == "nothing":
+    def _drain_one(self, one: TargetedEndpoints) -> None:
+        if not one.living & one.targeted_addresses:
+            self._add_effect("it is already down or unknown; healthy endpoints are not affected")
+            if one.remainder == "nothing":
                 forbids = "no published address would remain; --yes cannot override this"
                 self._told["forbids"] = forbids
         else:
-            self._say(f"{_of_living(one)}, min-published {one.view.min_published}")
-            if one.rest == "nothing":
+            self._add_effect(
+                f"{_format_healthy_change(one)}, min-published {one.view.min_published}"
+            )
+            if one.remainder == "nothing":
                 forbids = "it is the last healthy endpoint; --yes cannot override this"
                 self._told["forbids"] = forbids
-            self._check_few(one)
+            self._warn_below_minimum(one)
         if self._told["forbids"] is None and any(row.published for row in one.endpoints):
-            self._say(
+            self._add_effect(
                 f"withdrawn from DNS immediately; clients follow within the TTL ({one.view.ttl} s)"
             )
-            self._next_priority(one)
+            self._warn_priority_failover(one)
 
-    def _check_few(self, one: Concerned) -> None:
-        if one.rest == "few":
+    def _warn_below_minimum(self, one: TargetedEndpoints) -> None:
+        if one.remainder == "few":
             self._warn("fewer than min-published endpoints remain to take all the load")
             self._told["confirm"] = True
             self._told["insist"] += one.orders
 
-    def _next_priority(self, one: Concerned) -> None:
+    def _warn_priority_failover(self, one: TargetedEndpoints) -> None:
         """Warn if the drain fails over to the next priority.
 
         Only the lowest priority that has a healthy endpoint is published.
         """
         left = [e.endpoint.priority for e in one.view.endpoints if e.endpoint.address in one.remain]
         if left and min(left) > min(e.endpoint.priority for e in one.endpoints):
-            takes_over = _count(left.count(min(left)), "endpoint")
+            takes_over = _pluralize(left.count(min(left)), "endpoint")
             self._warn(f"priority {min(left)} takes over with {takes_over}")
 
-    def _force_up(self, one: Concerned) -> None:
-        self._say("it is published regardless of its health checks")
+    def _force_up(self, one: TargetedEndpoints) -> None:
+        self._add_effect("it is published regardless of its health checks")
         row = one.endpoints[0]
         if row.verdict.state != "up":
             votes = self._votes(row)
@@ -217,23 +223,23 @@ class Preview:
             )
             self._told["confirm"] = True
 
-    def _force_down(self, one: Concerned) -> None:
-        if not one.remain and one.living & one.leaving:
+    def _force_down(self, one: TargetedEndpoints) -> None:
+        if not one.remain and one.living & one.targeted_addresses:
             self._warn(
                 "it is the last healthy endpoint; when-all-down will decide what is published"
             )
             self._told["confirm"] = True
             return
-        self._say(f"{_of_living(one)}; it is treated as down")
+        self._add_effect(f"{_format_healthy_change(one)}; it is treated as down")
         if len(one.remain) < (least := one.view.min_published):
             self._warn(f"min-published is {least}, so at least that many addresses stay in DNS")
 
-    def _clear_one(self, one: Concerned, order: Command) -> None:
+    def _clear_one(self, one: TargetedEndpoints, order: Command) -> None:
         row = one.endpoints[0]
         if row.override is None and not self._is_overridden(order):
             self._told["forbids"] = "it no longer has an override"
             return
-        self._say("health checks apply again")
+        self._add_effect("health checks apply again")
         votes, state = self._votes(row), row.verdict.state
         effect = "no DNS change"
         if state == "up" and not row.published:
@@ -241,7 +247,7 @@ class Preview:
         elif state == "down" and row.published:
             effect = "it leaves DNS"
         said = f"{votes.count('u')} of {len(votes)} agents report it up, so its state is {state}"
-        self._say(f"{said}: {effect}")
+        self._add_effect(f"{said}: {effect}")
 
     def _is_overridden(self, order: Command) -> bool:
         """Return whether the command's endpoint has an override, even if it is no longer
@@ -249,14 +255,17 @@ class Preview:
         """
         lb, subject = order.lb or "", order.subjects[0]
         overrides = self._status.operator.overrides
-        return (lb, subject) in overrides or (lb, decode_subject(read_called(subject))) in overrides
+        return (lb, subject) in overrides or (
+            lb,
+            decode_subject(normalize_selector(subject)),
+        ) in overrides
 
     def _votes(self, row: EndpointView) -> str:
-        return Votes(self._status, self._now).letters(row)
+        return VoteLookup(self._status, self._now).letters(row)
 
     # --------------------------------------------------------------------------- several of them
 
-    def _several(self, kind: str) -> None:
+    def _preview_batch(self, kind: str) -> None:
         """Preview commands on several endpoints.
 
         Those that would be refused are listed as skipped.
@@ -272,7 +281,9 @@ class Preview:
         known = {place for one in self._found for place in one.orders}
         gone = [place for place in range(len(self._orders)) if place not in known]
         if gone:
-            self._warn(f"skipping {_count(len(gone), 'endpoint')} no longer in the configuration")
+            self._warn(
+                f"skipping {_pluralize(len(gone), 'endpoint')} no longer in the configuration"
+            )
         self._told["left_out"] = sorted({*self._told["left_out"], *gone})
         if len(self._told["left_out"]) == len(self._orders):
             self._told["forbids"] = (
@@ -281,34 +292,36 @@ class Preview:
                 else "none of them can be drained"
             )
 
-    def _drain_several(self, one: Concerned) -> None:
-        if one.rest == "nothing":
+    def _drain_several(self, one: TargetedEndpoints) -> None:
+        if one.remainder == "nothing":
             self._warn("skipped: it has no other healthy endpoint", one.name)
             self._told["left_out"] += one.orders
         else:
             least = one.view.min_published
-            self._say(f"{_of_living(one)}, min-published {least}", one.name)
-            self._check_few(one)
-            self._next_priority(one)
-        self._list(one.orders)
+            self._add_effect(f"{_format_healthy_change(one)}, min-published {least}", one.name)
+            self._warn_below_minimum(one)
+            self._warn_priority_failover(one)
+        self._list_subjects(one.orders)
 
-    def _force_several(self, one: Concerned, kind: str) -> None:
+    def _force_several(self, one: TargetedEndpoints, kind: str) -> None:
         if kind == "force-up":
             dead = sum(row.verdict.state != "up" for row in one.endpoints)
-            self._say(f"{_count(len(one.endpoints), 'endpoint')} forced into DNS", one.name)
+            self._add_effect(
+                f"{_pluralize(len(one.endpoints), 'endpoint')} forced into DNS", one.name
+            )
             if dead:
                 self._warn(f"{dead} of them not healthy; clients will be sent there anyway")
             self._told["confirm"] |= dead > 0
         else:
-            self._say(_of_living(one), one.name)
+            self._add_effect(_format_healthy_change(one), one.name)
             if one.living and not one.remain:
                 self._warn(
                     "no healthy endpoint remains; when-all-down will decide what is published"
                 )
                 self._told["confirm"] = True
-        self._list(one.orders)
+        self._list_subjects(one.orders)
 
-    def _clear_several(self, one: Concerned) -> None:
+    def _clear_several(self, one: TargetedEndpoints) -> None:
         """Preview clearing the overrides of several endpoints of one load balancer.
 
         Endpoints under a site-wide override are skipped, because clearing it would also affect
@@ -321,16 +334,18 @@ class Preview:
                 f"{of_site} skipped (site-wide override); press c on one of them to clear the site",
                 one.name,
             )
-        called = [read_called(order.subjects[0]) for order in self._orders]
-        cleared = [i for i in one.orders if any(r.endpoint.is_called(called[i]) for r in mine)]
+        called = [normalize_selector(order.subjects[0]) for order in self._orders]
+        cleared = [
+            i for i in one.orders if any(r.endpoint.matches_selector(called[i]) for r in mine)
+        ]
         if mine:
             back = sum(row.verdict.state == "up" and not row.published for row in mine)
             said = f"health checks apply again: {back} of {len(mine)} return to DNS"
-            self._say(said, one.name)
-            self._list(cleared)
+            self._add_effect(said, one.name)
+            self._list_subjects(cleared)
         self._told["left_out"] += [i for i in one.orders if i not in cleared]
 
-    def _list(self, places: Collection[int]) -> None:
+    def _list_subjects(self, places: Collection[int]) -> None:
         """List the subjects of these commands, so the operator sees every affected endpoint."""
         subjects = [self._orders[place].subjects[0] for place in places]
         self._told["effects"].append({"text": ", ".join(subjects), "lists": True})
@@ -338,14 +353,16 @@ class Preview:
     # ------------------------------------------------------------------------------- whole sites
 
     def _drain_site(self) -> None:
-        endpoints = _count(sum(len(one.endpoints) for one in self._found), "endpoint")
-        names = _count(len(self._found), "name")
-        self._say(f"withdraws {endpoints} of {names}, and any added to the site later")
+        endpoints = _pluralize(sum(len(one.endpoints) for one in self._found), "endpoint")
+        names = _pluralize(len(self._found), "name")
+        self._add_effect(f"withdraws {endpoints} of {names}, and any added to the site later")
         if alone := [one.name for one in self._found if one.living and not one.remain]:
-            self._warn(f"the site stays in DNS for {_some(alone)}: no other healthy endpoint")
+            self._warn(
+                f"the site stays in DNS for {_abbreviate_list(alone)}: no other healthy endpoint"
+            )
         few = [one.name for one in self._found if 0 < len(one.remain) < one.view.min_published]
         if few:
-            self._warn(f"fewer than min-published remain for {_some(few)}")
+            self._warn(f"fewer than min-published remain for {_abbreviate_list(few)}")
             self._told["insist"] = [0]
         self._told["confirm"] = True
 
@@ -353,17 +370,17 @@ class Preview:
         if any(
             one.endpoint == to_subject(site) for one in self._status.operator.overrides.values()
         ):
-            self._say("health checks apply again to all of its endpoints")
+            self._add_effect("health checks apply again to all of its endpoints")
         else:
             self._told["forbids"] = "the site no longer has an override"
 
     # ------------------------------------------------------------------- held changes, old names
 
-    def _decide(self, kind: str) -> None:
+    def _preview_approval(self, kind: str) -> None:
         """Preview an ``approve`` or ``drop`` command."""
         subjects = [order.subjects[0] for order in self._orders]
         if site_in(subjects[0]) or subjects[0] in self._status.loadbalancers:
-            self._return(kind, subjects[0])
+            self._preview_failback(kind, subjects[0])
             return
         if not all(map(_HELD_ID.fullmatch, subjects)):
             raise InvalidValue(f"{kind}: expected the id of a held change, a name or a site")
@@ -375,28 +392,32 @@ class Preview:
             self._told["forbids"] = f"{which} is no longer held, or was replaced by another change"
         elif kind == "drop":
             records = "these records" if len(held) > 1 else "this record"
-            self._say(f"DNS stays as it is for {records}")
-            self._say("the rejection lapses if an endpoint recovers or the change differs")
+            self._add_effect(f"DNS stays as it is for {records}")
+            self._add_effect("the rejection lapses if an endpoint recovers or the change differs")
         else:
             self._approve(held)
             if gone:
-                self._say(f"{len(gone)} skipped: no longer held, or replaced by another change")
+                self._add_effect(
+                    f"{len(gone)} skipped: no longer held, or replaced by another change"
+                )
 
-    def _return(self, kind: str, subject: str) -> None:
+    def _preview_failback(self, kind: str, subject: str) -> None:
         """Preview approving or rejecting the held failback of a site or a load balancer."""
         waiting = {row.subject for row in self._status.attention if row.kind == "held-return"}
         if subject not in waiting:
             self._told["forbids"] = "no failback is waiting for approval there"
         elif kind == "approve":
-            self._say("the addresses return to DNS immediately")
+            self._add_effect("the addresses return to DNS immediately")
         else:
-            self._say("the addresses stay out of DNS until you approve the failback")
+            self._add_effect("the addresses stay out of DNS until you approve the failback")
 
     def _approve(self, held: Sequence[messages.Change]) -> None:
         self._told["confirm"] = True
         gone = sum(len({*c["before"]} - {*c["after"]}) for c in held)
         come = sum(len({*c["after"]} - {*c["before"]}) for c in held)
-        self._say(f"applied immediately: {_count(gone, 'address', 'es')} withdrawn, {come} added")
+        self._add_effect(
+            f"applied immediately: {_pluralize(gone, 'address', 'es')} withdrawn, {come} added"
+        )
         empty = [change for change in held if not change["after"]]
         for change in empty[:3]:
             addresses = ", ".join(change["before"][:_ADDRESSES_MAX])
@@ -406,12 +427,12 @@ class Preview:
             self._warn(f"and {len(empty) - 3} more records")
         if gone:
             self._warn("approving overrides the safety check that held this withdrawal")
-        self._say("the approval covers exactly these addresses and expires in ten minutes")
+        self._add_effect("the approval covers exactly these addresses and expires in ten minutes")
         for change in held if len(held) > 1 else ():
             before, after = {*change["before"]}, {*change["after"]}
             out = [f"-{address}" for address in change["before"] if address not in after]
             into = [f"+{address}" for address in change["after"] if address not in before]
-            self._say(" ".join(out + into), f"{change['name']} {change['type']}")
+            self._add_effect(" ".join(out + into), f"{change['name']} {change['type']}")
 
     def _release(self, order: Command) -> None:
         name = order.subjects[0]
@@ -421,17 +442,17 @@ class Preview:
             self._warn("its address records are deleted from DNS: the name stops resolving")
             self._told["confirm"] = True
         else:
-            self._say("dnslb stops managing the name; its records stay in DNS")
+            self._add_effect("dnslb stops managing the name; its records stay in DNS")
 
 
-def _of_living(one: Concerned) -> str:
+def _format_healthy_change(one: TargetedEndpoints) -> str:
     return f"healthy {len(one.living)} → {len(one.remain)}"
 
 
-def _count(number: int, noun: str, plural: str = "s") -> str:
+def _pluralize(number: int, noun: str, plural: str = "s") -> str:
     return f"{number:,} {noun}{'' if number == 1 else plural}"
 
 
-def _some(names: Sequence[str]) -> str:
+def _abbreviate_list(names: Sequence[str]) -> str:
     more = f" and {len(names) - SHOWN_MAX} more" if len(names) > SHOWN_MAX else ""
     return f"{', '.join(names[:SHOWN_MAX])}{more}"

@@ -27,40 +27,47 @@ from dnslb.api.version import (
     VERSION_HEADER,
 )
 from dnslb.control import serializers
-from dnslb.control.command_preview import Preview, concerned
-from dnslb.control.history.backfill import read_earlier, with_earlier
-from dnslb.control.history.queries import PastAnswers, Told
+from dnslb.control.command_preview import PreviewBuilder, find_targets
+from dnslb.control.history.backfill import append_older_changes, load_recent_changes
+from dnslb.control.history.queries import HistoryQueries, HistoryResult
 from dnslb.control.request_parsing import (
-    Denied,
-    Permission,
-    to_cluster_command,
-    to_command,
-    to_count,
-    to_flag,
-    to_orders,
+    AccessDenied,
+    AccessPolicy,
+    parse_cluster_command,
+    parse_command,
+    parse_count_parameter,
+    parse_flag_parameter,
+    parse_preview_request,
 )
 from dnslb.control.serializers import (
+    BuiltInAgent,
+    HttpStatusLookup,
     InstanceInfo,
-    OwnAgent,
-    RoundTrip,
-    StatusOf,
-    endpoint_pieces,
-    list_pieces,
+    RoundTripLookup,
+    endpoint_chunks,
+    list_chunks,
+    no_http_status,
+    no_round_trip,
     to_json,
-    unanswered,
-    unmeasured,
 )
-from dnslb.control.served_records import answers_message
-from dnslb.control.watch import Elsewhere, LeaderChanges, Watchers, as_led
-from dnslb.control.why import parse_at, why_message, why_message_at
-from dnslb.errors import CommandRefused, DnslbError, InvalidValue, NoLeader, NotKept, NotLeader
+from dnslb.control.served_records import served_dns_message
+from dnslb.control.watch import ForwardToLeader, LeaderCache, WatchStreams, with_leader_data
+from dnslb.control.why import parse_past_time, why_message, why_message_at
+from dnslb.errors import (
+    CommandRefused,
+    DnslbError,
+    HistoryUnavailable,
+    InvalidValue,
+    NoLeader,
+    NotLeader,
+)
 from dnslb.model.cluster import Backup
-from dnslb.model.names import plain_name, to_shown_name
+from dnslb.model.names import plain_name, to_qualified_name
 from dnslb.model.operator_commands import CommandReply
 from dnslb.model.status import LoadBalancerView, LogEntry
 from dnslb.net.clock import Clock
-from dnslb.net.http.messages import EVENTS, HttpError, Request, Response, Routes
-from dnslb.net.listeners import Peer
+from dnslb.net.http.messages import EVENTS, HttpError, Response, Routes, ServerRequest
+from dnslb.net.listeners import PeerIdentity
 from dnslb.ports import Cluster, Operations
 
 WATCHERS_MAX = 32
@@ -74,11 +81,11 @@ _KINDS = {400: "bad-request", 404: "not-found", 405: "bad-request", 409: "refuse
 Reload = Callable[[], Awaitable[CommandReply]]
 
 
-class Unknown(LookupError):
+class ObjectNotFound(LookupError):
     """The requested object does not exist, or its name is ambiguous (HTTP 404)."""
 
 
-class Handlers:
+class ControlHandlers:
     """The HTTP handler of the control API: serves the daemon's status, event log and commands."""
 
     def __init__(
@@ -87,21 +94,21 @@ class Handlers:
         cluster: Cluster,
         info: InstanceInfo,
         clock: Clock,
-        elsewhere: Elsewhere | None = None,
-        round_trip_s: RoundTrip = unmeasured,
-        status_of: StatusOf = unanswered,
+        elsewhere: ForwardToLeader | None = None,
+        round_trip_s: RoundTripLookup = no_round_trip,
+        status_of: HttpStatusLookup = no_http_status,
     ) -> None:
         self._operations = operations
         self._cluster = cluster
         self._info = info
         self._clock = clock
         self._elsewhere = elsewhere
-        self._own = OwnAgent(info.instance_id, round_trip_s, status_of)
-        self._led = LeaderChanges(elsewhere, cluster, clock)
-        self._watchers = Watchers(operations, cluster, info, clock, self._led)
+        self._own = BuiltInAgent(info.instance_id, round_trip_s, status_of)
+        self._led = LeaderCache(elsewhere, cluster, clock)
+        self._watchers = WatchStreams(operations, cluster, info, clock, self._led)
         self._names: dict[int, str] = {}
         self.reload_configuration: Reload | None = None
-        self.past: PastAnswers | None = None
+        self.past: HistoryQueries | None = None
         self.take_snapshot: Callable[[], Awaitable[Backup]] | None = None
         self._routes = Routes(
             {
@@ -122,7 +129,9 @@ class Handlers:
             }
         )
 
-    async def __call__(self, request: Request, permission: Permission | None = None) -> Response:
+    async def __call__(
+        self, request: ServerRequest, permission: AccessPolicy | None = None
+    ) -> Response:
         """Route a request and turn errors into JSON responses.
 
         If ``permission`` is None, every client that can connect has full access.
@@ -131,11 +140,11 @@ class Handlers:
             if permission is not None:
                 permission.check(request)
             return await self._routes(request)
-        except Denied as error:
+        except AccessDenied as error:
             return self._error(403, str(error), kind=error.kind, more=error.more)
         except Malformed as error:
             return self._error(400, str(error))
-        except (Unknown, NotKept) as error:
+        except (ObjectNotFound, HistoryUnavailable) as error:
             return self._error(404, str(error))
         except HttpError as error:
             sentence = str(error)
@@ -143,70 +152,74 @@ class Handlers:
                 sentence = f"unknown path {request.path[:80]}; API paths start with {PREFIX}"
             return self._error(error.status, sentence, headers=error.headers)
 
-    async def recall_changes(self) -> None:
+    async def backfill_changes(self) -> None:
         """Load the last hour's DNS changes from the journals when this instance becomes the leader.
 
-        Raises `NotKept` if the journal cannot be read.
+        Raises `HistoryUnavailable` if the journal cannot be read.
         """
         if self.past is not None:
-            self._watchers.earlier = await read_earlier(
-                self.past, self._led.heard, self._clock.now().wall
+            self._watchers.earlier = await load_recent_changes(
+                self.past, self._led.received_changes, self._clock.now().wall
             )
 
     # --------------------------------------------------------------------------------- looking
 
-    async def status(self, request: Request) -> Response:
-        led = await self._led.newest()
+    async def status(self, request: ServerRequest) -> Response:
+        led = await self._led.poll_changes()
         status, cluster = self._operations.status.value, self._cluster.view()
         message = serializers.status_message(self._info, status, cluster, self._clock.now())
-        return self._json(message if led is None else as_led(message, led, self._led.answers))
+        return self._json(
+            message if led is None else with_leader_data(message, led, self._led.answers)
+        )
 
-    async def members(self, request: Request) -> Response:
+    async def members(self, request: ServerRequest) -> Response:
         return self._json(serializers.member_messages(self._cluster.view()))
 
-    async def endpoints(self, request: Request) -> Response:
+    async def endpoints(self, request: ServerRequest) -> Response:
         parameters = request.parameters
         lb = _to_name(parameters["lb"]) if "lb" in parameters else None
         status, now = self._operations.status.value, self._clock.now()
-        if lb is not None and not status.meant(lb, status.loadbalancers):
+        if lb is not None and not status.matching_names(lb, status.loadbalancers):
             raise _no_loadbalancer(lb)
         called = parameters.get("called")
-        return self._stream(endpoint_pieces(status, now, self._own, lb=lb, called=called))
+        return self._stream(endpoint_chunks(status, now, self._own, lb=lb, called=called))
 
-    async def changes(self, request: Request) -> Response:
+    async def changes(self, request: ServerRequest) -> Response:
         parameters = request.parameters
-        to_flag(parameters, "all")
+        parse_flag_parameter(parameters, "all")
         if "since" in parameters:
-            since_wall = parse_at(parameters["since"], self._clock.now())
-            told = await self._past.changes(since_wall, self._operations.status.value.changes)
-            return _with_missing(self._stream(list_pieces(iter(told.value))), told.missing)
-        return await self._known_best(request, self._changes)
+            since_wall = parse_past_time(parameters["since"], self._clock.now())
+            told = await self._history.changes(since_wall, self._operations.status.value.changes)
+            return _with_gap_warning(self._stream(list_chunks(iter(told.value))), told.missing)
+        return await self._from_leader_or_local(request, self._changes)
 
     async def _changes(self, path: str, parameters: Mapping[str, str]) -> Iterator[bytes]:
-        everything = to_flag(parameters, "all")
+        everything = parse_flag_parameter(parameters, "all")
         now = self._clock.now()
         own = (
             serializers.change_message(change)
             for change in self._operations.status.value.changes
-            if everything or serializers.is_shown(change, now)
+            if everything or serializers.is_listed_by_default(change, now)
         )
-        return list_pieces(with_earlier(own, self._watchers.earlier))
+        return list_chunks(append_older_changes(own, self._watchers.earlier))
 
-    async def overrides(self, request: Request) -> Response:
-        return self._stream(list_pieces(serializers.order_messages(self._operations.status.value)))
+    async def overrides(self, request: ServerRequest) -> Response:
+        return self._stream(
+            list_chunks(serializers.active_command_messages(self._operations.status.value))
+        )
 
-    async def why(self, request: Request) -> Response:
+    async def why(self, request: ServerRequest) -> Response:
         if len(request.segments) != 3:
             raise Malformed(f"invalid path: expected {PREFIX}/why/NAME")
         name, now = request.segments[2], self._clock.now()
         at = request.parameters.get("at")
         if at is not None and self.past is not None:
-            at_wall = parse_at(at, now)
+            at_wall = parse_past_time(at, now)
             if at_wall < now.wall:
-                told = await self.past.why(self._called(name), at_wall)
-                return _with_missing(self._json(told.value), told.missing)
+                told = await self.past.why(self._resolve_name(name), at_wall)
+                return _with_gap_warning(self._json(told.value), told.missing)
         self._loadbalancer(name)
-        return await self._known_best(request, self._why)
+        return await self._from_leader_or_local(request, self._why)
 
     async def _why(self, path: str, parameters: Mapping[str, str]) -> Iterator[bytes]:
         view, now = self._loadbalancer(unquote(path.rpartition("/")[2])), self._clock.now()
@@ -214,22 +227,24 @@ class Handlers:
         if at is None:
             message = why_message(status, view, now, self._own)
         else:
-            message = why_message_at(status, view, parse_at(at, now), now, self._own)
+            message = why_message_at(status, view, parse_past_time(at, now), now, self._own)
         return iter((to_json(message) + b"\n",))
 
-    async def availability(self, request: Request) -> Response:
+    async def availability(self, request: ServerRequest) -> Response:
         parameters, now = request.parameters, self._clock.now()
-        since_wall = parse_at(parameters.get("since", "7d"), now)
-        rows, missing = await self._past.availability(since_wall, now.wall)
+        since_wall = parse_past_time(parameters.get("since", "7d"), now)
+        rows, missing = await self._history.availability(since_wall, now.wall)
         if "lb" in parameters:
             name = _to_name(parameters["lb"])
-            names = self._operations.status.value.meant(name, {row["lb"] for row in rows})
+            names = self._operations.status.value.matching_names(name, {row["lb"] for row in rows})
             rows = [row for row in rows if row["lb"] in names]
             if not rows:
-                raise Unknown(f"the journal has no data for load balancer {name} in that period")
-        return _with_missing(self._stream(list_pieces(iter(rows))), missing)
+                raise ObjectNotFound(
+                    f"the journal has no data for load balancer {name} in that period"
+                )
+        return _with_gap_warning(self._stream(list_chunks(iter(rows))), missing)
 
-    async def snapshot(self, request: Request) -> Response:
+    async def snapshot(self, request: ServerRequest) -> Response:
         """Return a backup of the state.
 
         It is sent as a JSON string because its checksum covers the exact bytes.
@@ -243,14 +258,16 @@ class Handlers:
             return self._error(409, str(error))
 
     @property
-    def _past(self) -> PastAnswers:
+    def _history(self) -> HistoryQueries:
         if self.past is None:
-            raise NotKept("the journal is disabled on this instance; see --journal-max-age")
+            raise HistoryUnavailable(
+                "the journal is disabled on this instance; see --journal-max-age"
+            )
         return self.past
 
-    async def _known_best(
+    async def _from_leader_or_local(
         self,
-        request: Request,
+        request: ServerRequest,
         answer: Callable[[str, Mapping[str, str]], Awaitable[Iterator[bytes]]],
     ) -> Response:
         """Return the leader's response to a read request.
@@ -269,39 +286,46 @@ class Handlers:
             return self._stream(await answer(request.path, request.parameters))
         return Response(200, there, headers=self._headers())
 
-    async def read(self, path: str, parameters: Mapping[str, str]) -> bytes:
+    async def serve_forwarded_read(self, path: str, parameters: Mapping[str, str]) -> bytes:
         """Serve a read request that another instance forwarded on behalf of a client.
 
         Raises `CommandRefused` if the request is invalid or the data is not available.
         """
         try:
             if HERE in parameters:
-                return await self._past.own(path, parameters, self._led.heard)
+                return await self._history.serve_peer_query(
+                    path, parameters, self._led.received_changes
+                )
             if path == f"{PREFIX}/answers":
-                return to_json(answers_message(self._operations.status.value))
+                return to_json(served_dns_message(self._operations.status.value))
             answer = self._changes if path == f"{PREFIX}/changes" else self._why
             parts = []
             for part in await answer(path, parameters):
                 parts.append(part)
                 await trio.lowlevel.checkpoint()
             return b"".join(parts)
-        except (Malformed, Unknown, NotKept) as error:
+        except (Malformed, ObjectNotFound, HistoryUnavailable) as error:
             raise CommandRefused(str(error)) from error
 
-    async def events(self, request: Request) -> Response:
+    async def events(self, request: ServerRequest) -> Response:
         parameters = request.parameters
-        after, follow = to_count(parameters, "after"), to_flag(parameters, "follow")
-        last = to_count(parameters, "last") if "last" in parameters else None
+        after, follow = (
+            parse_count_parameter(parameters, "after"),
+            parse_flag_parameter(parameters, "follow"),
+        )
+        last = parse_count_parameter(parameters, "last") if "last" in parameters else None
         log = self._operations.log
         entries, revision = log.value, log.revision
-        told: Told[list[LogEntry]] = Told([])
+        told: HistoryResult[list[LogEntry]] = HistoryResult([])
         if "since" in parameters:
-            since_wall = parse_at(parameters["since"], self._clock.now())
+            since_wall = parse_past_time(parameters["since"], self._clock.now())
             if self.past is None:
                 missing = (
                     "the journal is disabled on this instance, so only recent events are available"
                 )
-                told = Told([entry for entry in entries if entry.at_wall >= since_wall], missing)
+                told = HistoryResult(
+                    [entry for entry in entries if entry.at_wall >= since_wall], missing
+                )
             else:
                 told = await self.past.events(since_wall, entries)
             after = revision
@@ -309,7 +333,7 @@ class Handlers:
             after = max(after, revision - last)
         earlier = told.value if last is None else told.value[max(0, len(told.value) - last) :]
         body = self._event_lines(after, follow, request.closing, earlier)
-        return _with_missing(Response(200, body, JSON_LINES, self._headers()), told.missing)
+        return _with_gap_warning(Response(200, body, JSON_LINES, self._headers()), told.missing)
 
     async def _event_lines(
         self, after: int, follow: bool, closing: trio.Event, earlier: Sequence[LogEntry] = ()
@@ -344,7 +368,7 @@ class Handlers:
             if quiet.cancelled_caught:
                 yield b"\n"
 
-    async def watch(self, request: Request) -> Response:
+    async def watch(self, request: ServerRequest) -> Response:
         if self._watchers.count >= WATCHERS_MAX:
             raise HttpError(
                 503, f"too many consoles are connected (limit {WATCHERS_MAX}); close one"
@@ -353,50 +377,50 @@ class Handlers:
 
     # -------------------------------------------------------------------------------- steering
 
-    async def preview(self, request: Request) -> Response:
+    async def preview(self, request: ServerRequest) -> Response:
         """Return what the posted commands would do, without executing them."""
         now, told = self._clock.now(), []
-        led, status = await self._led.newest(), self._operations.status.value
+        led, status = await self._led.poll_changes(), self._operations.status.value
         changes = led if led is not None else [*map(serializers.change_message, status.changes)]
-        for orders in to_orders(request.body, now.wall):
+        for orders in parse_preview_request(request.body, now.wall):
             found = []
             try:
-                for one in concerned(orders, status):
+                for one in find_targets(orders, status):
                     await trio.lowlevel.checkpoint()
                     found += [] if one is None else [one]
-                told.append(Preview(orders, found, status, changes, now).message())
+                told.append(PreviewBuilder(orders, found, status, changes, now).message())
             except InvalidValue as error:
                 raise Malformed(str(error)) from error
         return self._json(told)
 
-    async def command(self, request: Request) -> Response:
-        by = await self._who(request.peer)
-        command, timeout_s = to_command(request.body, by, self._clock.now().wall)
+    async def command(self, request: ServerRequest) -> Response:
+        by = await self._client_name(request.peer)
+        command, timeout_s = parse_command(request.body, by, self._clock.now().wall)
         dry = self._operations.status.value.dry_run
         if self._cluster.view().leader is None and not dry:
             sentence = "no leader is known, so the command cannot run; nothing was changed"
-            return self._without_leader(NoLeader(sentence))
+            return self._leader_error(NoLeader(sentence))
         try:
             reply = await self._operations.perform(command, timeout_s)
         except (NoLeader, NotLeader) as error:
-            return self._without_leader(error)
+            return self._leader_error(error)
         except CommandRefused as error:
             return self._error(409, str(error))
         return self._json(
             {"ok": reply.ok, "sentences": list(reply.sentences)}, 200 if reply.ok else 409
         )
 
-    async def raft(self, request: Request) -> Response:
-        command = to_cluster_command(request.body, await self._who(request.peer))
+    async def raft(self, request: ServerRequest) -> Response:
+        command = parse_cluster_command(request.body, await self._client_name(request.peer))
         try:
             reply = await self._cluster.execute(command)
         except (NoLeader, NotLeader) as error:
-            return self._without_leader(error)
+            return self._leader_error(error)
         except CommandRefused as error:
             return self._error(409, str(error))
         return self._json({"lines": list(reply.lines), "values": dict(reply.values)})
 
-    async def reload(self, request: Request) -> Response:
+    async def reload(self, request: ServerRequest) -> Response:
         """Reload the configuration of this instance only; each cluster member has its own file."""
         if self.reload_configuration is None:
             return self._error(409, "this instance has no configuration to reload")
@@ -405,7 +429,7 @@ class Handlers:
             return self._error(409, "\n".join(reply.sentences))
         return self._json({"ok": True, "sentences": list(reply.sentences)})
 
-    async def _who(self, peer: Peer) -> str:
+    async def _client_name(self, peer: PeerIdentity) -> str:
         """Return the client's user name for the audit log."""
         if peer.certificate is not None:
             return peer.certificate.common_name or str(peer)
@@ -425,18 +449,19 @@ class Handlers:
 
     # --------------------------------------------------------------------------------- answers
 
-    def _called(self, text: str) -> str:
+    def _resolve_name(self, text: str) -> str:
         """Resolve a name from a request to the key of its load balancer.
 
-        An unknown name is returned as it is. Raises `Unknown` if several providers have the name.
+        An unknown name is returned as it is. Raises `ObjectNotFound` if several providers have the
+        name.
         """
         name, status = _to_name(text), self._operations.status.value
         if name in status.loadbalancers:
             return name
-        name, *others = status.meant(name, status.loadbalancers) or [name]
+        name, *others = status.matching_names(name, status.loadbalancers) or [name]
         if others:
             names = ", ".join([name, *others])
-            raise Unknown(
+            raise ObjectNotFound(
                 f"{plain_name(name)} exists at several providers; specify one of: {names}"
             )
         return name
@@ -444,9 +469,9 @@ class Handlers:
     def _loadbalancer(self, text: str) -> LoadBalancerView:
         """Return the load balancer for any spelling of its name.
 
-        Raises `Unknown` if there is none.
+        Raises `ObjectNotFound` if there is none.
         """
-        name = self._called(text)
+        name = self._resolve_name(text)
         if (view := self._operations.status.value.loadbalancers.get(name)) is None:
             raise _no_loadbalancer(name)
         return view
@@ -459,9 +484,9 @@ class Handlers:
         return Response(status, to_json(value) + b"\n", headers=self._headers())
 
     def _stream(self, parts: Iterator[bytes]) -> Response:
-        return Response(200, _turning(parts), headers=self._headers())
+        return Response(200, _with_checkpoints(parts), headers=self._headers())
 
-    def _without_leader(self, error: NoLeader | NotLeader) -> Response:
+    def _leader_error(self, error: NoLeader | NotLeader) -> Response:
         if isinstance(error, NoLeader):
             return self._error(503, str(error), kind="no-leader")
         leader = {"id": error.leader_id, "address": error.leader_address}
@@ -480,18 +505,18 @@ class Handlers:
         return Response(status, to_json(body) + b"\n", headers=(*self._headers(), *headers))
 
 
-def _no_loadbalancer(name: str) -> Unknown:
-    return Unknown(f"unknown load balancer {name}; see dnslbctl endpoints")
+def _no_loadbalancer(name: str) -> ObjectNotFound:
+    return ObjectNotFound(f"unknown load balancer {name}; see dnslbctl endpoints")
 
 
 def _to_name(text: str) -> str:
     try:
-        return to_shown_name(text)
+        return to_qualified_name(text)
     except InvalidValue as error:
         raise Malformed(str(error)) from error
 
 
-def _with_missing(response: Response, missing: str) -> Response:
+def _with_gap_warning(response: Response, missing: str) -> Response:
     return _with_header(response, MISSING_HEADER, missing) if missing else response
 
 
@@ -500,7 +525,7 @@ def _with_header(response: Response, name: str, sentence: str) -> Response:
     return replace(response, headers=(*response.headers, (name, text)))
 
 
-async def _turning(parts: Iterator[bytes]) -> AsyncIterator[bytes]:
+async def _with_checkpoints(parts: Iterator[bytes]) -> AsyncIterator[bytes]:
     """Yield the non-empty chunks, letting other tasks run after every chunk, even an empty one."""
     for part in parts:
         if part:

@@ -16,8 +16,8 @@ from dnslb.api.text import without_joiners
 from dnslb.api.version import PREFIX
 from dnslb.model.cluster import ClusterCommand
 from dnslb.model.operator_commands import COMMAND_KINDS, Command, CommandKind
-from dnslb.net.http.messages import Request
-from dnslb.net.listeners import Peer
+from dnslb.net.http.messages import ServerRequest
+from dnslb.net.listeners import PeerIdentity
 
 TEXT_LENGTH_MAX = 1000
 DATA_LENGTH_MAX = 64 * 1024
@@ -26,8 +26,8 @@ DATA_LENGTH_MAX = 64 * 1024
 The cluster enforces its own limit in bytes.
 """
 SUBJECTS_MAX = 100
-ORDERS_MAX = 50
-FORESEEN = ("drain", "force-up", "force-down", "clear", "approve", "drop", "release")
+PREVIEW_LISTS_MAX = 50
+PREVIEWABLE_KINDS = ("drain", "force-up", "force-down", "clear", "approve", "drop", "release")
 """The command kinds that can be previewed."""
 TIMEOUT_DEFAULT_S = 30.0
 TIMEOUT_S_MAX = 3600.0
@@ -52,7 +52,7 @@ _SUBJECTS: Mapping[CommandKind, tuple[int, int, str]] = {
 }
 
 
-def to_command(body: bytes, by: str, wall_s: float) -> tuple[Command, float]:
+def parse_command(body: bytes, by: str, wall_s: float) -> tuple[Command, float]:
     """Parse a command request. Return the command and how many seconds to wait for its effect.
 
     Raises `Malformed` if the request is invalid.
@@ -60,24 +60,24 @@ def to_command(body: bytes, by: str, wall_s: float) -> tuple[Command, float]:
     return _to_command(_object(body), by, wall_s)
 
 
-def to_orders(body: bytes, wall_s: float) -> list[list[Command]]:
+def parse_preview_request(body: bytes, wall_s: float) -> list[list[Command]]:
     """Parse a preview request into lists of commands. Raises `Malformed` if it is invalid."""
     orders = _object(body).get("orders")
     lists = orders if isinstance(orders, list) else []
-    if not 0 < len(lists) <= ORDERS_MAX:
-        raise Malformed(f"orders: expected 1 to {ORDERS_MAX} lists of commands")
-    return [[*_alike(commands, wall_s)] for commands in lists]
+    if not 0 < len(lists) <= PREVIEW_LISTS_MAX:
+        raise Malformed(f"orders: expected 1 to {PREVIEW_LISTS_MAX} lists of commands")
+    return [[*_parse_command_list(commands, wall_s)] for commands in lists]
 
 
-def _alike(commands: object, wall_s: float) -> Iterator[Command]:
+def _parse_command_list(commands: object, wall_s: float) -> Iterator[Command]:
     if not isinstance(commands, list) or not 0 < len(commands) <= SUBJECTS_MAX:
         raise Malformed(f"orders: expected 1 to {SUBJECTS_MAX} commands in each list")
     for fields in commands:
         if not isinstance(fields, dict) or fields.get("kind") != commands[0].get("kind"):
             raise Malformed("orders: all commands in a list must be of the same kind")
         command, _ = _to_command(fields, "", wall_s)
-        if command.kind not in FORESEEN or len(command.subjects) != 1:
-            kinds = ", ".join(FORESEEN)
+        if command.kind not in PREVIEWABLE_KINDS or len(command.subjects) != 1:
+            kinds = ", ".join(PREVIEWABLE_KINDS)
             raise Malformed(f"orders: expected one of {kinds}, with exactly one subject")
         yield command
 
@@ -110,7 +110,7 @@ def _to_command(fields: Mapping[str, object], by: str, wall_s: float) -> tuple[C
     return command, min(timeout_s or TIMEOUT_DEFAULT_S, TIMEOUT_S_MAX)
 
 
-def to_cluster_command(body: bytes, by: str) -> ClusterCommand:
+def parse_cluster_command(body: bytes, by: str) -> ClusterCommand:
     """Parse a Raft command, leaving its arguments as strings.
 
     Raises `Malformed` if it is invalid.
@@ -126,7 +126,7 @@ def to_cluster_command(body: bytes, by: str) -> ClusterCommand:
     return ClusterCommand(name, _texts(fields, "arguments", most), by, _flag(fields, "async"))
 
 
-def to_flag(parameters: Mapping[str, str], name: str) -> bool:
+def parse_flag_parameter(parameters: Mapping[str, str], name: str) -> bool:
     """Parse a query parameter that is 0, 1 or absent. Raises `Malformed` for any other value."""
     value = parameters.get(name, "0")
     if value not in ("0", "1"):
@@ -134,7 +134,7 @@ def to_flag(parameters: Mapping[str, str], name: str) -> bool:
     return value == "1"
 
 
-def to_count(parameters: Mapping[str, str], name: str) -> int:
+def parse_count_parameter(parameters: Mapping[str, str], name: str) -> int:
     """Parse a non-negative integer query parameter (default 0).
 
     Raises `Malformed` if it is invalid.
@@ -214,8 +214,8 @@ def _expiry(fields: Mapping[str, object], wall_s: float) -> float | None:
 
 
 OPERATOR = "operator"
-LOOKS = frozenset((OPERATOR, "viewer", "member"))
-RAFT_QUESTIONS = frozenset(
+READ_ROLES = frozenset((OPERATOR, "viewer", "member"))
+READ_ONLY_RAFT_COMMANDS = frozenset(
     (
         *("applied_index", "get_configuration", "last_contact", "last_index", "leader"),
         *("state", "stats", "verify_leader"),
@@ -223,7 +223,7 @@ RAFT_QUESTIONS = frozenset(
 )
 
 
-class Denied(Exception):
+class AccessDenied(Exception):
     """The client is not authorized to make this request (HTTP 403).
 
     ``kind`` and ``more`` are added to the error response.
@@ -236,7 +236,7 @@ class Denied(Exception):
 
 
 @dataclass(frozen=True, slots=True)
-class Permission:
+class AccessPolicy:
     """Authorizes requests on a network port by the roles in the client's certificate.
 
     Any request that is not known to be read-only requires the operator role. No role implies
@@ -248,25 +248,25 @@ class Permission:
     insecure: bool = False
     """Whether to serve remote clients without TLS (``--raft-insecure``)."""
 
-    def check(self, request: Request) -> None:
-        """Raise `Denied` if the client may not make this request, or `Malformed` if it cannot be
-        parsed.
+    def check(self, request: ServerRequest) -> None:
+        """Raise `AccessDenied` if the client may not make this request, or `Malformed` if it cannot
+        be parsed.
         """
-        changes = not is_question(request)
+        changes = not is_read_only(request)
         if request.peer.certificate is None:
             self._check_plain(request.peer, changes)
         else:
             _check_roles(request.peer, request.peer.certificate.roles, changes)
 
-    def _check_plain(self, peer: Peer, changes: bool) -> None:
+    def _check_plain(self, peer: PeerIdentity, changes: bool) -> None:
         if not (self.insecure or _is_local(peer)):
-            raise Denied(
+            raise AccessDenied(
                 "without TLS, this member accepts only local clients: run dnslbctl on its "
                 "host, or give all members certificates (dnslb pki init, --raft-ca, "
                 "--raft-crt, --raft-key)"
             )
         if changes:
-            raise Denied(
+            raise AccessDenied(
                 "without TLS, this port is read-only: send commands through the control "
                 f"socket {self.socket} on the member's host",
                 "control-socket",
@@ -274,19 +274,19 @@ class Permission:
             )
 
 
-def _check_roles(peer: Peer, roles: frozenset[str], changes: bool) -> None:
-    if roles & (LOOKS if not changes else {OPERATOR}):
+def _check_roles(peer: PeerIdentity, roles: frozenset[str], changes: bool) -> None:
+    if roles & (READ_ROLES if not changes else {OPERATOR}):
         return
     having = f"role {', '.join(sorted(roles))}" if roles else "no role"
     wanted = OPERATOR if changes else f"viewer or {OPERATOR}"
-    may = "has read-only access" if roles & LOOKS else "has no access"
-    raise Denied(
+    may = "has read-only access" if roles & READ_ROLES else "has no access"
+    raise AccessDenied(
         f"{peer} {may}: its certificate has {having}, but this request requires {wanted} "
         f"(dnslb pki issue NAME --role {wanted.split()[0]})"
     )
 
 
-def is_question(request: Request) -> bool:
+def is_read_only(request: ServerRequest) -> bool:
     """Return whether the request is read-only. Raises `Malformed` for an invalid Raft command."""
     if request.method in ("GET", "HEAD"):
         return True
@@ -294,8 +294,8 @@ def is_question(request: Request) -> bool:
         return True
     if (request.method, request.path) != ("POST", f"{PREFIX}/raft"):
         return False
-    return to_cluster_command(request.body, "").name in RAFT_QUESTIONS
+    return parse_cluster_command(request.body, "").name in READ_ONLY_RAFT_COMMANDS
 
 
-def _is_local(peer: Peer) -> bool:
+def _is_local(peer: PeerIdentity) -> bool:
     return peer.address is not None and ip_address(peer.address[0].split("%")[0]).is_loopback

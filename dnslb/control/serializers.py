@@ -21,18 +21,17 @@ from dnslb.api.codec import to_time
 from dnslb.api.messages import AgentVote, Vote
 from dnslb.compat.overrides import encode_subject
 from dnslb.control.alert_facts import about_message
-from dnslb.control.served_records import answers_message
-from dnslb.model.availability import Availability
+from dnslb.control.served_records import served_dns_message
+from dnslb.model.availability import AvailabilityStats
 from dnslb.model.cluster import ClusterView
 from dnslb.model.exec_check import EXEC, NOT_RUN_BY_AGENTS
 from dnslb.model.health import UNKNOWN, Report
 from dnslb.model.instant import Now
 from dnslb.model.loadbalancer import Endpoint, Monitor
-from dnslb.model.normalize import read_called
+from dnslb.model.normalize import normalize_selector
 from dnslb.model.operator_commands import Approval, Override, Pause
 from dnslb.model.status import (
     AgentView,
-    Attention,
     ChangeView,
     Decision,
     EndpointView,
@@ -40,6 +39,7 @@ from dnslb.model.status import (
     LogEntry,
     SiteView,
     Status,
+    StatusAlert,
     ZoneView,
 )
 
@@ -78,7 +78,7 @@ def time_or_none(wall_s: float | None) -> str | None:
 # -------------------------------------------------------------------------------------- status
 
 
-def attention_message(row: Attention) -> messages.Attention:
+def alert_message(row: StatusAlert) -> messages.Attention:
     return {
         "severity": row.severity,
         "kind": row.kind,
@@ -127,7 +127,7 @@ def status_message(
         "stale": leader is None,
         "attention": [
             {
-                **attention_message(row),
+                **alert_message(row),
                 "part_of": row.part_of,
                 "about": about_message(row, status.loadbalancers),
             }
@@ -152,8 +152,8 @@ def status_message(
         "gate": status.gate,
         "released": list(status.released),
         "sites": [site_message(site) for site in status.sites],
-        **answers_message(status),
-        "overrides": [override_order(override) for override in overrides[:OVERRIDES_MAX]],
+        **served_dns_message(status),
+        "overrides": [override_list_entry(override) for override in overrides[:OVERRIDES_MAX]],
         "overrides_total": len(overrides),
     }
 
@@ -256,14 +256,14 @@ def member_messages(cluster: ClusterView) -> list[messages.Member]:
 # ----------------------------------------------------------------------------------- endpoints
 
 
-def endpoint_message(lb: str, view: EndpointView, votes: Votes) -> messages.Endpoint:
+def endpoint_message(lb: str, view: EndpointView, votes: VoteLookup) -> messages.Endpoint:
     message = _endpoint_message(lb, view, votes)
     if view.asks:
         message["asks"] = view.asks
     return message
 
 
-def _endpoint_message(lb: str, view: EndpointView, votes: Votes) -> messages.Endpoint:
+def _endpoint_message(lb: str, view: EndpointView, votes: VoteLookup) -> messages.Endpoint:
     return {
         "lb": lb,
         "endpoint": view.endpoint.label,
@@ -272,7 +272,7 @@ def _endpoint_message(lb: str, view: EndpointView, votes: Votes) -> messages.End
         "override": override_message(view.override),
         "published": view.published,
         "since": to_time(view.since_wall),
-        "votes": votes.of(view),
+        "votes": votes.for_endpoint(view),
         "reason": view.reason,
         "counts_as": view.counts_as,
         "priority": view.endpoint.priority,
@@ -298,7 +298,7 @@ def override_message(override: Override | None) -> messages.EndpointOverride | N
 # ----------------------------------------------------------------------- changes, orders, events
 
 
-def is_shown(change: ChangeView, now: Now) -> bool:
+def is_listed_by_default(change: ChangeView, now: Now) -> bool:
     """Return whether ``dnslbctl changes`` lists the change without ``--all``.
 
     It does if the change is unfinished, finished within the last hour, or replaced records that
@@ -338,7 +338,7 @@ def change_message(change: ChangeView) -> messages.Change:
     return message
 
 
-def availability_message(row: Availability) -> messages.Availability:
+def availability_message(row: AvailabilityStats) -> messages.Availability:
     endpoint = Endpoint.from_id(row.endpoint) if row.endpoint else None
     withdrawal_s = row.withdrawal_s
     return {
@@ -356,7 +356,7 @@ def availability_message(row: Availability) -> messages.Availability:
     }
 
 
-def override_order(override: Override) -> messages.StandingOrder:
+def override_list_entry(override: Override) -> messages.StandingOrder:
     return {
         "kind": override.kind,
         "subject": override.endpoint,
@@ -369,10 +369,10 @@ def override_order(override: Override) -> messages.StandingOrder:
     }
 
 
-def order_messages(status: Status) -> list[messages.StandingOrder]:
+def active_command_messages(status: Status) -> list[messages.StandingOrder]:
     """Return all active overrides, followed by pauses, approvals, rejections and deletions."""
     operator = status.operator
-    rows = [override_order(override) for override in operator.overrides.values()]
+    rows = [override_list_entry(override) for override in operator.overrides.values()]
     rows += [
         {
             "kind": "pause",
@@ -429,20 +429,24 @@ WORDS: Final[tuple[Vote, Vote, Vote]] = ("unknown", "up", "down")
 LETTERS: Final = "?ud"
 _TO_LETTERS: Final = LETTERS.encode().ljust(256, b"?")
 
-RoundTrip = Callable[[Monitor], float | None]
+RoundTripLookup = Callable[[Monitor], float | None]
 """Returns the round-trip time of a monitor's last check in seconds, or None if it is unknown."""
 
 
-def unmeasured(monitor: Monitor) -> None:
-    """Return None; the `RoundTrip` implementation for an instance that runs no health checks."""
+def no_round_trip(monitor: Monitor) -> None:
+    """Return None; the `RoundTripLookup` implementation for an instance that runs no
+    health checks.
+    """
 
 
-StatusOf = Callable[[Monitor], int]
+HttpStatusLookup = Callable[[Monitor], int]
 """Returns the HTTP status code of a monitor's last check if the check passed, otherwise 0."""
 
 
-def unanswered(monitor: Monitor) -> int:
-    """Return 0; the `StatusOf` implementation for an instance that runs no health checks."""
+def no_http_status(monitor: Monitor) -> int:
+    """Return 0; the `HttpStatusLookup` implementation for an instance that runs no
+    health checks.
+    """
     return 0
 
 
@@ -453,20 +457,20 @@ def _why_no_vote(report: Report, index: int) -> str:
         return NOT_RUN_BY_AGENTS
     if not report.complete:
         return "not checked yet"
-    if monitor.is_plain:
+    if monitor.is_go_compatible:
         return "no vote; a problem on the agent's host or network prevents the check"
     return "no vote; the agent's host, network or version prevents the check"
 
 
-class OwnAgent(NamedTuple):
+class BuiltInAgent(NamedTuple):
     """This instance's built-in agent, the only one whose round-trip times are known here."""
 
     name: str
-    round_trip_s: RoundTrip
-    status_of: StatusOf = unanswered
+    round_trip_s: RoundTripLookup
+    status_of: HttpStatusLookup = no_http_status
 
 
-class Votes:
+class VoteLookup:
     """Looks up the agents' votes on an endpoint in one `Status`, as of ``now``.
 
     An agent without a fresh report votes unknown. Right after a reload, a report may refer to the
@@ -476,7 +480,7 @@ class Votes:
     would otherwise change with every check and wake all watchers.
     """
 
-    def __init__(self, status: Status, now: Now, own: OwnAgent | None = None) -> None:
+    def __init__(self, status: Status, now: Now, own: BuiltInAgent | None = None) -> None:
         # The vote history of the last few minutes.
         self.recent = status.recent.at(now.wall)
         self._own = own
@@ -518,7 +522,7 @@ class Votes:
             message = _why_no_vote(report, index)
         return vote, message
 
-    def of(self, view: EndpointView) -> dict[str, AgentVote]:
+    def for_endpoint(self, view: EndpointView) -> dict[str, AgentVote]:
         """Return each agent's vote on the endpoint, with the vote's age and message."""
         votes: dict[str, AgentVote] = {}
         recent = self.recent.levels(view.monitor_index).by_agent
@@ -562,7 +566,7 @@ class Votes:
         )
 
 
-VOTES_PER_PIECE = 600
+VOTES_PER_CHUNK = 600
 
 _encoder = msgspec.json.Encoder(enc_hook=str)
 _patient = json.JSONEncoder(default=str, ensure_ascii=False, separators=(",", ":"))
@@ -576,15 +580,15 @@ def to_json(value: object) -> bytes:
         return _patient.encode(value).encode("utf-8", "replace")
 
 
-def per_piece(status: Status) -> int:
+def endpoints_per_chunk(status: Status) -> int:
     """Return the number of endpoints in one chunk of a streamed response."""
-    return max(VOTES_PER_PIECE // (len(status.agents) + 1), 1)
+    return max(VOTES_PER_CHUNK // (len(status.agents) + 1), 1)
 
 
-def endpoint_pieces(
+def endpoint_chunks(
     status: Status,
     now: Now,
-    own: OwnAgent | None = None,
+    own: BuiltInAgent | None = None,
     *,
     lb: str | None = None,
     called: str | None = None,
@@ -594,17 +598,17 @@ def endpoint_pieces(
     ``lb`` restricts the list to one load balancer, at every provider that the name refers to.
     ``called`` restricts it to the endpoints that match this selector.
     """
-    lbs = None if lb is None else status.meant(lb, status.loadbalancers)
-    votes = Votes(status, now, own)
-    called = None if called is None else read_called(called)
-    at_once = per_piece(status)
+    lbs = None if lb is None else status.matching_names(lb, status.loadbalancers)
+    votes = VoteLookup(status, now, own)
+    called = None if called is None else normalize_selector(called)
+    at_once = endpoints_per_chunk(status)
     lead = b"["
     piece: list[bytes] = []
     for view in status.loadbalancers.values():
         if lbs is not None and view.name not in lbs:
             continue
         for endpoint in view.endpoints:
-            if called is None or endpoint.endpoint.is_called(called):
+            if called is None or endpoint.endpoint.matches_selector(called):
                 message = endpoint_message(view.name, endpoint, votes)
                 if view.published is None:
                     message["unread"] = True
@@ -618,7 +622,7 @@ def endpoint_pieces(
     yield (lead if piece or lead == b"[" else b"") + b",\n".join(piece) + b"]\n"
 
 
-def list_pieces(rows: Iterable[object], per_piece: int = 200) -> Iterator[bytes]:
+def list_chunks(rows: Iterable[object], per_piece: int = 200) -> Iterator[bytes]:
     """Yield a JSON list of small objects in chunks of ``per_piece`` items."""
     lead = b"["
     piece: list[bytes] = []
@@ -633,7 +637,7 @@ def list_pieces(rows: Iterable[object], per_piece: int = 200) -> Iterator[bytes]
 # ------------------------------------------------------------------------------ the watch stream
 
 
-def watch_row(view: EndpointView, votes: Votes) -> messages.WatchRow:
+def watch_row(view: EndpointView, votes: VoteLookup) -> messages.WatchRow:
     """Return an endpoint as a list of values in the order of `messages.WATCH_ROW`."""
     return [
         view.endpoint.label,
@@ -653,7 +657,7 @@ def watch_row(view: EndpointView, votes: Votes) -> messages.WatchRow:
     ]
 
 
-def watch_head(view: LoadBalancerView) -> messages.WatchLoadBalancer:
+def watch_lb_fields(view: LoadBalancerView) -> messages.WatchLoadBalancer:
     """Return a load balancer's fields for the watch stream, without its endpoints."""
     head: messages.WatchLoadBalancer = {
         "zone": view.zone,
@@ -671,13 +675,13 @@ def watch_head(view: LoadBalancerView) -> messages.WatchLoadBalancer:
     return head
 
 
-def watch_lb_pieces(status: Status, votes: Votes) -> Iterator[bytes]:
+def watch_lb_chunks(status: Status, votes: VoteLookup) -> Iterator[bytes]:
     """Yield all load balancers as JSON, ``{"name":{...,"rows":[...]},...}``, in chunks."""
-    at_once = per_piece(status)
+    at_once = endpoints_per_chunk(status)
     piece: list[bytes] = [b"{"]
     rows = 0
     for number, view in enumerate(status.loadbalancers.values()):
-        head = to_json(watch_head(view))[:-1] + b',"rows":['
+        head = to_json(watch_lb_fields(view))[:-1] + b',"rows":['
         piece.append((b"," if number else b"") + to_json(view.name) + b":" + head)
         for index, endpoint in enumerate(view.endpoints):
             piece.append((b"," if index else b"") + to_json(watch_row(endpoint, votes)))

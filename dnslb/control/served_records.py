@@ -17,11 +17,11 @@ from dnslb.model.status import NO_PROVIDER, LoadBalancerView, Status, ZoneView
 NAMES_MAX = 20
 
 
-def answers_message(status: Status) -> messages.Answers:
+def served_dns_message(status: Status) -> messages.Answers:
     """Summarize whether DNS serves what dnslb wrote, and which failed addresses it returns."""
     return {
         "dns": _state_of(status),
-        "dead_in_dns": _to_message([*_dead_in_dns(status)]),
+        "dead_in_dns": _to_message([*_failed_addresses_in_dns(status)]),
         "asked_zones": sum(zone.unverified is None for zone in status.zones.values()),
     }
 
@@ -42,7 +42,7 @@ def _state_of(status: Status) -> messages.DnsState:
     return "unasked" if any(zone.unverified is not None for zone in zones) else "answered"
 
 
-class _Dead(NamedTuple):
+class _FailedAddresses(NamedTuple):
     """The failed addresses of one name that DNS still returns."""
 
     since_wall: float
@@ -54,25 +54,27 @@ class _Dead(NamedTuple):
     """
 
 
-def _dead_in_dns(status: Status) -> Iterator[_Dead]:
+def _failed_addresses_in_dns(status: Status) -> Iterator[_FailedAddresses]:
     for view in status.loadbalancers.values():
         if not view.down_since or view.unserved:
             continue
         zone = status.zones.get(view.zone or "")
-        found = [a for a in view.down_since if a in answered(view, rtype_of(a), zone)]
+        found = [a for a in view.down_since if a in served_addresses(view, rtype_of(a), zone)]
         if found:
             since_wall = min(view.down_since[address] for address in found)
-            yield _Dead(since_wall, view.name, tuple(found), bool(zone and zone.is_observed))
+            yield _FailedAddresses(
+                since_wall, view.name, tuple(found), bool(zone and zone.is_observed)
+            )
 
 
-def answered(view: LoadBalancerView, rtype: str, zone: ZoneView | None) -> tuple[str, ...]:
+def served_addresses(view: LoadBalancerView, rtype: str, zone: ZoneView | None) -> tuple[str, ...]:
     """Return the addresses that clients get: the provider's, unless a name server differs."""
     known: Mapping[RRsetKey, tuple[str, ...]] = {} if zone is None else zone.answered
     written = (one for one in view.published or () if rtype_of(one) == rtype)
     return known.get(RRsetKey(view.name, rtype), tuple(written))
 
 
-def _to_message(found: list[_Dead]) -> messages.DeadInDns:
+def _to_message(found: list[_FailedAddresses]) -> messages.DeadInDns:
     """Summarize the failed addresses in DNS.
 
     Those confirmed by name servers take precedence. The others are reported only if none is

@@ -12,16 +12,22 @@ from functools import partial
 import trio
 
 from dnslb.api.codec import REQUEST_BYTES_MAX
-from dnslb.control.handlers import WATCHERS_MAX, Handlers
-from dnslb.control.request_parsing import TIMEOUT_S_MAX, Permission
-from dnslb.control.serializers import InstanceInfo, RoundTrip, StatusOf, unanswered, unmeasured
-from dnslb.control.watch import Elsewhere
+from dnslb.control.handlers import WATCHERS_MAX, ControlHandlers
+from dnslb.control.request_parsing import TIMEOUT_S_MAX, AccessPolicy
+from dnslb.control.serializers import (
+    HttpStatusLookup,
+    InstanceInfo,
+    RoundTripLookup,
+    no_http_status,
+    no_round_trip,
+)
+from dnslb.control.watch import ForwardToLeader
 from dnslb.net.clock import Clock
 from dnslb.net.http.server import HttpServer
-from dnslb.net.http.server_connection import HttpStats, Limits, OnRefused
+from dnslb.net.http.server_connection import HttpLimits, HttpStats, OnRefused
 from dnslb.ports import Cluster, Operations
 
-LIMITS = Limits(
+LIMITS = HttpLimits(
     header_bytes_max=16 * 1024,
     body_bytes_max=REQUEST_BYTES_MAX,
     bodies_bytes_max=4 * 1024 * 1024,
@@ -48,11 +54,11 @@ class ControlServer:
         *,
         on_error: Callable[[Exception], None],
         on_refused: OnRefused = lambda kind, peer, sentence: None,
-        elsewhere: Elsewhere | None = None,
-        round_trip_s: RoundTrip = unmeasured,
-        status_of: StatusOf = unanswered,
+        elsewhere: ForwardToLeader | None = None,
+        round_trip_s: RoundTripLookup = no_round_trip,
+        status_of: HttpStatusLookup = no_http_status,
     ) -> None:
-        self.handlers = Handlers(
+        self.handlers = ControlHandlers(
             operations, cluster, info, clock, elsewhere, round_trip_s, status_of
         )
         self._server = HttpServer(
@@ -91,8 +97,8 @@ REMOTE_LIMITS = replace(
 
 
 def make_remote_server(
-    handlers: Handlers,
-    permission: Permission,
+    handlers: ControlHandlers,
+    permission: AccessPolicy,
     *,
     on_error: Callable[[Exception], None],
     on_refused: OnRefused = lambda kind, peer, sentence: None,

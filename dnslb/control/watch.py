@@ -18,8 +18,8 @@ from dnslb.api import messages
 from dnslb.api.codec import Malformed, decode, to_time
 from dnslb.api.version import PREFIX
 from dnslb.control import serializers
-from dnslb.control.history.backfill import Rows, applied_since, with_earlier
-from dnslb.control.serializers import InstanceInfo, Votes, status_message
+from dnslb.control.history.backfill import ChangeList, append_older_changes, applied_in_last_hour
+from dnslb.control.serializers import InstanceInfo, VoteLookup, status_message
 from dnslb.errors import CommandRefused, NoLeader, NotLeader
 from dnslb.model.cluster import ClusterView, MemberView
 from dnslb.model.instant import Now
@@ -28,7 +28,7 @@ from dnslb.model.status import AgentView, EndpointView, LoadBalancerView, LogEnt
 from dnslb.net.clock import Clock
 from dnslb.ports import Cluster, Operations
 
-LOOKED_PER_PIECE = 8
+COMPARED_PER_SENT_ROW = 8
 """How many times more endpoints a chunk may compare than send; comparing is much cheaper."""
 EVENTS_FIRST = 200
 _HEAD = attrgetter(
@@ -36,13 +36,13 @@ _HEAD = attrgetter(
     "min_published",
     "sources",
 )
-"""The load balancer attributes that `serializers.watch_head` sends."""
+"""The load balancer attributes that `serializers.watch_lb_fields` sends."""
 _RUNNING = frozenset({"at", "uptime_seconds", "revision", "agents"})
 EndpointKey = tuple[str, int]
 
 
 @dataclass(frozen=True, slots=True)
-class Moment:
+class WatchState:
     """Everything that the watch stream shows at one point in time."""
 
     status: Status
@@ -59,7 +59,7 @@ class Moment:
     """The leader's DNS changes, or None if this instance is the leader."""
     answers: messages.Answers | None = None
     """The leader's summary of what DNS currently serves."""
-    earlier: Rows = ()
+    earlier: ChangeList = ()
     """DNS changes made before this instance became the leader."""
 
 
@@ -70,7 +70,7 @@ class EndpointIndex:
         self._monitors: MonitorList | None = None
         self._by_monitor: dict[int, list[EndpointKey]] = {}
 
-    def learn(self, status: Status) -> Iterator[None]:
+    def rebuild(self, status: Status) -> Iterator[None]:
         """Rebuild the index if the configuration changed, yielding after each load balancer so that
         other tasks can run.
         """
@@ -85,14 +85,14 @@ class EndpointIndex:
             yield
         self._monitors, self._by_monitor = status.monitors, found
 
-    def knows(self, status: Status) -> bool:
+    def is_current(self, status: Status) -> bool:
         return status.monitors is self._monitors
 
-    def of(self, monitor_index: int) -> list[EndpointKey]:
+    def endpoints_of(self, monitor_index: int) -> list[EndpointKey]:
         return self._by_monitor.get(monitor_index, [])
 
 
-def snapshot_pieces(seq: int, sight: Moment) -> Iterator[bytes]:
+def snapshot_chunks(seq: int, sight: WatchState) -> Iterator[bytes]:
     """Yield a ``snapshot`` event in chunks. A snapshot replaces the client's entire state."""
     first = max(len(sight.log) - EVENTS_FIRST, 0)
     head = serializers.to_json(
@@ -104,12 +104,12 @@ def snapshot_pieces(seq: int, sight: Moment) -> Iterator[bytes]:
             "agents": _agents(sight),
             "members": serializers.member_messages(sight.cluster),
             "changes": _changes(sight),
-            "orders": serializers.order_messages(sight.status),
+            "orders": serializers.active_command_messages(sight.status),
             "events": _events(sight, sight.log_seq - len(sight.log) + first),
         }
     )
     yield b"event: snapshot\nid: %d\ndata: " % seq + head[:-1] + b',"lbs":'
-    yield from serializers.watch_lb_pieces(sight.status, Votes(sight.status, sight.now))
+    yield from serializers.watch_lb_chunks(sight.status, VoteLookup(sight.status, sight.now))
     yield b"}\n\n"
 
 
@@ -135,26 +135,26 @@ class Delta:
         """Whether the delta changes nothing for the client. Empty deltas serve as heartbeats."""
         return not (self.parts or self.views or self.voted)
 
-    def pieces(self, seq: int) -> Iterator[bytes]:
+    def chunks(self, seq: int) -> Iterator[bytes]:
         """Yield a ``delta`` event in chunks.
 
         An empty chunk marks a point where other tasks can run.
         """
         head = serializers.to_json({"seq": seq, "at": to_time(self.now.wall), **self.parts})
         yield b"event: delta\nid: %d\ndata: " % seq + head[:-1]
-        votes = Votes(self.new, self.now)
+        votes = VoteLookup(self.new, self.now)
         lbs: list[bytes] = []
-        yield from self._row_pieces(votes, lbs)
+        yield from self._row_chunks(votes, lbs)
         if lbs:
             yield b',"lbs":{' + b",".join(lbs) + b"}"
         yield b"}\n\n"
 
-    def _row_pieces(self, votes: Votes, lbs: list[bytes]) -> Iterator[bytes]:
+    def _row_chunks(self, votes: VoteLookup, lbs: list[bytes]) -> Iterator[bytes]:
         """Yield the delta's ``rows`` field, if any endpoint changed.
 
         Entries for the ``lbs`` field are appended to ``lbs``.
         """
-        per_piece = serializers.per_piece(self.new)
+        per_piece = serializers.endpoints_per_chunk(self.new)
         piece: list[bytes] = []
         lead, looked = b',"rows":{', 0
         for view in self._touched():
@@ -170,7 +170,7 @@ class Delta:
                 piece.append(b"}")
                 lead = b","
             looked += view.total
-            if looked >= LOOKED_PER_PIECE * per_piece:
+            if looked >= COMPARED_PER_SENT_ROW * per_piece:
                 yield b"".join(piece)
                 piece, looked = [], 0
         yield b"".join(piece) + (b"}" if lead == b"," else b"")
@@ -180,7 +180,7 @@ class Delta:
         other = self.voted.keys() - {view.name for view in self.views}
         yield from (self.new.loadbalancers[name] for name in sorted(other))
 
-    def _rows_of(self, view: LoadBalancerView, votes: Votes, lbs: list[bytes]) -> list[int]:
+    def _rows_of(self, view: LoadBalancerView, votes: VoteLookup, lbs: list[bytes]) -> list[int]:
         """Return the indexes of the load balancer's changed endpoint rows.
 
         If its set of endpoints changed, the whole load balancer is appended to ``lbs`` instead.
@@ -193,15 +193,17 @@ class Delta:
         changed = None if known is None else _changed_rows(known.endpoints, view.endpoints)
         if known is None or changed is None:
             rows = [serializers.watch_row(endpoint, votes) for endpoint in view.endpoints]
-            lbs.append(name + serializers.to_json({**serializers.watch_head(view), "rows": rows}))
+            lbs.append(
+                name + serializers.to_json({**serializers.watch_lb_fields(view), "rows": rows})
+            )
             return []
         if _HEAD(known) != _HEAD(view):
-            lbs.append(name + serializers.to_json(serializers.watch_head(view)))
+            lbs.append(name + serializers.to_json(serializers.watch_lb_fields(view)))
         return sorted(voted.union(changed)) if voted else changed
 
 
 def delta_between(
-    old: Moment, new: Moment, places: EndpointIndex, *, ages: bool = True
+    old: WatchState, new: WatchState, places: EndpointIndex, *, ages: bool = True
 ) -> Delta | None:
     """Return the delta from ``old`` to ``new``, or None if a new snapshot is needed.
 
@@ -213,7 +215,9 @@ def delta_between(
     ``ages`` selects whether to compare the members' last-contact times, which change constantly.
     """
     parts: dict[str, object] = {}
-    if old.message is not new.message and _lasting(old.message) != _lasting(new.message):
+    if old.message is not new.message and _stable_fields(old.message) != _stable_fields(
+        new.message
+    ):
         parts["status"] = _status(new)
     if old.status.agents is not new.status.agents and old.status.agents != new.status.agents:
         parts["agents"] = _agents(new)
@@ -224,13 +228,13 @@ def delta_between(
     if others or old.earlier is not new.earlier:
         parts["changes"] = _changes(new)
     if old.status.operator != new.status.operator:
-        parts["orders"] = serializers.order_messages(new.status)
+        parts["orders"] = serializers.active_command_messages(new.status)
     if events := _events(new, old.log_seq):
         parts["events"] = events
     if old.status is new.status:
         return Delta(old.status, new.status, new.now, parts)
     monitors = _changed_votes(old.status, new.status)
-    if monitors is None or (monitors and not places.knows(new.status)):
+    if monitors is None or (monitors and not places.is_current(new.status)):
         return None
     before, after = old.status.loadbalancers, new.status.loadbalancers
     if gone := [name for name in before if name not in after]:
@@ -239,14 +243,14 @@ def delta_between(
     changed = tuple(view for name, view in after.items() if before.get(name) is not view)
     voted: dict[str, set[int]] = {}
     for monitor in monitors:
-        for name, index in places.of(monitor):
+        for name, index in places.endpoints_of(monitor):
             if name in after:
                 voted.setdefault(name, set()).add(index)
     frozen = {name: frozenset(indexes) for name, indexes in voted.items()}
     return Delta(old.status, new.status, new.now, parts, changed, frozen)
 
 
-def _members(sight: Moment, *, ages: bool) -> tuple[MemberView, ...]:
+def _members(sight: WatchState, *, ages: bool) -> tuple[MemberView, ...]:
     members = sight.cluster.members
     return members if ages else tuple(replace(one, last_contact_s=None) for one in members)
 
@@ -291,26 +295,26 @@ def _comparable(was: AgentView, now: AgentView) -> bool:
     return was.report.monitors is now.report.monitors
 
 
-def _status(sight: Moment) -> dict[str, object]:
+def _status(sight: WatchState) -> dict[str, object]:
     return {key: value for key, value in sight.message.items() if key != "agents"}
 
 
-def _lasting(message: messages.Status) -> dict[str, object]:
+def _stable_fields(message: messages.Status) -> dict[str, object]:
     return {key: value for key, value in message.items() if key not in _RUNNING}
 
 
-def _changes(sight: Moment) -> list[messages.Change]:
+def _changes(sight: WatchState) -> list[messages.Change]:
     if sight.led is not None:
         return sight.led
     own = (serializers.change_message(change) for change in sight.status.changes)
-    return [*with_earlier(own, sight.earlier)]
+    return [*append_older_changes(own, sight.earlier)]
 
 
-def _agents(sight: Moment) -> list[messages.Agent]:
+def _agents(sight: WatchState) -> list[messages.Agent]:
     return [serializers.agent_message(agent, sight.now) for agent in sight.status.agents]
 
 
-def _events(sight: Moment, after: int) -> list[dict[str, object]]:
+def _events(sight: WatchState, after: int) -> list[dict[str, object]]:
     """Return the retained log entries whose sequence number is greater than ``after``."""
     first = sight.log_seq - len(sight.log) + 1
     start = max(after + 1 - first, 0)
@@ -319,7 +323,7 @@ def _events(sight: Moment, after: int) -> list[dict[str, object]]:
 
 
 ASK_EVERY_S, ASK_S_MAX = 1.0, 0.5
-Elsewhere = Callable[[str, Mapping[str, str]], Awaitable[bytes | None]]
+ForwardToLeader = Callable[[str, Mapping[str, str]], Awaitable[bytes | None]]
 """Forwards a read request (path and parameters) to the leader and returns the response body.
 
 Returns None if this instance is the leader. Raises `CommandRefused` if the leader cannot be
@@ -327,14 +331,14 @@ queried.
 """
 
 
-class LeaderChanges:
+class LeaderCache:
     """A follower's cache of what only the leader knows: its DNS changes and what DNS serves.
 
     The leader is polled at most once per second, with a short timeout, and its last response is
     used in between. ``elsewhere`` is None if there are no other instances.
     """
 
-    def __init__(self, elsewhere: Elsewhere | None, cluster: Cluster, clock: Clock) -> None:
+    def __init__(self, elsewhere: ForwardToLeader | None, cluster: Cluster, clock: Clock) -> None:
         self._elsewhere = elsewhere
         self._cluster = cluster
         self._clock = clock
@@ -342,12 +346,12 @@ class LeaderChanges:
         self._known: list[messages.Change] | None = None
         self._heard = b"[]"
         self._heard_from: tuple[str, str] | None = None
-        self._heard_before: Rows = ()
+        self._heard_before: ChangeList = ()
         # The leader's summary of what DNS serves, or None if it does not provide one.
         self.answers: messages.Answers | None = None
 
     @property
-    def heard(self) -> Rows:
+    def received_changes(self) -> ChangeList:
         """The DNS changes last received from the leader, plus those that earlier leaders applied.
 
         They remain available after the leader stops or this instance takes over.
@@ -360,22 +364,24 @@ class LeaderChanges:
         needed = messages.Change.__annotations__.keys() - {"serial_only"}  # usually absent
         rows = value if isinstance(value, list) else []
         known = [r for r in rows if isinstance(r, dict) and needed <= r.keys()]
-        return [*with_earlier(cast(Rows, known), self._heard_before)]
+        return [*append_older_changes(cast(ChangeList, known), self._heard_before)]
 
     async def read(
-        self, elsewhere: Elsewhere, path: str, parameters: Mapping[str, str]
+        self, elsewhere: ForwardToLeader, path: str, parameters: Mapping[str, str]
     ) -> bytes | None:
         """Forward a read request to the leader, and cache the response if it lists DNS changes."""
         said = await elsewhere(path, parameters)
         if said is not None and path == f"{PREFIX}/changes":
             if (leader := self._cluster.view().leader) != self._heard_from:
                 # A new leader may not know yet what its predecessor wrote.
-                self._heard_before = applied_since(self.heard, self._clock.now().wall)
+                self._heard_before = applied_in_last_hour(
+                    self.received_changes, self._clock.now().wall
+                )
                 self._heard_from = leader
             self._heard = said
         return said
 
-    async def newest(self) -> list[messages.Change] | None:
+    async def poll_changes(self) -> list[messages.Change] | None:
         """Return the leader's DNS changes, or None if this instance is the leader.
 
         The same list object is returned for as long as its content is unchanged.
@@ -387,13 +393,13 @@ class LeaderChanges:
         elif view.leader is not None and now >= self._asked_at + ASK_EVERY_S:
             self._asked_at = now
             with trio.move_on_after(ASK_S_MAX):
-                said = await self._ask(self._elsewhere)
+                said = await self._fetch_changes(self._elsewhere)
                 self._known = self._known if said == self._known else said
-                answers = None if said is None else await self._ask_answers(self._elsewhere)
+                answers = None if said is None else await self._fetch_served_dns(self._elsewhere)
                 self.answers = self.answers if answers == self.answers else answers
         return self._known
 
-    async def _ask_answers(self, elsewhere: Elsewhere) -> messages.Answers | None:
+    async def _fetch_served_dns(self, elsewhere: ForwardToLeader) -> messages.Answers | None:
         try:
             said = await elsewhere(f"{PREFIX}/answers", {})
             value: Any = None if said is None else decode(said)
@@ -401,7 +407,7 @@ class LeaderChanges:
             return None  # older releases do not serve this path
         return cast(messages.Answers, value) if isinstance(value, dict) else None
 
-    async def _ask(self, elsewhere: Elsewhere) -> list[messages.Change] | None:
+    async def _fetch_changes(self, elsewhere: ForwardToLeader) -> list[messages.Change] | None:
         # The full list may be too large to forward. If so, request only unfinished and recent
         # changes.
         for parameters in ({"all": "1"}, {}):
@@ -416,7 +422,7 @@ class LeaderChanges:
         return self._known
 
 
-def as_led(
+def with_leader_data(
     message: messages.Status,
     changes: Sequence[messages.Change],
     answers: messages.Answers | None,
@@ -445,7 +451,7 @@ LATE_S = 5.0
 """A client that takes longer than this to read an event gets a new snapshot."""
 
 
-class Watchers:
+class WatchStreams:
     """Creates the watch streams, which share one endpoint index and one serialized status."""
 
     def __init__(
@@ -454,7 +460,7 @@ class Watchers:
         cluster: Cluster,
         info: InstanceInfo,
         clock: Clock,
-        led: LeaderChanges,
+        led: LeaderCache,
     ) -> None:
         self._operations = operations
         self._cluster = cluster
@@ -462,11 +468,11 @@ class Watchers:
         self._clock = clock
         self._led = led
         self._places = EndpointIndex()
-        self._newest: Moment | None = None
+        self._newest: WatchState | None = None
         # The number of open streams.
         self.count = 0
         # DNS changes made before this instance became the leader.
-        self.earlier: Rows = ()
+        self.earlier: ChangeList = ()
 
     async def stream(self, closing: trio.Event) -> AsyncGenerator[bytes, None]:
         """Yield events until ``closing`` is set.
@@ -476,15 +482,15 @@ class Watchers:
         self.count += 1
         try:
             seq = 1
-            sent = await self._sight()
-            for piece in snapshot_pieces(seq, sent):
+            sent = await self._capture_state()
+            for piece in snapshot_chunks(seq, sent):
                 yield piece
-            await self._learn(sent)
+            await self._rebuild_index(sent)
             said_at, taken_at = sent.now.mono, self._clock.now().mono
             aged_at = said_at
             while not closing.is_set():
-                await self._wait_news(sent, said_at + HEARTBEAT_S)
-                newest = await self._sight()
+                await self._wait_for_update(sent, said_at + HEARTBEAT_S)
+                newest = await self._capture_state()
                 late = taken_at - said_at > LATE_S
                 ages = newest.now.mono >= aged_at + HEARTBEAT_S
                 delta = None if late else delta_between(sent, newest, self._places, ages=ages)
@@ -494,42 +500,42 @@ class Watchers:
                 seq += 1
                 said_at = newest.now.mono
                 aged_at = said_at if ages else aged_at
-                parts = delta.pieces(seq) if delta else snapshot_pieces(seq, newest)
+                parts = delta.chunks(seq) if delta else snapshot_chunks(seq, newest)
                 for piece in parts:
                     if piece:
                         yield piece
                     else:
                         await trio.lowlevel.checkpoint()
                 if not delta:
-                    await self._learn(newest)
+                    await self._rebuild_index(newest)
                 taken_at = self._clock.now().mono
         finally:
             self.count -= 1
 
-    async def _learn(self, sight: Moment) -> None:
-        for _ in self._places.learn(sight.status):
+    async def _rebuild_index(self, sight: WatchState) -> None:
+        for _ in self._places.rebuild(sight.status):
             await trio.lowlevel.checkpoint()
 
-    async def _wait_news(self, sent: Moment, until_mono: float) -> None:
+    async def _wait_for_update(self, sent: WatchState, until_mono: float) -> None:
         """Wait for a new status or until ``until_mono``, but for at least `PACE_S`."""
         await trio.sleep(PACE_S)
         with trio.move_on_at(until_mono):
             await self._operations.status.wait_changed(sent.revision)
 
-    async def _sight(self) -> Moment:
+    async def _capture_state(self) -> WatchState:
         """Capture the current state, reusing the serialized status if its inputs are unchanged."""
-        led = await self._led.newest()
+        led = await self._led.poll_changes()
         status, log = self._operations.status, self._operations.log
         cluster, now, last = self._cluster.view(), self._clock.now(), self._newest
         answers = self._led.answers
         same = last is not None and last.status is status.value and last.led is led
         same = same and last is not None and last.answers is answers
-        if last is not None and same and _alike(last.cluster, cluster):
+        if last is not None and same and _same_cluster_status(last.cluster, cluster):
             message = last.message
         else:
             message = status_message(self._info, status.value, cluster, now)
-            message = message if led is None else as_led(message, led, answers)
-        self._newest = Moment(
+            message = message if led is None else with_leader_data(message, led, answers)
+        self._newest = WatchState(
             status=status.value,
             revision=status.revision,
             cluster=cluster,
@@ -544,6 +550,6 @@ class Watchers:
         return self._newest
 
 
-def _alike(a: ClusterView, b: ClusterView) -> bool:
+def _same_cluster_status(a: ClusterView, b: ClusterView) -> bool:
     """Return whether two cluster views produce the same status message."""
     return (a.role, a.term, a.leader, a.cluster_id) == (b.role, b.term, b.leader, b.cluster_id)

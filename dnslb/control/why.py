@@ -9,18 +9,18 @@ from __future__ import annotations
 from dnslb.api import messages
 from dnslb.api.codec import Malformed, from_time, to_second_of_day, to_time
 from dnslb.control.serializers import (
-    OwnAgent,
-    Votes,
+    BuiltInAgent,
+    VoteLookup,
     change_message,
     decision_message,
     endpoint_message,
-    is_shown,
+    is_listed_by_default,
     pause_message,
 )
-from dnslb.control.served_records import answered
-from dnslb.errors import NotKept
+from dnslb.control.served_records import served_addresses
+from dnslb.errors import HistoryUnavailable
 from dnslb.model.instant import Now
-from dnslb.model.names import at_provider
+from dnslb.model.names import qualify_name
 from dnslb.model.records import RRsetKey
 from dnslb.model.status import ChangeView, LoadBalancerView, Status, ZoneView
 
@@ -31,13 +31,13 @@ _AHEAD_S_MAX = 10.0
 
 
 def why_message(
-    status: Status, view: LoadBalancerView, now: Now, timed: OwnAgent | None = None
+    status: Status, view: LoadBalancerView, now: Now, timed: BuiltInAgent | None = None
 ) -> messages.Why:
     """Explain the current state of a load balancer, including every agent's vote."""
-    votes = Votes(status, now, timed)
+    votes = VoteLookup(status, now, timed)
     own = [change for change in status.changes if change.key.name == view.name]
     zone = status.zones.get(view.zone or "")
-    given = sorted({*answered(view, "A", zone), *answered(view, "AAAA", zone)})
+    given = sorted({*served_addresses(view, "A", zone), *served_addresses(view, "AAAA", zone)})
     message: messages.Why = {
         "name": view.name,
         "published": None if view.published is None else list(view.published),
@@ -53,7 +53,7 @@ def why_message(
         "frozen": view.frozen,
         "gate": status.gate,
         "pauses": [pause_message(pause) for pause in status.pauses_on(view.zone, view.name)],
-        "changes": [change_message(c) for c in own if is_shown(c, now)][:CHANGES_MAX],
+        "changes": [change_message(c) for c in own if is_listed_by_default(c, now)][:CHANGES_MAX],
         "history": [decision_message(decision) for decision in view.history],
         "provider": "" if zone is None else zone.provider,
         "sources": list(view.sources),
@@ -62,8 +62,8 @@ def why_message(
         message["answered"] = given
     if zone is not None and (blockers := _blockers(view, zone)):
         message["blockers"] = blockers
-    if message["provider"] and status.meant(view.name, status.loadbalancers)[1:]:
-        message["alone"] = at_provider(view.name, message["provider"])
+    if message["provider"] and status.matching_names(view.name, status.loadbalancers)[1:]:
+        message["alone"] = qualify_name(view.name, message["provider"])
     return message
 
 
@@ -78,11 +78,15 @@ def _blockers(view: LoadBalancerView, zone: ZoneView) -> list[str]:
 
 
 def why_message_at(
-    status: Status, view: LoadBalancerView, at_wall: float, now: Now, timed: OwnAgent | None = None
+    status: Status,
+    view: LoadBalancerView,
+    at_wall: float,
+    now: Now,
+    timed: BuiltInAgent | None = None,
 ) -> messages.Why:
     """Explain a load balancer's state at ``at_wall`` from the decisions that are still in memory.
 
-    Raises `NotKept` if none of them is old enough.
+    Raises `HistoryUnavailable` if none of them is old enough.
     """
     if at_wall >= now.wall:
         return why_message(status, view, now, timed)
@@ -92,12 +96,12 @@ def why_message_at(
         known = (
             f"the oldest is from {to_time(oldest)}" if oldest is not None else "none is recorded"
         )
-        raise NotKept(
+        raise HistoryUnavailable(
             f"no decision about {view.name} is available from before {to_time(at_wall)}; {known}"
         )
     decision = past[-1]
     own = [change for change in status.changes if change.key.name == view.name]
-    before = [change for change in own if (_written(change) or now.wall) <= at_wall]
+    before = [change for change in own if (_write_time(change) or now.wall) <= at_wall]
     present = why_message(status, view, now)
     present.pop("answered", None)
     present.pop("blockers", None)
@@ -121,7 +125,7 @@ def why_message_at(
     }
 
 
-def parse_at(text: str, now: Now) -> float:
+def parse_past_time(text: str, now: Now) -> float:
     """Parse a past time and return it as a Unix timestamp.
 
     Accepts RFC 3339, a UTC time of day such as ``03:12`` (its most recent occurrence), or an age
@@ -147,13 +151,13 @@ def _read_time(text: str, now: Now) -> float:
         ) from None
 
 
-def _written(change: ChangeView) -> float | None:
+def _write_time(change: ChangeView) -> float | None:
     return change.applied_wall or change.published_wall
 
 
 def _newest_plan(changes: list[ChangeView]) -> str | None:
     """Return the id of the latest plan, or None if there is none or another instance wrote last."""
-    planned = [one for one in changes if one.plan_id is not None or one.is_elsewhere]
+    planned = [one for one in changes if one.plan_id is not None or one.is_from_other_instance]
     return max(planned, key=lambda change: change.created_wall).plan_id if planned else None
 
 
@@ -164,8 +168,8 @@ def _published_at(
     if view.published is None:
         return None
     published = list(view.published)
-    later = [change for change in changes if (_written(change) or 0.0) > at_wall]
-    for change in sorted(later, key=lambda change: _written(change) or 0.0, reverse=True):
+    later = [change for change in changes if (_write_time(change) or 0.0) > at_wall]
+    for change in sorted(later, key=lambda change: _write_time(change) or 0.0, reverse=True):
         other_type = [a for a in published if (":" in a) != (change.key.rtype == "AAAA")]
         published = sorted([*other_type, *change.before])
     return published

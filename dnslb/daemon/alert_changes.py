@@ -17,7 +17,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import Literal, NamedTuple
 
-from dnslb.model.status import MORE, SEVERITIES, Attention, Severity
+from dnslb.model.status import MORE, SEVERITIES, Severity, StatusAlert
 
 BURST = 20
 LINES_PER_S = 1.0
@@ -50,7 +50,7 @@ class AlertChange(NamedTuple):
     """
 
     transition: Transition
-    alert: Attention
+    alert: StatusAlert
 
 
 class Backlog(NamedTuple):
@@ -65,7 +65,7 @@ class Backlog(NamedTuple):
 class _Logged:
     """The last logged state of one alert. Times are monotonic."""
 
-    alert: Attention | None = None
+    alert: StatusAlert | None = None
     """The alert as last logged; None once it has been logged as resolved."""
     at: float = 0.0
     """When the last line about this alert was logged."""
@@ -91,7 +91,7 @@ class AlertChanges:
         """When each rate limit will allow a full burst again."""
         self._backlog_at: dict[tuple[str, Severity], float] = {}
 
-    def advance(self, alerts: Iterable[Attention], mono: float) -> list[AlertChange | Backlog]:
+    def advance(self, alerts: Iterable[StatusAlert], mono: float) -> list[AlertChange | Backlog]:
         """Return the lines to log now. Call it when the alerts change, and once a second."""
         active = {(alert.kind, alert.subject): alert for alert in alerts}
         self._info_since = {
@@ -112,7 +112,7 @@ class AlertChanges:
                 delayed[change.alert.kind, change.alert.severity] += 1
         return [*lines, *self._backlogs(delayed, mono)]
 
-    def _due(self, key: AlertKey, alert: Attention | None, mono: float) -> AlertChange | None:
+    def _due(self, key: AlertKey, alert: StatusAlert | None, mono: float) -> AlertChange | None:
         """Return the transition that should be logged for this alert now, ignoring rate limits."""
         logged = self._logged.get(key) or _Logged()
         before = logged.alert
@@ -168,6 +168,6 @@ class AlertChanges:
                 yield Backlog(*group, alerts)
 
 
-def _rank(alert: Attention | None) -> int:
+def _rank(alert: StatusAlert | None) -> int:
     """Return 0 for no alert, and a higher number the more severe it is."""
     return 0 if alert is None else len(SEVERITIES) - SEVERITIES.index(alert.severity)

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from functools import cached_property
 from ipaddress import ip_address
 
-from dnslb.model.status import OUTAGE, Attention, ChangeView, Status
+from dnslb.model.status import OUTAGE, ChangeView, Status, StatusAlert
 
 ADDRESSES_MAX = 10
 _OF_FAILED_ADDRESSES = frozenset({"all-down", "degraded", "family-down"})
@@ -23,7 +23,7 @@ class AlertSubjects:
     def __init__(self, status: Status) -> None:
         self._status = status
 
-    def fields(self, alert: Attention) -> dict[str, str]:
+    def fields(self, alert: StatusAlert) -> dict[str, str]:
         """Return the alert's ``lb`` and ``address`` log fields, where they apply.
 
         Addresses are comma-separated.
@@ -32,7 +32,7 @@ class AlertSubjects:
         found = {"lb": lb, "address": ",".join(sorted(set(addresses))[:ADDRESSES_MAX])}
         return {name: value for name, value in found.items() if value}
 
-    def _about(self, alert: Attention) -> tuple[str, Iterable[str]]:
+    def _about(self, alert: StatusAlert) -> tuple[str, Iterable[str]]:
         status, first_word = self._status, alert.subject.partition(" ")[0]
         if alert.kind.startswith(("held-", "dropped")) and alert.subject in self._changes:
             change = self._changes[alert.subject]

@@ -19,7 +19,7 @@ from dnslb.daemon.alert_changes import (
     Backlog,
 )
 from dnslb.daemon.alert_fields import AlertSubjects
-from dnslb.model.status import MORE, Attention, Severity, Status
+from dnslb.model.status import MORE, Severity, Status, StatusAlert
 
 TICK_S = 1.0
 _LEVELS: Mapping[Severity, int] = {
@@ -93,7 +93,7 @@ def _log_active(change: AlertChange, about: Mapping[str, str]) -> None:
     )
 
 
-def _log_resolved(alert: Attention, about: Mapping[str, str]) -> None:
+def _log_resolved(alert: StatusAlert, about: Mapping[str, str]) -> None:
     """Log that an alert has resolved.
 
     The alert's text is left out: it is no longer true, and a log search for it would match.
@@ -115,12 +115,12 @@ def _log_backlog(backlog: Backlog) -> None:
     )
 
 
-def _fields(alert: Attention, state: str, about: Mapping[str, str]) -> dict[str, str]:
+def _fields(alert: StatusAlert, state: str, about: Mapping[str, str]) -> dict[str, str]:
     identity = {"kind": alert.kind, "subject": alert.subject}
     return {**identity, "state": state, "severity": alert.severity, **about}
 
 
-def _event_fields(alert: Attention, about: Mapping[str, str]) -> dict[str, str]:
+def _event_fields(alert: StatusAlert, about: Mapping[str, str]) -> dict[str, str]:
     """Return the fields of the event that this alert replaces, which log filters may rely on."""
     if alert.subject == MORE:
         return {}

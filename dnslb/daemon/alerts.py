@@ -11,19 +11,19 @@ import math
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 
-from dnslb.decide.alerts.root_causes import with_causes
+from dnslb.decide.alerts.root_causes import link_to_root_causes
 from dnslb.decide.events import Event, LoopStalled, PublicationChecked, WriteEnded
 from dnslb.metrics.families import Counters
-from dnslb.model.records import Receipt
+from dnslb.model.records import WriteReceipt
 from dnslb.model.status import (
     NO_FACTS,
     OUTAGE,
     AlertFacts,
-    Attention,
     ChangeView,
     Severity,
     Status,
-    urgency,
+    StatusAlert,
+    alert_sort_key,
 )
 from dnslb.ports import Alerts
 
@@ -46,9 +46,9 @@ class ActiveAlerts:
     def __init__(self, wall: Callable[[], float], changed: Callable[[], None]) -> None:
         self._wall = wall
         self._changed = changed
-        self._rows: dict[tuple[str, str], Attention] = {}
+        self._rows: dict[tuple[str, str], StatusAlert] = {}
         self._basis: object = None
-        self._merged: tuple[Attention, ...] = ()
+        self._merged: tuple[StatusAlert, ...] = ()
 
     def put(
         self,
@@ -61,7 +61,7 @@ class ActiveAlerts:
     ) -> None:
         older = self._rows.get((kind, subject))
         since_wall = self._wall() if older is None else older.since_wall
-        row = Attention(severity, kind, subject, since_wall, sentence, next_step, facts=facts)
+        row = StatusAlert(severity, kind, subject, since_wall, sentence, next_step, facts=facts)
         if row != older:
             self._rows = {**self._rows, (kind, subject): row}
             self._changed()
@@ -76,7 +76,7 @@ class ActiveAlerts:
             self._rows = stay
             self._changed()
 
-    def added_to(self, status: Status) -> Status:
+    def merge_into(self, status: Status) -> Status:
         """Return ``status`` with the daemon's alerts merged in, most urgent first.
 
         The leader knows more about an outage, so its outage alert replaces this instance's.
@@ -86,11 +86,11 @@ class ActiveAlerts:
             self._basis, self._merged = basis, self._merge(status)
         return replace(status, attention=self._merged)
 
-    def without_own(self, rows: Iterable[Attention]) -> list[Attention]:
+    def without_local_alerts(self, rows: Iterable[StatusAlert]) -> list[StatusAlert]:
         """Return the alerts that also apply to other instances, dropping the local ones."""
         return [r for r in rows if r.kind in _OF_ALL or (r.kind, r.subject) not in self._rows]
 
-    def _merge(self, status: Status) -> tuple[Attention, ...]:
+    def _merge(self, status: Status) -> tuple[StatusAlert, ...]:
         told = [row.since_wall for row in self._rows.values() if row.kind == OUTAGE]
         is_told_until = max(told, default=-math.inf) + _SAME_OUTAGE_S
         known = {
@@ -100,8 +100,8 @@ class ActiveAlerts:
         }
         rows = [row for row in status.attention if (row.kind, row.subject) in known]
         rows += (row for key, row in self._rows.items() if key not in known)
-        rows.sort(key=urgency)
-        return tuple(with_causes(rows, status.zones))
+        rows.sort(key=alert_sort_key)
+        return tuple(link_to_root_causes(rows, status.zones))
 
 
 class ProviderAlerts:
@@ -141,7 +141,7 @@ class ProviderAlerts:
         return f"{subject} ({self._provider})"
 
 
-class Observations:
+class MetricsObserver:
     """Updates the daemon's latency and endpoint metrics from controller events and statuses."""
 
     def __init__(self, counters: Counters) -> None:
@@ -151,7 +151,7 @@ class Observations:
 
     def record_event(self, event: Event) -> None:
         match event:
-            case WriteEnded(outcome) if isinstance(outcome.result, Receipt):
+            case WriteEnded(outcome) if isinstance(outcome.result, WriteReceipt):
                 self._counters.dns_sync_ms.observe(outcome.took_s * 1000)
             case PublicationChecked(sighting):
                 for expected, took_s in sighting.seen:

@@ -21,12 +21,12 @@ from dnslb.config.target_labels import TargetWarning
 from dnslb.decide.phrases import plural
 from dnslb.errors import DnslbError, InvalidValue
 from dnslb.model.decision_settings import Settings
-from dnslb.model.discovery import Found, Target, places_of
+from dnslb.model.discovery import DiscoveredTargets, Target, discovery_sources
 from dnslb.model.loadbalancer import ADDRESSES_MAX, PRIORITY_MAX
 from dnslb.model.status import Severity
 from dnslb.net.clock import Clock
-from dnslb.net.dns.lookup import Lookup, Resolver, Service
-from dnslb.net.file_access import FILE_S_MAX, Attempt
+from dnslb.net.dns.lookup import RecordTracker, Resolver, SrvRecord
+from dnslb.net.file_access import FILE_S_MAX, BackgroundCall
 from dnslb.net.watchable import Watchable
 from dnslb.ports import Alerts
 
@@ -43,7 +43,7 @@ class _Index:
     them.
     """
 
-    def __init__(self, found: Found) -> None:
+    def __init__(self, found: DiscoveredTargets) -> None:
         self.found = found
         self.count = sum(map(len, found.values()))
         # The discovered addresses of each host name.
@@ -65,7 +65,7 @@ class Discovery:
         self,
         clock: Clock,
         alerts: Alerts,
-        tell: Callable[[Found], None],
+        tell: Callable[[DiscoveredTargets], None],
         resolver: Callable[[], Resolver],
         dead: Callable[[str], Collection[str]] = lambda name: (),
     ) -> None:
@@ -78,14 +78,14 @@ class Discovery:
         self._users: dict[str, list[str]] = {}
         self._leads = False
         self._watched: Watchable[frozenset[str]] = Watchable(frozenset())
-        self._names: dict[str, dict[str, Lookup[str]]] = {}
-        self._services: dict[str, Lookup[Service]] = {}
+        self._names: dict[str, dict[str, RecordTracker[str]]] = {}
+        self._services: dict[str, RecordTracker[SrvRecord]] = {}
         self._files: dict[str, TargetFile] = {}
         self._lookups = trio.CapacityLimiter(LOOKUPS_MAX)
         self._answered: set[str] = set()
         self._all_answered = trio.Event()
         # The discovered endpoints that are stored and in effect, by discovery source.
-        self.in_force: Found = {}
+        self.in_force: DiscoveredTargets = {}
         self._indexed = _Index(self.in_force)
 
     async def wait_answered(self) -> None:
@@ -94,14 +94,14 @@ class Discovery:
             await self._all_answered.wait()
 
     def configure(self, settings: Settings) -> None:
-        self._places = places_of(settings.loadbalancers)
+        self._places = discovery_sources(settings.loadbalancers)
         self._users = {place: [] for place in self._places}
         for lb in settings.loadbalancers:
             for place in lb.places:
                 self._users[place].append(lb.name)
         self._all_answered.set()
         self._all_answered = trio.Event()
-        self._fit()
+        self._update_watched()
 
     def lead(self, leads: bool) -> None:
         """Start or stop polling as this instance gains or loses leadership.
@@ -111,9 +111,9 @@ class Discovery:
         if leads != self._leads:
             self._leads = leads
             self._names, self._services, self._files = {}, {}, {}
-            self._fit()
+            self._update_watched()
 
-    def _fit(self) -> None:
+    def _update_watched(self) -> None:
         places = self._places if self._leads else frozenset()
         for place in self._watched.value - places:
             self._alerts.clear(ALERT, place)
@@ -133,7 +133,7 @@ class Discovery:
     async def _follow(self, place: str) -> None:
         changed_mono: float | None = None
         while True:
-            targets, problems = await self._look(place)
+            targets, problems = await self._poll_source(place)
             known, is_unstored = self.in_force.get(place, ()), False
             if targets and set(targets) != set(known):
                 now_mono = self._clock.now().mono
@@ -145,22 +145,22 @@ class Discovery:
             known = self.in_force.get(place, ())
             if is_unstored:
                 text = f"the endpoints newly discovered from {place} could not be stored"
-                self._put(place, text, len(known), "see why: dnslbctl events")
+                self._raise_alert(place, text, len(known), "see why: dnslbctl events")
             else:
-                self._note(place, problems, len(known))
+                self._report_problems(place, problems, len(known))
             if targets or problems:
                 self._answered.add(place)
                 if self._places <= self._answered:
                     self._all_answered.set()
             await trio.sleep(LOOK_S)
 
-    async def _look(self, place: str) -> tuple[tuple[Target, ...], list[str]]:
+    async def _poll_source(self, place: str) -> tuple[tuple[Target, ...], list[str]]:
         """Poll one discovery source, and return its targets and any errors.
 
         No targets means that there is no usable result.
         """
         try:
-            rows, problems = await self._rows(place)
+            rows, problems = await self._list_entries(place)
         except DnslbError as error:
             return (), [str(error)]
         before = self._names.get(place, {})
@@ -169,7 +169,7 @@ class Discovery:
         self._names[place] = lookups
         found: dict[str, tuple[str, ...]] = {}
 
-        async def find(name: str, lookup: Lookup[str]) -> None:
+        async def find(name: str, lookup: RecordTracker[str]) -> None:
             async with self._lookups:
                 found[name] = await lookup.records()
             if lookup.problem:
@@ -188,7 +188,7 @@ class Discovery:
         targets = (row.target._replace(host=host) for row, some in hosts.items() for host in some)
         return tuple(dict.fromkeys(targets)), problems
 
-    async def _rows(self, place: str) -> tuple[Sequence[ListedTarget], list[str]]:
+    async def _list_entries(self, place: str) -> tuple[Sequence[ListedTarget], list[str]]:
         """Return a source's entries, with host names still unresolved, and any errors.
 
         Raises `DnslbError`.
@@ -200,12 +200,12 @@ class Discovery:
             return [ListedTarget(place, Target("", name=place.removesuffix(".")))], []
         name = place.removeprefix(SRV)
         if (lookup := self._services.get(place)) is None:
-            known = [Service(t.name, t.port, t.priority) for t in self.in_force.get(place, ())]
+            known = [SrvRecord(t.name, t.port, t.priority) for t in self.in_force.get(place, ())]
             ask, is_dead = (
                 partial(self._resolver().find_services, name),
-                partial(self._is_idle, place),
+                partial(self._is_service_down, place),
             )
-            lookup = self._services[place] = Lookup(ask, known, self._clock, is_dead)
+            lookup = self._services[place] = RecordTracker(ask, known, self._clock, is_dead)
         async with self._lookups:
             services = await lookup.records()
         rows = [
@@ -217,11 +217,11 @@ class Discovery:
         ]
         return rows, [f"{name} {lookup.problem}"] if lookup.problem else []
 
-    def _lookup(self, place: str, name: str) -> Lookup[str]:
+    def _lookup(self, place: str, name: str) -> RecordTracker[str]:
         """Create the address lookup for a host name, seeded with the addresses in effect."""
         known = list(self._index().hosts.get(name.removesuffix("."), ()))
         ask = partial(self._resolver().find_addresses, name)
-        return Lookup(ask, known, self._clock, partial(self._is_dead, place))
+        return RecordTracker(ask, known, self._clock, partial(self._is_dead, place))
 
     def _index(self) -> _Index:
         if self._indexed.found is not self.in_force:
@@ -234,12 +234,12 @@ class Discovery:
         """
         return all(address in self._dead(name) for name in self._users.get(place, ()))
 
-    def _is_idle(self, place: str, service: Service) -> bool:
+    def _is_service_down(self, place: str, service: SrvRecord) -> bool:
         """Return whether all addresses of an SRV target are unhealthy."""
         lookup = self._names.get(place, {}).get(f"{service.host}.")
         return lookup is not None and all(self._is_dead(place, one) for one in lookup.known)
 
-    def _note(self, place: str, problems: Collection[str], known: int) -> None:
+    def _report_problems(self, place: str, problems: Collection[str], known: int) -> None:
         if not problems:
             self._report_warnings(place)
             return
@@ -255,7 +255,7 @@ class Discovery:
             )
         elif place.startswith("/"):
             step = "fix the file; it is reread automatically"
-        self._put(place, first, known, step)
+        self._raise_alert(place, first, known, step)
 
     def _report_warnings(self, place: str) -> None:
         """Raise or clear the alert of a discovery source that is usable."""
@@ -269,7 +269,7 @@ class Discovery:
         severity: Severity = "warning" if first.is_ignored else "info"
         self._alerts.put(severity, ALERT, place, first.text + more, step)
 
-    def _put(self, place: str, sentence: str, known: int, step: str) -> None:
+    def _raise_alert(self, place: str, sentence: str, known: int, step: str) -> None:
         stays = "no endpoints were discovered there before, so DNS is unchanged"
         if known:
             stays = plural(known, "previously discovered endpoint")
@@ -288,7 +288,7 @@ class TargetFile:
         self._path = path
         # Use a separate thread limit, so that a hung file system does not block other components.
         self._thread = trio.CapacityLimiter(1)
-        self._look: Attempt[os.stat_result] | None = None
+        self._look: BackgroundCall[os.stat_result] | None = None
         self._seen: object = None
         self._read: object = None
         self._targets: tuple[ListedTarget, ...] = ()
@@ -317,13 +317,13 @@ class TargetFile:
 
         While one `stat` call hangs, no other is started.
         """
-        look = self._look = self._look or Attempt(lambda: os.stat(self._path))
+        look = self._look = self._look or BackgroundCall(lambda: os.stat(self._path))
         try:
             found = look.result(FILE_S_MAX)
         except OSError as error:
             return error.errno
         finally:
-            if look.is_over:
+            if look.is_done:
                 self._look = None
         return found.st_ino, found.st_mtime_ns, found.st_size
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from datetime import UTC, datetime
 
-from dnslb.decide.phrases import listed
+from dnslb.decide.phrases import join_limited
 from dnslb.model.health import Report
 from dnslb.ports import Alerts
 
@@ -51,5 +51,5 @@ class ExpiringCertificates:
             self._alerts.clear(EXPIRES, day)
         self._days = frozenset(days)
         for day in days:
-            sentence = f"the certificate of {listed(by_day[day], 3)} expires on {day}"
+            sentence = f"the certificate of {join_limited(by_day[day], 3)} expires on {day}"
             self._alerts.put("warning", EXPIRES, day, sentence, _STEP)

@@ -22,39 +22,39 @@ from dnslb.daemon.monitor_list_writer import MonitorListWorker
 from dnslb.daemon.publish.zone_worker import WorkerContext, ZoneFinder, ZoneWorker
 from dnslb.decide.events import (
     Action,
-    Answer,
-    Apply,
+    ApplyPlan,
+    CancelWrite,
+    ClaimMarker,
     Commit,
     CommitFailed,
     Committed,
+    DeadlineReached,
     Event,
     FindZones,
-    KeepMonitorList,
+    GiveUpLease,
     LeaseChanged,
     Log,
+    PublishMonitorList,
     PublishStatus,
     ReadMarker,
     ReadZone,
-    Recall,
     ReportArrived,
-    Resign,
+    RespondToCommand,
     SettingsChanged,
     StateLoaded,
-    TakeFence,
     UseEndpoints,
     UseNames,
-    Verify,
-    Woke,
-    ZoneAnswer,
-    ZonesAnswered,
+    VerifyPropagation,
+    ZoneResult,
+    ZoneResultBatch,
 )
 from dnslb.errors import StoreError, StoreUncertain
-from dnslb.model.auto_checks import Ways
+from dnslb.model.auto_checks import AutoChecks
 from dnslb.model.decision_settings import Settings
-from dnslb.model.discovery import Found
+from dnslb.model.discovery import DiscoveredTargets
 from dnslb.model.health import Report
 from dnslb.model.instant import Now
-from dnslb.model.records import Expected, RRsetKey
+from dnslb.model.records import ExpectedRRset, RRsetKey
 from dnslb.model.status import Status
 from dnslb.model.zone_holder import Naming
 from dnslb.net.clock import Clock, mono_s
@@ -125,7 +125,7 @@ class Dispatcher:
         for provider, own in by_provider.items():
             self._finders[provider].find_nowait(own)
 
-    def expect_nowait(self, zone: str, expected: Mapping[RRsetKey, Expected]) -> None:
+    def expect_nowait(self, zone: str, expected: Mapping[RRsetKey, ExpectedRRset]) -> None:
         """Pass the zone's expected records to its provider's verifier
         (`dnslb.ports.Verifier.expect_nowait`).
         """
@@ -180,7 +180,7 @@ class Mailbox:
         self._is_handled = True
         self._quiet = trio.Event()
         self._pressed = trio.Event()
-        self._patient: UnionType = ZoneAnswer
+        self._patient: UnionType = ZoneResult
         # The number of queued reports that were replaced by a newer one.
         self.coalesced = 0
         # The number of reports dropped because more than ``reporters_max`` agents had a report
@@ -237,19 +237,19 @@ class Mailbox:
     def get_batch_nowait(self) -> Event | None:
         """Remove and return the oldest event, combining consecutive zone results into one event."""
         event = self.get_nowait()
-        if not isinstance(event, ZoneAnswer):
+        if not isinstance(event, ZoneResult):
             return event
         answers = [event]
-        while len(answers) < TOGETHER_MAX and isinstance(self._oldest, ZoneAnswer):
+        while len(answers) < TOGETHER_MAX and isinstance(self._oldest, ZoneResult):
             answers.append(self._oldest)
             self.get_nowait()
-        return event if len(answers) == 1 else ZonesAnswered(tuple(answers))
+        return event if len(answers) == 1 else ZoneResultBatch(tuple(answers))
 
     @property
     def _oldest(self) -> Event | None:
         return next(iter(self._waiting.values()), None)
 
-    async def wait_pressing(self, patient: UnionType = ZoneAnswer) -> None:
+    async def wait_urgent(self, patient: UnionType = ZoneResult) -> None:
         """Wait until an urgent event is queued: one whose type is not in ``patient``."""
         await trio.lowlevel.checkpoint()
         self._patient = patient
@@ -355,10 +355,10 @@ CPU.
 """
 
 
-class Decider(Protocol):
+class ControllerProtocol(Protocol):
     """The part of `dnslb.decide.controller.Controller` that the event loop uses."""
 
-    def work(self, event: Event, now: Now) -> Generator[None, None, list[Action]]: ...
+    def handle_event(self, event: Event, now: Now) -> Generator[None, None, list[Action]]: ...
 
     def deadline(self) -> float | None: ...
 
@@ -374,7 +374,7 @@ class Reconciler:
 
     def __init__(
         self,
-        controller: Decider,
+        controller: ControllerProtocol,
         mailbox: Mailbox,
         *,
         clock: Clock,
@@ -383,8 +383,8 @@ class Reconciler:
         elector: Elector,
         log: EventLog,
         publish: Callable[[Status], None],
-        answer: Callable[[Answer], None],
-        use_found: Callable[[Found, Ways], None],
+        answer: Callable[[RespondToCommand], None],
+        use_found: Callable[[DiscoveredTargets, AutoChecks], None],
         use_names: Callable[[Naming], None] = lambda naming: None,
         monitor_list: MonitorListWorker | None = None,
     ) -> None:
@@ -423,11 +423,11 @@ class Reconciler:
                 await self._mailbox.wait_filled()
             if self._rested_mono > self._clock.now().mono:
                 with trio.CancelScope(deadline=min(deadline, self._rested_mono)):
-                    await self._mailbox.wait_pressing(
-                        ZoneAnswer if self._leads else ZoneAnswer | _News
+                    await self._mailbox.wait_urgent(
+                        ZoneResult if self._leads else ZoneResult | _News
                     )
-            actions = await self._handle(self._mailbox.get_batch_nowait() or Woke())
-            if any(isinstance(action, Commit | Apply) for action in actions):
+            actions = await self._handle(self._mailbox.get_batch_nowait() or DeadlineReached())
+            if any(isinstance(action, Commit | ApplyPlan) for action in actions):
                 for _ in range(_TURNS_AHEAD):
                     await trio.lowlevel.checkpoint()
 
@@ -444,7 +444,7 @@ class Reconciler:
         return actions
 
     async def _decide(self, event: Event, now: Now) -> list[Action]:
-        work = self._controller.work(event, now)
+        work = self._controller.handle_event(event, now)
         turn_ends_mono = mono_s() + TURN_S
         while True:
             try:
@@ -473,19 +473,19 @@ class Reconciler:
                 self._publish(status)
             case Log(entry):
                 self._log.append(entry)
-            case Apply(plan):
+            case ApplyPlan(plan):
                 self._zones.worker(plan.zone).apply_nowait(plan)
-            case Recall(zone):
+            case CancelWrite(zone):
                 self._zones.recall_nowait(zone)
-            case TakeFence(zone, token, names):
+            case ClaimMarker(zone, token, names):
                 self._zones.worker(zone).take_fence_nowait(token, names)
             case ReadZone(zone) | ReadMarker(zone):
                 self._zones.worker(zone).read_nowait(action)
             case FindZones(names):
                 self._zones.find_nowait(names)
-            case Verify(zone, expected):
+            case VerifyPropagation(zone, expected):
                 self._zones.expect_nowait(zone, expected)
-            case KeepMonitorList():
+            case PublishMonitorList():
                 assert self._monitor_list is not None
                 self._monitor_list.keep_nowait(action)
             case UseEndpoints(found, ways):
@@ -495,8 +495,8 @@ class Reconciler:
                 self._use_names(settings.naming)
             case Commit():
                 self._commits.propose_nowait(action)
-            case Answer():
+            case RespondToCommand():
                 self._answer(action)
-            case Resign(reason):
+            case GiveUpLease(reason):
                 assert self._nursery is not None
                 self._nursery.start_soon(self._elector.resign, reason)

@@ -22,16 +22,16 @@ from dnslb.config.config import (
     OctodnsConfig,
     PowerdnsConfig,
 )
-from dnslb.config.octodns_guard_tables import revealed, secrets_within
+from dnslb.config.octodns_guard_tables import reveal_secrets, secrets_within
 from dnslb.daemon.coordinators.base import Coordinator
-from dnslb.daemon.logs import file_of, hide, log_exchange
-from dnslb.daemon.publish.name_mapping import VerifierOfViews, with_views
-from dnslb.daemon.publish.provider_bundle import Publication
-from dnslb.decide.phrases import way_to_a_zone
-from dnslb.election.interfaces import Surroundings
+from dnslb.daemon.logs import file_of, log_exchange, mask_secret
+from dnslb.daemon.publish.name_mapping import NameMappingVerifier, with_name_mapping
+from dnslb.daemon.publish.provider_bundle import ProviderBundle
+from dnslb.decide.phrases import missing_zone_next_step
+from dnslb.election.interfaces import DaemonServices
 from dnslb.errors import ConfigError, ProviderError
 from dnslb.journal.files import DIRECTORY
-from dnslb.journal.recorder import Recorder
+from dnslb.journal.recorder import JournalRecorder
 from dnslb.metrics.families import Counters
 from dnslb.model.loadbalancer import Monitor
 from dnslb.model.names import plain_name
@@ -49,13 +49,13 @@ from dnslb.ports import (
 if TYPE_CHECKING:
     from dnslb.providers.bind.server import TsigKey
     from dnslb.providers.zonefile.reload_verification import Ask
-    from dnslb.verify.dns_query import Exchange
+    from dnslb.verify.dns_query import DnsQueryClient
     from dnslb.verify.served_text import ServedTexts
     from dnslb.verify.servers import ServerFinder
 
 
 def make_coordinator(
-    config: Config, clock: Clock, counters: Counters, daemon: Surroundings
+    config: Config, clock: Clock, counters: Counters, daemon: DaemonServices
 ) -> Coordinator:
     """Create the coordinator for the configured election mode, and lock its state directory.
 
@@ -88,14 +88,14 @@ def _keeps_files(config: Config) -> bool:
     )
 
 
-def make_recorder(config: Config, clock: Clock, alerts: Alerts) -> Recorder | None:
+def make_recorder(config: Config, clock: Clock, alerts: Alerts) -> JournalRecorder | None:
     """Create the journal recorder, or return None if no journal is kept.
 
     A dry run keeps none, because it may share its state directory with a running daemon.
     """
     if config.journal_s_max == 0 or not _keeps_files(config):
         return None
-    return Recorder(
+    return JournalRecorder(
         config.state_dir / DIRECTORY,
         config.journal_mb_max * 1_000_000,
         config.journal_s_max,
@@ -113,7 +113,7 @@ AutoDNS allows 3 calls per second, and the daemon uses 2.5.
 """
 
 
-def make_publication(config: Config, clock: Clock, *, beside: bool = False) -> Publication:
+def make_provider_bundle(config: Config, clock: Clock, *, beside: bool = False) -> ProviderBundle:
     """Create the provider that ``config`` selects, with its optional hooks. No connection is opened
     yet.
 
@@ -121,10 +121,14 @@ def make_publication(config: Config, clock: Clock, *, beside: bool = False) -> P
     provider, so only the rest of its rate limit is used. Raises `ConfigError` for invalid settings.
     """
     publication = _make_publication(config, clock, beside)
-    return with_views(publication, config.provider_name) if config.provider_name else publication
+    return (
+        with_name_mapping(publication, config.provider_name)
+        if config.provider_name
+        else publication
+    )
 
 
-def _make_publication(config: Config, clock: Clock, beside: bool) -> Publication:
+def _make_publication(config: Config, clock: Clock, beside: bool) -> ProviderBundle:
     if config.file is not None:
         return _file(config, config.file, clock, beside)
     if config.bind is not None:
@@ -138,7 +142,7 @@ def _make_publication(config: Config, clock: Clock, beside: bool) -> Publication
     raise ConfigError("no provider is configured")
 
 
-def _file(config: Config, file: FileConfig, clock: Clock, beside: bool) -> Publication:
+def _file(config: Config, file: FileConfig, clock: Clock, beside: bool) -> ProviderBundle:
     from dnslb.providers.zonefile.provider import ZoneFileProvider  # noqa: PLC0415 - lazy: start-up
 
     servers = config.verify.servers
@@ -149,7 +153,7 @@ def _file(config: Config, file: FileConfig, clock: Clock, beside: bool) -> Publi
     def served_texts() -> ServedTexts:
         from dnslb.verify.served_text import ServedTexts  # noqa: PLC0415 - lazy: start-up
 
-        exchange, finder = make_questions(config, publication)
+        exchange, finder = make_dns_clients(config, publication)
         return ServedTexts(finder, exchange)
 
     async def ask_text(zone: str, name: str) -> Collection[ServedText]:
@@ -172,7 +176,7 @@ def _file(config: Config, file: FileConfig, clock: Clock, beside: bool) -> Publi
         if new.file is not None:
             provider.use_reload_command(new.file.reload_command)
 
-    publication = Publication(
+    publication = ProviderBundle(
         provider,
         rehearse=provider.rehearse,
         caveat=provider.caveat,
@@ -191,20 +195,20 @@ def _file(config: Config, file: FileConfig, clock: Clock, beside: bool) -> Publi
 
 
 def _ask_serials(servers: tuple[tuple[str, int], ...]) -> Ask:
-    from dnslb.verify.dns_query import Exchange  # noqa: PLC0415 - lazy: start-up
+    from dnslb.verify.dns_query import DnsQueryClient  # noqa: PLC0415 - lazy: start-up
     from dnslb.verify.servers import (  # noqa: PLC0415 - lazy: start-up
-        NotKnown,
+        NameServersUnknown,
         ServedSerials,
         ServerFinder,
     )
 
-    exchange = Exchange()
+    exchange = DnsQueryClient()
     serials = ServedSerials(ServerFinder(exchange, named=servers), exchange)
 
     async def ask(zone: str) -> Collection[ServerSerial]:
         try:
             return await serials.ask(zone)
-        except NotKnown:
+        except NameServersUnknown:
             return ()  # the verifier reports this error
 
     return ask
@@ -217,12 +221,12 @@ def unservable_names(config: Config) -> Iterator[tuple[str, str]]:
     """
     if config.file is None:
         return
-    from dnslb.providers.zonefile.disk import ZoneFiles  # noqa: PLC0415 - lazy: start-up
-    from dnslb.providers.zonefile.edit import unservable  # noqa: PLC0415 - lazy: start-up
+    from dnslb.providers.zonefile.disk import ZoneFileLocator  # noqa: PLC0415 - lazy: start-up
+    from dnslb.providers.zonefile.edit import unloadable_rrset_errors  # noqa: PLC0415 - lazy: start-up
 
-    files = ZoneFiles(config.file.directory, dict(config.file.zones))
+    files = ZoneFileLocator(config.file.directory, dict(config.file.zones))
     for lb in config.loadbalancers:
-        for sentence in unservable(files, lb):
+        for sentence in unloadable_rrset_errors(files, lb):
             yield lb.name, sentence
 
 
@@ -233,9 +237,9 @@ def names_without_zone(config: Config) -> Iterator[tuple[str, str]]:
     """
     if config.file is None:
         return
-    from dnslb.providers.zonefile.disk import ZoneFiles  # noqa: PLC0415 - lazy: start-up
+    from dnslb.providers.zonefile.disk import ZoneFileLocator  # noqa: PLC0415 - lazy: start-up
 
-    files = ZoneFiles(config.file.directory, dict(config.file.zones))
+    files = ZoneFileLocator(config.file.directory, dict(config.file.zones))
     for lb in config.loadbalancers:
         try:
             zone = files.zone_of(name := plain_name(lb.name))
@@ -245,13 +249,13 @@ def names_without_zone(config: Config) -> Iterator[tuple[str, str]]:
         if zone is None:
             yield (
                 lb.name,
-                f"there is no zone file for it; {way_to_a_zone(name, 'file')}",
+                f"there is no zone file for it; {missing_zone_next_step(name, 'file')}",
             )
         elif not os.path.lexists(path := files.path(zone)):
             yield lb.name, f"its zone file {path} does not exist"
 
 
-def _bind(bind: BindConfig, owner_id: str, clock: Clock) -> Publication:
+def _bind(bind: BindConfig, owner_id: str, clock: Clock) -> ProviderBundle:
     from dnslb.providers.bind.provider import Rfc2136Provider  # noqa: PLC0415 - lazy: start-up
     from dnslb.providers.bind.server import load_key  # noqa: PLC0415 - lazy: start-up
 
@@ -259,19 +263,19 @@ def _bind(bind: BindConfig, owner_id: str, clock: Clock) -> Publication:
 
     def read_key() -> TsigKey:
         key = load_key(key_file)
-        hide(b64encode(key.secret).decode())
+        mask_secret(b64encode(key.secret).decode())
         return key
 
     def reload(config: Config) -> None:
         nonlocal key_file
         if config.bind is not None:
             key_file = config.bind.key_file
-            provider.move(config.bind.server, config.bind.key)
+            provider.switch_server(config.bind.server, config.bind.key)
 
     provider = Rfc2136Provider(
         bind.server, bind.key, owner_id, bind.ownership, clock=clock, read_key=read_key
     )
-    return Publication(
+    return ProviderBundle(
         provider,
         provider.fence,
         rehearse=provider.rehearse,
@@ -286,9 +290,9 @@ def _bind(bind: BindConfig, owner_id: str, clock: Clock) -> Publication:
     )
 
 
-def _autodns(config: Config, autodns: AutodnsConfig, clock: Clock, beside: bool) -> Publication:
+def _autodns(config: Config, autodns: AutodnsConfig, clock: Clock, beside: bool) -> ProviderBundle:
     from dnslb.providers.autodns.provider import AutoDnsProvider  # noqa: PLC0415 - lazy: start-up
-    from dnslb.providers.autodns.rate_limit import CallBudget  # noqa: PLC0415 - lazy: start-up
+    from dnslb.providers.autodns.rate_limit import AutoDnsRateLimiter  # noqa: PLC0415 - lazy: start-up
 
     provider = AutoDnsProvider(
         autodns.url,
@@ -297,7 +301,7 @@ def _autodns(config: Config, autodns: AutodnsConfig, clock: Clock, beside: bool)
         autodns.context,
         config.owner_id or "",
         password_file=file_of(autodns.password),
-        budget=CallBudget(AUTODNS_CALLS_PER_S_BESIDE) if beside else None,
+        budget=AutoDnsRateLimiter(AUTODNS_CALLS_PER_S_BESIDE) if beside else None,
         bulk=autodns.bulk,
         dump=log_exchange if config.dump_http else None,
         clock=clock,
@@ -308,7 +312,7 @@ def _autodns(config: Config, autodns: AutodnsConfig, clock: Clock, beside: bool)
             password = new.autodns.password
             provider.reload(password.reveal, file_of(password))
 
-    return Publication(
+    return ProviderBundle(
         provider,
         provider.fence,
         clock_skew_s=lambda: provider.clock_skew_s,
@@ -319,7 +323,7 @@ def _autodns(config: Config, autodns: AutodnsConfig, clock: Clock, beside: bool)
     )
 
 
-def _octodns(octodns: OctodnsConfig, owner_id: str, clock: Clock) -> Publication:
+def _octodns(octodns: OctodnsConfig, owner_id: str, clock: Clock) -> ProviderBundle:
     from dnslb.providers.octodns.provider import OctodnsProvider  # noqa: PLC0415 - lazy: start-up
 
     table = octodns.table
@@ -330,11 +334,11 @@ def _octodns(octodns: OctodnsConfig, owner_id: str, clock: Clock) -> Publication
         # Reread every secret file: an octoDNS provider may need several that are rotated together.
         if not any([file.renew() for file in files]):  # noqa: C419
             return None
-        return revealed(table.settings), [secret.reveal() for secret in secrets]
+        return reveal_secrets(table.settings), [secret.reveal() for secret in secrets]
 
     provider = OctodnsProvider(
         octodns.class_name,
-        revealed(table.settings),
+        reveal_secrets(table.settings),
         owner_id,
         secrets=[secret.reveal() for secret in secrets],
         renew=renew if files else None,
@@ -343,16 +347,16 @@ def _octodns(octodns: OctodnsConfig, owner_id: str, clock: Clock) -> Publication
         ownership=table.ownership,
         clock=clock,
     )
-    return Publication(provider, provider.fence)
+    return ProviderBundle(provider, provider.fence)
 
 
-def _powerdns(config: Config, powerdns: PowerdnsConfig, clock: Clock) -> Publication:
+def _powerdns(config: Config, powerdns: PowerdnsConfig, clock: Clock) -> ProviderBundle:
     from dnslb.providers.powerdns.provider import (  # noqa: PLC0415 - lazy: start-up
-        PowerDns,
         PowerDnsProvider,
+        PowerDnsService,
     )
 
-    service = PowerDns(
+    service = PowerDnsService(
         powerdns.url,
         powerdns.key.reveal,
         file_of(powerdns.key),
@@ -365,7 +369,7 @@ def _powerdns(config: Config, powerdns: PowerdnsConfig, clock: Clock) -> Publica
             key = new.powerdns.key
             service.key, service.key_file = key.reveal, file_of(key)
 
-    return Publication(
+    return ProviderBundle(
         provider,
         provider.fence,
         name_servers=provider.name_servers,
@@ -379,16 +383,16 @@ is configured.
 """
 
 
-def make_verifier(config: Config, publication: Publication, clock: Clock) -> Verifier | None:
+def make_verifier(config: Config, publication: ProviderBundle, clock: Clock) -> Verifier | None:
     """Create the verifier for the provider's name servers, or None if verification is off."""
-    if config.unverified(publication.provider.capabilities) is not None:
+    if config.unverified_reason(publication.provider.capabilities) is not None:
         return None
-    from dnslb.verify.periodic import Observer  # noqa: PLC0415 - lazy: start-up
-    from dnslb.verify.propagation import Watch  # noqa: PLC0415 - lazy: start-up
+    from dnslb.verify.periodic import DnsVerifier  # noqa: PLC0415 - lazy: start-up
+    from dnslb.verify.propagation import PropagationWatcher  # noqa: PLC0415 - lazy: start-up
 
-    exchange, finder = make_questions(config, publication)
+    exchange, finder = make_dns_clients(config, publication)
     reloads = config.file is None or config.file.reload_command is not None
-    watch = Watch(
+    watch = PropagationWatcher(
         finder,
         exchange,
         clock,
@@ -396,13 +400,15 @@ def make_verifier(config: Config, publication: Publication, clock: Clock) -> Ver
         file_serials=publication.serials,
         reload_s=0.0 if reloads else RELOADED_BY_OTHERS_S,
     )
-    observer = Observer(watch, exchange, clock, is_quick=not publication.is_watched)
-    return VerifierOfViews(observer, config.provider_name) if config.provider_name else observer
+    observer = DnsVerifier(watch, exchange, clock, is_quick=not publication.is_watched)
+    return NameMappingVerifier(observer, config.provider_name) if config.provider_name else observer
 
 
-def make_questions(config: Config, publication: Publication) -> tuple[Exchange, ServerFinder]:
+def make_dns_clients(
+    config: Config, publication: ProviderBundle
+) -> tuple[DnsQueryClient, ServerFinder]:
     """Create the DNS query client and the name server finder for a provider."""
-    from dnslb.verify.dns_query import Exchange  # noqa: PLC0415 - lazy: start-up
+    from dnslb.verify.dns_query import DnsQueryClient  # noqa: PLC0415 - lazy: start-up
     from dnslb.verify.servers import (  # noqa: PLC0415 - lazy: start-up
         ServerFinder,
         resolve_addresses,
@@ -415,14 +421,14 @@ def make_questions(config: Config, publication: Publication) -> tuple[Exchange, 
                 known = await publication.addresses(host)
         return await resolve_addresses(host) if known is None else known
 
-    exchange = Exchange(publication.key)
+    exchange = DnsQueryClient(publication.key)
     finder = ServerFinder(
         exchange,
         named=config.verify.servers,
         primary=publication.primary,
         provider=publication.name_servers,
         addresses=addresses,
-        guesses=config.guesses_servers,
+        guesses=config.guesses_name_servers,
     )
     return exchange, finder
 
@@ -445,17 +451,17 @@ class CheckCounts(Protocol):
 class LocalSource(Source, Protocol):
     """A health source whose checks run in this process, so a long stall invalidates them."""
 
-    def void_in_flight(self) -> None: ...
+    def discard_in_flight(self) -> None: ...
 
-    def doubt(self, monitors: Iterable[Monitor]) -> None: ...
+    def recheck_if_up(self, monitors: Iterable[Monitor]) -> None: ...
 
     def recheck(self, monitors: Iterable[Monitor]) -> None: ...
 
-    async def look(self, monitors: Collection[Monitor]) -> None: ...
+    async def recheck_and_wait(self, monitors: Collection[Monitor]) -> None: ...
 
-    def count_for(self, age_s_max: float) -> None: ...
+    def set_report_max_age(self, age_s_max: float) -> None: ...
 
-    def share_turns(self, number: int, count: int) -> None: ...
+    def stagger(self, number: int, count: int) -> None: ...
 
     @property
     def held(self) -> int:
@@ -482,7 +488,7 @@ class AgentSource(OpenedSource, Protocol):
     endpoints.
     """
 
-    def doubt(self, monitors: Iterable[Monitor], seen_by: str) -> None: ...
+    def recheck_if_up(self, monitors: Iterable[Monitor], seen_by: str) -> None: ...
 
     def recheck(self, monitors: Iterable[Monitor]) -> None: ...
 

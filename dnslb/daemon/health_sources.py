@@ -12,8 +12,8 @@ import trio
 from dnslb.config.config import Config
 from dnslb.daemon import factory
 from dnslb.daemon.endpoint_cert_alerts import ExpiringCertificates
-from dnslb.decide.balancer import override_of
-from dnslb.metrics.families import Checks, Counters
+from dnslb.decide.balancer import find_override
+from dnslb.metrics.families import CheckCounters, Counters
 from dnslb.model.decision_settings import Settings
 from dnslb.model.health import DOWN, UP, Report
 from dnslb.model.loadbalancer import Monitor, MonitorList
@@ -28,7 +28,7 @@ TOLD_S = 0.1
 """The time allowed for other agents to report after our own check has prompted them to recheck."""
 
 
-class Sources:
+class HealthSources:
     """The health sources of one instance: the built-in prober, the agent receiver and etcd.
 
     The prober only runs while this instance is one of the agents. Each report goes to ``share``,
@@ -52,7 +52,7 @@ class Sources:
         self._settings = settings
         self._deliver = deliver
         self._share = share
-        self._doubts = Doubts()
+        self._doubts = NewFailureDetector()
         self._certificates = ExpiringCertificates(alerts)
         self._more = more
         self._monitors: Watchable[MonitorList] = Watchable(settings.monitors)
@@ -87,7 +87,7 @@ class Sources:
             self._nursery = nursery
             for source in (*self._opened, *self._more):
                 nursery.start_soon(source.run, self._pass_on, self._monitors)
-            self._fit_prober()
+            self._start_or_stop_prober()
             task_status.started()
             await trio.sleep_forever()
 
@@ -102,13 +102,13 @@ class Sources:
         if settings.agents != self._agents.value:
             self._agents.set(settings.agents)
         if self._prober is not None:
-            self._prober.count_for(settings.report_max_age_s)
-        self._fit_prober()
+            self._prober.set_report_max_age(settings.report_max_age_s)
+        self._start_or_stop_prober()
 
     def void_in_flight(self) -> None:
         """Discard the results of checks that were in progress during a long event loop stall."""
         if self._prober is not None:
-            self._prober.void_in_flight()
+            self._prober.discard_in_flight()
 
     async def _pass_on(self, report: Report) -> None:
         """Pass a health report to the other members and the controller.
@@ -118,12 +118,12 @@ class Sources:
         self._share(report)
         self._certificates.add_report(report, self._settings.agents)
         if doubted := self._doubts.add_report(report):
-            self._doubt(doubted, report.agent)
+            self._request_rechecks(doubted, report.agent)
         # Yield, so that the report is sent to the other members before our controller starts on it.
         await trio.lowlevel.checkpoint()
         await self._deliver(report)
 
-    def _doubt(self, monitors: Sequence[Monitor], seen_by: str) -> None:
+    def _request_rechecks(self, monitors: Sequence[Monitor], seen_by: str) -> None:
         """Ask all other agents to immediately recheck the monitors that agent ``seen_by`` saw fail.
 
         Every agent also rechecks its anchors, in case its own network is what failed.
@@ -131,20 +131,20 @@ class Sources:
         anchors = self._settings.anchors
         if self._prober is not None:
             is_ours = seen_by == self._config.instance_id
-            self._prober.doubt(anchors if is_ours else (*monitors, *anchors))
+            self._prober.recheck_if_up(anchors if is_ours else (*monitors, *anchors))
         if self._receiver is not None:
-            self._receiver.doubt(monitors, seen_by)
+            self._receiver.recheck_if_up(monitors, seen_by)
             if anchors:
-                self._receiver.doubt(anchors, "")
+                self._receiver.recheck_if_up(anchors, "")
 
-    async def look(self, called: str) -> None:
+    async def check_now(self, called: str) -> None:
         """Immediately check the endpoints that match the operator's selector ``called``.
 
         Return once our own checks have finished and the other agents have had time to report.
         """
         monitors: list[Monitor] = []
         for lb in self._settings.loadbalancers:
-            monitors += [one.monitor for one in lb.endpoints if one.is_called(called)]
+            monitors += [one.monitor for one in lb.endpoints if one.matches_selector(called)]
             await trio.lowlevel.checkpoint()  # there may be thousands of load balancers
         del monitors[DOUBTS_MAX:]
         if self._receiver is not None:
@@ -152,11 +152,11 @@ class Sources:
         longest_s = max((monitor.timeout_s for monitor in monitors), default=0.0)
         with trio.move_on_after(min(longest_s, LOOK_S_MAX) + TOLD_S):
             if self._prober is not None:
-                await self._prober.look(monitors)
+                await self._prober.recheck_and_wait(monitors)
             if len(self._settings.agents) > 1:
                 await trio.sleep(TOLD_S)
 
-    def recheck_freed(self, before: OperatorState, after: OperatorState) -> None:
+    def recheck_ended_overrides(self, before: OperatorState, after: OperatorState) -> None:
         """Immediately recheck the endpoints whose override has ended, since they may have just
         recovered.
 
@@ -170,7 +170,8 @@ class Sources:
             for lb in self._settings.loadbalancers
             if not names.isdisjoint((lb.name, ANY_SCOPE))
             for endpoint in lb.endpoints
-            if override_of(before, lb.name, endpoint) and not override_of(after, lb.name, endpoint)
+            if find_override(before, lb.name, endpoint)
+            and not find_override(after, lb.name, endpoint)
         ]
         if freed and self._prober is not None:
             self._prober.recheck(freed)
@@ -189,30 +190,30 @@ class Sources:
         """
         return 0 if self._prober is None else self._prober.status(monitor)
 
-    def _fit_prober(self) -> None:
+    def _start_or_stop_prober(self) -> None:
         """Start or stop the built-in prober as this instance joins or leaves the set of agents."""
         if self._nursery is None:
             return  # `run` will call this again
         wanted = self._config.instance_id in self._settings.agents
         if wanted and self._prober is None:
-            self._prober = factory.make_prober(self._config, self._clock, self._tell_late)
-            self._prober.count_for(self._settings.report_max_age_s)
+            self._prober = factory.make_prober(self._config, self._clock, self._report_late_checks)
+            self._prober.set_report_max_age(self._settings.report_max_age_s)
             self._prober_scope = trio.CancelScope()
             self._nursery.start_soon(self._probe, self._prober, self._prober_scope)
         elif not wanted and self._prober is not None:
             self._prober_scope.cancel()
             self._prober = None
-            self._tell_late(None)
+            self._report_late_checks(None)
         if self._prober is not None:
             agents = sorted(self._settings.agents)
-            self._prober.share_turns(agents.index(self._config.instance_id), len(agents))
+            self._prober.stagger(agents.index(self._config.instance_id), len(agents))
 
-    def _checks(self) -> Checks:
+    def _checks(self) -> CheckCounters:
         if (prober := self._prober) is None:
-            return Checks()
-        return Checks(prober.counts.started, prober.counts.missed, prober.held)
+            return CheckCounters()
+        return CheckCounters(prober.counts.started, prober.counts.missed, prober.held)
 
-    def _tell_late(self, sentence: str | None) -> None:
+    def _report_late_checks(self, sentence: str | None) -> None:
         if sentence is None:
             self._alerts.clear(CHECKS_LATE)
             return
@@ -234,7 +235,7 @@ If more endpoints fail at once, the regular checks detect that just as quickly.
 """
 
 
-class Doubts:
+class NewFailureDetector:
     """Detects newly failing endpoints by comparing each agent's report with its previous one.
 
     An agent reports its first failed check as an up vote with a failure reason. Agents of older
@@ -249,7 +250,7 @@ class Doubts:
         previous one.
         """
         last = self._last.get(report.agent)
-        if last is not None and _says_the_same(report, last[0]):
+        if last is not None and _has_same_votes(report, last[0]):
             self._last[report.agent] = report, last[1]
             return []
         failing = _failing(report)
@@ -260,7 +261,7 @@ class Doubts:
         return [monitors.monitors[i] for i in islice(sorted(failing - last[1]), DOUBTS_MAX)]
 
 
-def _says_the_same(one: Report, other: Report) -> bool:
+def _has_same_votes(one: Report, other: Report) -> bool:
     return (
         one.monitors is other.monitors and one.votes == other.votes and one.reasons == other.reasons
     )

@@ -16,21 +16,27 @@ import trio
 from dnslb import __version__
 from dnslb.api.codec import to_time
 from dnslb.config.config import Config, RaftConfig
-from dnslb.control.handlers import Handlers
-from dnslb.control.request_parsing import Permission
-from dnslb.control.serializers import InstanceInfo, RoundTrip, StatusOf, unanswered, unmeasured
+from dnslb.control.handlers import ControlHandlers
+from dnslb.control.request_parsing import AccessPolicy
+from dnslb.control.serializers import (
+    HttpStatusLookup,
+    InstanceInfo,
+    RoundTripLookup,
+    no_http_status,
+    no_round_trip,
+)
 from dnslb.control.server import ControlServer, make_remote_server
-from dnslb.control.watch import Elsewhere
+from dnslb.control.watch import ForwardToLeader
 from dnslb.metrics.families import BuildInfo, Counters
 from dnslb.metrics.server import LIMITS as METRICS_LIMITS, NotReady, make_handler
 from dnslb.model.lease import Lease
 from dnslb.model.status import Severity
 from dnslb.net.clock import Clock, mono_s, wall_s
 from dnslb.net.http.server import HttpServer
-from dnslb.net.http.server_connection import OnRefused, Refusal
+from dnslb.net.http.server_connection import OnRefused, RejectionReason
 from dnslb.net.listeners import (
     ListenError,
-    Peer,
+    PeerIdentity,
     UnixListener,
     bound_port,
     join_address,
@@ -47,7 +53,7 @@ from dnslb.net.tls import (
     TlsError,
     TlsFiles,
     client_context,
-    read_own,
+    read_own_certificate,
     server_context,
 )
 from dnslb.ports import Alerts, Cluster, Operations
@@ -105,10 +111,10 @@ class Listeners:
         *,
         lease: Callable[[], Lease | None],
         fenced: Callable[[], bool],
-        elsewhere: Elsewhere | None = None,
-        round_trip_s: RoundTrip = unmeasured,
-        status_of: StatusOf = unanswered,
-        task_status: trio.TaskStatus[Handlers] = trio.TASK_STATUS_IGNORED,
+        elsewhere: ForwardToLeader | None = None,
+        round_trip_s: RoundTripLookup = no_round_trip,
+        status_of: HttpStatusLookup = no_http_status,
+        task_status: trio.TaskStatus[ControlHandlers] = trio.TASK_STATUS_IGNORED,
     ) -> None:
         """Serve metrics and the control API until both are shut down and their clients have
         disconnected.
@@ -186,7 +192,7 @@ class Listeners:
         log.error("internal error while handling a request", exc_info=error)
 
     def _refused(self, listener: str) -> OnRefused:
-        def count(kind: Refusal, peer: Peer, sentence: str) -> None:
+        def count(kind: RejectionReason, peer: PeerIdentity, sentence: str) -> None:
             self._counters.refused[(listener, kind.value)] += 1
             log.debug("%s: refused %s: %s", listener, peer, sentence)
 
@@ -225,7 +231,7 @@ class RaftListener:
         self._config = config
         self._instance_id = instance_id
         self._own: OwnCertificate | None = None
-        self.permission = Permission(str(control_socket), insecure=config.insecure)
+        self.permission = AccessPolicy(str(control_socket), insecure=config.insecure)
         self._counters = counters
         self._listeners: list[trio.SocketListener] = []
         self._as_server: ReloadingContext | None = None
@@ -262,7 +268,7 @@ class RaftListener:
         config = self._config
         if config.tls is not None:
             files = TlsFiles(config.tls.ca, config.tls.crt, config.tls.key)
-            # `look` reports unusable files as an alert.
+            # `check_certificate` reports unusable files as an alert.
             quietly = partial(log.debug, "%s")
             self._as_server = ReloadingContext(files, self._server_context, on_problem=quietly)
             self._as_client = ReloadingContext(files, self._client_context, on_problem=quietly)
@@ -285,7 +291,7 @@ class RaftListener:
         host = self._config.address.host
         step = f"dnslb pki issue {self._instance_id} -role member -host {host} makes the right one"
         try:
-            own = read_own(files, host)
+            own = read_own_certificate(files, host)
         except RefusedByPeers as error:
             raise TlsError(f"{error}; {step}", file=error.file) from error
         why = own.names.why_not_member(self._instance_id)
@@ -298,11 +304,11 @@ class RaftListener:
         unusable.
         """
         while True:
-            self.look(alerts, wall_s())
-            is_looking = self._as_server is not None and self._as_server.is_looking
+            self.check_certificate(alerts, wall_s())
+            is_looking = self._as_server is not None and self._as_server.is_reloading
             await trio.sleep(LOOK_AGAIN_S if is_looking else LOOK_S)
 
-    def look(self, alerts: Alerts, wall: float) -> None:
+    def check_certificate(self, alerts: Alerts, wall: float) -> None:
         """Check this member's certificate files once, and raise or clear their alerts."""
         if self._as_server is None or self._own is None:
             return
@@ -321,7 +327,7 @@ class RaftListener:
                 sentence,
                 "replace the certificate files with valid ones",
             )
-        if (said := _said_of(own, wall)) is None:
+        if (said := _validity_alert(own, wall)) is None:
             alerts.clear(ENDS, subject)
         else:
             step = f"install a new certificate and key; dnslb cluster renew {subject} creates them"
@@ -348,7 +354,7 @@ class RaftListener:
 
         return dial_tls
 
-    def prove(self, stream: trio.abc.Stream, instance_id: str) -> str | None:
+    def verify_peer(self, stream: trio.abc.Stream, instance_id: str) -> str | None:
         """Return why the peer's certificate does not identify it as member ``instance_id``.
 
         Return None if it does, or if TLS is not configured. Call this after the handshake.
@@ -364,7 +370,7 @@ class RaftListener:
 
     async def serve(
         self,
-        handlers: Handlers,
+        handlers: ControlHandlers,
         accept: Accept,
         *,
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
@@ -374,7 +380,7 @@ class RaftListener:
         An exception from ``accept`` also ends it.
         """
 
-        async def others(stream: trio.abc.Stream, *, received: bytes, peer: Peer) -> None:
+        async def others(stream: trio.abc.Stream, *, received: bytes, peer: PeerIdentity) -> None:
             await accept(stream, received)
 
         remote = make_remote_server(
@@ -406,14 +412,14 @@ class RaftListener:
         self._counters.faults += 1
         log.error("internal error while handling a request", exc_info=error)
 
-    def _refused(self, kind: Refusal, peer: Peer, sentence: str) -> None:
+    def _refused(self, kind: RejectionReason, peer: PeerIdentity, sentence: str) -> None:
         self._counters.refused[(LISTENER, kind.value)] += 1
-        if kind is Refusal.HTTP2:
+        if kind is RejectionReason.HTTP2:
             # The Go raftadmin reconnects forever and prints nothing, so this is the only hint.
             sentence += _USE_OUR_RAFTADMIN
         # Rate-limited, since anyone who can connect could otherwise flood the log.
-        needs_fix = kind in (Refusal.HANDSHAKE_FAILED, Refusal.HTTP2)
-        new = needs_fix and self._is_new((peer.account, sentence))
+        needs_fix = kind in (RejectionReason.HANDSHAKE_FAILED, RejectionReason.HTTP2)
+        new = needs_fix and self._is_new((peer.limit_key, sentence))
         log.log(logging.WARNING if new else logging.DEBUG, "raft: refused %s: %s", peer, sentence)
 
     def _is_new(self, what: tuple[object, str]) -> bool:
@@ -426,7 +432,7 @@ class RaftListener:
         return True
 
 
-def _said_of(own: OwnCertificate, wall: float) -> tuple[Severity, str] | None:
+def _validity_alert(own: OwnCertificate, wall: float) -> tuple[Severity, str] | None:
     """Return the severity and text of an alert if the certificate is expired, not yet valid or
     expiring soon.
     """

@@ -25,7 +25,7 @@ from dnslb.config.value_parsing import HIDDEN, Secret
 from dnslb.daemon.alert_log import REPLACED_EVENTS
 from dnslb.model.status import LogEntry
 from dnslb.net.file_access import SecretFile
-from dnslb.net.journald import JournalFormatter, is_journal
+from dnslb.net.journald import JournaldFormatter, is_journald_stream
 
 LINE_LENGTH_MAX = 16_384
 # Masking a shorter secret would also mask ordinary words. The `Secret` type still keeps it out of
@@ -51,9 +51,11 @@ def set_up_logging(
     May be called again on reload.
     """
     handler = logging.StreamHandler(stream or sys.stderr)
-    in_journal = is_journal(handler.stream)
-    formatter = _JsonFormatter(secrets) if as_json else _LineFormatter(secrets, not in_journal)
-    handler.setFormatter(JournalFormatter(formatter) if in_journal else formatter)
+    in_journal = is_journald_stream(handler.stream)
+    formatter = (
+        _DaemonJsonFormatter(secrets) if as_json else _LineFormatter(secrets, not in_journal)
+    )
+    handler.setFormatter(JournaldFormatter(formatter) if in_journal else formatter)
     root = logging.getLogger()
     root.handlers[:] = [handler]
     root.setLevel(logging.WARNING)
@@ -78,7 +80,7 @@ _hidden_since: deque[str] = deque(maxlen=32)
 """Secrets to mask that were reread from their files after logging was set up."""
 
 
-def hide(secret: str) -> None:
+def mask_secret(secret: str) -> None:
     """Mask a newly loaded secret in all further log output."""
     if len(secret) >= MASKED_LENGTH_MIN and secret not in _hidden_since:
         _hidden_since.append(secret)
@@ -93,9 +95,9 @@ def file_of(secret: Secret | None) -> SecretFile | None:
         return None
 
     def renew() -> bool:
-        if not secret.renew():
+        if not secret.refresh_in_place():
             return False
-        hide(secret.reveal())
+        mask_secret(secret.reveal())
         return True
 
     return SecretFile(secret.file, renew)
@@ -167,7 +169,7 @@ def _quoted(text: str) -> str:
     return json.dumps(text, ensure_ascii=False)
 
 
-class _JsonFormatter(_Formatter):
+class _DaemonJsonFormatter(_Formatter):
     """Formats a record as one line of JSON, with the Go programs' keys plus ``logger``."""
 
     def format(self, record: logging.LogRecord) -> str:

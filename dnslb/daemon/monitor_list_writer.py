@@ -15,11 +15,11 @@ from collections.abc import Callable
 import trio
 
 from dnslb.daemon.publish.zone_worker import WriteGate
-from dnslb.decide.events import KeepMonitorList
+from dnslb.decide.events import PublishMonitorList
 from dnslb.errors import SourceError
 from dnslb.model.lease import FencingToken
 from dnslb.net.clock import Backoff, Clock
-from dnslb.ports import Alerts, MonitorListStore, PreparedListing
+from dnslb.ports import Alerts, MonitorListStore, PreparedMonitorListWrite
 
 log = logging.getLogger("dnslb.daemon.monitor_list")  # JSON logs show this name
 
@@ -61,12 +61,12 @@ class MonitorListWorker:
         self._observe_s = observe_s
         self._on_error = on_error
         self._jitter = jitter
-        self._wanted: KeepMonitorList | None = None
+        self._wanted: PublishMonitorList | None = None
         self._changed = trio.Event()
         self._scope: trio.CancelScope | None = None
         self._writes: deque[float] = deque(maxlen=WRITES_KEPT)
 
-    def keep_nowait(self, wanted: KeepMonitorList) -> None:
+    def keep_nowait(self, wanted: PublishMonitorList) -> None:
         """Set the monitor list to maintain (none if it has no token), cancelling any write of an
         older one.
         """
@@ -89,7 +89,7 @@ class MonitorListWorker:
                 self._alerts.clear(CONTESTED)
                 await self._changed.wait()
 
-    async def _keep(self, wanted: KeepMonitorList, token: FencingToken) -> None:
+    async def _keep(self, wanted: PublishMonitorList, token: FencingToken) -> None:
         failures = 0
         self._writes.clear()
         while True:
@@ -101,14 +101,14 @@ class MonitorListWorker:
                     self._count_write()
             except SourceError as error:
                 failures += 1
-                self._say_failed(error)
+                self._report_failure(error)
                 await trio.sleep(_AFTER_FAILURE.delay_s(failures, self._jitter()))
             else:
                 failures = 0
                 self._alerts.clear(FAILED)
                 await trio.sleep(_PAUSE_S)
 
-    async def _wait_differs(self, wanted: KeepMonitorList) -> None:
+    async def _wait_differs(self, wanted: PublishMonitorList) -> None:
         if self._writes:
             with trio.move_on_after(CALM_S):
                 await self._store.wait_differs(wanted.monitors)
@@ -117,13 +117,13 @@ class MonitorListWorker:
             self._alerts.clear(CONTESTED)
         await self._store.wait_differs(wanted.monitors)
 
-    async def _write(self, wanted: KeepMonitorList, token: FencingToken) -> bool:
+    async def _write(self, wanted: PublishMonitorList, token: FencingToken) -> bool:
         """Write the monitor list if it differs and the gate allows it; return whether it was
         written.
         """
         if self._gate.refuses_token(token) is not None:
             return False
-        prepared: PreparedListing | None = None
+        prepared: PreparedMonitorListWrite | None = None
         with trio.move_on_after(PREPARE_S_MAX) as scope:
             prepared = await self._store.prepare(wanted.monitors)
         if scope.cancelled_caught:
@@ -157,7 +157,7 @@ class MonitorListWorker:
         rival = len(self._writes) - RIVAL_WRITES + 1
         return _AFTER_RIVAL.delay_s(rival, self._jitter()) if rival > 0 else 0.0
 
-    def _say_failed(self, error: SourceError) -> None:
+    def _report_failure(self, error: SourceError) -> None:
         self._on_error()
         sentence = f"the monitor list cannot be written, so agents keep their current list: {error}"
         step = "fix the reported etcd error; dnslb keeps retrying"

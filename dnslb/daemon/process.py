@@ -22,12 +22,12 @@ import trio
 
 from dnslb.config.config import Config, HealthdConfig, RaftConfig
 from dnslb.daemon.instance import Instance
-from dnslb.daemon.reload import Reloader, described
+from dnslb.daemon.reload import Reloader, supervisor_status
 from dnslb.decide import phrases
-from dnslb.errors import DnslbError, LocalError, leaves_of
-from dnslb.net.file_access import Attempt
+from dnslb.errors import DnslbError, LocalError, leaf_exceptions
+from dnslb.net.file_access import BackgroundCall
 from dnslb.net.resource_limits import raise_descriptor_limit, return_freed_memory
-from dnslb.net.sdnotify import Notifier
+from dnslb.net.sdnotify import SystemdNotifier
 
 log = logging.getLogger(__name__)
 
@@ -44,27 +44,27 @@ def run_process(config: Config, load: Load) -> int:
     ``load`` rereads the configuration. The caller has already set up logging and logged the
     configuration's warnings.
     """
-    if not config.loadbalancers and not config.by_provider:
+    if not config.loadbalancers and not config.provider_configs:
         log.warning("there is nothing to publish: neither -lb nor -provider was given")
     raise_descriptor_limit()
     return_freed_memory()
     try:
         trio.run(partial(_main, config, load))
     except DnslbError as error:
-        log.critical("%s", _told(error, config))
+        log.critical("%s", _fatal_message(error, config))
         return 1
     except BaseExceptionGroup as group:
-        leaves = tuple(leaves_of(group))
+        leaves = tuple(leaf_exceptions(group))
         if any(not isinstance(leaf, DnslbError) for leaf in leaves):
             log.critical("dnslb cannot continue: this is a bug in dnslb", exc_info=group)
             return 1
-        for sentence in dict.fromkeys(_told(leaf, config) for leaf in leaves):
+        for sentence in dict.fromkeys(_fatal_message(leaf, config) for leaf in leaves):
             log.critical("%s", sentence)
         return 1
     return 0
 
 
-def _told(error: BaseException, config: Config) -> str:
+def _fatal_message(error: BaseException, config: Config) -> str:
     """Return the log message for a fatal error.
 
     If a port or directory is in use, list every setting that a second instance on this machine must
@@ -85,22 +85,22 @@ def _told(error: BaseException, config: Config) -> str:
 
 
 async def _main(config: Config, load: Load) -> None:
-    notifier = Notifier.from_environment()
+    notifier = SystemdNotifier.from_environment()
     instance = Instance(config)
     reloader = Reloader(instance, load, notifier)
     instance.reload = reloader.perform
     async with trio.open_nursery() as nursery:
         # Install signal handlers first, so that a signal during startup is not lost.
-        await nursery.start(_heed_signals, instance, reloader, notifier)
+        await nursery.start(_handle_signals, instance, reloader, notifier)
         nursery.start_soon(reloader.run)
-        nursery.start_soon(notifier.run, partial(described, instance))
-        nursery.start_soon(_tell_ready, instance, notifier)
+        nursery.start_soon(notifier.run, partial(supervisor_status, instance))
+        nursery.start_soon(_announce_ready, instance, notifier)
         await instance.run()
         log.info("stopped")
         nursery.cancel_scope.cancel()
 
 
-async def _tell_ready(instance: Instance, notifier: Notifier) -> None:
+async def _announce_ready(instance: Instance, notifier: SystemdNotifier) -> None:
     await instance.ready.wait()
     # Objects created during startup are long-lived. Scanning them in every full garbage collection
     # would block the event loop for 30 ms with a large configuration.
@@ -115,24 +115,24 @@ async def _tell_ready(instance: Instance, notifier: Notifier) -> None:
         config.control_socket,
         instance.listeners.port,
     )
-    await notifier.insist_ready(described(instance))
+    await notifier.ready_with_retry(supervisor_status(instance))
 
 
-async def _heed_signals(
+async def _handle_signals(
     instance: Instance,
     reloader: Reloader,
-    notifier: Notifier,
+    notifier: SystemdNotifier,
     *,
     task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
 ) -> None:
     stopping = False
     with trio.open_signal_receiver(*STOP_SIGNALS, signal.SIGHUP) as signals:
-        _end_in_any_case()
+        _start_exit_watchdog()
         task_status.started()
         async for number in signals:
             if number == signal.SIGHUP:
                 if not stopping:
-                    reloader.ask()
+                    reloader.request()
                 continue
             name = signal.Signals(number).name
             if stopping:
@@ -144,20 +144,20 @@ async def _heed_signals(
             instance.stop()
 
 
-def _end_in_any_case() -> None:
+def _start_exit_watchdog() -> None:
     """Start a watchdog thread that exits the process if shutdown takes too long after a stop
     signal.
 
     A hung file system can block a thread, or even the event loop, in a way that cancellation cannot
     interrupt.
     """
-    asked = _StopAsked()
+    asked = _ExitWatchdog()
     threading.Thread(target=asked.wait_and_end, name="dnslb end", daemon=True).start()
     for number in STOP_SIGNALS:
         asked.tell_before(number)
 
 
-class _StopAsked:
+class _ExitWatchdog:
     """Forces the process to exit `EXIT_S_MAX` seconds after a stop signal.
 
     The signal is passed to the watchdog thread through a pipe, because a signal handler must not
@@ -187,9 +187,9 @@ class _StopAsked:
         time.sleep(EXIT_S_MAX)
         with contextlib.suppress(TimeoutError):
             # Limit the time for the last log line, since the log's destination may be what hangs.
-            Attempt(_last_words).result(LAST_WORDS_S_MAX)
+            BackgroundCall(_log_forced_exit).result(LAST_WORDS_S_MAX)
         os._exit(1)
 
 
-def _last_words() -> None:
+def _log_forced_exit() -> None:
     log.error("shutdown did not finish within %g s; forcing exit", EXIT_S_MAX)

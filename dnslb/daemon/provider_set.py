@@ -10,8 +10,8 @@ import trio
 
 from dnslb.config.config import Config
 from dnslb.daemon import factory
-from dnslb.daemon.publish.name_mapping import SeparateZones
-from dnslb.daemon.publish.provider_bundle import Publication
+from dnslb.daemon.publish.name_mapping import DuplicateZoneFence
+from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.model.decision_settings import ProviderSettings
 from dnslb.net.clock import Clock
 from dnslb.ports import Fence, Verifier
@@ -31,11 +31,11 @@ class ProviderSet:
         self._opened: dict[str, Config] = {}
         self._looks = defaultdict[str, trio.Lock](trio.Lock)
         self._is_separate = defaultdict[str, dict[str, bool]](dict)
-        self._unclosed: list[Publication] = []
+        self._unclosed: list[ProviderBundle] = []
         # For each provider, an event that is set when a reload removes it. The caller must then
         # `close` it.
         self.left: dict[str, trio.Event] = {}
-        self.publications: dict[str, Publication] = {}
+        self.publications: dict[str, ProviderBundle] = {}
         self.verifiers: dict[str, Verifier] = {}
 
     def open(self, config: Config) -> list[str]:
@@ -43,8 +43,8 @@ class ProviderSet:
 
         Raises `DnslbError` if one fails, in which case none of them is opened.
         """
-        new = [one for one in config.by_provider if one.provider_name not in self._opened]
-        made = [factory.make_publication(one, self._clock, beside=self._beside) for one in new]
+        new = [one for one in config.provider_configs if one.provider_name not in self._opened]
+        made = [factory.make_provider_bundle(one, self._clock, beside=self._beside) for one in new]
         for one, publication in zip(new, made, strict=True):
             name = one.provider_name
             self._opened[name], self.publications[name] = one, publication
@@ -66,8 +66,8 @@ class ProviderSet:
         if publication.fence is not None:
             fence = guard(publication.fence)
             if name:
-                known = self._is_separate[self._opened[name].place]
-                fence = SeparateZones(fence, self._looks, is_shared, known)
+                known = self._is_separate[self._opened[name].destination_digest]
+                fence = DuplicateZoneFence(fence, self._looks, is_shared, known)
             self.publications[name] = replace(publication, fence=fence)
 
     def settings(self, config: Config) -> tuple[ProviderSettings, ...]:
@@ -77,26 +77,28 @@ class ProviderSet:
         from the new configuration.
         """
         found = []
-        for new in config.by_provider:
+        for new in config.provider_configs:
             opened = self._opened[new.provider_name]
             capabilities = self.publications[new.provider_name].provider.capabilities
-            running = opened.to_provider(capabilities)
-            found.append(replace(running, zones=new.zones, place=opened.place_after(new)))
+            running = opened.to_provider_settings(capabilities)
+            found.append(
+                replace(running, zones=new.zones, place=opened.destination_after_reload(new))
+            )
         return tuple(found)
 
     def reload(self, config: Config) -> None:
         """Apply the reloadable settings to each provider in ``config``, and remove all other
         providers.
         """
-        for name in self._opened.keys() - {one.provider_name for one in config.by_provider}:
+        for name in self._opened.keys() - {one.provider_name for one in config.provider_configs}:
             del self._opened[name]
             self.verifiers.pop(name, None)
             self._unclosed.append(self.publications.pop(name))
             self.left.pop(name).set()
-        for one in config.by_provider:
+        for one in config.provider_configs:
             self.publications[one.provider_name].reload(one)
 
-    async def close(self, publication: Publication) -> None:
+    async def close(self, publication: ProviderBundle) -> None:
         """Close a provider that a reload has removed."""
         with trio.move_on_after(CLOSE_S_MAX):
             await publication.aclose()
@@ -108,7 +110,7 @@ class ProviderSet:
             for publication in (*self.publications.values(), *self._unclosed):
                 nursery.start_soon(publication.aclose)
 
-    def in_force(self, running: Config) -> Config:
+    def effective_config(self, running: Config) -> Config:
         """Return the startup configuration ``running``, updated with the providers that are open
         now.
         """

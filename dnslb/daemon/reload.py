@@ -23,7 +23,7 @@ from dnslb.decide import phrases
 from dnslb.errors import DnslbError
 from dnslb.model.operator_commands import CommandReply
 from dnslb.model.status import Status
-from dnslb.net.sdnotify import Notifier
+from dnslb.net.sdnotify import SystemdNotifier
 
 _AFTER_RESTART = "this takes effect after a restart"
 
@@ -72,7 +72,7 @@ def change_of_providers(old: Config, new: Config) -> str | None:
     """
     if not (old.providers or new.providers):
         return None
-    before, after = ({p.provider_name: p.provider for p in c.by_provider} for c in (old, new))
+    before, after = ({p.provider_name: p.provider for p in c.provider_configs} for c in (old, new))
     is_other = any(after.get(name, kind) != kind for name, kind in before.items())
     if old.providers and new.providers and not is_other:
         return None
@@ -93,16 +93,16 @@ def _shown(value: object) -> str:
     return str(value)
 
 
-def described(instance: Instance) -> str:
+def supervisor_status(instance: Instance) -> str:
     """Return the instance's one-line status for its supervisor (``systemctl status``)."""
     if not instance.ready.is_set():
         return "starting"
     if instance.operations.stopping:
         return "stopping"
-    return sentence(instance.status.value)
+    return summarize_status(instance.status.value)
 
 
-def sentence(status: Status) -> str:
+def summarize_status(status: Status) -> str:
     """Summarize a status in one line: leadership, load balancer health and the worst alert."""
     writes = "may not write" if status.lease is None else "may write"
     lbs = status.loadbalancers.values()
@@ -138,7 +138,9 @@ class Reloader:
     ``load`` rereads the configuration.
     """
 
-    def __init__(self, instance: Instance, load: Callable[[], Config], notifier: Notifier) -> None:
+    def __init__(
+        self, instance: Instance, load: Callable[[], Config], notifier: SystemdNotifier
+    ) -> None:
         self._instance = instance
         self._load = load
         self._notifier = notifier
@@ -149,11 +151,11 @@ class Reloader:
         """Request a reload and wait for its result: either all errors, or a summary of what was
         applied.
         """
-        asked = self.ask()
+        asked = self.request()
         await asked.over.wait()
         return asked.reply
 
-    def ask(self) -> _Reload:
+    def request(self) -> _Reload:
         """Request a reload without waiting for it.
 
         If one is already running, another follows, because the files may have changed since it
@@ -174,10 +176,10 @@ class Reloader:
             # complete.
             started = self._instance.ready.is_set()
             if started:
-                await self._notifier.insist_reloading()
+                await self._notifier.reloading_with_retry()
             present.reply = await reload(self._instance, self._load)
             if started:
-                await self._notifier.insist_ready(described(self._instance))
+                await self._notifier.ready_with_retry(supervisor_status(self._instance))
             self._is_busy = False
             present.over.set()
 
@@ -187,26 +189,26 @@ async def reload(instance: Instance, load: Callable[[], Config]) -> CommandReply
 
     Settings that need a restart are detected by comparing with the configuration at process start.
     """
-    running = instance.providers.in_force(instance.config)
+    running = instance.providers.effective_config(instance.config)
     try:
         # Parse in a thread: thousands of endpoints would block the event loop for too long.
         config = await trio.to_thread.run_sync(load, abandon_on_cancel=True)
     except ConfigProblems as problems:
         _refuse(instance, problems)
         return CommandReply(False, tuple(map(str, problems.problems)))
-    _log_as(config, running)
+    _reconfigure_logging(config, running)
     why = change_of_providers(running, config)
     if why is not None:
         log.error("%s", why)
         sentence = f"reload rejected, the previous configuration is still active: {why}"
-        _tell_refused(instance, sentence, "restart this instance")
+        _report_rejected(instance, sentence, "restart this instance")
         return CommandReply(False, (sentence,))
     try:
         instance.reconfigure(config)
     except DnslbError as error:
         log.error("%s", error)  # noqa: TRY400 - a configuration error needs no traceback
         sentence = f"reload rejected, the previous configuration is still active: {error}"
-        _tell_refused(instance, sentence, "correct it, then reload again")
+        _report_rejected(instance, sentence, "correct it, then reload again")
         return CommandReply(False, (sentence,))
     instance.alerts.clear(CONFIG_REFUSED)
     instance.alerts.clear(RESTART)
@@ -236,17 +238,17 @@ def _refuse(instance: Instance, problems: ConfigProblems) -> None:
         f"{problems.problems[0]}"
     )
     step = "fix it (dnslb check --config FILE lists every error), then reload again"
-    _tell_refused(instance, sentence, step)
+    _report_rejected(instance, sentence, step)
 
 
-def _tell_refused(instance: Instance, sentence: str, next_step: str) -> None:
+def _report_rejected(instance: Instance, sentence: str, next_step: str) -> None:
     subject = str(instance.config.source or "the configuration")
     instance.counters.reloads_refused += 1
     instance.note(CONFIG_REFUSED, sentence)
     instance.alerts.put("warning", CONFIG_REFUSED, subject, sentence, next_step)
 
 
-def _log_as(config: Config, running: Config) -> None:
+def _reconfigure_logging(config: Config, running: Config) -> None:
     """Apply the new --debug setting, and mask both the old and the new secrets in the log."""
     set_up_logging(
         debug=config.debug,

@@ -10,57 +10,61 @@ from collections.abc import Container, Iterable, Sequence
 from itertools import chain, islice
 
 from dnslb.decide.alerts import readiness, wording
-from dnslb.decide.alerts.outages import DeathBook
+from dnslb.decide.alerts.outages import OutageGrouper
 from dnslb.decide.change_history import ChangeHistory
 from dnslb.decide.zones.failure_backoff import FailureStreak
-from dnslb.decide.zones.schedule import Schedule
-from dnslb.decide.zones.zone import Zone
+from dnslb.decide.zones.schedule import DueTimes
+from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.decision_settings import Settings
 from dnslb.model.instant import Now
-from dnslb.model.status import Attention, LoadBalancerView, urgency
+from dnslb.model.status import LoadBalancerView, StatusAlert, alert_sort_key
 
-_KIND_MAX = 100
+_ALERTS_PER_KIND_MAX = 100
 """The maximum number of alerts of one kind that are listed individually."""
 
 
-class AttentionList:
+class AlertList:
     """Collects the alerts of all load balancers, zones and held changes into one sorted list."""
 
     def __init__(self) -> None:
         # When each failing zone's alert escalates to critical.
-        self.zones_due = Schedule()
-        self._names = _RowBook()
-        self._visitors = _RowBook()
-        self._zones = _RowBook()
+        self.zones_due = DueTimes()
+        self._names = _AlertIndex()
+        self._visitors = _AlertIndex()
+        self._zones = _AlertIndex()
         self._failing: dict[str, dict[str, FailureStreak]] = {}
         """The failing zones of each provider, with the oldest failure first."""
-        self._deaths = DeathBook()
+        self._deaths = OutageGrouper()
         self._unready = readiness.ReadinessAlerts()
         self._questions_basis: object = None
-        self._questions: list[Attention] = []
+        self._questions: list[StatusAlert] = []
         self._outages_basis: object = None
-        self._with_outages: list[Attention] = []
+        self._with_outages: list[StatusAlert] = []
         self._since: dict[tuple[str, str], float] = {}
-        self._undated: list[Attention] = []
-        self._listed: tuple[Attention, ...] = ()
+        self._undated: list[StatusAlert] = []
+        self._listed: tuple[StatusAlert, ...] = ()
 
-    def put_name(self, name: str, view: LoadBalancerView | None, settings: Settings) -> None:
+    def update_load_balancer(
+        self, name: str, view: LoadBalancerView | None, settings: Settings
+    ) -> None:
         """Replace the alerts of a load balancer, or remove them if ``view`` is None."""
-        self._names.put(name, () if view is None else wording.of_loadbalancer(view, settings))
+        self._names.put(name, () if view is None else wording.load_balancer_alerts(view, settings))
         self._deaths.put(name, view)
 
-    def put_visitors(self, name: str, note: tuple[str, str] | None) -> None:
+    def update_check_detection(self, name: str, note: tuple[str, str] | None) -> None:
         """Set or clear the alert about the auto-detected check of a name.
 
         ``note`` is the alert's text and its next step, or None if there is no problem.
         """
-        self._visitors.put(name, () if note is None else (wording.of_visitors(name, *note),))
+        self._visitors.put(
+            name, () if note is None else (wording.check_detection_alert(name, *note),)
+        )
 
-    def put_zone(
+    def update_zone(
         self,
         name: str,
-        zone: Zone | None,
-        planned: Sequence[Attention],
+        zone: ZoneState | None,
+        planned: Sequence[StatusAlert],
         settings: Settings,
         now: Now,
     ) -> None:
@@ -69,32 +73,32 @@ class AttentionList:
         ``planned`` has the planner's alerts about names in the zone that it leaves unchanged.
         """
         provider = settings.provider_of(name)
-        trouble = None if zone is None else zone.trouble
+        trouble = None if zone is None else zone.current_failure
         for known, failing in self._failing.items():
             if trouble is None or known != provider.name:
                 failing.pop(name, None)
         if trouble is not None:
             self._failing.setdefault(provider.name, {})[name] = trouble
-        rows: list[Attention] = []
+        rows: list[StatusAlert] = []
         if zone is not None:
-            rows += wording.of_zone(zone, provider.name, now)
+            rows += wording.zone_failure_alerts(zone, provider.name, now)
             if rows and (left_s := wording.escalates_in_s(zone, now)) > 0:
                 self.zones_due.put(name, now.mono + left_s)
             if provider.unverified is None:
-                rows += wording.of_publication(zone, provider.kind)
+                rows += wording.propagation_alerts(zone, provider.kind)
             rows += planned
         rows += self._unready.alerts(name, zone, settings)
         self._zones.put(name, rows)
 
     def update(
         self,
-        others: Iterable[Attention],
+        others: Iterable[StatusAlert],
         history: ChangeHistory,
         settings: Settings,
         now: Now,
         *,
         waits_for_agents: bool,
-    ) -> tuple[Attention, ...]:
+    ) -> tuple[StatusAlert, ...]:
         """Return all active alerts, sorted by severity and then by age.
 
         ``others`` has the alerts that are not about names, zones or held changes. While
@@ -106,28 +110,28 @@ class AttentionList:
         names = [r for r in self._names.listed() if r.kind != "unknown" or r.subject not in noted]
         if waits_for_agents:
             names = [r._replace(severity="info") if r.kind == "unknown" else r for r in names]
-        others = [*others, *wording.of_failing(self._failing, now)]
+        others = [*others, *wording.provider_failure_alerts(self._failing, now)]
         if (disputed := self._names.count("disagreement")) > 1:
-            others.append(wording.of_disputes(disputed))
+            others.append(wording.disagreements_alert(disputed))
         if settings.providers:
-            others += self._of_questions(history, settings)
-        rows = [*names, *visitors, *self._zones.listed(), *_capped(others, self._since)]
+            others += self._held_change_alerts(history, settings)
+        rows = [*names, *visitors, *self._zones.listed(), *_limit_per_kind(others, self._since)]
         # Group alerts by outage only after a change: thousands of changes may be held for hours.
         basis = (self._deaths.revision, history.revision, settings.guard, rows)
         if basis != self._outages_basis:
             self._outages_basis = basis
-            self._with_outages = self._deaths.with_outages(rows, history.held, settings)
-        return self._dated(self._with_outages, now)
+            self._with_outages = self._deaths.add_outage_alerts(rows, history.held, settings)
+        return self._with_start_times(self._with_outages, now)
 
-    def _of_questions(self, history: ChangeHistory, settings: Settings) -> list[Attention]:
+    def _held_change_alerts(self, history: ChangeHistory, settings: Settings) -> list[StatusAlert]:
         """Return the alerts for held changes, cached until the history or settings change."""
         basis = (history.revision, settings)
         if basis != self._questions_basis:
             self._questions_basis = basis
-            self._questions = wording.of_questions(history.held.values(), settings)
+            self._questions = wording.held_change_alerts(history.held.values(), settings)
         return self._questions
 
-    def _dated(self, rows: list[Attention], now: Now) -> tuple[Attention, ...]:
+    def _with_start_times(self, rows: list[StatusAlert], now: Now) -> tuple[StatusAlert, ...]:
         """Return the alerts in order, each dated by when its kind and subject first appeared."""
         if rows == self._undated:
             return self._listed
@@ -138,11 +142,11 @@ class AttentionList:
             key = (row.kind, row.subject)
             since_wall = self._since.setdefault(key, before.get(key, now.wall))
             listed.append(row._replace(since_wall=since_wall))
-        self._listed = tuple(sorted(listed, key=urgency))
+        self._listed = tuple(sorted(listed, key=alert_sort_key))
         return self._listed
 
 
-class _RowBook:
+class _AlertIndex:
     """An index of the alerts of load balancers or zones, by kind and owner.
 
     It finds the alerts to list without scanning thousands of owners.
@@ -150,11 +154,11 @@ class _RowBook:
 
     def __init__(self) -> None:
         self._kinds: dict[str, tuple[str, ...]] = {}
-        self._rows: dict[str, dict[str, list[Attention]]] = {}
+        self._rows: dict[str, dict[str, list[StatusAlert]]] = {}
 
-    def put(self, owner: str, rows: Iterable[Attention]) -> None:
+    def put(self, owner: str, rows: Iterable[StatusAlert]) -> None:
         """Replace all alerts of the load balancer or zone ``owner``."""
-        found: dict[str, list[Attention]] = {}
+        found: dict[str, list[StatusAlert]] = {}
         for row in rows:
             found.setdefault(row.kind, []).append(row)
         for kind in self._kinds.pop(owner, ()):
@@ -169,31 +173,36 @@ class _RowBook:
         """Return how many load balancers or zones have an alert of this kind."""
         return len(self._rows.get(kind, ()))
 
-    def listed(self) -> list[Attention]:
-        """Return the alerts of up to `_KIND_MAX` owners per kind, and a count of the others."""
-        listed: list[Attention] = []
+    def listed(self) -> list[StatusAlert]:
+        """Return the alerts of up to `_ALERTS_PER_KIND_MAX` owners per kind, and a count of the
+        others.
+        """
+        listed: list[StatusAlert] = []
         for rows in self._rows.values():
-            listed += chain.from_iterable(islice(rows.values(), _KIND_MAX))
-            if len(rows) > _KIND_MAX:
+            listed += chain.from_iterable(islice(rows.values(), _ALERTS_PER_KIND_MAX))
+            if len(rows) > _ALERTS_PER_KIND_MAX:
                 last = next(reversed(rows.values()))[-1]
-                listed.append(wording.of_more(last, len(rows) - _KIND_MAX))
+                listed.append(wording.overflow_alert(last, len(rows) - _ALERTS_PER_KIND_MAX))
         return listed
 
 
-def _capped(rows: Iterable[Attention], shown: Container[tuple[str, str]]) -> list[Attention]:
-    """Return at most `_KIND_MAX` alerts of each kind, plus one alert that counts the rest.
+def _limit_per_kind(
+    rows: Iterable[StatusAlert], shown: Container[tuple[str, str]]
+) -> list[StatusAlert]:
+    """Return at most `_ALERTS_PER_KIND_MAX` alerts of each kind, plus one alert that counts the
+    rest.
 
     ``shown`` has the kind and subject of the alerts that were listed last time. They take priority,
     because an alert that leaves the list is logged as resolved.
     """
-    kinds: dict[str, list[Attention]] = {}
+    kinds: dict[str, list[StatusAlert]] = {}
     for row in rows:
         kinds.setdefault(row.kind, []).append(row)
-    listed: list[Attention] = []
+    listed: list[StatusAlert] = []
     for alike in kinds.values():
-        if len(alike) > _KIND_MAX:
+        if len(alike) > _ALERTS_PER_KIND_MAX:
             alike.sort(key=lambda row: (row.kind, row.subject) not in shown)
-        listed += alike[:_KIND_MAX]
-        if len(alike) > _KIND_MAX:
-            listed.append(wording.of_more(alike[-1], len(alike) - _KIND_MAX))
+        listed += alike[:_ALERTS_PER_KIND_MAX]
+        if len(alike) > _ALERTS_PER_KIND_MAX:
+            listed.append(wording.overflow_alert(alike[-1], len(alike) - _ALERTS_PER_KIND_MAX))
     return listed

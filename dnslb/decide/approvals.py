@@ -7,8 +7,8 @@ from dataclasses import replace
 from typing import Literal, NamedTuple
 
 from dnslb.decide import phrases
-from dnslb.decide.record_diff import Difference, why
-from dnslb.decide.withdrawal_guard import Episode, held_id, return_id
+from dnslb.decide.record_diff import RRsetDifference, explain_difference
+from dnslb.decide.withdrawal_guard import HoldEpisode, failback_id, held_change_id
 from dnslb.model.instant import Now
 from dnslb.model.loadbalancer import LoadBalancer, rtype_of
 from dnslb.model.names import plain_name
@@ -17,16 +17,16 @@ from dnslb.model.records import Cause, RRset, RRsetKey
 from dnslb.model.status import ChangeView
 from dnslb.model.wildcards import Wildcard
 
-QuestionKind = Literal[
+HeldChangeKind = Literal[
     "withdrawal", "first-contact", "wildcard", "drift", "configuration", "return"
 ]
-_CAUSES: Mapping[QuestionKind, Cause] = {"drift": "drift", "configuration": "configuration"}
+_CAUSES: Mapping[HeldChangeKind, Cause] = {"drift": "drift", "configuration": "configuration"}
 
 
-class Question(NamedTuple):
+class HeldChange(NamedTuple):
     """A DNS change that is held until an operator approves it."""
 
-    kind: QuestionKind
+    kind: HeldChangeKind
     change: ChangeView
     """The effect of approving only this change, and the reason for holding it.
 
@@ -56,8 +56,8 @@ class Question(NamedTuple):
         return replace(self.change, created_wall=created_wall, reason=reason, dropped=True)
 
 
-def _question(
-    kind: QuestionKind,
+def _build_held_change(
+    kind: HeldChangeKind,
     id_: str,
     zone: str,
     key: RRsetKey,
@@ -67,7 +67,7 @@ def _question(
     addresses: Iterable[str],
     sentence: str,
     since_wall: float = 0.0,
-) -> Question:
+) -> HeldChange:
     """Build a held change. If ``since_wall`` is 0, its age counts from when it is first listed."""
     change = ChangeView(
         id=id_,
@@ -81,13 +81,13 @@ def _question(
         state="held",
         created_wall=since_wall,
     )
-    return Question(kind, change, frozenset(addresses))
+    return HeldChange(kind, change, frozenset(addresses))
 
 
-def needs_approval(zone: str, d: Difference, kind: QuestionKind) -> Question:
+def held_for_ownership(zone: str, d: RRsetDifference, kind: HeldChangeKind) -> HeldChange:
     """Build the held change for an unmanaged or externally changed RRset."""
     shown = [*(f"- {v}" for v in d.before), *(f"+ {v}" for v in d.wanted), f"ttl {d.ttl}"]
-    before, wanted = phrases.listed(d.before), phrases.listed(d.wanted)
+    before, wanted = phrases.join_limited(d.before), phrases.join_limited(d.wanted)
     if d.existing is not None and d.before == d.wanted:
         # Only the TTL differs.
         before, wanted = f"TTL {d.existing.ttl}", f"TTL {d.ttl}"
@@ -100,13 +100,17 @@ def needs_approval(zone: str, d: Difference, kind: QuestionKind) -> Question:
             f"{d.key} ({before}) is an existing record that dnslb does not manage yet; {would}"
         )
     else:
-        edited = phrases.edited(d.before, d.wanted)
+        edited = phrases.describe_external_edit(d.before, d.wanted)
         sentence = f"{d.key} was changed outside dnslb{edited}; {would}"
-    id_ = held_id(kind, zone, d.key, shown, 0)
-    return _question(kind, id_, zone, d.key, d.before, d.wanted, d.ttl, d.withdrawn, sentence)
+    id_ = held_change_id(kind, zone, d.key, shown, 0)
+    return _build_held_change(
+        kind, id_, zone, d.key, d.before, d.wanted, d.ttl, d.withdrawn, sentence
+    )
 
 
-def shadows_wildcard(zone: str, different: Sequence[Difference], wildcard: Wildcard) -> Question:
+def held_for_wildcard(
+    zone: str, different: Sequence[RRsetDifference], wildcard: Wildcard
+) -> HeldChange:
     """Build the held change for a name's first A and AAAA records, which shadow ``wildcard``."""
     key, ttl = different[0].key, different[0].ttl
     name, wanted = plain_name(key.name), [value for d in different for value in d.wanted]
@@ -121,40 +125,44 @@ def shadows_wildcard(zone: str, different: Sequence[Difference], wildcard: Wildc
         )
     sentence = (
         f"{key.name} resolves through the wildcard {wildcard.owner} "
-        f"({', '.join(wildcard.rtypes)}); publishing {phrases.listed(wanted)} there {effect}"
+        f"({', '.join(wildcard.rtypes)}); publishing {phrases.join_limited(wanted)} there {effect}"
     )
     shown = [wildcard.owner, *wildcard.rtypes, *(f"+ {value}" for value in wanted)]
-    id_ = held_id("wildcard", zone, RRsetKey(key.name, ""), shown, 0)
-    return _question("wildcard", id_, zone, key, (), wanted, ttl, (), sentence)
+    id_ = held_change_id("wildcard", zone, RRsetKey(key.name, ""), shown, 0)
+    return _build_held_change("wildcard", id_, zone, key, (), wanted, ttl, (), sentence)
 
 
-def beyond_budget(
-    zone: str, d: Difference, kept: frozenset[str], episode: Episode, now: Now
-) -> Question:
+def held_for_withdrawal_limit(
+    zone: str, d: RRsetDifference, kept: frozenset[str], episode: HoldEpisode, now: Now
+) -> HeldChange:
     """Build the held change for the addresses in ``kept``, which exceed the withdrawal limit."""
-    id_ = held_id("withdrawal", zone, d.key, kept, episode.number)
+    id_ = held_change_id("withdrawal", zone, d.key, kept, episode.number)
     sentence = (
-        f"withdrawing {phrases.listed(sorted(kept))} from {d.key} exceeds the withdrawal limit "
-        f"and needs approval; {why(d)}"
+        f"withdrawing {phrases.join_limited(sorted(kept))} from {d.key} exceeds the withdrawal "
+        f"limit and needs approval; {explain_difference(d)}"
     )
     before, after = kept.union(d.wanted), set(d.wanted) - kept
     since_wall = now.wall - (now.mono - episode.since_mono)
-    return _question(
+    return _build_held_change(
         "withdrawal", id_, zone, d.key, before, after, d.ttl, kept, sentence, since_wall
     )
 
 
-def returned(zone: str, lb: LoadBalancer, address: str, existing: RRset | None) -> Question:
+def held_for_failback(
+    zone: str, lb: LoadBalancer, address: str, existing: RRset | None
+) -> HeldChange:
     """Build the held change for a recovered address that awaits manual failback."""
-    id_, key = return_id(lb.name, address), RRsetKey(lb.name, rtype_of(address))
+    id_, key = failback_id(lb.name, address), RRsetKey(lb.name, rtype_of(address))
     before = existing.values if existing else ()
-    sentence = f"{lb.name}: {phrases.awaiting_approval([address])}"
-    return _question(
+    sentence = f"{lb.name}: {phrases.describe_pending_failback([address])}"
+    return _build_held_change(
         "return", id_, zone, key, before, {*before, address}, lb.policy.ttl, (address,), sentence
     )
 
 
-def by_configuration(zone: str, parts: Sequence[tuple[Difference, Difference]]) -> Question:
+def held_for_configuration(
+    zone: str, parts: Sequence[tuple[RRsetDifference, RRsetDifference]]
+) -> HeldChange:
     """Build the held change for what only this leader's configuration would change at a name.
 
     It covers both address families. ``parts`` has a pair for each RRset: the part of the difference
@@ -165,8 +173,8 @@ def by_configuration(zone: str, parts: Sequence[tuple[Difference, Difference]]) 
     key, ttl = parts[0][1].key, parts[0][1].ttl
     gone, new = sorted(flowing - wanted), sorted(wanted - flowing)
     shown = [*(f"- {value}" for value in gone), *(f"+ {value}" for value in new)]
-    would = [f"withdraw {phrases.listed(gone)}"] * bool(gone) + [
-        f"add {phrases.listed(new)}"
+    would = [f"withdraw {phrases.join_limited(gone)}"] * bool(gone) + [
+        f"add {phrases.join_limited(new)}"
     ] * bool(new)
     if any(part.ttl != whole.ttl for part, whole in parts):
         shown.append(f"ttl {ttl}")
@@ -175,11 +183,13 @@ def by_configuration(zone: str, parts: Sequence[tuple[Difference, Difference]]) 
         f"this leader's configuration would {', '.join(would)} at {key.name}, but it differs "
         "from the active one and not all voters have it"
     )
-    id_ = held_id("configuration", zone, RRsetKey(key.name, ""), shown, 0)
-    return _question("configuration", id_, zone, key, flowing, wanted, ttl, (*gone, *new), sentence)
+    id_ = held_change_id("configuration", zone, RRsetKey(key.name, ""), shown, 0)
+    return _build_held_change(
+        "configuration", id_, zone, key, flowing, wanted, ttl, (*gone, *new), sentence
+    )
 
 
-def with_drops(questions: Iterable[Question], operator: OperatorState) -> list[Question]:
+def mark_rejected(questions: Iterable[HeldChange], operator: OperatorState) -> list[HeldChange]:
     """Return the held changes, with ``dropped_by`` set on those that an operator rejected."""
     dropped = operator.dropped
     return [

@@ -14,11 +14,18 @@ from typing import Literal, NamedTuple
 
 from dnslb.decide import phrases
 from dnslb.decide.damping import FlapDamper
-from dnslb.decide.desired import Candidate, Desired, Past, decide, families_lost, with_spares
-from dnslb.decide.sites import counts_of
+from dnslb.decide.desired import (
+    AddressCandidate,
+    AddressHistory,
+    DesiredAddresses,
+    choose_addresses,
+    families_lost,
+    promote_spares,
+)
+from dnslb.decide.sites import count_by_site
 from dnslb.decide.votes import VoteCount
-from dnslb.decide.withdrawal_guard import RETURN_S, Outages, is_approved, return_id
-from dnslb.model.auto_checks import asked_page
+from dnslb.decide.withdrawal_guard import RETURN_S, OutageTracker, failback_id, is_approved
+from dnslb.model.auto_checks import client_url
 from dnslb.model.health import DOWN, UNKNOWN, UP, VOTE_WORDS, VerdictState
 from dnslb.model.instant import Now
 from dnslb.model.loadbalancer import (
@@ -32,19 +39,19 @@ from dnslb.model.operator_commands import (
     OperatorState,
     Override,
     Pause,
-    scopes_over,
+    covering_scopes,
 )
 from dnslb.model.sites import to_subject
 from dnslb.model.status import (
-    Death,
     Decision,
+    DownAddress,
     EndpointView,
     LoadBalancerState,
     LoadBalancerView,
 )
 
 
-def _combined(states: Sequence[VerdictState]) -> VerdictState:
+def _worst_state(states: Sequence[VerdictState]) -> VerdictState:
     """Combine the health states of the endpoints that share an address and a priority.
 
     The worst state wins: down, then unknown, then up.
@@ -54,7 +61,7 @@ def _combined(states: Sequence[VerdictState]) -> VerdictState:
     return "unknown" if "unknown" in states or not states else "up"
 
 
-Word = Literal["force-up", "force-down", "drain"]
+EffectiveOverride = Literal["force-up", "force-down", "drain"]
 """The kind of override that is in effect for an address.
 
 The order of precedence is pause (nothing is written), force, drain, and then the agents' votes
@@ -62,7 +69,7 @@ The order of precedence is pause (nothing is written), force, drain, and then th
 """
 
 
-def override_of(operator: OperatorState, lb: str, endpoint: Endpoint) -> Override | None:
+def find_override(operator: OperatorState, lb: str, endpoint: Endpoint) -> Override | None:
     """Return the override that applies to an endpoint, or None.
 
     An override of the endpoint itself takes precedence over one of its site. Overrides of endpoints
@@ -76,7 +83,7 @@ def override_of(operator: OperatorState, lb: str, endpoint: Endpoint) -> Overrid
     return overrides.get((lb, site)) or overrides.get((ANY_SCOPE, site))
 
 
-def _word_on(overrides: Sequence[Override | None]) -> Word | None:
+def _combined_override_kind(overrides: Sequence[Override | None]) -> EffectiveOverride | None:
     """Combine the overrides (or None) of all endpoints of an address into one override kind.
 
     One endpoint that is forced down takes the whole address down. An address is forced up only when
@@ -90,12 +97,12 @@ def _word_on(overrides: Sequence[Override | None]) -> Word | None:
     return "drain" if "drain" in kinds else None
 
 
-def pause_on(
+def find_pause(
     pauses: Mapping[str, Pause], zone: str | None, lb: str | None, provider: str
 ) -> Pause | None:
     """Return the pause with the widest scope that covers this zone and load balancer, or None."""
     if pauses:
-        for scope in scopes_over(provider, zone, lb):
+        for scope in covering_scopes(provider, zone, lb):
             if scope in pauses:
                 return pauses[scope]
     return None
@@ -107,7 +114,7 @@ _NEW_S_MAX = 600.0
 """An address removed within this many seconds of adding a new one counts as replaced by it."""
 _AWAITED_S_MAX = 60.0
 """An alert fires if a replacement address has no health state after this many seconds."""
-_URGENT = (DOWN, UNKNOWN, UP)
+_STATES_WORST_FIRST = (DOWN, UNKNOWN, UP)
 _NONE: frozenset[str] = frozenset()
 """A shared empty set, since each new one takes 216 bytes."""
 _NO_ROLES: Mapping[int, tuple[int, ...]] = {}
@@ -134,21 +141,21 @@ class _Address(NamedTuple):
     With several priorities, a primary database can also be the standby for its replicas.
     """
 
-    def place(self, states: Sequence[VerdictState]) -> tuple[int, VerdictState]:
+    def best_available_priority(self, states: Sequence[VerdictState]) -> tuple[int, VerdictState]:
         """Return the best priority at which the address is not down, and its state there.
 
         ``states`` has the states of its endpoints. A priority of unknown state is not skipped,
         because unknown is not down.
         """
         if not self.roles:
-            return self.priority, _combined(states)
+            return self.priority, _worst_state(states)
         for priority, places in self.roles.items():
-            if (state := _combined([states[i] for i in places])) != "down":
+            if (state := _worst_state([states[i] for i in places])) != "down":
                 return priority, state
         return self.priority, "down"
 
 
-def _roles(priorities: Sequence[int]) -> Mapping[int, tuple[int, ...]]:
+def _group_by_priority(priorities: Sequence[int]) -> Mapping[int, tuple[int, ...]]:
     """Group the endpoints of an address by priority, as `_Address.roles` describes."""
     different = sorted(set(priorities))
     if len(different) == 1:
@@ -159,7 +166,7 @@ def _roles(priorities: Sequence[int]) -> Mapping[int, tuple[int, ...]]:
     }
 
 
-def _rows(lb: LoadBalancer) -> Sequence[tuple[int, ...]]:
+def _displayed_endpoints(lb: LoadBalancer) -> Sequence[tuple[int, ...]]:
     """Group endpoint positions into the endpoints that the status shows.
 
     All auto-detected checks of one address are shown as a single endpoint.
@@ -174,7 +181,7 @@ def _rows(lb: LoadBalancer) -> Sequence[tuple[int, ...]]:
     return [tuple(positions) for positions in rows.values()]
 
 
-class _Shown(NamedTuple):
+class _AddressStatus(NamedTuple):
     """The status fields that all endpoints of one address share."""
 
     counts_as: CountsAs
@@ -189,7 +196,7 @@ class _Shown(NamedTuple):
     """The address's priority if it is healthy but a better priority is preferred; else None."""
 
 
-_to_shown = lru_cache(maxsize=64)(_Shown)
+_cached_address_status = lru_cache(maxsize=64)(_AddressStatus)
 
 
 class Balancer:
@@ -200,7 +207,7 @@ class Balancer:
 
     1. Combine the majority votes of each address's endpoints into one state.
     2. Delay changes of that state with the address's `FlapDamper`.
-    3. Apply overrides and manual failback, which gives one `Candidate` per address.
+    3. Apply overrides and manual failback, which gives one `AddressCandidate` per address.
     4. Choose ``desired`` from the candidates (`desired.py`), and build ``view`` for the status.
 
     A balancer never writes DNS; the planner compares ``desired`` with the zone. Dampers and health
@@ -227,7 +234,7 @@ class Balancer:
         # Whether the provider raised the TTL to its own minimum.
         self.ttl_is_minimum = False
         self.dampers: dict[str, FlapDamper] = {a: FlapDamper() for a in lb.addresses}
-        self.desired = Desired((), "unknown", "not evaluated yet")
+        self.desired = DesiredAddresses((), "unknown", "not evaluated yet")
         # Whether `evaluate` has run at least once.
         self.decided = False
         # When to evaluate again even if nothing else changes.
@@ -265,16 +272,16 @@ class Balancer:
         self._since_wall: list[float] = []
         self._known_since: dict[Endpoint, float] = {}
         self._states = bytes(len(lb.endpoints))
-        self._place(indexes)
+        self._index_addresses(indexes)
 
-    def _place(self, indexes: tuple[int, ...]) -> None:
+    def _index_addresses(self, indexes: tuple[int, ...]) -> None:
         """Index the endpoints by address; ``indexes`` locates them in the monitor list."""
         endpoints = self.lb.endpoints
         self.indexes = indexes
         speakers: dict[str, list[int]] = {}
         for position, endpoint in enumerate(endpoints):
             speakers.setdefault(endpoint.address, []).append(position)
-        self._rows = _rows(self.lb)
+        self._rows = _displayed_endpoints(self.lb)
         counts = Counter([endpoints[row[0]].address for row in self._rows])
         self._addresses = [
             _Address(
@@ -284,14 +291,14 @@ class Balancer:
                 counts[address],
                 min([endpoints[p].priority for p in positions]),
                 self.dampers[address],
-                _roles([endpoints[p].priority for p in positions]),
+                _group_by_priority([endpoints[p].priority for p in positions]),
             )
             for address, positions in speakers.items()
         ]
         self._is_mixed = len({rtype_of(address) for address in self.lb.addresses}) > 1
 
     @property
-    def is_at_rest(self) -> bool:
+    def is_idle(self) -> bool:
         """Whether the load balancer is healthy and has no pending timer or flap history."""
         is_healthy = self.view is not None and self.view.state == "healthy"
         return is_healthy and self.due_mono is None and not self.flaps
@@ -303,7 +310,7 @@ class Balancer:
         """
         if self.frozen is None and (lb is self.lb or lb == self.lb):
             if has_moved := indexes != self.indexes:
-                self._place(indexes)
+                self._index_addresses(indexes)
             return has_moved
         if self._since_wall:
             self._known_since = dict(zip(self.lb.endpoints, self._since_wall, strict=True))
@@ -312,18 +319,18 @@ class Balancer:
         self.lb = lb
         self.dampers = {a: self.dampers.get(a, FlapDamper()) for a in lb.addresses}
         self.frozen = lb.fault or None
-        self._place(indexes)
+        self._index_addresses(indexes)
         self._states = bytes([states.get(endpoint, UNKNOWN) for endpoint in lb.endpoints])
         self._since_wall = []
         return True
 
-    def stand_still(self, seconds: float, now: Now) -> None:
+    def discount_stall(self, seconds: float, now: Now) -> None:
         """Exclude an event loop stall from the time that addresses have been down."""
         for damper in self.dampers.values():
-            damper.stand_still(seconds, now)
+            damper.discount_stall(seconds, now)
 
     @property
-    def dead(self) -> frozenset[str]:
+    def unhealthy_addresses(self) -> frozenset[str]:
         """The addresses that are unhealthy by the agents' votes, and not because of an override."""
         return frozenset(self.dampers) - self.living - self.unsure - self.operator_out
 
@@ -333,7 +340,9 @@ class Balancer:
         Removed addresses that were already unhealthy need not stay until the new ones are healthy.
         """
         gone = self.dampers.keys() - addresses
-        self._left_dead = (self._left_dead | (gone & (self.dead | self.operator_out))) - addresses
+        self._left_dead = (
+            self._left_dead | (gone & (self.unhealthy_addresses | self.operator_out))
+        ) - addresses
         until_mono = math.inf if self._new_until_mono is None else self._new_until_mono
         still = self._new if self._evaluated_mono < until_mono else frozenset(self.desired.awaited)
         if added := addresses - self.dampers.keys():
@@ -346,7 +355,7 @@ class Balancer:
         operator: OperatorState,
         published: tuple[str, ...] | None,
         ours: Collection[str],
-        outages: Outages,
+        outages: OutageTracker,
         now: Now,
     ) -> None:
         """Recompute the desired addresses and the status view.
@@ -354,19 +363,19 @@ class Balancer:
         ``published`` has the addresses in DNS, or is None if they have never been read. ``ours``
         has the addresses that dnslb last wrote or adopted.
         """
-        self._note_turns(votes, now)
+        self._record_health_changes(votes, now)
         overrides: Sequence[Override | None] = ()
         if operator.overrides:
-            overrides = [override_of(operator, self.lb.name, e) for e in self.lb.endpoints]
+            overrides = [find_override(operator, self.lb.name, e) for e in self.lb.endpoints]
         standing = frozenset(published or ())
         self.due_mono, self.is_dying = None, False
-        out = frozenset(self._kept_out(operator, outages, now)) - standing
+        out = frozenset(self._needing_manual_failback(operator, outages, now)) - standing
         candidates = [
-            self._candidate(a, votes, overrides, standing, out, now) for a in self._addresses
+            self._build_candidate(a, votes, overrides, standing, out, now) for a in self._addresses
         ]
         if out:
-            candidates = self._with_standby(candidates, outages)
-        candidates = with_spares(candidates)
+            candidates = self._readmit_standbys(candidates, outages)
+        candidates = promote_spares(candidates)
         if out or self.awaiting:
             waiting = [c.address for c in candidates if c.drained and c.spare == "return"]
             self.awaiting = frozenset(waiting)
@@ -375,17 +384,17 @@ class Balancer:
         self.unsure = frozenset([c.address for c in candidates if c.unsure]) or _NONE
         self.operator_out = frozenset([c.address for c in candidates if c.is_taken_out]) or _NONE
         if self._orders or self._ended or any(overrides):
-            self._note_orders(overrides, standing)
-        past = self._past(candidates, published, ours, outages, now)
-        desired = decide(self.lb.policy, candidates, published, past)
+            self._record_overrides(overrides, standing)
+        past = self._update_history(candidates, published, ours, outages, now)
+        desired = choose_addresses(self.lb.policy, candidates, published, past)
         if self.awaiting:
-            text = phrases.awaiting_approval(sorted(self.awaiting))
+            text = phrases.describe_pending_failback(sorted(self.awaiting))
             desired = desired._replace(sentence=f"{desired.sentence}; {text}")
-        self._remember(desired, now)
-        self._note_awaited(now)
+        self._record_decision(desired, now)
+        self._time_replacement_wait(now)
         self.view = self._to_view(candidates, votes, overrides, published, now)
 
-    def _candidate(
+    def _build_candidate(
         self,
         one: _Address,
         votes: VoteCount,
@@ -393,39 +402,43 @@ class Balancer:
         standing: frozenset[str],
         out: frozenset[str],
         now: Now,
-    ) -> Candidate:
+    ) -> AddressCandidate:
         """Advance an address's flap damper, apply its overrides, and return the result.
 
         ``standing`` has the addresses in DNS, and ``out`` those that need manual failback.
         """
         damper = one.damper
-        word: Word | None = None
+        word: EffectiveOverride | None = None
         spare: Literal["", "site", "return"] = ""
         if overrides:
             said = [overrides[p] for p in one.positions]
-            word = _word_on(said)
+            word = _combined_override_kind(said)
             if word == "drain" and all(o is None or o.site is not None for o in said):
                 spare = "site"
             pairs = zip(said, one.indexes, strict=True)
-            priority, state = one.place([_vouched(o, votes.states[i]) for o, i in pairs])
+            priority, state = one.best_available_priority(
+                [_state_with_force_up(o, votes.states[i]) for o, i in pairs]
+            )
         elif len(one.indexes) == 1:
             priority, state = one.priority, VOTE_WORDS[votes.states[one.indexes[0]]]
         else:
-            priority, state = one.place([VOTE_WORDS[votes.states[i]] for i in one.indexes])
+            priority, state = one.best_available_priority(
+                [VOTE_WORDS[votes.states[i]] for i in one.indexes]
+            )
         if state == "down" and one.address in self.lb.visits.unseen:
             state = "unknown"
         if state != damper.state:
-            damper.turn(state, now, is_ordered=word is not None)
+            damper.set_state(state, now, is_ordered=word is not None)
         damper.is_ordered = word is not None
         published = one.address in standing
         due = damper.settle(self.lb.policy, published, now)
         self.is_dying |= due is not None and state == "down"
         if due is not None and (self.due_mono is None or due < self.due_mono):
             self.due_mono = due
-        settled = damper.standing
+        settled = damper.damped_state
         if word is None and settled == "living" and one.address in out:
             word, spare = "drain", "return"
-        return Candidate(
+        return AddressCandidate(
             one.address,
             priority,
             settled == "living" if word is None else word == "force-up",
@@ -437,74 +450,82 @@ class Balancer:
             spare if settled == "living" else "",
         )
 
-    def _kept_out(self, operator: OperatorState, outages: Outages, now: Now) -> Collection[str]:
+    def _needing_manual_failback(
+        self, operator: OperatorState, outages: OutageTracker, now: Now
+    ) -> Collection[str]:
         """Return the withdrawn addresses that still need approval to be published again.
 
         This applies only with `failback = "manual"` (`safety.md` 4.12).
         """
         name = self.lb.name
-        if not (kept_out := outages.kept_out_of(name)):
+        if not (kept_out := outages.awaiting_failback(name)):
             return ()
         if self.lb.policy.failback != "manual":
-            outages.let_in(name, tuple(kept_out))
+            outages.allow_failback(name, tuple(kept_out))
         elif not self.lb.sources or len(kept_out) > ADDRESSES_MAX:
             # Keep discovered addresses: a source such as Consul may omit one while it is down.
-            outages.let_in(name, [address for address in kept_out if address not in self.dampers])
+            outages.allow_failback(
+                name, [address for address in kept_out if address not in self.dampers]
+            )
         return [
             address
-            for address in outages.kept_out_of(name)
-            if not is_approved(operator, return_id(name, address), now)
+            for address in outages.awaiting_failback(name)
+            if not is_approved(operator, failback_id(name, address), now)
         ]
 
-    def _with_standby(self, candidates: list[Candidate], outages: Outages) -> list[Candidate]:
+    def _readmit_standbys(
+        self, candidates: list[AddressCandidate], outages: OutageTracker
+    ) -> list[AddressCandidate]:
         """Let recovered standby addresses return without approval.
 
         While a better priority is active, their return changes nothing in DNS.
         """
         active = min((c.priority for c in candidates if c.lives), default=math.inf)
         standby = {c.address for c in candidates if c.spare == "return" and c.priority > active}
-        outages.let_in(self.lb.name, standby)
+        outages.allow_failback(self.lb.name, standby)
         return [
             c._replace(lives=True, drained=False, spare="") if c.address in standby else c
             for c in candidates
         ]
 
-    def _past(
+    def _update_history(
         self,
-        candidates: Sequence[Candidate],
+        candidates: Sequence[AddressCandidate],
         published: tuple[str, ...] | None,
         ours: Collection[str],
-        outages: Outages,
+        outages: OutageTracker,
         now: Now,
-    ) -> Past:
+    ) -> AddressHistory:
         """Update the outage tracking, and return the history that affects the desired addresses."""
         self._evaluated_mono = now.mono
         if self._new_until_mono is None:
             self._new_until_mono = now.mono + _NEW_S_MAX
         name = self.lb.name
-        outages.note_living(name, self.living)
+        outages.record_recovered(name, self.living)
         lost: dict[str, float] = {}
         if self.living:
-            self._follow_return(published, outages, now)
+            self._track_outage_recovery(published, outages, now)
         elif candidates and all(c.drained or not c.unsure for c in candidates):
             self._returning_until_mono = None
-            down_since = outages.begin(name, now.mono)
-            if (losses := outages.of(name)) is not None:
+            down_since = outages.begin_total_outage(name, now.mono)
+            if (losses := outages.failures_of(name)) is not None:
                 lost = {a: max(0.0, down_since - at) for a, at in losses.addresses.items()}
         standing = published or ()
         missing = {s.place: min(one.priority for one in s.patterns) for s in self.lb.missing}
         removed = [a for a in standing if a not in self.dampers and a not in self._left_dead]
         if not removed:
-            return Past(lost, self._returning, missing=missing)
+            return AddressHistory(lost, self._returning, missing=missing)
         removed = [a for a in removed if a in ours and a not in self.lb.policy.fallback]
         new = [a for a in self._new if self.dampers[a].settled is None]
-        return Past(lost, self._returning, tuple(removed), new, missing)
+        return AddressHistory(lost, self._returning, tuple(removed), new, missing)
 
-    def _follow_return(self, published: tuple[str, ...] | None, outages: Outages, now: Now) -> None:
+    def _track_outage_recovery(
+        self, published: tuple[str, ...] | None, outages: OutageTracker, now: Now
+    ) -> None:
         """Track recovery from a total outage, from the first healthy address to the end of the
         grace period for the others.
         """
-        losses = outages.of(self.lb.name)
+        losses = outages.failures_of(self.lb.name)
         if losses is None or losses.down_since is None:
             self._returning, self._returning_until_mono = _NONE, None
             return
@@ -513,12 +534,14 @@ class Balancer:
             self._returning_until_mono = now.mono + self.lb.policy.up_after_s + RETURN_S
         is_over = 0 < self.lb.policy.enough <= len(self.living)
         if is_over or now.mono >= self._returning_until_mono:
-            outages.end(self.lb.name)
+            outages.end_total_outage(self.lb.name)
             self._returning, self._returning_until_mono = _NONE, None
         elif self.due_mono is None or self._returning_until_mono < self.due_mono:
             self.due_mono = self._returning_until_mono
 
-    def _note_orders(self, overrides: Sequence[Override | None], standing: frozenset[str]) -> None:
+    def _record_overrides(
+        self, overrides: Sequence[Override | None], standing: frozenset[str]
+    ) -> None:
         """Record the override of each address, for explaining changes.
 
         An override that has ended is kept until its effect on DNS is undone, or until the agents'
@@ -529,7 +552,7 @@ class Balancer:
         self._ended = {}
         for one in self._addresses:
             said = [overrides[p] for p in one.positions] if overrides else []
-            word = _word_on(said)
+            word = _combined_override_kind(said)
             if word is not None:
                 self._orders[one.address] = next(o for o in said if o and o.kind == word)
             elif order := ended.get(one.address):
@@ -537,17 +560,21 @@ class Balancer:
                 if forced_up == published and (one.damper.state == "up") != forced_up:
                     self._ended[one.address] = order
 
-    def order_on(self, address: str, *, adds: bool) -> str | None:
+    def describe_causing_override(self, address: str, *, adds: bool) -> str | None:
         """Describe the override that added or withdrew an address, or return None."""
         if order := self._orders.get(address):
-            redundant = adds and self.dampers[address].standing == "living"
+            redundant = adds and self.dampers[address].damped_state == "living"
             told = (order.kind == "force-up") == adds and not redundant
-            return phrases.ordered(order) if told else None
+            return phrases.describe_override_briefly(order) if told else None
         order = self._ended.get(address)
         told = order is not None and (order.kind == "force-up") != adds
-        return phrases.ordered(order, ended=True) if order is not None and told else None
+        return (
+            phrases.describe_override_briefly(order, ended=True)
+            if order is not None and told
+            else None
+        )
 
-    def _note_turns(self, votes: VoteCount, now: Now) -> None:
+    def _record_health_changes(self, votes: VoteCount, now: Now) -> None:
         """Record which endpoints changed their health state, for the event log."""
         self.turned = []
         if not self._since_wall:
@@ -564,11 +591,11 @@ class Balancer:
                 index = self.indexes[position]
                 if state == DOWN and self.lb.endpoints[position].address in self.lb.visits.unseen:
                     continue
-                sentence = phrases.verdict(votes.verdict(index), index, votes.details)
+                sentence = phrases.describe_votes(votes.verdict(index), index, votes.details)
                 self.turned.append((self.lb.endpoints[position], sentence))
         self._states, self._since_wall = states, since
 
-    def _note_awaited(self, now: Now) -> None:
+    def _time_replacement_wait(self, now: Now) -> None:
         """Time how long removed addresses have waited for their replacements' health state."""
         if not self.desired.awaited:
             self._awaited_mono = None
@@ -579,7 +606,7 @@ class Balancer:
         if now.mono < due_mono and (self.due_mono is None or due_mono < self.due_mono):
             self.due_mono = due_mono
 
-    def _remember(self, desired: Desired, now: Now) -> None:
+    def _record_decision(self, desired: DesiredAddresses, now: Now) -> None:
         """Store the desired addresses, and add them to the decision history if they changed."""
         same = desired.addresses == self.desired.addresses and desired.rule == self.desired.rule
         if not (self.decided and same):
@@ -591,7 +618,7 @@ class Balancer:
         """Freeze the load balancer after an error, keeping what is published until a reload."""
         self.frozen = sentence
         self.due_mono, self.is_dying = None, False
-        self.desired = Desired(published or (), "frozen", sentence)
+        self.desired = DesiredAddresses(published or (), "frozen", sentence)
         self.view = LoadBalancerView(
             name=self.lb.name,
             zone=self.zone,
@@ -606,13 +633,13 @@ class Balancer:
             frozen=sentence,
             history=self._history,
             ttl=self.ttl or self.lb.policy.ttl,
-            min_published=self.lb.least,
+            min_published=self.lb.min_published_count,
             draw=tuple,
         )
 
     def _to_view(
         self,
-        candidates: list[Candidate],
+        candidates: list[AddressCandidate],
         votes: VoteCount,
         overrides: Sequence[Override | None],
         published: tuple[str, ...] | None,
@@ -629,7 +656,7 @@ class Balancer:
                 living += address.endpoints
             elif not (candidate.unsure or candidate.is_taken_out):
                 deaths.append(
-                    Death(
+                    DownAddress(
                         address.address,
                         self.lb.sites.get(address.address, ""),
                         address.endpoints,
@@ -637,7 +664,7 @@ class Balancer:
                         candidate.published,
                     )
                 )
-        state, sentence = _overall(expected), self.desired.sentence
+        state, sentence = _overall_state(expected), self.desired.sentence
         if self.unserved:
             state = "down" if state == "down" else "unknown"
             sentence = f"{self.unserved}; {sentence}"
@@ -647,7 +674,7 @@ class Balancer:
             state=state,
             living=living,
             total=len(self._rows),
-            disputed=self._disputed(votes),
+            disputed=self._disputed_endpoints(votes),
             desired=self.desired.addresses,
             published=published,
             rule=self.desired.rule,
@@ -655,17 +682,17 @@ class Balancer:
             frozen=None,
             history=self._history,
             ttl=self.ttl or self.lb.policy.ttl,
-            min_published=self.lb.least,
+            min_published=self.lb.min_published_count,
             draw=self._endpoint_views(candidates, votes, overrides, now),
             families_lost=families_lost(expected, self.desired.addresses, published)
             if self._is_mixed
             else (),
-            awaited=self.desired.awaited if self._is_overdue(now) else (),
+            awaited=self.desired.awaited if self._is_replacement_overdue(now) else (),
             unserved=bool(self.unserved),
             ttl_is_minimum=self.ttl_is_minimum,
             sources=tuple(source.place for source in self.lb.sources),
             dead=sum([death.endpoints for death in deaths]),
-            sites=counts_of(self.lb.sites, expected),
+            sites=count_by_site(self.lb.sites, expected),
             deaths=tuple(deaths),
             down_since=self._down_since() if DOWN in self._states else {},
         )
@@ -677,7 +704,8 @@ class Balancer:
             one.address
             for one in self._addresses
             if one.roles
-            and one.place([VOTE_WORDS[self._states[p]] for p in one.positions])[1] != "down"
+            and one.best_available_priority([VOTE_WORDS[self._states[p]] for p in one.positions])[1]
+            != "down"
         }
         serving |= self.lb.visits.unseen
         for endpoint, state, since in zip(
@@ -687,11 +715,11 @@ class Balancer:
                 found[endpoint.address] = min(since, found.get(endpoint.address, since))
         return found
 
-    def _is_overdue(self, now: Now) -> bool:
+    def _is_replacement_overdue(self, now: Now) -> bool:
         since_mono = self._awaited_mono
         return since_mono is not None and now.mono >= since_mono + _AWAITED_S_MAX
 
-    def _disputed(self, votes: VoteCount) -> tuple[str, ...]:
+    def _disputed_endpoints(self, votes: VoteCount) -> tuple[str, ...]:
         """Return the labels of the endpoints with both up and down votes but no majority."""
         if UNKNOWN not in self._states:
             return ()
@@ -703,7 +731,7 @@ class Balancer:
 
     def _endpoint_views(
         self,
-        candidates: list[Candidate],
+        candidates: list[AddressCandidate],
         votes: VoteCount,
         overrides: Sequence[Override | None],
         now: Now,
@@ -714,7 +742,7 @@ class Balancer:
         rows = self._rows
         desired = frozenset(self.desired.addresses)
         shown = {
-            c.address: self._shown(a, c, desired, now)
+            c.address: self._address_status(a, c, desired, now)
             for a, c in zip(self._addresses, candidates, strict=True)
         }
 
@@ -724,12 +752,14 @@ class Balancer:
                 # An endpoint with several checks shows the first one that is in the worst state.
                 position = row[0]
                 if len(row) > 1:
-                    position = min(row, key=lambda p: _URGENT.index(votes.states[indexes[p]]))
+                    position = min(
+                        row, key=lambda p: _STATES_WORST_FIRST.index(votes.states[indexes[p]])
+                    )
                 endpoint = endpoints[row[0]]
                 index, one = indexes[position], shown[endpoint.address]
                 override = overrides[position] if overrides else None
                 verdict = votes.verdict(index)
-                text = phrases.endpoint(
+                text = phrases.describe_endpoint(
                     verdict, index, votes.details, override, one.waiting_s, one.flaps
                 )
                 if verdict.state == "down" and endpoint.address in unseen:
@@ -753,7 +783,7 @@ class Balancer:
                         text,
                         index,
                         one.settles_wall,
-                        asked_page(endpoint.monitor) if plain and endpoint in plain else "",
+                        client_url(endpoint.monitor) if plain and endpoint in plain else "",
                         tuple([indexes[p] for p in row if p != position]) if len(row) > 1 else (),
                     )
                 )
@@ -761,12 +791,12 @@ class Balancer:
 
         return draw
 
-    def _shown(
-        self, one: _Address, candidate: Candidate, desired: frozenset[str], now: Now
-    ) -> _Shown:
+    def _address_status(
+        self, one: _Address, candidate: AddressCandidate, desired: frozenset[str], now: Now
+    ) -> _AddressStatus:
         damper = one.damper
-        waiting_s = damper.waiting_s(self.lb.policy, now.mono)
-        return _to_shown(
+        waiting_s = damper.required_duration_s(self.lb.policy, now.mono)
+        return _cached_address_status(
             _counts_as(candidate),
             candidate.published,
             damper.flap_count(now.mono) if damper.flaps else 0,
@@ -778,14 +808,14 @@ class Balancer:
         )
 
 
-def _vouched(override: Override | None, state: int) -> VerdictState:
+def _state_with_force_up(override: Override | None, state: int) -> VerdictState:
     """Return an endpoint's health state, or "up" if an operator forced it up."""
     if override is not None and override.kind == "force-up":
         return "up"
     return VOTE_WORDS[state]
 
 
-def _counts_as(candidate: Candidate) -> CountsAs:
+def _counts_as(candidate: AddressCandidate) -> CountsAs:
     if candidate.spare == "return":
         return "living"
     if candidate.drained:
@@ -795,7 +825,7 @@ def _counts_as(candidate: Candidate) -> CountsAs:
     return "unknown" if candidate.unsure else "dead"
 
 
-def _overall(candidates: list[Candidate]) -> LoadBalancerState:
+def _overall_state(candidates: list[AddressCandidate]) -> LoadBalancerState:
     """Return the load balancer's overall state, ignoring drained addresses."""
     wanted = [c for c in candidates if not c.drained]
     living = sum([c.lives for c in candidates])

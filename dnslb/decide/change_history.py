@@ -10,15 +10,15 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 
 from dnslb.api.legacy_text import blocked_reason
-from dnslb.decide.approvals import Question
+from dnslb.decide.approvals import HeldChange
 from dnslb.decide.plan import ZonePlan
-from dnslb.decide.zones.zone import Unanswered
+from dnslb.decide.zones.zone import UnconfirmedWrite
 from dnslb.model.fingerprint import digest_of
 from dnslb.model.instant import Now
-from dnslb.model.records import Change, Expected, Failure, Plan
+from dnslb.model.records import Change, ExpectedRRset, Failure, Plan
 from dnslb.model.status import ChangeState, ChangeView
 
-FailingFor = Callable[[ChangeView, Now], float | None]
+FailureDurationLookup = Callable[[ChangeView, Now], float | None]
 """A callback that returns how long a change's withdrawn addresses have been failing, or None."""
 DONE_MAX = 200
 """The number of finished changes to keep; each is still listed once, for the journal."""
@@ -32,7 +32,7 @@ def change_id(zone: str, change: Change) -> str:
     return digest_of((zone, change.key, before, after, ttl), 4).hex()
 
 
-def to_view(
+def build_change_view(
     id_: str,
     zone: str,
     change: Change,
@@ -66,7 +66,7 @@ def to_view(
     )
 
 
-class _Zone:
+class _ZoneChanges:
     """The unfinished changes of one zone."""
 
     def __init__(self) -> None:
@@ -80,7 +80,7 @@ class _Zone:
         self.remembered: set[str] = set()
 
     @property
-    def sent(self) -> set[str]:
+    def in_flight_ids(self) -> set[str]:
         """The ids of the changes that are being written."""
         return {view.id for views in self.applying.values() for view in views}
 
@@ -88,17 +88,17 @@ class _Zone:
 class ChangeHistory:
     """The open and recently finished DNS changes of all zones, as the status shows them."""
 
-    def __init__(self, failing_for_s: FailingFor) -> None:
+    def __init__(self, failing_for_s: FailureDurationLookup) -> None:
         self._failing_for_s = failing_for_s
         self._done: list[ChangeView] = []
         self._unlisted = 0
         """The number of finished changes that `views` has not returned yet."""
-        self._zones: dict[str, _Zone] = {}
+        self._zones: dict[str, _ZoneChanges] = {}
         # The wall-clock time at which each open change was first listed, by id.
         self._born: dict[str, float] = {}
         # The monotonic time at which each open change was decided, by id.
         self._decided: dict[str, float] = {}
-        self.held: dict[str, Question] = {}
+        self.held: dict[str, HeldChange] = {}
         # The number of failed attempts and the last error of each open change, by id.
         self.failures: dict[str, tuple[int, str]] = {}
         self.revision = 0
@@ -108,11 +108,11 @@ class ChangeHistory:
 
         ``blocked`` is the reason why nothing can be sent now, or None.
         """
-        here = self._zones.setdefault(zone, _Zone())
+        here = self._zones.setdefault(zone, _ZoneChanges())
         here.is_planned = True
-        sent = here.sent
+        sent = here.in_flight_ids
         rows = [
-            self._row(here, zone, change, why, now)
+            self._open_change_view(here, zone, change, why, now)
             for change, why in [*((c, blocked) for c in plan.changes), *plan.waiting]
             if not (sent and change_id(zone, change) in sent)
         ]
@@ -127,9 +127,9 @@ class ChangeHistory:
             self.revision += 1
         self._prune(zone, here)
 
-    def _row(
+    def _open_change_view(
         self,
-        here: _Zone,
+        here: _ZoneChanges,
         zone: str,
         change: Change,
         blocked: str | None,
@@ -141,7 +141,7 @@ class ChangeHistory:
         here.remembered.add(id_)
         self._decided.setdefault(id_, now.mono)
         attempts, error = self.failures.get(id_, (0, None))
-        return to_view(
+        return build_change_view(
             id_,
             zone,
             change,
@@ -153,42 +153,51 @@ class ChangeHistory:
             error=error,
         )
 
-    def _forget_held(self, here: _Zone) -> None:
+    def _forget_held(self, here: _ZoneChanges) -> None:
         for view in here.open:
             self.held.pop(view.id, None)
 
-    def sent(self, plan: Plan, now: Now) -> None:
+    def record_sent(self, plan: Plan, now: Now) -> None:
         """Mark the changes of a plan as being written."""
-        here = self._zones.setdefault(plan.zone, _Zone())
+        here = self._zones.setdefault(plan.zone, _ZoneChanges())
         here.applying[plan.id] = [
-            self._row(here, plan.zone, change, None, now, plan.id) for change in plan.changes
+            self._open_change_view(here, plan.zone, change, None, now, plan.id)
+            for change in plan.changes
         ]
         self.revision += 1
 
-    def _end(self, plan: Plan) -> list[ChangeView]:
+    def _pop_in_flight(self, plan: Plan) -> list[ChangeView]:
         """Remove and return the changes of a plan whose write has ended."""
         here = self._zones.get(plan.zone)
         return [] if here is None else here.applying.pop(plan.id, [])
 
-    def superseded(self, plan: Plan) -> None:
+    def record_superseded(self, plan: Plan) -> None:
         """Discard a plan that was not sent; the next plan lists what is still needed."""
-        if self._end(plan):
+        if self._pop_in_flight(plan):
             self.revision += 1
 
-    def applied(self, plan: Plan, now: Now) -> list[ChangeView]:
+    def record_applied(self, plan: Plan, now: Now) -> list[ChangeView]:
         """Mark the changes of a plan that the provider accepted as applied, and return them."""
-        rows = [self._finished(view, view.attempts + 1, now) for view in self._end(plan)]
+        rows = [
+            self._to_applied_view(view, view.attempts + 1, now)
+            for view in self._pop_in_flight(plan)
+        ]
         self._add_done(rows)
         self.revision += 1
         return rows
 
-    def found(self, zone: str, made: Iterable[Unanswered], now: Now) -> None:
+    def record_confirmed_by_read(
+        self, zone: str, made: Iterable[UnconfirmedWrite], now: Now
+    ) -> None:
         """Mark changes as applied that a read found in DNS after their response was lost."""
-        here = self._zones.setdefault(zone, _Zone())
-        rows = [self._row(here, zone, change, None, now, plan_id) for change, plan_id, _ in made]
+        here = self._zones.setdefault(zone, _ZoneChanges())
+        rows = [
+            self._open_change_view(here, zone, change, None, now, plan_id)
+            for change, plan_id, _ in made
+        ]
         ids = {row.id for row in rows}
         here.open = [row for row in here.open if row.id not in ids]
-        self._add_done([self._finished(row, row.attempts, now) for row in rows])
+        self._add_done([self._to_applied_view(row, row.attempts, now) for row in rows])
         self._prune(zone, here)
         self.revision += 1
 
@@ -197,7 +206,7 @@ class ChangeHistory:
         self._unlisted += len(rows)
         del self._done[: -max(DONE_MAX, self._unlisted)]
 
-    def _finished(self, view: ChangeView, attempts: int, now: Now) -> ChangeView:
+    def _to_applied_view(self, view: ChangeView, attempts: int, now: Now) -> ChangeView:
         decided = self._decided.pop(view.id, None)
         self._born.pop(view.id, None)
         self.failures.pop(view.id, None)
@@ -211,10 +220,10 @@ class ChangeHistory:
             failed_to_applied_s=self._failing_for_s(view, now),
         )
 
-    def failed(self, plan: Plan, failure: Failure) -> None:
+    def record_failed(self, plan: Plan, failure: Failure) -> None:
         """Record a failed write; its changes stay pending and show the error."""
         pending: dict[str, ChangeView] = {}
-        for view in self._end(plan):
+        for view in self._pop_in_flight(plan):
             attempts = self.failures.get(view.id, (0, ""))[0] + 1
             self.failures[view.id] = (attempts, failure.sentence)
             failed = replace(view, state="failed", attempts=attempts, error=failure.sentence)
@@ -233,7 +242,7 @@ class ChangeHistory:
         self._done.append(view)
         del self._done[: -max(DONE_MAX, self._unlisted)]
 
-    def published(self, seen: Iterable[Expected], now: Now) -> None:
+    def record_published(self, seen: Iterable[ExpectedRRset], now: Now) -> None:
         """Mark changes as published once all queried name servers return them."""
         keys = {(e.plan_id, e.key, e.applied_wall) for e in seen}
         if not keys:
@@ -253,9 +262,9 @@ class ChangeHistory:
             self._prune(zone, here)
             self.revision += 1
 
-    def _prune(self, zone: str, here: _Zone) -> None:
+    def _prune(self, zone: str, here: _ZoneChanges) -> None:
         """Forget the ages and failures of changes that are finished or no longer needed."""
-        gone = here.remembered - {view.id for view in here.open} - here.sent
+        gone = here.remembered - {view.id for view in here.open} - here.in_flight_ids
         for i, view in enumerate(self._done if gone else ()):
             if view.state == "failed" and view.id in gone:
                 self._done[i] = replace(view, state="superseded")

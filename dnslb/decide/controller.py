@@ -1,4 +1,5 @@
-"""The decision core: `Controller.work` turns each event into the actions that follow from it.
+"""The decision core: `Controller.handle_event` turns each event into the actions that follow from
+it.
 
 The controller is deterministic: it uses no randomness, clock or I/O. An exception while one load
 balancer is evaluated freezes that load balancer; any other exception ends the process (`safety.md`
@@ -15,54 +16,54 @@ from typing import TypeVar
 from dnslb.api.legacy_text import change_event
 from dnslb.decide import phrases
 from dnslb.decide.balancer import Balancer
-from dnslb.decide.event_log import Journal
+from dnslb.decide.event_log import EventLogBuffer
 from dnslb.decide.events import (
     Action,
-    Answer,
-    CommandGiven,
+    CommandReceived,
     CommitFailed,
     Committed,
-    EndpointsFound,
+    DeadlineReached,
+    EndpointsDiscovered,
     Event,
-    FenceTaken,
-    KeepMonitorList,
+    GiveUpLease,
     LeaseChanged,
     LoopStalled,
+    MarkerClaimEnded,
     MarkerRead,
-    MembersCompared,
+    MemberConfigsCompared,
     PublicationChecked,
+    PublishMonitorList,
     PublishStatus,
     ReadMarker,
     ReportArrived,
-    Resign,
+    RespondToCommand,
     SettingsChanged,
     StateLoaded,
     UseEndpoints,
     UseNames,
-    Woke,
     WriteEnded,
-    ZoneFound,
+    ZoneLookupEnded,
     ZoneRead,
-    ZonesAnswered,
-    ZonesTouched,
+    ZoneResultBatch,
+    ZonesPossiblyChanged,
 )
 from dnslb.decide.peer_changes import changes_between
 from dnslb.decide.rejections import lapsed_rejections
-from dnslb.decide.state.check_detection import Learning
-from dnslb.decide.state.discovered import FoundEndpoints
-from dnslb.decide.state.operator_commands import LiveState, judge
-from dnslb.decide.state.relocation import Relocation
-from dnslb.decide.state.store import CommandResult, Store
-from dnslb.decide.status_builder import Resigned, StatusBuilder
-from dnslb.decide.votes import Agents, VoteCount
+from dnslb.decide.state.check_detection import CheckDetector
+from dnslb.decide.state.discovered import DiscoveredEndpoints
+from dnslb.decide.state.operator_commands import CommandContext, validate_command
+from dnslb.decide.state.relocation import RelocatedOwnership
+from dnslb.decide.state.store import CommandResult, StoreClient
+from dnslb.decide.status_builder import FencedOutLease, StatusBuilder
+from dnslb.decide.votes import AgentTracker, VoteCount
 from dnslb.decide.withdrawal_guard import StartupGate
-from dnslb.decide.write_dispatch import StepContext, Writer
-from dnslb.decide.zones.registry import Zones
-from dnslb.decide.zones.schedule import Backlog, Schedule
+from dnslb.decide.write_dispatch import PassContext, WriteDispatcher
+from dnslb.decide.zones.registry import ZoneRegistry
+from dnslb.decide.zones.schedule import DueTimes, WorkQueue
 from dnslb.errors import CommandRefused
-from dnslb.model.auto_checks import Ways
+from dnslb.model.auto_checks import AutoChecks
 from dnslb.model.decision_settings import Settings
-from dnslb.model.discovery import Found
+from dnslb.model.discovery import DiscoveredTargets
 from dnslb.model.health import LONG_STALL_S, STALL_S
 from dnslb.model.instant import Now
 from dnslb.model.lease import FencingToken, Lease
@@ -72,11 +73,11 @@ from dnslb.model.records import Failure
 from dnslb.model.status import ChangeView, Status
 from dnslb.model.stored_state import Checkpoint
 
-_TURNS_LOGGED_MAX = 20
+_HEALTH_CHANGES_LOGGED_MAX = 20
 """The most health changes logged per pass; one shared server can change a thousand endpoints."""
 _CHANGES_LOGGED_MAX = 100
 """The most DNS changes by another instance that are logged per pass."""
-_GIVEN_UP_MAX = 1000
+_RELEASED_NAMES_MAX = 1000
 """The number of released names that are remembered, so that a repeated release succeeds."""
 _LOADBALANCER_WEIGHT = 4
 """The fixed cost of evaluating a load balancer, counted in endpoints."""
@@ -85,14 +86,14 @@ _STALLS_LOGGED_APART_S = 60.0
 
 Long stalls are always logged.
 """
-_ENDPOINTS_A_PASS = 300
+_ENDPOINTS_PER_PASS = 300
 """The most endpoints evaluated per pass, which bounds the delay for other events."""
 
 
 T = TypeVar("T")
 
 
-def run(work: Generator[None, None, T]) -> T:
+def run_to_completion(work: Generator[None, None, T]) -> T:
     """Run a generator to completion without yielding to other tasks, and return its result."""
     while True:
         try:
@@ -105,13 +106,14 @@ def run(work: Generator[None, None, T]) -> T:
 class Controller:
     """The state machine that decides all DNS changes; there is one per process.
 
-    Call `work` for every event, and with `Woke` when `deadline` is reached. Each call is one
-    *pass*:
+    Call `handle_event` for every event, and with `DeadlineReached` when `deadline` is reached. Each
+    call is one *pass*:
 
     1. Apply the event to the known state: reports, zones, stored state, lease or settings.
     2. Count the agents' votes, and queue the load balancers whose votes changed.
     3. Evaluate the queued load balancers (`Balancer`).
-    4. With the lease, or in a dry run: request zone reads, and plan commits and writes (`Writer`).
+    4. With the lease, or in a dry run: request zone reads, and plan commits and writes
+       (`WriteDispatcher`).
     5. Request the verification of applied changes, emit log entries, and publish the status.
 
     A pass evaluates and plans a bounded amount. If work is left, `deadline` is due at once, so that
@@ -126,29 +128,29 @@ class Controller:
     def __init__(self) -> None:
         # ``_configured`` is as loaded; ``_settings`` adds discovered endpoints and detected checks.
         self._settings = self._configured = Settings()
-        self._found = FoundEndpoints()
-        self._learning = Learning()
-        self._agents = Agents()
+        self._found = DiscoveredEndpoints()
+        self._learning = CheckDetector()
+        self._agents = AgentTracker()
         self._vote_count = VoteCount()
         self._votes: list[bytes] | None = None
         self._balancers: dict[str, Balancer] = {}
         self._flapped: dict[str, None] = {}
         # The names of the load balancers that use each monitor, by monitor index.
         self._by_monitor: list[list[str]] = []
-        self._zones = Zones()
-        self._store = Store()
+        self._zones = ZoneRegistry()
+        self._store = StoreClient()
         self._gate = StartupGate()
-        self._journal = Journal()
-        self._writer = Writer(self._zones, self._store, self._journal, self._failing_for_s)
-        self._relocation = Relocation(self._zones, self._store, self._journal)
+        self._journal = EventLogBuffer()
+        self._writer = WriteDispatcher(self._zones, self._store, self._journal, self._failing_for_s)
+        self._relocation = RelocatedOwnership(self._zones, self._store, self._journal)
         self._status = StatusBuilder(
             self._agents, self._zones, self._store, self._writer, self._learning
         )
         self._lease: Lease | None = None
-        self._resigned: Resigned | None = None
-        self._to_evaluate = Backlog(self._zones.has_addresses, self._zones.of_owner)
+        self._resigned: FencedOutLease | None = None
+        self._to_evaluate = WorkQueue(self._zones.has_addresses, self._zones.of_owner)
         # When each load balancer must be evaluated again.
-        self._due = Schedule()
+        self._due = DueTimes()
         self._actions: list[Action] = []
         # The zones whose ownership markers were claimed in this pass.
         self._marked: list[str] = []
@@ -168,29 +170,29 @@ class Controller:
         return self._status.newest
 
     def step(self, event: Event, now: Now) -> list[Action]:
-        """Run `work` to completion without yielding, and return its actions."""
-        return run(self.work(event, now))
+        """Run `handle_event` to completion without yielding, and return its actions."""
+        return run_to_completion(self.handle_event(event, now))
 
-    def work(self, event: Event, now: Now) -> Generator[None, None, list[Action]]:
+    def handle_event(self, event: Event, now: Now) -> Generator[None, None, list[Action]]:
         """Handle one event, and return the actions to execute.
 
         The generator yields often, so that other tasks can run. It must finish before the next
         event is passed in.
         """
         self._actions = []
-        self._look_at_clock(now)
-        self._note_lateness(now)
+        self._log_clock_step(now)
+        self._detect_stall(now)
         if isinstance(event, SettingsChanged):
             yield from self._configure(event.settings, now)
         else:
             self._handle(event, now)
-        self._log_marked(now)
+        self._log_claimed_markers(now)
         yield
         self._count_votes(now)
         yield
-        self._zones.look(now.mono)
+        self._zones.begin_pass(now.mono)
         evaluated = yield from self._evaluate(now)
-        self._learn(evaluated, now)
+        self._detect_checks(evaluated, now)
         self._gate.refresh(self._agents, self._settings, now)
         is_behind = yield from self._plan(evaluated, now)
         # Verification results never change a plan, so mark their zones only after planning.
@@ -207,7 +209,8 @@ class Controller:
         return self._actions
 
     def deadline(self) -> float | None:
-        """Return the monotonic time at which to send `Woke` if no other event arrives, or None.
+        """Return the monotonic time at which to send `DeadlineReached` if no other event arrives,
+        or None.
 
         If the last pass left work undone, that time has already been reached.
         """
@@ -215,18 +218,18 @@ class Controller:
 
     def _handle(self, event: Event, now: Now) -> None:
         match event:
-            case Woke():
+            case DeadlineReached():
                 pass
             case ReportArrived(report):
                 self._journal.count("reports")
                 if not self._agents.add_report(report):
                     self._journal.count("reports_ignored")
-            case ZonesAnswered(answers):
+            case ZoneResultBatch(answers):
                 for answer in answers:
                     self._handle(answer, now)
-            case ZoneFound():
+            case ZoneLookupEnded():
                 self._on_zone_found(event, now)
-            case FenceTaken():
+            case MarkerClaimEnded():
                 self._on_fence_taken(event, now)
             case MarkerRead(zone, token, failure):
                 self._zones.news.add(zone)
@@ -239,21 +242,22 @@ class Controller:
                 self._on_write_ended(event, now)
             case PublicationChecked(sighting):
                 self._sighted.add(sighting.zone)
-                self._writer.record_sighting(sighting, now)
-            case ZonesTouched(zones):
-                self._zones.touch(zones)
-                self._ask_for_markers(zones)
+                self._writer.record_verification(sighting, now)
+            case ZonesPossiblyChanged(zones):
+                self._zones.mark_possibly_changed(zones)
+                self._request_markers(zones)
             case Committed():
                 self._on_committed(event, now)
             case CommitFailed(ticket, sentence, uncertain):
                 self._journal.count("commit_failures")
                 self._journal.log("state-store", f"cannot save state: {sentence}", now)
                 if not (
-                    self._found.ended(ticket, now) or self._learning.failed(ticket, sentence, now)
+                    self._found.on_commit_ended(ticket, now)
+                    or self._learning.on_commit_failed(ticket, sentence, now)
                 ):
-                    result = self._store.failed(ticket, sentence, now, uncertain)
+                    result = self._store.on_commit_failed(ticket, sentence, now, uncertain)
                     self._on_commit_ended(result, now)
-            case CommandGiven():
+            case CommandReceived():
                 self._on_command(event, now)
             case LoopStalled():
                 self._on_stall(event, now)
@@ -262,36 +266,36 @@ class Controller:
             case StateLoaded(state, guard_age_s):
                 # A member that has just started receives old changes again; do not log those.
                 if self._store.loaded and self._lease is None and self._gate.closed is None:
-                    self._log_elsewhere(state.checkpoint, now)
+                    self._log_peer_changes(state.checkpoint, now)
                 self._store.load(state, guard_age_s, now, force=self._lease is None)
                 self._on_state_replaced(now)
-                self._use_stored(state.checkpoint.found, state.checkpoint.ways, now)
-            case EndpointsFound(found):
+                self._apply_stored_discovery(state.checkpoint.found, state.checkpoint.ways, now)
+            case EndpointsDiscovered(found):
                 if self._settings.dry_run:
                     found = {**self._found.in_force, **found}
-                    self._use_stored(found, self._learning.in_force, now)
+                    self._apply_stored_discovery(found, self._learning.in_force, now)
                 elif self._lease is not None:
                     self._found.add(found)
-            case MembersCompared(digest):
+            case MemberConfigsCompared(digest):
                 self._writer.active_configuration.set_agreed(digest)
 
     def _on_committed(self, event: Committed, now: Now) -> None:
         """Adopt the newly stored state, and finish whatever was waiting for this commit."""
         ticket, state = event.ticket, event.state
         before = self._store.operator.overrides
-        result = self._store.committed(ticket, state, now)
+        result = self._store.on_committed(ticket, state, now)
         after = self._store.operator.overrides
         changed = {k for k in {*before, *after} if before.get(k) != after.get(k)}
         names = {lb for lb, _ in changed}
         self._evaluate_soon(self._balancers if ANY_SCOPE in names else names)
         self._on_commit_ended(result, now)
-        self._found.ended(ticket)
-        learned = self._learning.committed(ticket)
-        for name, sentence in islice(learned.items(), _TURNS_LOGGED_MAX):
+        self._found.on_commit_ended(ticket)
+        learned = self._learning.on_committed(ticket)
+        for name, sentence in islice(learned.items(), _HEALTH_CHANGES_LOGGED_MAX):
             self._journal.log("learned", sentence, now, lb=name)
-        self._use_stored(state.checkpoint.found, state.checkpoint.ways, now)
+        self._apply_stored_discovery(state.checkpoint.found, state.checkpoint.ways, now)
 
-    def _log_elsewhere(self, stored: Checkpoint, now: Now) -> None:
+    def _log_peer_changes(self, stored: Checkpoint, now: Now) -> None:
         """Log the DNS changes that another instance made, as derived from its checkpoint."""
         why = "applied by the leader"
         changes = list(changes_between(self._store.checkpoint, stored, now.wall, why))
@@ -301,14 +305,14 @@ class Controller:
             text = f"{phrases.plural(more, 'more change')} applied by the leader"
             self._journal.log("elsewhere", text, now)
 
-    def _look_at_clock(self, now: Now) -> None:
+    def _log_clock_step(self, now: Now) -> None:
         """Log a step of the wall clock, if there was one."""
-        if jump_s := self._store.ends.look(now):
+        if jump_s := self._store.ends.detect_clock_step(now):
             where = "forward" if jump_s > 0 else "back"
             text = f"the system clock jumped {abs(jump_s):.0f} s {where}"
             self._journal.log("clock", text, now)
 
-    def _note_lateness(self, now: Now) -> None:
+    def _detect_stall(self, now: Now) -> None:
         """Detect an event loop stall from a missed deadline, and exclude it from `down-after`.
 
         The `LoopStalled` event may be queued behind other events, which must not trigger
@@ -317,18 +321,18 @@ class Controller:
         late_s = 0.0 if self._last_deadline is None else now.mono - self._last_deadline
         if late_s > STALL_S:
             self._late_s = late_s + STALL_S
-            self._stand_still(self._late_s, now)
+            self._discount_stall(self._late_s, now)
 
     def _on_stall(self, event: LoopStalled, now: Now) -> None:
         """Exclude a stall from `down-after`; after a long one, block withdrawals for a round."""
         self._journal.count("loop_stalls")
         self._log_stall(event.stalled_s, now)
         # Count a little of each stall, so that a host that always stalls can still fail over.
-        self._stand_still(event.stalled_s - STALL_S - self._late_s, now)
+        self._discount_stall(event.stalled_s - STALL_S - self._late_s, now)
         self._late_s = 0.0
-        if event.stalled_s >= LONG_STALL_S and not self._gate.waits:
-            self._agents.void_rounds()
-            self._gate.stalled(min(event.ended_mono, now.mono))
+        if event.stalled_s >= LONG_STALL_S and not self._gate.is_waiting:
+            self._agents.discard_rounds()
+            self._gate.on_stall(min(event.ended_mono, now.mono))
 
     def _log_stall(self, seconds: float, now: Now) -> None:
         is_soon = now.mono < self._stall_logged_mono + _STALLS_LOGGED_APART_S
@@ -341,19 +345,19 @@ class Controller:
         self._journal.log("stall", text, now)
         self._stalls_unlogged, self._stall_logged_mono = [], now.mono
 
-    def _stand_still(self, seconds: float, now: Now) -> None:
+    def _discount_stall(self, seconds: float, now: Now) -> None:
         for balancer in self._balancers.values():
             if balancer.is_dying:
-                balancer.stand_still(seconds, now)
+                balancer.discount_stall(seconds, now)
 
     def _evaluate_soon(self, names: Iterable[str]) -> None:
         self._to_evaluate.add(name for name in names if name in self._balancers)
 
     # ---------------------------------------------------------------- answers of the provider
 
-    def _on_zone_found(self, event: ZoneFound, now: Now) -> None:
-        name, result = event.name, self._zones.check_owner(event.name, event.result)
-        is_news = self._zones.record_search_result(name, result, now)
+    def _on_zone_found(self, event: ZoneLookupEnded, now: Now) -> None:
+        name, result = event.name, self._zones.check_zone_provider(event.name, event.result)
+        is_news = self._zones.record_lookup_result(name, result, now)
         if isinstance(result, Failure):
             self._journal.count("read_failures")
             if is_news:
@@ -366,34 +370,34 @@ class Controller:
         if result is None and (zone := self._zones.of_owner.get(name)) is not None:
             self._evaluate_soon(self._zones.names_in(zone))
 
-    def _on_fence_taken(self, event: FenceTaken, now: Now) -> None:
+    def _on_fence_taken(self, event: MarkerClaimEnded, now: Now) -> None:
         self._zones.news.add(event.zone)
         zone, failure = self._zones.by_name.get(event.zone), event.failure
         if zone is None or zone.taking != event.token:
             return
-        zone.record_fence(event.token, failure, now)
-        self._zones.note_answer(zone.name, failure, zone.fence_trouble)
+        zone.record_marker_claim(event.token, failure, now)
+        self._zones.record_provider_result(zone.name, failure, zone.fence_trouble)
         if failure is None:
             self._relocation.record_listed_names(zone, event.names)
             self._marked.append(zone.name)
         elif failure.kind != "gated":
-            self._zones.search_for(zone.name, failure)
+            self._zones.recheck_zone_after_refusal(zone.name, failure)
             self._journal.count("fence_failures")
             text = f"zone {zone.name}: {failure.sentence}"
             self._journal.log_failure("zone-error", text, failure, now)
-            self._resign_if_fenced(failure, now)
+            self._stop_writing_if_fenced(failure, now)
 
-    def _log_marked(self, now: Now) -> None:
+    def _log_claimed_markers(self, now: Now) -> None:
         """Log one entry for all zones whose ownership markers were claimed in this pass."""
         zones, self._marked = self._marked, []
         if zones and self._lease is not None:
             epoch, term = self._lease.token.epoch, self._lease.token.term
-            what = f"zone {zones[0]}" if len(zones) == 1 else f"zones {phrases.listed(zones)}"
+            what = f"zone {zones[0]}" if len(zones) == 1 else f"zones {phrases.join_limited(zones)}"
             self._journal.log(
                 "fence", f"{what}: claimed the ownership marker (epoch {epoch}, term {term})", now
             )
 
-    def _ask_for_markers(self, zones: Collection[str]) -> None:
+    def _request_markers(self, zones: Collection[str]) -> None:
         """Request the ownership markers of zones that changed externally.
 
         The other writer may have taken over the zone, and that should be known before a failover.
@@ -426,24 +430,24 @@ class Controller:
             return
         if isinstance(result, Failure):
             zone.record_read_failure(result, now)
-            self._zones.note_answer(zone.name, result, zone.read_trouble)
-            self._zones.search_for(zone.name, result)
+            self._zones.record_provider_result(zone.name, result, zone.read_trouble)
+            self._zones.recheck_zone_after_refusal(zone.name, result)
             self._journal.count("read_failures")
             text = f"zone {zone.name}: {result.sentence}"
             self._journal.log_failure("zone-error", text, result, now)
-            self._resign_if_fenced(result, now)
+            self._stop_writing_if_fenced(result, now)
             return
-        self._zones.note_answer(zone.name, None, None)
+        self._zones.record_provider_result(zone.name, None, None)
         self._zones.pacing.record_read(zone.name, result.calls, now.mono)
         names: Iterable[str] = self._zones.names_in(zone.name)
         if zone.is_confirmed_by(result):
-            names = [n for n in names if n in self._balancers and not self._balancers[n].is_at_rest]
+            names = [n for n in names if n in self._balancers and not self._balancers[n].is_idle]
         if zone.record_reading(result, now):
             if result.shows_marker:
                 self._compare_marker(zone.name, result.marker)
             self._relocation.record_reading(zone, now)
             self._store.decisions.note_proxied(zone.rrsets, zone.proxied)
-            for change, plan_id, _ in self._writer.recognize(zone, now):
+            for change, plan_id, _ in self._writer.confirm_unanswered_writes(zone, now):
                 self._journal.log(
                     "applied", change_event(change.key, change.reason), now, plan=plan_id
                 )
@@ -465,8 +469,8 @@ class Controller:
             text = f"zone {plan.zone}: {result.sentence}"
             self._journal.log_failure("write-failed", text, result, now, plan=plan.id)
             if result.kind == "refused" and len(names) == 1:
-                self._zones.search_again(names)
-            self._resign_if_fenced(result, now)
+                self._zones.repeat_lookups(names)
+            self._stop_writing_if_fenced(result, now)
             return
         self._journal.count("writes", plan.zone)
         for change in plan.changes:
@@ -477,7 +481,7 @@ class Controller:
 
     # ------------------------------------------------------------------- operators' commands
 
-    def _on_command(self, event: CommandGiven, now: Now) -> None:
+    def _on_command(self, event: CommandReceived, now: Now) -> None:
         """Validate an operator's command, and then refuse, commit or execute it.
 
         A command that changes stored state takes effect, is logged and is acknowledged only once
@@ -493,10 +497,10 @@ class Controller:
                 )
             if command.kind == "release" and not self._store.is_ready:
                 raise CommandRefused("this instance is still taking over as leader; try again")
-            accepted = judge(command, self._live_state(), now)
+            accepted = validate_command(command, self._command_context(), now)
         except CommandRefused as e:
             self._journal.log("refused", f"{command.kind} by {command.by}: {e}", now)
-            self._actions.append(Answer(event.ticket, False, str(e)))
+            self._actions.append(RespondToCommand(event.ticket, False, str(e)))
             return
         if accepted.changes or accepted.forget:
             flapped = (self._balancers[name] for name in self._flapped)
@@ -507,7 +511,7 @@ class Controller:
 
     def _finish_command(self, result: CommandResult, now: Now) -> None:
         """Respond to a command and log its outcome; if it succeeded, apply its other effects."""
-        command, accepted, answer = result.command, result.accepted, _answer(result)
+        command, accepted, answer = result.command, result.accepted, _command_response(result)
         self._actions.append(answer)
         if not answer.ok:
             kind = "unconfirmed" if result.uncertain else "refused"
@@ -518,15 +522,15 @@ class Controller:
         self._journal.log("command", text, now, reason=command.reason, by=command.by)
         if accepted.reread:
             self._zones.reread(accepted.reread)
-            self._writer.restore_soon(accepted.reread)
+            self._writer.reset_repair_backoff(accepted.reread)
         if command.kind == "release":
             given_up = (*self._given_up, *accepted.lbs, *accepted.forget)
-            self._given_up = given_up[-_GIVEN_UP_MAX:]
+            self._given_up = given_up[-_RELEASED_NAMES_MAX:]
         if accepted.forget:
             decisions = self._store.decisions
             for key in [k for k in decisions.owned if k.name in accepted.forget]:
-                decisions.remember(key, None)
-            self._want_zones()
+                decisions.set_owned(key, None)
+            self._update_tracked_names()
 
     def _failing_for_s(self, change: ChangeView, now: Now) -> float | None:
         """Return the time since the first failed check of the addresses that a change withdraws."""
@@ -543,14 +547,14 @@ class Controller:
         by_votes_s = now.wall - min(down_since[address] for address in gone)
         return max(now.mono - min(reported, default=now.mono - by_votes_s), 0.0)
 
-    def _live_state(self) -> LiveState:
-        return LiveState(
+    def _command_context(self) -> CommandContext:
+        return CommandContext(
             balancers=self._balancers,
             zones=frozenset(self._zones.by_name),
             operator=self._store.operator,
             held=self._writer.history.held,
             owned=self._store.decisions.owned,
-            in_force_with=self._writer.active_configuration.approved,
+            in_force_with=self._writer.active_configuration.after_approving,
             given_up=self._given_up,
             settings=self._settings,
         )
@@ -565,51 +569,55 @@ class Controller:
 
     # ---------------------------------------------------------- configuration, state and lease
 
-    def _use_stored(self, found: Found, ways: Ways, now: Now) -> None:
+    def _apply_stored_discovery(self, found: DiscoveredTargets, ways: AutoChecks, now: Now) -> None:
         """Put the stored discovered endpoints and auto-detected checks into effect."""
         are_found, are_learned = self._found.adopt(found), self._learning.adopt(ways)
         if are_found or are_learned:
             self._actions.append(UseEndpoints(found, ways))
             lbs = self._configured.loadbalancers
             if any((lb.places and are_found) or lb.visits.servers for lb in lbs):
-                run(self._configure(self._configured, now))
+                run_to_completion(self._configure(self._configured, now))
 
-    def _learn(self, evaluated: Collection[str], now: Now) -> None:
+    def _detect_checks(self, evaluated: Collection[str], now: Now) -> None:
         """Update the auto-detected checks from the agents' reports."""
-        self._learning.look(self._balancers, evaluated, self._agents.details(), now)
+        self._learning.detect(self._balancers, evaluated, self._agents.details(), now)
         if self._settings.dry_run:
-            self._use_stored(self._found.in_force, self._learning.take(), now)
+            self._apply_stored_discovery(
+                self._found.in_force, self._learning.take_for_dry_run(), now
+            )
 
     def _configure(self, settings: Settings, now: Now) -> Generator[None, None, None]:
         """Apply new settings to all components, and queue the affected load balancers."""
         self._configured, before = settings, self._settings
-        self._store.decisions.settle_at(settings, leads=self._lease is not None)
+        self._store.decisions.use_locations(settings, leads=self._lease is not None)
         named = self._store.decisions.settings
         if named.naming:
             self._actions.append(UseNames(named))
-        self._settings = settings = named.with_found(self._found.in_force, self._learning.in_force)
+        self._settings = settings = named.with_discovered(
+            self._found.in_force, self._learning.in_force
+        )
         moved = self._zones.configure(settings)
         self._gate.start(now)
         self._agents.configure(settings)
         self._learning.configure(settings)
-        if not (is_alike := _without_names(settings) == _without_names(before)):
+        if not (is_alike := _without_load_balancers(settings) == _without_load_balancers(before)):
             self._zones.news.update(self._zones.by_name)
-        yield from self._renew_balancers(is_alike=is_alike)
+        yield from self._rebuild_balancers(is_alike=is_alike)
         self._votes = None
         self._writer.configure(settings, leads=self._lease is not None)
         self._evaluate_soon(self._store.use_settings(settings))
         self._restore_flaps(now)
         yield
-        self._want_zones()
+        self._update_tracked_names()
         yield
-        self._zones.retry()
+        self._zones.end_backoff()
         yield
         if self._lease is not None:
-            self._keep_monitor_list()
+            self._publish_monitor_list()
             if moved:
-                self._zones.read_anew(moved, self._lease.clean_start, now.mono)
+                self._zones.invalidate(moved, self._lease.clean_start, now.mono)
 
-    def _renew_balancers(self, *, is_alike: bool) -> Iterator[None]:
+    def _rebuild_balancers(self, *, is_alike: bool) -> Iterator[None]:
         """Create, update and remove balancers to match the current settings.
 
         ``is_alike`` means that only the load balancers differ from the previous settings.
@@ -626,7 +634,7 @@ class Controller:
                 changed.append(lb.name)
             elif (
                 balancer.reconfigure(lb, indexes)
-                or not (is_alike and balancer.is_at_rest)
+                or not (is_alike and balancer.is_idle)
                 or lb.name in self._to_evaluate
                 # Check detection and discovery also depend on other names.
                 or lb.visits.servers
@@ -643,13 +651,13 @@ class Controller:
         self._to_evaluate.clear()
         self._to_evaluate.add(changed)
 
-    def _keep_monitor_list(self) -> None:
+    def _publish_monitor_list(self) -> None:
         """Ask the daemon to keep the monitor list published; call when it or the lease changes."""
         if self._settings.keeps_monitor_list:
             token = self._lease.token if self._lease is not None else None
-            self._actions.append(KeepMonitorList(self._settings.monitors, token))
+            self._actions.append(PublishMonitorList(self._settings.monitors, token))
 
-    def _want_zones(self) -> None:
+    def _update_tracked_names(self) -> None:
         """Tell the zone registry which names to track: all configured and all released names."""
         if not self._settings.providers:
             return
@@ -658,20 +666,20 @@ class Controller:
             if self._zones.may_be_in(key.name, owned.zone):
                 ours.add(key.name)
                 if key.name not in self._zones.of_owner:
-                    self._zones.place(key.name, owned.zone)
+                    self._zones.assign_name(key.name, owned.zone)
         left = self._relocation.left_behind.items()
         left_here = {name for name, zone in left if self._zones.may_be_in(name, zone)}
-        self._zones.want(self._balancers.keys() | ours | left_here)
+        self._zones.track_names(self._balancers.keys() | ours | left_here)
         for name, balancer in self._balancers.items():
             balancer.zone = self._zones.of_owner.get(name)
 
     def _on_state_replaced(self, now: Now) -> None:
         """Evaluate everything again after the stored state was loaded or taken over."""
         if self._store.decisions.settings.naming != self._settings.naming:
-            run(self._configure(self._configured, now))
+            run_to_completion(self._configure(self._configured, now))
         self._store.use_settings(self._settings)
         self._restore_flaps(now)
-        self._want_zones()
+        self._update_tracked_names()
         self._to_evaluate.add(self._balancers)
 
     def _restore_flaps(self, now: Now) -> None:
@@ -695,15 +703,15 @@ class Controller:
                 self._writer.on_lease_lost()
                 self._found.on_lease_lost()
                 self._zones.news.update(self._zones.by_name)
-                self._keep_monitor_list()
+                self._publish_monitor_list()
                 self._journal.log(
                     "lease", "this instance lost the lease and has stopped writing to DNS", now
                 )
             return
         if held is not None and held.token == lease.token:
             return
-        self._keep_monitor_list()
-        self._zones.read_anew(self._zones.by_name, lease.clean_start, now.mono)
+        self._publish_monitor_list()
+        self._zones.invalidate(self._zones.by_name, lease.clean_start, now.mono)
         self._store.on_lease_acquired(now)
         self._on_state_replaced(now)
         self._journal.log(
@@ -712,15 +720,15 @@ class Controller:
             now,
         )
 
-    def _resign_if_fenced(self, failure: Failure, now: Now) -> None:
+    def _stop_writing_if_fenced(self, failure: Failure, now: Now) -> None:
         """Stop writing if the failure shows that another writer holds a zone's ownership marker.
 
         Nothing more is written under this token, even before the elector has released the lease.
         """
         if failure.kind == "fenced" and self._lease is not None:
             why = failure.sentence
-            self._resigned = Resigned(self._lease.token, why)
-            self._actions.append(Resign(why))
+            self._resigned = FencedOutLease(self._lease.token, why)
+            self._actions.append(GiveUpLease(why))
             self._set_lease(None, now)
 
     # ------------------------------------------------------------------- evaluate and plan
@@ -733,7 +741,7 @@ class Controller:
         votes, turned = self._agents.refresh(now)
         for sentence in turned:
             self._journal.log("agent", sentence, now)
-        reworded = self._agents.pop_reworded()
+        reworded = self._agents.pop_changed_reasons()
         if votes == self._votes and not reworded:
             return
         self._votes = votes
@@ -747,7 +755,7 @@ class Controller:
         names: list[str] = []
         turned: list[tuple[str, Endpoint, str]] = []
         has_other_living = False
-        room = _ENDPOINTS_A_PASS
+        room = _ENDPOINTS_PER_PASS
         while self._to_evaluate and room > 0:
             name = self._to_evaluate.take()
             names.append(name)
@@ -758,9 +766,9 @@ class Controller:
             has_other_living |= balancer.living != living
             yield
         turned.sort(key=lambda turn: turn[0])
-        for name, endpoint, sentence in turned[:_TURNS_LOGGED_MAX]:
-            self._journal.log("verdict", f"{endpoint.spoken}: {sentence}", now, lb=name)
-        if (more := len(turned) - _TURNS_LOGGED_MAX) > 0:
+        for name, endpoint, sentence in turned[:_HEALTH_CHANGES_LOGGED_MAX]:
+            self._journal.log("verdict", f"{endpoint.display_name}: {sentence}", now, lb=name)
+        if (more := len(turned) - _HEALTH_CHANGES_LOGGED_MAX) > 0:
             self._journal.log(
                 "verdict", f"{phrases.plural(more, 'more endpoint')} changed state", now
             )
@@ -772,11 +780,11 @@ class Controller:
         """Evaluate one load balancer, and describe each endpoint whose health changed."""
         name = balancer.lb.name
         self._due.put(name, float("inf"))
-        ours = self._store.remembered(name)
-        published = self._published(name, ours)
-        balancer.unserved = self._zones.why_unserved(name) if self._reads else ""
-        stored_ttl, was_raised = self._store.remembered_ttl(name)
-        balancer.ttl = (self._zones.ttl(name) if self._reads else None) or stored_ttl
+        ours = self._store.owned_addresses(name)
+        published = self._published_addresses(name, ours)
+        balancer.unserved = self._zones.not_served_reason(name) if self._reads_zones else ""
+        stored_ttl, was_raised = self._store.owned_ttl(name)
+        balancer.ttl = (self._zones.ttl(name) if self._reads_zones else None) or stored_ttl
         balancer.ttl_is_minimum = was_raised and balancer.ttl == stored_ttl
         if balancer.frozen is not None:
             balancer.freeze(balancer.frozen, published)
@@ -805,13 +813,13 @@ class Controller:
         if not self._store.is_ready or not (leads or self._settings.dry_run):
             return is_behind
         if self._settings.providers:
-            self._actions += self._relocation.requests(leads, now)
+            self._actions += self._relocation.due_marker_reads(leads, now)
             token = None if self._lease is None else self._lease.token
-            self._actions += self._zones.requests(token, now, self._store.operator.pauses)
+            self._actions += self._zones.due_requests(token, now, self._store.operator.pauses)
             yield
             context = self._context(now)
             self._actions += yield from self._writer.plan(evaluated, self._to_evaluate, context)
-            is_behind |= self._writer.is_behind or bool(self._zones.to_ask)
+            is_behind |= self._writer.has_pending_work or bool(self._zones.to_ask)
         if leads:
             self._actions += self._found.propose(self._configured, self._store, now)
             self._actions += self._learning.propose(self._store, now)
@@ -819,11 +827,11 @@ class Controller:
             lapsed = lapsed_rejections(
                 operator, self._writer, guard, self._to_evaluate, self._context(now)
             )
-            self._actions += self._store.upkeep(lapsed, now)
+            self._actions += self._store.propose_cleanup(lapsed, now)
         return is_behind
 
-    def _context(self, now: Now) -> StepContext:
-        return StepContext(
+    def _context(self, now: Now) -> PassContext:
+        return PassContext(
             self._settings, self._balancers, self._flapped, self._lease, self._gate, now
         )
 
@@ -839,18 +847,20 @@ class Controller:
         if status is not None:
             self._actions.append(PublishStatus(status))
 
-    def _published(self, name: str, ours: tuple[str, ...] | None) -> tuple[str, ...] | None:
+    def _published_addresses(
+        self, name: str, ours: tuple[str, ...] | None
+    ) -> tuple[str, ...] | None:
         """Return the addresses in DNS at ``name``, as last read or written; None if unknown.
 
         A follower does not read zones, so it uses ``ours``: the addresses that the leader stored.
         """
         read = self._zones.published(name)
-        if self._reads and self._zones.is_lost(name):
+        if self._reads_zones and self._zones.are_records_gone(name):
             return None
-        return read if read is not None and (self._reads or ours is None) else ours
+        return read if read is not None and (self._reads_zones or ours is None) else ours
 
     @property
-    def _reads(self) -> bool:
+    def _reads_zones(self) -> bool:
         """Whether this instance reads the zones itself, as the leader and a dry run do."""
         return self._lease is not None or self._settings.dry_run
 
@@ -869,15 +879,15 @@ class Controller:
         return None if soonest == float("inf") else soonest
 
 
-def _without_names(settings: Settings) -> Settings:
+def _without_load_balancers(settings: Settings) -> Settings:
     return replace(settings, loadbalancers=(), digest="")
 
 
-def _answer(result: CommandResult) -> Answer:
+def _command_response(result: CommandResult) -> RespondToCommand:
     """Build the response to a command that succeeded, failed or has an unknown outcome."""
     ticket, _, accepted, error, uncertain = result
     if error is not None and uncertain:
-        return Answer(ticket, False, error)
+        return RespondToCommand(ticket, False, error)
     if error is not None:
-        return Answer(ticket, False, f"command failed, nothing was changed: {error}")
-    return Answer(ticket, True, accepted.sentence, accepted.lbs, accepted.addresses)
+        return RespondToCommand(ticket, False, f"command failed, nothing was changed: {error}")
+    return RespondToCommand(ticket, True, accepted.sentence, accepted.lbs, accepted.addresses)

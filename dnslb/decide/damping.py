@@ -20,24 +20,25 @@ FLAP_WINDOW_S = 600.0
 """Each period of this length without a flap halves the wait."""
 FLAP_S = 300.0
 """A failure this soon after a recovery is a flap; `FLAP_WINDOW_S` applies if `up-after` is set."""
-STEADY_S = 3600.0
+FAILURE_MEMORY_S = 3600.0
 """How long a failure counts towards `WAITS_S`."""
 WAITS_S = (0.0, 0.0, 0.5, 1.0, 2.0, UP_AFTER_S)
-"""The wait before a recovered address is published, by its failures within `STEADY_S`.
+"""The wait before a recovered address is published, by its failures within `FAILURE_MEMORY_S`.
 
 It applies only if the address has not flapped and `up-after` is not set.
 """
-_DEATHS_MAX = len(WAITS_S) - 1
+_FAILURES_MAX = len(WAITS_S) - 1
 
-Standing = Literal["living", "dead", "unknown"]
+DampedState = Literal["living", "dead", "unknown"]
 
 
 @dataclass(slots=True)
 class FlapDamper:
     """Delays the health transitions of one address, so that flapping does not reach DNS.
 
-    The damper has two states. ``state`` is the agents' current majority, set by `turn`. ``settled``
-    is the state in effect, which `settle` advances once ``state`` has lasted long enough:
+    The damper has two states. ``state`` is the agents' current majority, set by `set_state`.
+    ``settled`` is the state in effect, which `settle` advances once ``state`` has lasted long
+    enough:
 
     - To "dead" after the address has been down for `down-after`.
     - To "living" after it has been up for `up_after_s`, or at once if it is still in DNS.
@@ -77,21 +78,21 @@ class FlapDamper:
         quiet = int(max(0.0, mono - self.flaps_changed_mono) // FLAP_WINDOW_S)
         return max(0, self.flaps - quiet)
 
-    def death_count(self, mono: float) -> int:
-        """Return how often the address failed within the last `STEADY_S`."""
-        return sum([mono - died_mono < STEADY_S for died_mono in self.deaths_mono])
+    def recent_failure_count(self, mono: float) -> int:
+        """Return how often the address failed within the last `FAILURE_MEMORY_S`."""
+        return sum([mono - died_mono < FAILURE_MEMORY_S for died_mono in self.deaths_mono])
 
     def up_after_s(self, policy: Policy, mono: float) -> float:
         """Return how long the address must be up before it counts as healthy."""
         flaps = self.flap_count(mono)
         returns = self.settled == "dead" and not self.is_ordered
         if policy.returns_at_once and returns and not flaps:
-            return WAITS_S[self.death_count(mono)]
+            return WAITS_S[self.recent_failure_count(mono)]
         base = float(policy.up_after_s)
         doubled = base * 2.0 ** min(flaps, 30)
         return max(base, min(doubled, UP_AFTER_S_MAX))
 
-    def turn(self, state: VerdictState, now: Now, *, is_ordered: bool = False) -> bool:
+    def set_state(self, state: VerdictState, now: Now, *, is_ordered: bool = False) -> bool:
         """Set the agents' majority state, and return whether it changed.
 
         ``is_ordered`` says whether an override is active now; the attribute of that name still has
@@ -104,20 +105,20 @@ class FlapDamper:
         elif state == "down" and self.rose_mono is not None:
             self.is_planned = is_ordered or self.is_ordered
             if not self.is_planned:
-                self._note_death(self.rose_mono, now.mono)
+                self._record_failure(self.rose_mono, now.mono)
             self.rose_mono = None
         self.state, self.since_mono, self.since_wall = state, now.mono, now.wall
         return True
 
-    def _note_death(self, rose_mono: float, mono: float) -> None:
+    def _record_failure(self, rose_mono: float, mono: float) -> None:
         # Otherwise `restore` counted it.
         if not self.deaths_mono or self.deaths_mono[-1] <= rose_mono:
-            self.deaths_mono = (*self.deaths_mono, mono)[-_DEATHS_MAX:]
+            self.deaths_mono = (*self.deaths_mono, mono)[-_FAILURES_MAX:]
         if self.settled == "dead" and (flaps := self.flap_count(mono)):
             # It failed again while waiting to be published, so restart the decay of its flaps.
             self.flaps, self.flaps_changed_mono = flaps, mono
 
-    def stand_still(self, seconds: float, now: Now) -> None:
+    def discount_stall(self, seconds: float, now: Now) -> None:
         """Exclude an event loop stall from the time that the address has been down."""
         if self.state == "down" and self.settled != "dead":
             self.since_mono = min(now.mono, self.since_mono + seconds)
@@ -142,11 +143,11 @@ class FlapDamper:
             if now.mono < due:
                 return due
             if self.settled == "living":
-                self._lose(policy, now.mono)
+                self._record_loss_of_health(policy, now.mono)
             self.settled = "dead"
         return None
 
-    def _lose(self, policy: Policy, mono: float) -> None:
+    def _record_loss_of_health(self, policy: Policy, mono: float) -> None:
         """Record that a healthy address failed, and count a flap if it had just recovered."""
         self.lived_mono = self.since_mono
         if self.is_planned:
@@ -158,13 +159,13 @@ class FlapDamper:
         self.returned_mono = None
 
     @property
-    def standing(self) -> Standing:
+    def damped_state(self) -> DampedState:
         """The damped state of the address; unknown while the agents have no majority."""
         if self.state == "unknown" or self.settled is None:
             return "unknown"
         return self.settled
 
-    def waiting_s(self, policy: Policy, mono: float) -> float | None:
+    def required_duration_s(self, policy: Policy, mono: float) -> float | None:
         """Return the total time that the current state must last before it takes effect.
 
         Return None if it is already in effect, or is unknown.
@@ -188,7 +189,7 @@ class FlapDamper:
         if returned is not None and mono - returned > FLAP_WINDOW_S:
             returned = None
         returned_age_s = None if returned is None else mono - returned
-        if (count := self.flap_count(mono)) or not (deaths := self.death_count(mono)):
+        if (count := self.flap_count(mono)) or not (deaths := self.recent_failure_count(mono)):
             if not count and returned is None:
                 return None
             changed_age_s = max(0.0, mono - self.flaps_changed_mono) % FLAP_WINDOW_S
@@ -203,10 +204,12 @@ class FlapDamper:
         Stored counts are used only where they are at least as high as this process's own.
         """
         changed_mono = mono - flaps.changed_age_s - older_s
-        unseen = min(flaps.count or flaps.failures, _DEATHS_MAX) - self.death_count(mono - older_s)
+        unseen = min(flaps.count or flaps.failures, _FAILURES_MAX) - self.recent_failure_count(
+            mono - older_s
+        )
         if unseen > 0:
             deaths_mono = sorted((*self.deaths_mono, *[changed_mono] * unseen))
-            self.deaths_mono = tuple(deaths_mono[-_DEATHS_MAX:])
+            self.deaths_mono = tuple(deaths_mono[-_FAILURES_MAX:])
         remembered = FlapDamper(flaps=flaps.count, flaps_changed_mono=changed_mono)
         if remembered.flap_count(mono) >= self.flap_count(mono):
             self.flaps, self.flaps_changed_mono = remembered.flaps, changed_mono

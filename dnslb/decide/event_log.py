@@ -11,7 +11,7 @@ _REFUSAL_AGAIN_S = 300.0
 """The minimum time between two log entries for the same repeated refusal."""
 
 
-class Journal:
+class EventLogBuffer:
     """Buffers event log entries until the end of a pass, and counts events since startup."""
 
     def __init__(self) -> None:

@@ -10,20 +10,20 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from dnslb.model.auto_checks import Ways
+from dnslb.model.auto_checks import AutoChecks
 from dnslb.model.decision_settings import Settings
-from dnslb.model.discovery import Found
+from dnslb.model.discovery import DiscoveredTargets
 from dnslb.model.health import Report
 from dnslb.model.lease import FencingToken, Lease
 from dnslb.model.loadbalancer import MonitorList
 from dnslb.model.operator_commands import Command
 from dnslb.model.records import (
-    Expected,
+    ExpectedRRset,
     Failure,
     Plan,
     ReadOutcome,
     RRsetKey,
-    Sighting,
+    VerificationReport,
     WriteOutcome,
 )
 from dnslb.model.status import LogEntry, Status
@@ -38,7 +38,7 @@ class SettingsChanged:
 
 
 @dataclass(frozen=True, slots=True)
-class MembersCompared:
+class MemberConfigsCompared:
     """Event: the members of the cluster compared their configurations."""
 
     digest: str
@@ -95,7 +95,7 @@ class CommitFailed:
 
 
 @dataclass(frozen=True, slots=True)
-class ZoneFound:
+class ZoneLookupEnded:
     """Event: the provider looked up the zone that contains ``name``."""
 
     name: str
@@ -104,8 +104,8 @@ class ZoneFound:
 
 
 @dataclass(frozen=True, slots=True)
-class FenceTaken:
-    """Event: a `TakeFence` action has finished."""
+class MarkerClaimEnded:
+    """Event: a `ClaimMarker` action has finished."""
 
     zone: str
     token: FencingToken
@@ -133,7 +133,7 @@ class ZoneRead:
 
 
 @dataclass(frozen=True, slots=True)
-class ZonesTouched:
+class ZonesPossiblyChanged:
     """Event: the provider noticed that these zones may have changed since they were read."""
 
     zones: tuple[str, ...]
@@ -141,7 +141,7 @@ class ZonesTouched:
 
 @dataclass(frozen=True, slots=True)
 class WriteEnded:
-    """Event: an `Apply` action has finished, with a receipt or a failure."""
+    """Event: an `ApplyPlan` action has finished, with a receipt or a failure."""
 
     outcome: WriteOutcome
 
@@ -150,73 +150,77 @@ class WriteEnded:
 class PublicationChecked:
     """Event: the verifier reports which changes a zone's name servers return, and which lag."""
 
-    sighting: Sighting
+    sighting: VerificationReport
 
 
-ZoneAnswer = ZoneFound | FenceTaken | MarkerRead | ZoneRead | WriteEnded | PublicationChecked
+ZoneResult = (
+    ZoneLookupEnded | MarkerClaimEnded | MarkerRead | ZoneRead | WriteEnded | PublicationChecked
+)
 """A result from a provider or the verifier; thousands can arrive at once after a change."""
 
 
 @dataclass(frozen=True, slots=True)
-class ZonesAnswered:
+class ZoneResultBatch:
     """Event: a batch of zone results, in order of arrival, to be handled in one pass."""
 
-    answers: tuple[ZoneAnswer, ...]
+    answers: tuple[ZoneResult, ...]
 
 
 @dataclass(frozen=True, slots=True)
-class CommandGiven:
-    """Event: an operator sent a command; the response is an `Answer` with the same ticket."""
+class CommandReceived:
+    """Event: an operator sent a command; the response is an `RespondToCommand` with the same
+    ticket.
+    """
 
     ticket: int
     command: Command
 
 
 @dataclass(frozen=True, slots=True)
-class EndpointsFound:
+class EndpointsDiscovered:
     """Event: one or more discovery sources returned their current endpoints."""
 
-    found: Found
+    found: DiscoveredTargets
 
 
 @dataclass(frozen=True, slots=True)
-class Woke:
+class DeadlineReached:
     """Event: the time returned by `Controller.deadline` has been reached."""
 
 
 Event = (
     SettingsChanged
-    | MembersCompared
+    | MemberConfigsCompared
     | ReportArrived
     | LoopStalled
     | LeaseChanged
     | StateLoaded
     | Committed
     | CommitFailed
-    | ZoneFound
-    | FenceTaken
+    | ZoneLookupEnded
+    | MarkerClaimEnded
     | MarkerRead
     | ZoneRead
-    | ZonesTouched
+    | ZonesPossiblyChanged
     | WriteEnded
     | PublicationChecked
-    | ZonesAnswered
-    | CommandGiven
-    | EndpointsFound
-    | Woke
+    | ZoneResultBatch
+    | CommandReceived
+    | EndpointsDiscovered
+    | DeadlineReached
 )
 
 
 @dataclass(frozen=True, slots=True)
 class FindZones:
-    """Action: look up the zone of each name at the provider; each yields a `ZoneFound`."""
+    """Action: look up the zone of each name at the provider; each yields a `ZoneLookupEnded`."""
 
     names: tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True)
-class TakeFence:
-    """Action: write our fencing token to a zone's ownership marker; yields `FenceTaken`.
+class ClaimMarker:
+    """Action: write our fencing token to a zone's ownership marker; yields `MarkerClaimEnded`.
 
     This precedes reading the zone under that token.
     """
@@ -247,7 +251,7 @@ class ReadZone:
 
 
 @dataclass(frozen=True, slots=True)
-class Apply:
+class ApplyPlan:
     """Action: write this plan to DNS if the lease still holds; yields `WriteEnded`.
 
     A newer plan for the same zone replaces one that has not started.
@@ -257,7 +261,7 @@ class Apply:
 
 
 @dataclass(frozen=True, slots=True)
-class Verify:
+class VerifyPropagation:
     """Action: query a zone's name servers until they return the expected records.
 
     It replaces the zone's earlier expectations, and yields `PublicationChecked` whenever the result
@@ -265,11 +269,11 @@ class Verify:
     """
 
     zone: str
-    expected: Mapping[RRsetKey, Expected]
+    expected: Mapping[RRsetKey, ExpectedRRset]
 
 
 @dataclass(frozen=True, slots=True)
-class Recall:
+class CancelWrite:
     """Action: cancel a zone's queued plan, unless it has already passed the lease check.
 
     A cancelled plan is reported as not sent.
@@ -279,7 +283,7 @@ class Recall:
 
 
 @dataclass(frozen=True, slots=True)
-class KeepMonitorList:
+class PublishMonitorList:
     """Action: keep this monitor list published for the agents, while the lease holds.
 
     It stays in effect until the next such action.
@@ -294,8 +298,8 @@ class KeepMonitorList:
 class UseEndpoints:
     """Action: start checking these discovered endpoints and using these auto-detected checks."""
 
-    found: Found
-    ways: Ways
+    found: DiscoveredTargets
+    ways: AutoChecks
 
 
 @dataclass(frozen=True, slots=True)
@@ -314,8 +318,8 @@ class Commit:
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
-    """Action: respond to the `CommandGiven` event that has the same ticket."""
+class RespondToCommand:
+    """Action: respond to the `CommandReceived` event that has the same ticket."""
 
     ticket: int
     ok: bool
@@ -330,7 +334,7 @@ class Answer:
 
 
 @dataclass(frozen=True, slots=True)
-class Resign:
+class GiveUpLease:
     """Action: give up the lease, because another writer holds a zone's ownership marker."""
 
     reason: str
@@ -352,18 +356,18 @@ class PublishStatus:
 
 Action = (
     FindZones
-    | TakeFence
+    | ClaimMarker
     | ReadMarker
     | ReadZone
-    | Apply
-    | Recall
-    | Verify
-    | KeepMonitorList
+    | ApplyPlan
+    | CancelWrite
+    | VerifyPropagation
+    | PublishMonitorList
     | UseEndpoints
     | UseNames
     | Commit
-    | Answer
-    | Resign
+    | RespondToCommand
+    | GiveUpLease
     | Log
     | PublishStatus
 )

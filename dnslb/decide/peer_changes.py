@@ -8,17 +8,17 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from dnslb.api import legacy_text
-from dnslb.decide.change_history import change_id, to_view
+from dnslb.decide.change_history import build_change_view, change_id
 from dnslb.model.records import Change, RRset, RRsetKey
 from dnslb.model.status import ChangeView
-from dnslb.model.stored_state import Checkpoint, Owned
+from dnslb.model.stored_state import Checkpoint, OwnedRRset
 
 
-def rewritten(before: Checkpoint, after: Checkpoint) -> dict[RRsetKey, Owned | None]:
+def changed_rrsets(before: Checkpoint, after: Checkpoint) -> dict[RRsetKey, OwnedRRset | None]:
     """Return the owned RRsets whose values differ, with None for those no longer owned."""
     old, new = before.owned, after.owned
     changed = {key: one for key, one in new.items() if old.get(key) is not one}
-    found: dict[RRsetKey, Owned | None] = {
+    found: dict[RRsetKey, OwnedRRset | None] = {
         key: one for key, one in changed.items() if key not in old or old[key].newest != one.newest
     }
     return found | dict.fromkeys(old.keys() - new.keys())
@@ -31,7 +31,7 @@ def changes_between(
 
     ``wall`` is when this instance learned of them, and ``why`` is the reason to show.
     """
-    for key, owned in rewritten(before, after).items():
+    for key, owned in changed_rrsets(before, after).items():
         known = before.owned.get(key)
         if owned is None or (known is None and owned.intended is None):
             continue  # Adopting or releasing an RRset changes nothing in DNS.
@@ -39,7 +39,9 @@ def changes_between(
         yield _change(key, owned, old, wall, why)
 
 
-def _change(key: RRsetKey, owned: Owned, old: tuple[str, ...], wall: float, why: str) -> ChangeView:
+def _change(
+    key: RRsetKey, owned: OwnedRRset, old: tuple[str, ...], wall: float, why: str
+) -> ChangeView:
     new = owned.newest
     added = [value for value in new if value not in old]
     withdrawn = [value for value in old if value not in new]
@@ -51,4 +53,4 @@ def _change(key: RRsetKey, owned: Owned, old: tuple[str, ...], wall: float, why:
         "health",
     )
     id_ = change_id(owned.zone, change)
-    return to_view(id_, owned.zone, change, "applied", wall, applied_wall=wall)
+    return build_change_view(id_, owned.zone, change, "applied", wall, applied_wall=wall)

@@ -12,22 +12,22 @@ from sys import intern
 from dnslb.decide.votes import VoteDetails
 from dnslb.model.health import Verdict
 from dnslb.model.operator_commands import Override, Pause
-from dnslb.model.records import Lag, steps
+from dnslb.model.records import ServerLag, serial_distance
 
-_ORDER_LENGTH_MAX = 120
-_ORDERS_TOLD = 3
+_OVERRIDE_LENGTH_MAX = 120
+_OVERRIDES_SHOWN = 3
 _NO_KEY = "KEY REFUSED"
-"""The `Lag.rcode` of a server that rejects our TSIG key."""
+"""The `ServerLag.rcode` of a server that rejects our TSIG key."""
 _NO_TCP = "TRUNCATED"
-"""The `Lag.rcode` of a server that truncates its UDP response and is unreachable over TCP."""
-_ADDRESSES_TOLD = 3
-DONE = {"drain": "drained", "force-up": "forced up", "force-down": "forced down"}
+"""The `ServerLag.rcode` of a server that truncates its UDP response and is unreachable over TCP."""
+_ADDRESSES_SHOWN = 3
+OVERRIDE_PARTICIPLES = {"drain": "drained", "force-up": "forced up", "force-down": "forced down"}
 """The past participle for each kind of override."""
 NO_MAJORITY = "no majority, so DNS is unchanged"
 """Part of the description of an endpoint without a majority. The demo hides events that have it."""
 
 
-def verdict(seen: Verdict, index: int, vote_details: VoteDetails) -> str:
+def describe_votes(seen: Verdict, index: int, vote_details: VoteDetails) -> str:
     """Describe the agents' votes, e.g. ``2 of 3 agents report down (connection refused)``."""
     total = seen.ups + seen.downs + seen.unknowns
     if total == 0:
@@ -44,7 +44,7 @@ def verdict(seen: Verdict, index: int, vote_details: VoteDetails) -> str:
     )
 
 
-def endpoint(
+def describe_endpoint(
     seen: Verdict,
     index: int,
     vote_details: VoteDetails,
@@ -57,10 +57,10 @@ def endpoint(
     The text contains no ages, so it changes only when the state does. ``waiting_s`` is how long the
     state must last before it takes effect, or None if it is in effect.
     """
-    text = verdict(seen, index, vote_details)
+    text = describe_votes(seen, index, vote_details)
     if override is not None:
         whose = f"its site {override.site} is " if override.site else ""
-        return f"{whose}{spoken(override)}; {text}"
+        return f"{whose}{describe_override(override)}; {text}"
     if waiting_s is not None:
         text += f"; counts as {'healthy' if seen.state == 'up' else 'failed'} after {waiting_s:g} s"
         if flaps and seen.state == "up":
@@ -71,33 +71,36 @@ def endpoint(
 AWAITS_APPROVAL = "recovered, but stays out of DNS until approved (manual failback)"
 
 
-def awaiting_approval(addresses: Sequence[str]) -> str:
+def describe_pending_failback(addresses: Sequence[str]) -> str:
     """Describe recovered addresses that await manual failback."""
     stays = "stays" if len(addresses) == 1 else "stay"
-    return f"{listed(addresses)} recovered, but {stays} out of DNS until approved (manual failback)"
+    return (
+        f"{join_limited(addresses)} recovered, but {stays} out of DNS until approved (manual "
+        "failback)"
+    )
 
 
-def spoken(override: Override) -> str:
+def describe_override(override: Override) -> str:
     """Describe an override and its expiry, e.g. ``drained by kim: disk swap (until ...)``."""
-    text = f"{DONE[override.kind]} by {override.by}: {override.reason}"
+    text = f"{OVERRIDE_PARTICIPLES[override.kind]} by {override.by}: {override.reason}"
     if override.expires_wall is not None:
-        text += f" (until {instant(override.expires_wall)})"
+        text += f" (until {format_time(override.expires_wall)})"
     return text
 
 
-def ordered(override: Override, *, ended: bool = False) -> str:
+def describe_override_briefly(override: Override, *, ended: bool = False) -> str:
     """Describe an override briefly, for a change's reason; ``ended`` if it is no longer active."""
-    text = f"{DONE[override.kind]} by {override.by}: {override.reason}"
-    text = text if len(text) <= _ORDER_LENGTH_MAX else f"{text[: _ORDER_LENGTH_MAX - 1]}…"
+    text = f"{OVERRIDE_PARTICIPLES[override.kind]} by {override.by}: {override.reason}"
+    text = text if len(text) <= _OVERRIDE_LENGTH_MAX else f"{text[: _OVERRIDE_LENGTH_MAX - 1]}…"
     return f"no longer {text}" if ended else text
 
 
-def paused(pause: Pause) -> str:
+def describe_pause(pause: Pause) -> str:
     """Describe the pause that delays a change."""
     return f"paused by {pause.by}: {pause.reason}"
 
 
-def by_orders(orders: Mapping[str, str], changed: int, why: str) -> str:
+def prefix_with_overrides(orders: Mapping[str, str], changed: int, why: str) -> str:
     """Prefix the reason ``why`` with the overrides that caused a change, each listed once.
 
     ``orders`` maps addresses to descriptions of their overrides. The addresses are named unless all
@@ -107,10 +110,10 @@ def by_orders(orders: Mapping[str, str], changed: int, why: str) -> str:
     for address, text in orders.items():
         addresses.setdefault(text, []).append(address)
     shared = len(addresses) == 1 and len(orders) == changed
-    told = [text if shared else f"{listed(of, 3)} {text}" for text, of in addresses.items()]
-    more = len(told) - _ORDERS_TOLD
+    told = [text if shared else f"{join_limited(of, 3)} {text}" for text, of in addresses.items()]
+    more = len(told) - _OVERRIDES_SHOWN
     return "; ".join(
-        [*told[:_ORDERS_TOLD], *([plural(more, "more override")] if more > 0 else []), why]
+        [*told[:_OVERRIDES_SHOWN], *([plural(more, "more override")] if more > 0 else []), why]
     )
 
 
@@ -120,14 +123,16 @@ RAISES_SERIAL = (
 )
 
 
-WAY_TO_THE_STORE = "fix the storage error; dnslb resumes automatically within a minute"
+STORE_NEXT_STEP = "fix the storage error; dnslb resumes automatically within a minute"
 """The next step for any failure to write the state store."""
 
 
 UNANSWERED = "applied, although the provider's response was lost"
 
 
-def edited(there: Sequence[str], wanted: Sequence[str], *, is_past: bool = False) -> str:
+def describe_external_edit(
+    there: Sequence[str], wanted: Sequence[str], *, is_past: bool = False
+) -> str:
     """Describe an external edit of an RRset, as a suffix such as `` to 198.51.100.1``.
 
     For a large RRset, only the addresses that differ from ``wanted`` are listed.
@@ -139,20 +144,20 @@ def edited(there: Sequence[str], wanted: Sequence[str], *, is_past: bool = False
         return f": it {verb} a different TTL"
     if not there:
         return ": it was deleted"
-    if len(there) <= _ADDRESSES_TOLD:
-        return f" to {listed(there)}"
+    if len(there) <= _ADDRESSES_SHOWN:
+        return f" to {join_limited(there)}"
     if not more:
-        return f": it {'was' if is_past else 'is'} missing {listed(less, _ADDRESSES_TOLD)}"
-    missing = f" instead of {listed(less, _ADDRESSES_TOLD)}" if less else ""
-    return f": it {verb} {listed(more, _ADDRESSES_TOLD)}{missing}"
+        return f": it {'was' if is_past else 'is'} missing {join_limited(less, _ADDRESSES_SHOWN)}"
+    missing = f" instead of {join_limited(less, _ADDRESSES_SHOWN)}" if less else ""
+    return f": it {verb} {join_limited(more, _ADDRESSES_SHOWN)}{missing}"
 
 
-def of_lag(lag: Lag) -> str:
+def describe_lag(lag: ServerLag) -> str:
     """Describe a lagging name server: its response, the records it lacks, and since when."""
-    names = listed(lag.names, len(lag.names))
+    names = join_limited(lag.names, len(lag.names))
     if lag.count > len(lag.names):
         names += f" and {lag.count - len(lag.names)} more"
-    since = f"since {instant(lag.since_wall)}"
+    since = f"since {format_time(lag.since_wall)}"
     if lag.rcode not in ("", _NO_TCP, _NO_KEY):
         return f"{lag.server} {lag.sentence}, so it has not served {names} {since}"
     if lag.silent:
@@ -171,7 +176,7 @@ def of_lag(lag: Lag) -> str:
     return f"{lag.server} {lag.sentence}{why}; out of date for {names} {since}"
 
 
-def way_to_the_newest(lag: Lag, provider: str) -> str:
+def lag_next_step(lag: ServerLag, provider: str) -> str:
     """Return the next step for a lagging name server; ``provider`` is the provider's kind."""
     if lag.rcode == _NO_TCP:
         return "allow DNS over TCP (port 53) through the firewall; large responses need it"
@@ -202,7 +207,7 @@ def way_to_the_newest(lag: Lag, provider: str) -> str:
             "servers that show this host the updated view; otherwise check zone transfers to "
             "that server (NOTIFY, TSIG, its log)"
         )
-    behind = 0 if lag.serials is None else steps(lag.serials.answers, lag.serials.newest)
+    behind = 0 if lag.serials is None else serial_distance(lag.serials.answers, lag.serials.newest)
     if provider == "file" and lag.is_here:
         if behind > 0:
             return (
@@ -228,7 +233,7 @@ def way_to_the_newest(lag: Lag, provider: str) -> str:
     return "check zone transfers to that server (NOTIFY, TSIG, its log)"
 
 
-def way_to_a_zone(name: str, provider: str | None) -> str:
+def missing_zone_next_step(name: str, provider: str | None) -> str:
     """Return the next step for a name whose zone does not exist at the provider."""
     if provider == "bind":
         return (
@@ -245,19 +250,19 @@ def way_to_a_zone(name: str, provider: str | None) -> str:
     )
 
 
-def listed(values: Sequence[str], most: int = 6) -> str:
+def join_limited(values: Sequence[str], most: int = 6) -> str:
     """Join up to ``most`` values with commas, and summarize the rest as "and N more"."""
     if len(values) <= most:
         return ", ".join(values) if values else "nothing"
     return f"{', '.join(values[:most])} and {len(values) - most} more"
 
 
-def published(addresses: Sequence[str] | None) -> str:
+def describe_published(addresses: Sequence[str] | None) -> str:
     """List the addresses at a name, or say that it has no record (a wildcard may still match)."""
-    return listed(addresses or ("no record of its own",))
+    return join_limited(addresses or ("no record of its own",))
 
 
-def are(things: Sized) -> str:
+def is_or_are(things: Sized) -> str:
     """Return "is" or "are" to agree with the number of ``things``."""
     return "is" if len(things) == 1 else "are"
 
@@ -266,6 +271,6 @@ def plural(count: int, noun: str) -> str:
     return f"{count} {noun}" if count == 1 else f"{count} {noun}s"
 
 
-def instant(wall: float) -> str:
+def format_time(wall: float) -> str:
     """Format a wall-clock time as RFC 3339 in UTC, to the second."""
     return datetime.fromtimestamp(wall, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")

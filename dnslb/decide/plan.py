@@ -19,25 +19,37 @@ from dataclasses import dataclass, field, replace
 
 from dnslb.decide import approvals as questions, phrases
 from dnslb.decide.alerts import wording
-from dnslb.decide.approvals import Question, QuestionKind
-from dnslb.decide.balancer import Balancer, pause_on
-from dnslb.decide.record_diff import Difference, as_found, differences, is_as_left, to_change
-from dnslb.decide.rewrite_backoff import RewriteWatch, can_wait
+from dnslb.decide.approvals import HeldChange, HeldChangeKind
+from dnslb.decide.balancer import Balancer, find_pause
+from dnslb.decide.record_diff import (
+    RRsetDifference,
+    diff_load_balancer,
+    matches_our_write,
+    owned_from_existing,
+    to_change,
+)
+from dnslb.decide.rewrite_backoff import RepairBackoff, can_delay_repair
 from dnslb.decide.sites import SiteLosses
 from dnslb.decide.state.active_config import ActiveConfiguration
-from dnslb.decide.state.store import Decisions
-from dnslb.decide.withdrawal_guard import Episode, Withdrawal, held_id, is_approved, return_id
-from dnslb.decide.zones.zone import Zone
+from dnslb.decide.state.store import WriteAheadState
+from dnslb.decide.withdrawal_guard import (
+    HoldEpisode,
+    Withdrawal,
+    failback_id,
+    held_change_id,
+    is_approved,
+)
+from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.decision_settings import Settings
 from dnslb.model.instant import Now
 from dnslb.model.loadbalancer import rtype_of
 from dnslb.model.operator_commands import OperatorState, Pause
 from dnslb.model.records import Cause, Change, RRset, RRsetKey
-from dnslb.model.status import Attention
+from dnslb.model.status import StatusAlert
 
 _TEST_WRITE = "tests whether the name servers load the zone file; no address changes"
-_NO_VERDICT = ("unknown", "frozen")
-Kept = dict[RRsetKey, frozenset[str]]
+_UNKNOWN_HEALTH_RULES = ("unknown", "frozen")
+KeptAddresses = dict[RRsetKey, frozenset[str]]
 """The addresses that each RRset must keep for now, because their withdrawal is not allowed."""
 _Standing = tuple[RRset | None, ...]
 
@@ -50,9 +62,9 @@ class ZonePlan:
     """The changes that may be written now."""
     waiting: list[tuple[Change, str]] = field(default_factory=list)
     """The changes that the startup gate or a pause delays, each with the reason."""
-    held: list[Question] = field(default_factory=list)
+    held: list[HeldChange] = field(default_factory=list)
     """The changes that need an operator's approval."""
-    troubles: list[Attention] = field(default_factory=list)
+    troubles: list[StatusAlert] = field(default_factory=list)
     """Alerts about names that are left unchanged."""
     approvals: dict[str, tuple[RRsetKey, frozenset[str]]] = field(default_factory=dict)
     """The approvals that writing ``changes`` consumes: the RRset and addresses for each id."""
@@ -70,7 +82,7 @@ class ZonePlan:
 class PlanningInputs:
     """The inputs that all zone plans of one pass share."""
 
-    decisions: Decisions
+    decisions: WriteAheadState
     operator: OperatorState
     settings: Settings
     active_configuration: ActiveConfiguration
@@ -78,26 +90,26 @@ class PlanningInputs:
     """Why unhealthy addresses may not be withdrawn now; None if they may."""
     now: Now
 
-    def pause_on(self, zone: str, lb: str) -> Pause | None:
+    def find_pause(self, zone: str, lb: str) -> Pause | None:
         if not (pauses := self.operator.pauses):
             return None
-        return pause_on(pauses, zone, lb, self.settings.provider_of(zone).name)
+        return find_pause(pauses, zone, lb, self.settings.provider_of(zone).name)
 
 
 @dataclass(frozen=True, slots=True)
-class Draft:
+class ZoneDraft:
     """The differences found in one zone, before the guard has checked their withdrawals."""
 
-    zone: Zone
+    zone: ZoneState
     balancers: list[Balancer]
-    different: list[Difference]
+    different: list[RRsetDifference]
     exempt: Mapping[RRsetKey, frozenset[str]]
     """The addresses of each RRset that are exempt from the withdrawal limit."""
     withdrawals: list[Withdrawal]
     out: ZonePlan
     """The plan that is being built."""
 
-    def __iter__(self) -> Iterator[Difference]:
+    def __iter__(self) -> Iterator[RRsetDifference]:
         return iter(self.different)
 
 
@@ -109,7 +121,8 @@ class Planner:
     1. `draft` finds one zone's differences, and keeps those that dnslb may change. Changes are held
        for approval if the record is unmanaged, if they would shadow a wildcard, or if they come
        from a configuration that is not active. External edits follow the `drift` setting.
-    2. `judge` gives the withdrawals of all zones to the guard together, since they share one limit.
+    2. `apply_guard` gives the withdrawals of all zones to the guard together, since they share one
+       limit.
     3. `finish` builds the changes, leaving held addresses in place, and delays those that are
        paused.
 
@@ -118,55 +131,55 @@ class Planner:
     """
 
     def __init__(self) -> None:
-        self.rewrites = RewriteWatch()
+        self.rewrites = RepairBackoff()
         # The held changes of each name, with the RRsets that they were based on.
-        self._asked: dict[str, tuple[_Standing, list[Question]]] = {}
+        self._asked: dict[str, tuple[_Standing, list[HeldChange]]] = {}
 
     def draft(
-        self, zone: Zone, balancers: list[Balancer], inputs: PlanningInputs
-    ) -> Generator[None, None, Draft]:
+        self, zone: ZoneState, balancers: list[Balancer], inputs: PlanningInputs
+    ) -> Generator[None, None, ZoneDraft]:
         """Find the differences at these load balancers of a zone that dnslb may change."""
         out = ZonePlan()
-        under_way = zone.keys_under_way()
-        different: list[Difference] = []
+        under_way = zone.keys_in_flight()
+        different: list[RRsetDifference] = []
         for balancer in balancers:
             found = self._differences(zone, balancer, under_way, inputs, out)
-            ours = [d for d in found if self._is_ours_to_change(zone, d, inputs, out)]
-            ours = self._without_shadowing(zone, ours, inputs, out)
-            different += self._by_active_configuration(zone, ours, inputs, out)
+            ours = [d for d in found if self._may_change(zone, d, inputs, out)]
+            ours = self._hold_wildcard_shadowing(zone, ours, inputs, out)
+            different += self._hold_configuration_changes(zone, ours, inputs, out)
             self._report_contested(zone, balancer, inputs, out)
             yield
         for d in different if inputs.operator.approvals else ():
-            _note_returns(d, inputs, out)
-        exempt = {d.key: self._exempt(zone, d, inputs, out) for d in different}
+            _attach_failback_approvals(d, inputs, out)
+        exempt = {d.key: self._exempt_from_limit(zone, d, inputs, out) for d in different}
         withdrawals = [
-            _withdrawal(zone, d, exempt[d.key])
+            _to_withdrawal(zone, d, exempt[d.key])
             for d in different
-            if d.withdrawn and inputs.pause_on(zone.name, d.balancer.lb.name) is None
+            if d.withdrawn and inputs.find_pause(zone.name, d.balancer.lb.name) is None
         ]
-        return Draft(zone, balancers, different, exempt, withdrawals, out)
+        return ZoneDraft(zone, balancers, different, exempt, withdrawals, out)
 
-    def is_judged(self, draft: Draft, inputs: PlanningInputs) -> bool:
-        """Return whether `judge` can decide on this draft without seeing the other zones."""
+    def is_guard_result_known(self, draft: ZoneDraft, inputs: PlanningInputs) -> bool:
+        """Return whether `apply_guard` can decide on this draft without seeing the other zones."""
         if inputs.no_withdrawals is not None or inputs.settings.dry_run:
             return True
         guard, settings, now = inputs.decisions.guard, inputs.settings.guard, inputs.now
-        return all(guard.has_judged(w, settings, now) for w in draft.withdrawals)
+        return all(guard.is_already_decided(w, settings, now) for w in draft.withdrawals)
 
-    def judge(
+    def apply_guard(
         self,
-        drafts: Collection[Draft],
+        drafts: Collection[ZoneDraft],
         others: Iterable[Withdrawal],
-        zones: Mapping[str, Zone],
+        zones: Mapping[str, ZoneState],
         inputs: PlanningInputs,
-    ) -> Generator[None, None, Kept]:
+    ) -> Generator[None, None, KeptAddresses]:
         """Run the withdrawals past the guard, and return the addresses that must stay in DNS.
 
         ``others`` has the withdrawals of zones that will be drafted again later. ``zones`` has all
         zones, because the global limit is a share of all their addresses. Withdrawals that cannot
         be written anyway do not count against the limit.
         """
-        kept: Kept = {}
+        kept: KeptAddresses = {}
         if inputs.no_withdrawals is not None:
             for draft in drafts:
                 kept.update((d.key, d.withdrawn - draft.exempt[d.key]) for d in draft)
@@ -176,46 +189,48 @@ class Planner:
         withdrawals = [*others, *(w for draft in drafts for w in draft.withdrawals)]
         guard, settings, now = inputs.decisions.guard, inputs.settings.guard, inputs.now
         published: Counter[str] = Counter()
-        if not all(guard.has_judged(w, settings, now) for w in withdrawals):
+        if not all(guard.is_already_decided(w, settings, now) for w in withdrawals):
             if inputs.settings.site_sizes:
-                withdrawals = yield from _with_failed_site(withdrawals, inputs)
+                withdrawals = yield from _exempt_failed_site(withdrawals, inputs)
             if guard.needs_counts(withdrawals, settings, now):
                 yield from _count_published(zones.values(), inputs.decisions, published)
-        yield from guard.judge(withdrawals, published, settings, now, kept)
+        yield from guard.apply_limits(withdrawals, published, settings, now, kept)
         return kept
 
     def finish(
-        self, draft: Draft, kept: Kept, inputs: PlanningInputs
+        self, draft: ZoneDraft, kept: KeptAddresses, inputs: PlanningInputs
     ) -> Generator[None, None, ZonePlan]:
-        """Complete a draft into a plan, keeping in DNS the addresses that `judge` returned."""
+        """Complete a draft into a plan, keeping in DNS the addresses that `apply_guard`
+        returned.
+        """
         zone, out = draft.zone, draft.out
         if inputs.decisions.guard.episodes and not inputs.settings.dry_run:
             self._add_held_withdrawals(draft, inputs)
-        self._add_held_returns(draft, inputs)
-        self._keep_asking(zone, draft.balancers, inputs, out)
+        self._add_held_failbacks(draft, inputs)
+        self._keep_held_while_unknown(zone, draft.balancers, inputs, out)
         yield from self._add_changes(zone, draft.different, kept, inputs, out)
         self._delete_released(zone, inputs, out)
         if zone.serial_fell and inputs.settings.drift == "restore" and not out.changes:
-            self._renew_one(draft, inputs, phrases.RAISES_SERIAL, "drift")
+            self._add_serial_bump(draft, inputs, phrases.RAISES_SERIAL, "drift")
         elif zone.needs_test_write and not out.changes:
-            self._renew_one(draft, inputs, _TEST_WRITE, "configuration")
-        out.held = questions.with_drops(out.held, inputs.operator)
+            self._add_serial_bump(draft, inputs, _TEST_WRITE, "configuration")
+        out.held = questions.mark_rejected(out.held, inputs.operator)
         return out
 
     def _differences(
         self,
-        zone: Zone,
+        zone: ZoneState,
         balancer: Balancer,
         under_way: AbstractSet[RRsetKey],
         inputs: PlanningInputs,
         out: ZonePlan,
-    ) -> list[Difference]:
+    ) -> list[RRsetDifference]:
         """Return a load balancer's differing RRsets, and record the matching ones as owned."""
         name = balancer.lb.name
         if balancer.frozen is not None or not balancer.decided:
             return []
         if target := zone.cnames.get(name):
-            out.troubles.append(wording.cname(name, target))
+            out.troubles.append(wording.cname_alert(name, target))
             out.open.add(name)
             return []
         decisions = inputs.decisions
@@ -224,21 +239,25 @@ class Planner:
             for rtype in balancer.lb.rtypes:
                 self._release_held(RRsetKey(name, rtype), zone, balancer, decisions)
         ttl_min = inputs.settings.provider_of(zone.name).capabilities.ttl_min
-        different, equal = differences(balancer, zone, decisions.owned, ttl_min)
+        different, equal = diff_load_balancer(balancer, zone, decisions.owned, ttl_min)
         # If another zone hides our records, keep them recorded as owned.
         for key in () if hidden else equal:
             existing = zone.rrsets.get(key)
-            if balancer.desired.is_echo and not is_as_left(existing, decisions.owned.get(key)):
+            if balancer.desired.mirrors_dns and not matches_our_write(
+                existing, decisions.owned.get(key)
+            ):
                 continue
             if key in under_way:
                 # The intent of a write must stay recorded until that write has ended.
                 continue
-            self.rewrites.note_undone(key)
+            self.rewrites.note_reverted(key)
             if existing is not None:
-                decisions.guard.outages.let_in(name, existing.values)
+                decisions.guard.outages.allow_failback(name, existing.values)
                 decisions.guard.note_published(name, existing.values)
             known = decisions.owned.get(key)
-            decisions.remember(key, as_found(zone.name, existing, known) if existing else None)
+            decisions.set_owned(
+                key, owned_from_existing(zone.name, existing, known) if existing else None
+            )
         for d in different:
             if d.key not in under_way:
                 decisions.guard.note_published(name, frozenset(d.before).intersection(d.wanted))
@@ -247,7 +266,7 @@ class Planner:
         return different
 
     def _release_held(
-        self, key: RRsetKey, zone: Zone, balancer: Balancer, decisions: Decisions
+        self, key: RRsetKey, zone: ZoneState, balancer: Balancer, decisions: WriteAheadState
     ) -> None:
         """End the hold on addresses that have recovered or are no longer in DNS.
 
@@ -257,10 +276,10 @@ class Planner:
             rrset = zone.rrsets.get(key)
             gone = episode.addresses - set(rrset.values if rrset else ())
             returned = balancer.living.intersection(balancer.desired.addresses)
-            decisions.guard.release(key, returned | gone)
+            decisions.guard.release_held(key, returned | gone)
 
-    def _is_ours_to_change(
-        self, zone: Zone, d: Difference, inputs: PlanningInputs, out: ZonePlan
+    def _may_change(
+        self, zone: ZoneState, d: RRsetDifference, inputs: PlanningInputs, out: ZonePlan
     ) -> bool:
         """Return whether ownership and the `drift` setting allow changing this RRset now.
 
@@ -268,46 +287,52 @@ class Planner:
         """
         settings, now = inputs.settings, inputs.now
         is_ordered = not d.withdrawn.isdisjoint(d.balancer.operator_out)
-        if d.relation == "foreign" and d.balancer.desired.is_echo and not is_ordered:
+        if d.relation == "foreign" and d.balancer.desired.mirrors_dns and not is_ordered:
             return False
         if d.relation == "foreign" and not settings.adopt_existing:
-            return self._ask(zone, d, "first-contact", inputs, out)
+            return self._hold_unless_approved(zone, d, "first-contact", inputs, out)
         if d.relation != "drifted":
             self._note_adoption(zone, d, inputs, out)
             return True
         self.rewrites.note_drift(d.key, d.existing, now.mono)
         if settings.drift == "report":
-            out.troubles.append(wording.drift(d.key, d.before, d.wanted))
+            out.troubles.append(wording.drift_alert(d.key, d.before, d.wanted))
             return False
         if settings.drift == "hold":
-            return self._ask(zone, d, "drift", inputs, out)
+            return self._hold_unless_approved(zone, d, "drift", inputs, out)
         episode = inputs.decisions.guard.episode(d.key)
         held = episode.addresses if episode else frozenset()
-        exempt = self._exempt(zone, d, inputs, out)
-        if not (d.withdrawn.isdisjoint(exempt) and can_wait(d, held)):
+        exempt = self._exempt_from_limit(zone, d, inputs, out)
+        if not (d.withdrawn.isdisjoint(exempt) and can_delay_repair(d, held)):
             return True
         out.repairs.add(d.key)
-        wait = self.rewrites.wait_until(d.key)
+        wait = self.rewrites.next_repair_mono(d.key)
         if now.mono < wait:
             out.due_mono = min(out.due_mono, wait)
         return now.mono >= wait
 
     def _report_contested(
-        self, zone: Zone, balancer: Balancer, inputs: PlanningInputs, out: ZonePlan
+        self, zone: ZoneState, balancer: Balancer, inputs: PlanningInputs, out: ZonePlan
     ) -> None:
         """Alert on RRsets that another writer keeps editing, even while they are correct."""
         name, settings = balancer.lb.name, inputs.settings
         for rtype in balancer.lb.rtypes if settings.drift == "restore" else ():
             key = RRsetKey(name, rtype)
             if (until_mono := self.rewrites.contested_until(key, inputs.now.mono)) is not None:
-                pause = inputs.pause_on(zone.name, name)
-                out.troubles.append(wording.rival(key, pause, dry_run=settings.dry_run))
+                pause = inputs.find_pause(zone.name, name)
+                out.troubles.append(
+                    wording.competing_writer_alert(key, pause, dry_run=settings.dry_run)
+                )
                 out.open.add(name)
                 out.due_mono = min(out.due_mono, until_mono)
 
-    def _without_shadowing(
-        self, zone: Zone, different: list[Difference], inputs: PlanningInputs, out: ZonePlan
-    ) -> list[Difference]:
+    def _hold_wildcard_shadowing(
+        self,
+        zone: ZoneState,
+        different: list[RRsetDifference],
+        inputs: PlanningInputs,
+        out: ZonePlan,
+    ) -> list[RRsetDifference]:
         """Hold the first records at a name that a wildcard matches, unless they are approved.
 
         ``different`` has the differences at one name; the result has those that may be written.
@@ -316,7 +341,7 @@ class Planner:
         if not different or (wildcard := zone.wildcards.get(different[0].key.name)) is None:
             return different
         lb, decisions = different[0].balancer.lb, inputs.decisions
-        question = questions.shadows_wildcard(zone.name, different, wildcard)
+        question = questions.held_for_wildcard(zone.name, different, wildcard)
         if is_approved(inputs.operator, question.id, inputs.now):
             out.approvals[question.id] = (different[0].key, frozenset())
             return different
@@ -327,24 +352,33 @@ class Planner:
         out.held.append(question)
         return []
 
-    def _by_active_configuration(
-        self, zone: Zone, different: list[Difference], inputs: PlanningInputs, out: ZonePlan
-    ) -> list[Difference]:
+    def _hold_configuration_changes(
+        self,
+        zone: ZoneState,
+        different: list[RRsetDifference],
+        inputs: PlanningInputs,
+        out: ZonePlan,
+    ) -> list[RRsetDifference]:
         """Return the differences at one name that the active configuration allows.
 
         Whatever only this instance's configuration would change is held for approval.
         """
-        parts = [(inputs.active_configuration.part_of(d), d) for d in different]
+        parts = [(inputs.active_configuration.allowed_part(d), d) for d in different]
         held_back = [(part, whole) for part, whole in parts if part is not whole]
         if held_back:
-            out.held.append(questions.by_configuration(zone.name, held_back))
-        return [part for part, whole in parts if part is whole or part.is_one]
+            out.held.append(questions.held_for_configuration(zone.name, held_back))
+        return [part for part, whole in parts if part is whole or part.has_changes]
 
-    def _ask(
-        self, zone: Zone, d: Difference, kind: QuestionKind, inputs: PlanningInputs, out: ZonePlan
+    def _hold_unless_approved(
+        self,
+        zone: ZoneState,
+        d: RRsetDifference,
+        kind: HeldChangeKind,
+        inputs: PlanningInputs,
+        out: ZonePlan,
     ) -> bool:
         """Return whether exactly this change is approved; if it is not, hold it for approval."""
-        question = questions.needs_approval(zone.name, d, kind)
+        question = questions.held_for_ownership(zone.name, d, kind)
         if is_approved(inputs.operator, question.id, inputs.now):
             out.approvals[question.id] = (d.key, d.withdrawn)
             return True
@@ -352,7 +386,7 @@ class Planner:
         return False
 
     def _note_adoption(
-        self, zone: Zone, d: Difference, inputs: PlanningInputs, out: ZonePlan
+        self, zone: ZoneState, d: RRsetDifference, inputs: PlanningInputs, out: ZonePlan
     ) -> None:
         """Attach the approval for adopting an unmanaged RRset to the plan.
 
@@ -360,11 +394,11 @@ class Planner:
         write consumes it.
         """
         if inputs.operator.approvals:
-            question = questions.needs_approval(zone.name, d, "first-contact")
+            question = questions.held_for_ownership(zone.name, d, "first-contact")
             if is_approved(inputs.operator, question.id, inputs.now):
                 out.approvals[question.id] = (d.key, d.withdrawn)
 
-    def _add_held_withdrawals(self, draft: Draft, inputs: PlanningInputs) -> None:
+    def _add_held_withdrawals(self, draft: ZoneDraft, inputs: PlanningInputs) -> None:
         """List the withdrawals that the guard holds.
 
         They stay listed while a stall, a pause or unknown health delays them anyway, because alerts
@@ -379,28 +413,32 @@ class Planner:
                 if episode is None or existing is None:
                     continue
                 d = different.get(key) or _no_difference(balancer, existing)
-                latched = _latched(d, episode, draft.exempt.get(key, balancer.operator_out))
+                latched = _held_addresses(d, episode, draft.exempt.get(key, balancer.operator_out))
                 if not latched:
                     continue
-                question = questions.beyond_budget(zone.name, d, latched, episode, inputs.now)
+                question = questions.held_for_withdrawal_limit(
+                    zone.name, d, latched, episode, inputs.now
+                )
                 if not is_approved(inputs.operator, question.id, inputs.now):
                     out.held.append(question)
                     out.open.add(balancer.lb.name)
 
-    def _add_held_returns(self, draft: Draft, inputs: PlanningInputs) -> None:
+    def _add_held_failbacks(self, draft: ZoneDraft, inputs: PlanningInputs) -> None:
         zone, out = draft.zone, draft.out
         for balancer in draft.balancers:
             name = balancer.lb.name
             for address in sorted(balancer.awaiting):
                 existing = zone.rrsets.get(RRsetKey(name, rtype_of(address)))
-                out.held.append(questions.returned(zone.name, balancer.lb, address, existing))
+                out.held.append(
+                    questions.held_for_failback(zone.name, balancer.lb, address, existing)
+                )
                 out.open.add(name)
 
-    def _keep_asking(
-        self, zone: Zone, balancers: Iterable[Balancer], inputs: PlanningInputs, out: ZonePlan
+    def _keep_held_while_unknown(
+        self, zone: ZoneState, balancers: Iterable[Balancer], inputs: PlanningInputs, out: ZonePlan
     ) -> None:
         """Keep held changes listed while a name's health is unknown, unless its records changed."""
-        asked: dict[str, list[Question]] = {}
+        asked: dict[str, list[HeldChange]] = {}
         for question in out.held:
             if question.kind != "withdrawal":
                 asked.setdefault(question.lb, []).append(question)
@@ -410,7 +448,9 @@ class Planner:
             before = self._asked.pop(name, None)
             if name in asked:
                 self._asked[name] = standing, asked[name]
-            elif before and before[0] == standing and balancer.desired.rule in _NO_VERDICT:
+            elif (
+                before and before[0] == standing and balancer.desired.rule in _UNKNOWN_HEALTH_RULES
+            ):
                 differs = inputs.active_configuration.differs(name)
                 still = [
                     question
@@ -423,8 +463,8 @@ class Planner:
                     out.held += still
                     out.open.add(name)
 
-    def _exempt(
-        self, zone: Zone, d: Difference, inputs: PlanningInputs, out: ZonePlan
+    def _exempt_from_limit(
+        self, zone: ZoneState, d: RRsetDifference, inputs: PlanningInputs, out: ZonePlan
     ) -> frozenset[str]:
         """Return the addresses exempt from the withdrawal limit by an override or an approval."""
         exempt = set(d.balancer.operator_out)
@@ -432,9 +472,9 @@ class Planner:
             if key == d.key:
                 exempt |= addresses
         episode = inputs.decisions.guard.episode(d.key)
-        latched = _latched(d, episode, exempt) if episode else frozenset()
+        latched = _held_addresses(d, episode, exempt) if episode else frozenset()
         if episode and latched:
-            id_ = held_id("withdrawal", zone.name, d.key, latched, episode.number)
+            id_ = held_change_id("withdrawal", zone.name, d.key, latched, episode.number)
             if is_approved(inputs.operator, id_, inputs.now):
                 out.approvals[id_] = (d.key, latched)
                 exempt |= latched
@@ -442,9 +482,9 @@ class Planner:
 
     def _add_changes(
         self,
-        zone: Zone,
-        different: Iterable[Difference],
-        kept: Kept,
+        zone: ZoneState,
+        different: Iterable[RRsetDifference],
+        kept: KeptAddresses,
         inputs: PlanningInputs,
         out: ZonePlan,
     ) -> Iterator[None]:
@@ -454,7 +494,7 @@ class Planner:
             yield
             stays = kept.get(d.key, frozenset())
             other = RRsetKey(d.key.name, "A" if d.key.rtype == "AAAA" else "AAAA")
-            others_live = standing.get(other, _shows_wanted(zone, other, d.balancer))
+            others_live = standing.get(other, _has_desired_address(zone, other, d.balancer))
             change = to_change(d, stays, others_live)
             if inputs.no_withdrawals is not None and stays:
                 later = to_change(d, frozenset(), others_live)
@@ -462,37 +502,41 @@ class Planner:
                     out.waiting.append((later, inputs.no_withdrawals))
             if change is None:
                 if not (d.wanted or stays or others_live):
-                    out.troubles.append(wording.would_empty(d.key))
+                    out.troubles.append(wording.would_empty_alert(d.key))
                 continue
             if change.before is None and inputs.decisions.was_proxied(d.key.name):
                 change = replace(change, proxied=True)
-            pause = inputs.pause_on(zone.name, d.balancer.lb.name)
+            pause = inputs.find_pause(zone.name, d.balancer.lb.name)
             if pause is not None:
-                out.waiting.append((change, phrases.paused(pause)))
+                out.waiting.append((change, phrases.describe_pause(pause)))
             else:
                 out.changes.append(change)
 
-    def _renew_one(self, draft: Draft, inputs: PlanningInputs, reason: str, cause: Cause) -> None:
+    def _add_serial_bump(
+        self, draft: ZoneDraft, inputs: PlanningInputs, reason: str, cause: Cause
+    ) -> None:
         """Rewrite one owned RRset unchanged, to increment the zone's serial."""
         zone, out = draft.zone, draft.out
         for balancer in draft.balancers:
             for rtype in balancer.lb.rtypes:
                 key = RRsetKey(balancer.lb.name, rtype)
                 existing = zone.rrsets.get(key)
-                if existing is None or not is_as_left(existing, inputs.decisions.owned.get(key)):
+                if existing is None or not matches_our_write(
+                    existing, inputs.decisions.owned.get(key)
+                ):
                     continue
                 change = Change(key, existing, existing, reason, cause, renews=True)
                 out.open.add(key.name)
-                pause = inputs.pause_on(zone.name, key.name)
+                pause = inputs.find_pause(zone.name, key.name)
                 if pause is None:
                     out.changes.append(change)
                 elif cause == "drift":
-                    out.waiting.append((change, phrases.paused(pause)))
+                    out.waiting.append((change, phrases.describe_pause(pause)))
                 else:
                     continue  # Another name may not be paused, and nobody waits for a test.
                 return
 
-    def _delete_released(self, zone: Zone, inputs: PlanningInputs, out: ZonePlan) -> None:
+    def _delete_released(self, zone: ZoneState, inputs: PlanningInputs, out: ZonePlan) -> None:
         """Plan the deletion of released names whose records an operator asked to delete."""
         decisions = inputs.decisions
         for name, approval in inputs.operator.deletions.items():
@@ -503,32 +547,32 @@ class Planner:
                 continue
             if name not in zone.names_read or name in zone.hidden:
                 continue
-            pause = inputs.pause_on(zone.name, name)
+            pause = inputs.find_pause(zone.name, name)
             for key, mine in sorted(owned.items()):
                 existing = zone.rrsets.get(key)
                 if existing is None:
-                    decisions.remember(key, None)
-                elif not is_as_left(existing, mine):
-                    out.troubles.append(wording.not_deleted(key, existing))
+                    decisions.set_owned(key, None)
+                elif not matches_our_write(existing, mine):
+                    out.troubles.append(wording.not_deleted_alert(key, existing))
                 else:
                     text = f"released and deleted by {approval.by}"
                     change = Change(key, existing, None, text, "release", text)
                     if pause is None:
                         out.changes.append(change)
                     else:
-                        out.waiting.append((change, phrases.paused(pause)))
+                        out.waiting.append((change, phrases.describe_pause(pause)))
 
 
-def _with_failed_site(
+def _exempt_failed_site(
     withdrawals: list[Withdrawal], inputs: PlanningInputs
 ) -> Generator[None, None, list[Withdrawal]]:
     """Exempt the addresses of a single failed site from the withdrawal limit."""
     guard, settings = inputs.decisions.guard, inputs.settings
-    losses = SiteLosses(settings, guard.lost(settings.guard, inputs.now))
+    losses = SiteLosses(settings, guard.failed_in_window(settings.guard, inputs.now))
     for w in withdrawals:
         losses.add((w.lb, address) for address in w.addresses - w.exempt)
         yield
-    failed = losses.failed()
+    failed = losses.failed_site()
     if failed is None:
         return withdrawals
     return [
@@ -542,7 +586,7 @@ def _with_failed_site(
 
 
 def _count_published(
-    zones: Iterable[Zone], decisions: Decisions, published: Counter[str]
+    zones: Iterable[ZoneState], decisions: WriteAheadState, published: Counter[str]
 ) -> Iterator[None]:
     """Fill ``published`` with the number of addresses in DNS for each name.
 
@@ -564,36 +608,40 @@ def _count_published(
             yield
 
 
-def _shows_wanted(zone: Zone, key: RRsetKey, balancer: Balancer) -> bool:
+def _has_desired_address(zone: ZoneState, key: RRsetKey, balancer: Balancer) -> bool:
     """Return whether an unchanged RRset contains at least one desired address."""
     rrset = zone.rrsets.get(key)
     return rrset is not None and not set(rrset.values).isdisjoint(balancer.desired.addresses)
 
 
-def _no_difference(balancer: Balancer, existing: RRset) -> Difference:
-    return Difference(balancer, existing.key, existing, existing.values, existing.ttl, "ours", None)
+def _no_difference(balancer: Balancer, existing: RRset) -> RRsetDifference:
+    return RRsetDifference(
+        balancer, existing.key, existing, existing.values, existing.ttl, "ours", None
+    )
 
 
-def _latched(d: Difference, episode: Episode, exempt: AbstractSet[str]) -> frozenset[str]:
+def _held_addresses(
+    d: RRsetDifference, episode: HoldEpisode, exempt: AbstractSet[str]
+) -> frozenset[str]:
     """Return the addresses of a held withdrawal: those still to withdraw or currently unknown.
 
     An approval refers to a hash of this set, so an agent that stops reporting must not change it.
     """
     waiting = episode.addresses.intersection(d.before) - exempt
-    if d.balancer.desired.rule in _NO_VERDICT:
+    if d.balancer.desired.rule in _UNKNOWN_HEALTH_RULES:
         return frozenset(waiting)
     return frozenset(waiting & (d.withdrawn | d.balancer.unsure))
 
 
-def _note_returns(d: Difference, inputs: PlanningInputs, out: ZonePlan) -> None:
+def _attach_failback_approvals(d: RRsetDifference, inputs: PlanningInputs, out: ZonePlan) -> None:
     """Attach failback approvals to the plan, so that publishing the address consumes them."""
     name = d.balancer.lb.name
     for address in frozenset(d.wanted).difference(d.before):
-        if (id_ := return_id(name, address)) in inputs.operator.approvals:
+        if (id_ := failback_id(name, address)) in inputs.operator.approvals:
             out.approvals[id_] = (d.key, frozenset((address,)))
 
 
-def _share(d: Difference) -> float:
+def _withdrawal_share(d: RRsetDifference) -> float:
     """Return the share of a load balancer's addresses that may be withdrawn per window.
 
     It is at most half if a discovery source dropped more than half of its addresses: the source may
@@ -605,7 +653,7 @@ def _share(d: Difference) -> float:
     return min(lb.policy.max_withdraw, 0.5) if shrank else lb.policy.max_withdraw
 
 
-def _withdrawal(zone: Zone, d: Difference, exempt: frozenset[str]) -> Withdrawal:
+def _to_withdrawal(zone: ZoneState, d: RRsetDifference, exempt: frozenset[str]) -> Withdrawal:
     lb = d.balancer.lb
     standing = (zone.rrsets.get(RRsetKey(lb.name, rtype)) for rtype in lb.rtypes)
     return Withdrawal(
@@ -613,9 +661,9 @@ def _withdrawal(zone: Zone, d: Difference, exempt: frozenset[str]) -> Withdrawal
         key=d.key,
         addresses=d.withdrawn,
         exempt=exempt,
-        dead=d.balancer.dead,
+        dead=d.balancer.unhealthy_addresses,
         keeps_living=bool(d.balancer.living),
-        share=_share(d),
+        share=_withdrawal_share(d),
         for_good=lb.policy.failback == "manual",
         published=sum(len(rrset.values) for rrset in standing if rrset),
     )

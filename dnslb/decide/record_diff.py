@@ -11,12 +11,12 @@ from typing import Literal, NamedTuple
 from dnslb.api import legacy_text
 from dnslb.decide import phrases
 from dnslb.decide.balancer import Balancer
-from dnslb.decide.zones.zone import Zone
+from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.loadbalancer import rtype_of
 from dnslb.model.records import Cause, Change, RRset, RRsetKey
-from dnslb.model.stored_state import EARLIER_MAX, Owned
+from dnslb.model.stored_state import EARLIER_MAX, OwnedRRset
 
-Relation = Literal["ours", "new", "foreign", "drifted"]
+Ownership = Literal["ours", "new", "foreign", "drifted"]
 """The ownership of an RRset (`safety.md` 3.3).
 
 - "ours": it is as dnslb left it, or as desired.
@@ -26,18 +26,20 @@ Relation = Literal["ours", "new", "foreign", "drifted"]
 """
 
 
-def relation(
-    existing: RRset | None, wanted: Sequence[str], ttl: int, owned: Owned | None
-) -> Relation:
+def classify_ownership(
+    existing: RRset | None, wanted: Sequence[str], ttl: int, owned: OwnedRRset | None
+) -> Ownership:
     """Classify an RRset's ownership by comparing it with what dnslb last wrote or intended."""
     values = existing.values if existing else ()
     if owned is None:
         if existing is None:
             return "new"
         return "ours" if values == tuple(wanted) and existing.ttl == ttl else "foreign"
-    if is_as_left(existing, owned) and (existing is None or existing.ttl in (owned.ttl, ttl)):
+    if matches_our_write(existing, owned) and (
+        existing is None or existing.ttl in (owned.ttl, ttl)
+    ):
         return "ours"
-    if is_as_left(existing, owned) and values != owned.values:
+    if matches_our_write(existing, owned) and values != owned.values:
         # This is our write, but its result was never stored, so any TTL is possible.
         return "ours"
     if values == tuple(wanted) and (existing is None or existing.ttl == ttl):
@@ -45,14 +47,14 @@ def relation(
     return "drifted"
 
 
-def is_as_left(existing: RRset | None, owned: Owned | None) -> bool:
+def matches_our_write(existing: RRset | None, owned: OwnedRRset | None) -> bool:
     """Return whether the addresses in DNS are ones that dnslb last wrote or intended to write."""
     values = existing.values if existing else ()
-    return owned is not None and values in owned.may_show
+    return owned is not None and values in owned.possible_values
 
 
-def earlier_than(
-    intended: tuple[str, ...] | None, values: tuple[str, ...], known: Owned
+def earlier_possible_values(
+    intended: tuple[str, ...] | None, values: tuple[str, ...], known: OwnedRRset
 ) -> tuple[tuple[str, ...], ...]:
     """Return the address sets that earlier, unconfirmed writes may leave in DNS, newest first.
 
@@ -63,22 +65,22 @@ def earlier_than(
     return tuple(one for one in listed if one not in (values, intended))[:EARLIER_MAX]
 
 
-def as_written(zone: str, stored: RRset, asked_ttl: int) -> Owned:
+def owned_after_write(zone: str, stored: RRset, asked_ttl: int) -> OwnedRRset:
     """Return the ownership record for a write that requested ``asked_ttl`` and left ``stored``."""
     if stored.ttl == asked_ttl:
-        return Owned(zone, stored.ttl, stored.values)
-    return Owned(zone, stored.ttl, stored.values, asked_ttl=asked_ttl)
+        return OwnedRRset(zone, stored.ttl, stored.values)
+    return OwnedRRset(zone, stored.ttl, stored.values, asked_ttl=asked_ttl)
 
 
-def as_found(zone: str, existing: RRset, known: Owned | None) -> Owned:
+def owned_from_existing(zone: str, existing: RRset, known: OwnedRRset | None) -> OwnedRRset:
     """Return the ownership record for an RRset that already has the desired contents."""
     if known is None or known.ttl != existing.ttl:
-        return Owned(zone, existing.ttl, existing.values)
+        return OwnedRRset(zone, existing.ttl, existing.values)
     asked_ttl, proxied = known.asked_ttl, known.proxied
-    return Owned(zone, existing.ttl, existing.values, asked_ttl=asked_ttl, proxied=proxied)
+    return OwnedRRset(zone, existing.ttl, existing.values, asked_ttl=asked_ttl, proxied=proxied)
 
 
-class Difference(NamedTuple):
+class RRsetDifference(NamedTuple):
     """One RRset that differs from its desired state."""
 
     balancer: Balancer
@@ -87,8 +89,8 @@ class Difference(NamedTuple):
     wanted: tuple[str, ...]
     """The desired addresses, sorted; empty if the RRset should not exist."""
     ttl: int
-    relation: Relation
-    owned: Owned | None
+    relation: Ownership
+    owned: OwnedRRset | None
     asked_ttl: int | None = None
     """The TTL to write, if the provider is known to store it as ``ttl``."""
 
@@ -101,7 +103,7 @@ class Difference(NamedTuple):
         return frozenset(self.before) - frozenset(self.wanted)
 
     @property
-    def is_one(self) -> bool:
+    def has_changes(self) -> bool:
         """Whether the addresses or the TTL actually differ."""
         return self.before != self.wanted or bool(self.existing and self.existing.ttl != self.ttl)
 
@@ -122,21 +124,21 @@ def _wanted_values(balancer: Balancer, rtype: str) -> tuple[str, ...]:
     return tuple(sorted(a for a in balancer.desired.addresses if rtype_of(a) == rtype))
 
 
-def differences(
+def diff_load_balancer(
     balancer: Balancer,
-    zone: Zone,
-    owned: Mapping[RRsetKey, Owned],
+    zone: ZoneState,
+    owned: Mapping[RRsetKey, OwnedRRset],
     ttl_min: int,
-) -> tuple[list[Difference], list[RRsetKey]]:
+) -> tuple[list[RRsetDifference], list[RRsetKey]]:
     """Return a load balancer's RRsets that differ from the desired state, and those that match."""
     policy = balancer.lb.policy
-    different: list[Difference] = []
+    different: list[RRsetDifference] = []
     equal: list[RRsetKey] = []
     for rtype in balancer.lb.rtypes:
         key = RRsetKey(balancer.lb.name, rtype)
         existing, wanted = zone.rrsets.get(key), _wanted_values(balancer, rtype)
         mine = owned.get(key)
-        if mine is not None and mine.zone != zone.name and not is_as_left(existing, mine):
+        if mine is not None and mine.zone != zone.name and not matches_our_write(existing, mine):
             # The name has moved: our records were in another zone, not in this one.
             mine = None
         if existing is None and not wanted:
@@ -153,12 +155,16 @@ def differences(
         if existing is not None and existing.values == wanted and existing.ttl == ttl:
             equal.append(key)
             continue
-        relates = relation(existing, wanted, ttl, mine)
-        different.append(Difference(balancer, key, existing, wanted, ttl, relates, mine, asked_ttl))
+        relates = classify_ownership(existing, wanted, ttl, mine)
+        different.append(
+            RRsetDifference(balancer, key, existing, wanted, ttl, relates, mine, asked_ttl)
+        )
     return different, equal
 
 
-def to_change(difference: Difference, kept: frozenset[str], others_live: bool) -> Change | None:
+def to_change(
+    difference: RRsetDifference, kept: frozenset[str], others_live: bool
+) -> Change | None:
     """Build the change for a difference, leaving ``kept`` in DNS; None if nothing changes.
 
     ``others_live`` means that the name keeps addresses of the other family, so this RRset may be
@@ -168,7 +174,7 @@ def to_change(difference: Difference, kept: frozenset[str], others_live: bool) -
     values = tuple(sorted(set(d.wanted) | kept))
     empties_because: str | None = None
     if not values:
-        empties_because = _may_empty(d, others_live)
+        empties_because = _reason_to_delete(d, others_live)
         if empties_because is None:
             return None
     after = RRset(d.key, d.ttl, values) if values else None
@@ -179,11 +185,11 @@ def to_change(difference: Difference, kept: frozenset[str], others_live: bool) -
         after = RRset(d.key, d.asked_ttl, values)
     added = [v for v in values if v not in d.before]
     withdrawn = [v for v in d.before if v not in values]
-    text = legacy_text.change_reason(added, withdrawn, _why_now(d, added, withdrawn))
+    text = legacy_text.change_reason(added, withdrawn, _explain_change(d, added, withdrawn))
     return Change(d.key, d.existing, after, text, d.cause, empties_because)
 
 
-def why(d: Difference) -> str:
+def explain_difference(d: RRsetDifference) -> str:
     """Explain a difference: an external edit, a removed address, or the health decision."""
     if d.relation == "drifted":
         return "reverting a change made outside dnslb"
@@ -191,24 +197,26 @@ def why(d: Difference) -> str:
     if gone := sorted(d.withdrawn - known):
         verb = "is" if len(gone) == 1 else "are"
         where = "no longer discovered" if d.balancer.lb.sources else "no longer configured"
-        text = f"{phrases.listed(gone)} {verb} {where}"
+        text = f"{phrases.join_limited(gone)} {verb} {where}"
         return f"{text}; {d.balancer.desired.sentence}"
     return d.balancer.desired.sentence
 
 
-def _why_now(d: Difference, added: Sequence[str], withdrawn: Sequence[str]) -> str:
+def _explain_change(d: RRsetDifference, added: Sequence[str], withdrawn: Sequence[str]) -> str:
     """Explain why these addresses change, including any override that caused it."""
-    text = why(d)
+    text = explain_difference(d)
     if d.relation == "drifted":
         return text
     if d.existing is not None and not added and not withdrawn:
         return f"from {d.existing.ttl} to {d.ttl} s"
-    told = {a: d.balancer.order_on(a, adds=a in added) for a in (*added, *withdrawn)}
+    told = {
+        a: d.balancer.describe_causing_override(a, adds=a in added) for a in (*added, *withdrawn)
+    }
     orders = {address: order for address, order in told.items() if order is not None}
-    return phrases.by_orders(orders, len(told), text) if orders else text
+    return phrases.prefix_with_overrides(orders, len(told), text) if orders else text
 
 
-def _may_empty(d: Difference, others_live: bool) -> str | None:
+def _reason_to_delete(d: RRsetDifference, others_live: bool) -> str | None:
     """Return the reason why this RRset may be deleted, or None if it must not be."""
     if others_live:
         return f"{d.key.name} keeps addresses of the other family"

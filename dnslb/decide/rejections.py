@@ -8,22 +8,22 @@ for every endpoint. Until then, as after a restart or a leader change, the rejec
 
 from __future__ import annotations
 
-from dnslb.decide.withdrawal_guard import Guard
-from dnslb.decide.write_dispatch import StepContext, Writer
-from dnslb.decide.zones.schedule import Backlog
+from dnslb.decide.withdrawal_guard import WithdrawalGuard
+from dnslb.decide.write_dispatch import PassContext, WriteDispatcher
+from dnslb.decide.zones.schedule import WorkQueue
 from dnslb.model.operator_commands import Approval, OperatorState
 from dnslb.model.records import RRsetKey
 
 
 def lapsed_rejections(
     operator: OperatorState,
-    writer: Writer,
-    guard: Guard,
-    unevaluated: Backlog,
-    context: StepContext,
+    writer: WriteDispatcher,
+    guard: WithdrawalGuard,
+    unevaluated: WorkQueue,
+    context: PassContext,
 ) -> list[str]:
     """Return the ids of the rejected changes that are known to be no longer held."""
-    if not operator.dropped or context.gate.waits:
+    if not operator.dropped or context.gate.is_waiting:
         return []
 
     def is_known(name: str, kind: str) -> bool:
@@ -37,7 +37,7 @@ def lapsed_rejections(
             return False
         if kind in ("withdrawal", "return"):
             return balancer.desired.rule not in ("unknown", "frozen")
-        return not balancer.desired.is_echo
+        return not balancer.desired.mirrors_dns
 
     def has_lapsed(rejection: Approval) -> bool:
         name, kind = rejection.lb, rejection.kind

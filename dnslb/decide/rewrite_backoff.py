@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Collection, Set as AbstractSet
 from typing import NamedTuple
 
-from dnslb.decide.record_diff import Difference
-from dnslb.decide.zones.failure_backoff import doubled_s
+from dnslb.decide.record_diff import RRsetDifference
+from dnslb.decide.zones.failure_backoff import exponential_wait_s
 from dnslb.model.names import is_within
 from dnslb.model.records import RRset, RRsetKey
 
@@ -21,7 +21,7 @@ QUIET_S = 900.0
 """Longer than the longest wait plus the default time between two comparisons of a zone."""
 
 
-def can_wait(d: Difference, held: AbstractSet[str]) -> bool:
+def can_delay_repair(d: RRsetDifference, held: AbstractSet[str]) -> bool:
     """Return whether rewriting a drifted RRset is only a repair, which may be delayed.
 
     The write is urgent if the RRset is gone, if one of our own addresses must be withdrawn, or if
@@ -35,18 +35,18 @@ def can_wait(d: Difference, held: AbstractSet[str]) -> bool:
     return ours.isdisjoint(d.withdrawn - held) and set(d.wanted) <= set(d.owned.values)
 
 
-class _Streak(NamedTuple):
+class _EditStreak(NamedTuple):
     """The number of consecutive external edits of an RRset, and the time of the last one."""
 
     edits: int
     last_mono: float
 
 
-class RewriteWatch:
+class RepairBackoff:
     """Counts the external edits of each RRset, and computes the back-off for repairing it."""
 
     def __init__(self) -> None:
-        self._streaks: dict[RRsetKey, _Streak] = {}
+        self._streaks: dict[RRsetKey, _EditStreak] = {}
         self._seen: dict[RRsetKey, RRset | None] = {}
         """The last counted edit of each RRset, kept until that edit is reverted."""
 
@@ -57,13 +57,13 @@ class RewriteWatch:
         self._seen[key] = existing
         streak = self._streaks.get(key)
         before = streak.edits if streak and mono < streak.last_mono + QUIET_S else 0
-        self._streaks[key] = _Streak(before + 1, mono)
+        self._streaks[key] = _EditStreak(before + 1, mono)
 
-    def note_undone(self, key: RRsetKey) -> None:
+    def note_reverted(self, key: RRsetKey) -> None:
         """Record that the RRset is correct again, so the same drift will count as a new edit."""
         self._seen.pop(key, None)
 
-    def forgive(self, names: Collection[str]) -> None:
+    def reset(self, names: Collection[str]) -> None:
         """End the back-off of the RRsets at or below ``names``."""
         for key in [k for k in self._streaks if any(is_within(k.name, name) for name in names)]:
             del self._streaks[key]
@@ -76,10 +76,10 @@ class RewriteWatch:
         until_mono = streak.last_mono + QUIET_S
         return until_mono if mono < until_mono else None
 
-    def wait_until(self, key: RRsetKey) -> float:
+    def next_repair_mono(self, key: RRsetKey) -> float:
         """Return the earliest time at which the RRset may be repaired."""
         streak = self._streaks.get(key)
         if streak is None or streak.edits < _EDITS_CONTESTED:
             return float("-inf")
         times = streak.edits - _EDITS_CONTESTED + 1
-        return streak.last_mono + doubled_s(times, _WAIT_S, _WAIT_S_MAX)
+        return streak.last_mono + exponential_wait_s(times, _WAIT_S, _WAIT_S_MAX)

@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Mapping
 
-from dnslb.decide.desired import Candidate
+from dnslb.decide.desired import AddressCandidate
 from dnslb.model.decision_settings import Settings
 from dnslb.model.loadbalancer import share_of
 from dnslb.model.status import SiteCounts
 from dnslb.model.stored_state import Member
 
 
-def counts_of(
-    sites: Mapping[str, str], candidates: Iterable[Candidate]
+def count_by_site(
+    sites: Mapping[str, str], candidates: Iterable[AddressCandidate]
 ) -> Mapping[str, SiteCounts]:
     """Count a load balancer's addresses per site; ``sites`` maps addresses to their sites."""
     found: dict[str, SiteCounts] = {}
@@ -43,7 +43,7 @@ class SiteLosses:
     def add(self, members: Iterable[Member]) -> None:
         self._lost.update(members)
 
-    def failed(self) -> str | None:
+    def failed_site(self) -> str | None:
         """Return the site that is exempt from the withdrawal limit, or None."""
         sizes, share = self._settings.site_sizes, self._settings.guard.max_withdraw_total
         lost = Counter(map(self._settings.site_of, self._lost))

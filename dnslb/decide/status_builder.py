@@ -9,15 +9,15 @@ from collections import Counter
 from collections.abc import Collection, Generator, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
-from dnslb.decide.alert_list import AttentionList
+from dnslb.decide.alert_list import AlertList
 from dnslb.decide.alerts import wording
 from dnslb.decide.balancer import Balancer
-from dnslb.decide.events import Action, Answer, Apply
-from dnslb.decide.state.check_detection import Learning
-from dnslb.decide.state.store import Store
-from dnslb.decide.votes import Agents, VoteCount
-from dnslb.decide.write_dispatch import FEW_NAMES, StepContext, Writer
-from dnslb.decide.zones.registry import Zones
+from dnslb.decide.events import Action, ApplyPlan, RespondToCommand
+from dnslb.decide.state.check_detection import CheckDetector
+from dnslb.decide.state.store import StoreClient
+from dnslb.decide.votes import AgentTracker, VoteCount
+from dnslb.decide.write_dispatch import FEW_NAMES, PassContext, WriteDispatcher
+from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.model.decision_settings import Settings
 from dnslb.model.health import VOTE_WORDS
 from dnslb.model.instant import Now
@@ -26,16 +26,16 @@ from dnslb.model.operator_commands import ANY_SCOPE, OperatorState
 from dnslb.model.sites import to_subject
 from dnslb.model.status import (
     AgentView,
-    Attention,
     ChangeView,
     LoadBalancerView,
     SiteCounts,
     SiteView,
     Status,
+    StatusAlert,
     ZoneView,
 )
 
-_APART_S = 0.2
+_STATUS_INTERVAL_S = 0.2
 """The minimum time between two statuses when there are more than `FEW_NAMES` names.
 
 A command, or a change of the configuration, the lease or the startup gate, is shown at once.
@@ -54,7 +54,7 @@ _AGENTS_RESTART_S = 60.0
 """How long an alert about a non-reporting agent stays informational, to allow for restarts."""
 
 
-class Resigned(NamedTuple):
+class FencedOutLease(NamedTuple):
     """The token of the lease that this instance gave up when it was fenced out, and the reason.
 
     It is discarded when the instance acquires a new lease.
@@ -68,7 +68,12 @@ class StatusBuilder:
     """Builds each `Status` incrementally from the load balancers and zones that changed."""
 
     def __init__(
-        self, agents: Agents, zones: Zones, store: Store, writer: Writer, learning: Learning
+        self,
+        agents: AgentTracker,
+        zones: ZoneRegistry,
+        store: StoreClient,
+        writer: WriteDispatcher,
+        learning: CheckDetector,
     ) -> None:
         self._learning = learning
         self._agents = agents
@@ -83,8 +88,8 @@ class StatusBuilder:
         self._balancers: Mapping[str, Balancer] = {}
         self._balancer_views: Mapping[str, LoadBalancerView] = {}
         self._zone_views: Mapping[str, ZoneView] = {}
-        self._sites = _SiteBook()
-        self._attention = AttentionList()
+        self._sites = _SiteTotals()
+        self._attention = AlertList()
         self._changes: tuple[ChangeView, ...] = ()
         self._restored: list[ChangeView] = []
         """The applied changes that reverted external edits, newest first."""
@@ -100,10 +105,10 @@ class StatusBuilder:
 
     def build(
         self,
-        context: StepContext,
+        context: PassContext,
         evaluated: Collection[str],
         votes: VoteCount,
-        resigned: Resigned | None,
+        resigned: FencedOutLease | None,
         counters: Mapping[str, float],
         actions: Iterable[Action],
     ) -> Generator[None, None, Status | None]:
@@ -115,23 +120,23 @@ class StatusBuilder:
         settings, operator, now = context.settings, self._store.operator, context.now
         self._evaluated.update(dict.fromkeys(evaluated))
         self._zone_news |= self._zones.news
-        if self._puts_off(context, actions):
+        if self._should_defer(context, actions):
             return None
         yield from self._update_balancers(context.balancers, settings)
         yield from self._update_zones(settings, now)
         self._update_changes()
         self._update_released(context.balancers)
         for name in sorted(self._learning.renoted):
-            self._attention.put_visitors(name, self._learning.notes.get(name))
+            self._attention.update_check_detection(name, self._learning.notes.get(name))
         self._learning.renoted.clear()
         agents, sites = self._agents.views(), self._sites.views(operator)
         if self._started_mono is None:
             self._started_mono = now.mono
         has_started = now.mono >= self._started_mono + _AGENTS_START_S
-        self._restarting = _restarting(agents, settings, now)
-        rows = wording.of_agents(agents, settings, has_started, self._restarting)
+        self._restarting = _restarting_agents(agents, settings, now)
+        rows = wording.agent_alerts(agents, settings, has_started, self._restarting)
         rows += self._gate_alerts(context, agents)
-        rows += self._rows(context, sites, resigned)
+        rows += self._general_alerts(context, sites, resigned)
         self._revision += 1
         self.newest = Status(
             revision=self._revision,
@@ -159,18 +164,20 @@ class StatusBuilder:
         )
         return self.newest
 
-    def _puts_off(self, context: StepContext, actions: Iterable[Action]) -> bool:
+    def _should_defer(self, context: PassContext, actions: Iterable[Action]) -> bool:
         """Return whether to defer the status, which is expensive to build with many names."""
         before = self._basis
         self._basis = (context.settings, context.lease, context.gate.closed, self._store.operator)
         self._put_off_until_mono = None
         if self.newest is None or len(context.balancers) <= FEW_NAMES:
             return False
-        awaited = Answer | Apply if len(self._changes) <= _FEW_CHANGES else Answer
+        awaited = (
+            RespondToCommand | ApplyPlan if len(self._changes) <= _FEW_CHANGES else RespondToCommand
+        )
         if any(isinstance(action, awaited) for action in actions):
             return False
         is_long = len(self._changes) > _MANY_CHANGES
-        until_mono = self.newest.at.mono + (_LONG_APART_S if is_long else _APART_S)
+        until_mono = self.newest.at.mono + (_LONG_APART_S if is_long else _STATUS_INTERVAL_S)
         if context.now.mono < until_mono and self._basis == before:
             self._put_off_until_mono = until_mono
         return self._put_off_until_mono is not None
@@ -180,11 +187,13 @@ class StatusBuilder:
         due = [self._put_off_until_mono, self._gate_alert_mono, *self._restarting.values()]
         if self._started_mono is not None:
             due.append(self._started_mono + _AGENTS_START_S)
-        if (wait_s := wording.orders_due(self._store.operator, now)) is not None:
+        if (wait_s := wording.next_override_warning_s(self._store.operator, now)) is not None:
             due.append(now.mono + wait_s)
         return min((at for at in due if at is not None and at > now.mono), default=None)
 
-    def _gate_alerts(self, context: StepContext, agents: tuple[AgentView, ...]) -> list[Attention]:
+    def _gate_alerts(
+        self, context: PassContext, agents: tuple[AgentView, ...]
+    ) -> list[StatusAlert]:
         """Return an alert if the startup gate has been closed too long, or schedule that alert."""
         why, since_mono = context.gate.told, context.gate.waiting_since_mono
         self._gate_alert_mono = None
@@ -193,26 +202,26 @@ class StatusBuilder:
         self._gate_alert_mono = since_mono + _GATE_ALERT_AFTER_S
         if context.now.mono < self._gate_alert_mono:
             return []
-        return wording.of_closed_gate(why, agents, context.settings)
+        return wording.startup_gate_alerts(why, agents, context.settings)
 
-    def _rows(
-        self, context: StepContext, sites: Iterable[SiteView], resigned: Resigned | None
-    ) -> list[Attention]:
+    def _general_alerts(
+        self, context: PassContext, sites: Iterable[SiteView], resigned: FencedOutLease | None
+    ) -> list[StatusAlert]:
         """Return alerts about settings, zone lookups, sites, storage, releases and overrides."""
         settings, operator, now = context.settings, self._store.operator, context.now
-        rows = wording.of_settings(settings)
+        rows = wording.read_only_alerts(settings)
         if settings.providers:
-            rows += wording.of_unasked(self._zones.unasked(), settings, now)
-            unserved = self._zones.unserved()
-            rows += [wording.of_unserved(n, settings.provider_of(n)) for n in unserved]
-        rows += wording.of_sites(sites)
+            rows += wording.zone_lookup_alerts(self._zones.failing_lookups(), settings, now)
+            unserved = self._zones.names_without_zone()
+            rows += [wording.missing_zone_alert(n, settings.provider_of(n)) for n in unserved]
+        rows += wording.site_alerts(sites)
         if context.lease is not None and self._store.error is not None:
-            rows.append(wording.of_store(self._store.error))
+            rows.append(wording.state_store_alert(self._store.error))
         if resigned is not None:
-            rows.append(wording.of_resigned(resigned.why))
-        rows += wording.of_released(self._released, operator, self._zones)
-        rows += wording.of_restored(self._restored, now)
-        rows += wording.of_operator(operator, settings, now)
+            rows.append(wording.fenced_out_alert(resigned.why))
+        rows += wording.released_name_alerts(self._released, operator, self._zones)
+        rows += wording.reverted_drift_alerts(self._restored, now)
+        rows += wording.override_and_pause_alerts(operator, settings, now)
         return rows
 
     def _update_balancers(
@@ -227,12 +236,12 @@ class StatusBuilder:
             for name in views.keys() - balancers.keys():
                 del views[name]
                 self._sites.put(name, {})
-                self._attention.put_name(name, None, settings)
+                self._attention.update_load_balancer(name, None, settings)
         for name in evaluated:
             if name in balancers and (view := balancers[name].view) is not None:
                 views[name] = view
                 self._sites.put(name, view.sites)
-                self._attention.put_name(name, view, settings)
+                self._attention.update_load_balancer(name, view, settings)
                 yield
         self._balancer_views = views
 
@@ -250,7 +259,7 @@ class StatusBuilder:
             else:
                 views[name] = zone.to_view(settings)
             planned = () if plan is None else plan.troubles
-            self._attention.put_zone(name, zone, planned, settings, now)
+            self._attention.update_zone(name, zone, planned, settings, now)
             yield
         self._zone_views = views
 
@@ -278,7 +287,9 @@ class StatusBuilder:
             self._released = tuple(sorted(names))
 
 
-def _restarting(agents: Iterable[AgentView], settings: Settings, now: Now) -> dict[str, float]:
+def _restarting_agents(
+    agents: Iterable[AgentView], settings: Settings, now: Now
+) -> dict[str, float]:
     """Return the agents that stopped reporting recently, with the end of their grace periods."""
     silent_mono = {
         agent.name: agent.seen_mono + settings.report_max_age_s
@@ -292,7 +303,7 @@ def _restarting(agents: Iterable[AgentView], settings: Settings, now: Now) -> di
     }
 
 
-class _SiteBook:
+class _SiteTotals:
     """Keeps running per-site totals, so that a status need not scan every load balancer."""
 
     def __init__(self) -> None:

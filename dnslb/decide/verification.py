@@ -6,20 +6,20 @@ import heapq
 from collections.abc import Iterator, Mapping
 
 from dnslb.decide import phrases
-from dnslb.decide.event_log import Journal
-from dnslb.decide.events import Action, Verify
-from dnslb.decide.record_diff import is_as_left
-from dnslb.decide.state.store import Store
-from dnslb.decide.zones.registry import Zones
-from dnslb.decide.zones.zone import Zone
+from dnslb.decide.event_log import EventLogBuffer
+from dnslb.decide.events import Action, VerifyPropagation
+from dnslb.decide.record_diff import matches_our_write
+from dnslb.decide.state.store import StoreClient
+from dnslb.decide.zones.registry import ZoneRegistry
+from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.decision_settings import Settings
 from dnslb.model.instant import Now
 from dnslb.model.records import (
-    Expected,
-    Lag,
+    ConfirmedRRset,
+    ExpectedRRset,
     RRsetKey,
-    Seen,
-    Sighting,
+    ServerLag,
+    VerificationReport,
 )
 
 _STUCK_S_MAX, _UNVERIFIED_S_MAX = 5.0, 20.0
@@ -33,19 +33,19 @@ _ZONES_APART_S = 0.05
 """The time between two batches of `_ZONES_AT_ONCE` new zones for the verifier."""
 
 
-class Verification:
+class PropagationTracker:
     """Tracks which applied changes the name servers do not return yet, and which servers lag.
 
     A change is *published* once every queried server returns it. A lagging server never causes
     another write.
     """
 
-    def __init__(self, zones: Zones, store: Store, journal: Journal) -> None:
+    def __init__(self, zones: ZoneRegistry, store: StoreClient, journal: EventLogBuffer) -> None:
         self._zones = zones
         self._store = store
         self._journal = journal
         self._settings = Settings()
-        self._expected: dict[str, dict[RRsetKey, Expected]] = {}
+        self._expected: dict[str, dict[RRsetKey, ExpectedRRset]] = {}
         self._revisions: dict[str, int] = {}
         # The zones whose expectations changed since the verifier was last updated.
         self._changed: set[str] = set()
@@ -67,7 +67,7 @@ class Verification:
                 del expected[key]
                 self._changed.add(zone)
 
-    def expect(self, zone: Zone, plans: Mapping[RRsetKey, str], now: Now) -> None:
+    def expect(self, zone: ZoneState, plans: Mapping[RRsetKey, str], now: Now) -> None:
         """Start verifying RRsets that were just written, replacing earlier expectations for them.
 
         ``plans`` maps each RRset to the id of the plan that wrote it. ``zone`` must already have
@@ -80,17 +80,19 @@ class Verification:
         expected = self._expected.setdefault(zone.name, {})
         for key, plan_id in plans.items():
             if key.name not in zone.proxied:
-                expected[key] = Expected(key, zone.rrsets.get(key), plan_id, now.mono, now.wall)
+                expected[key] = ExpectedRRset(
+                    key, zone.rrsets.get(key), plan_id, now.mono, now.wall
+                )
         self._changed.add(zone.name)
 
-    def review(self, leads: bool, now: Now) -> Iterator[None]:
+    def drop_outdated(self, leads: bool, now: Now) -> Iterator[None]:
         """Drop the expectations for RRsets that have changed again, or all if the lease is lost."""
         zones, news = self._zones.by_name, self._zones.news
         self._leads = leads
         if not leads:
             self._taken_up.clear()
         else:
-            yield from self._take_up(now)
+            yield from self._verify_existing_records(now)
         for name in self._expected.keys() & news if leads else list(self._expected):
             zone = zones.get(name)
             if zone is None or not leads:
@@ -98,20 +100,22 @@ class Verification:
                 self._changed.add(name)
             elif zone.revision != self._revisions.get(name):
                 self._revisions[name] = zone.revision
-                self._compare(zone)
+                self._drop_mismatched(zone)
         for name in news:
             if (zone := zones.get(name)) is not None:
                 zone.is_answered = name in self._taken_up and not self._expected.get(name)
 
-    def requests(self, is_crowded: bool, now: Now) -> list[Action]:
-        """Return `Verify` actions for the zones whose expectations changed.
+    def verify_actions(self, is_crowded: bool, now: Now) -> list[Action]:
+        """Return `VerifyPropagation` actions for the zones whose expectations changed.
 
         ``is_crowded`` means that many writes are queued, so zones that are not watched yet are
         deferred.
         """
         zones, news = self._zones.by_name, self._zones.news
         told = self._changed & self._watched | self._next_zones(is_crowded, now)
-        actions: list[Action] = [Verify(name, dict(self._expected[name])) for name in sorted(told)]
+        actions: list[Action] = [
+            VerifyPropagation(name, dict(self._expected[name])) for name in sorted(told)
+        ]
         self._watched |= told
         self._changed = self._changed - told
         for name in told | (news - self._changed):
@@ -148,7 +152,7 @@ class Verification:
         self._crowded_until_mono = float("-inf")
         return waiting
 
-    def _take_up(self, now: Now) -> Iterator[None]:
+    def _verify_existing_records(self, now: Now) -> Iterator[None]:
         """Queue the records that are already in DNS for verification when a lease begins.
 
         Verification results are not stored, and a restart must not hide a lagging server. Records
@@ -171,13 +175,13 @@ class Verification:
                     continue
                 if key.name in zone.proxied:
                     continue
-                if (known := owned.get(key)) is None or is_as_left(rrset, known):
-                    expected[key] = Expected(key, rrset, None, now.mono, now.wall)
+                if (known := owned.get(key)) is None or matches_our_write(rrset, known):
+                    expected[key] = ExpectedRRset(key, rrset, None, now.mono, now.wall)
                     self._changed.add(name)
             if expected:
                 self._expected[name] = expected
 
-    def _compare(self, zone: Zone) -> None:
+    def _drop_mismatched(self, zone: ZoneState) -> None:
         """Drop the expectations that no longer match the zone's records, or are now proxied."""
         expected = self._expected[zone.name]
         for key, one in list(expected.items()):
@@ -185,7 +189,9 @@ class Verification:
                 del expected[key]
                 self._changed.add(zone.name)
 
-    def record(self, sighting: Sighting, zone: Zone | None, now: Now) -> list[Expected]:
+    def record_result(
+        self, sighting: VerificationReport, zone: ZoneState | None, now: Now
+    ) -> list[ExpectedRRset]:
         """Record a result from the verifier, and return the expectations that are now fulfilled."""
         if zone is None or not self._leads:
             return []
@@ -202,14 +208,14 @@ class Verification:
         zone.silent = sighting.silent
         return [seen.expected for seen in published]
 
-    def _log_published(self, seen: Seen, now: Now) -> None:
+    def _log_published(self, seen: ConfirmedRRset, now: Now) -> None:
         self._journal.count("published")
         text = (
             f"{seen.expected.key}: verified on all queried name servers after {seen.took_s:.2f} s"
         )
         self._journal.log("published", text, now, plan=seen.expected.plan_id)
 
-    def _log_overdue(self, zone: Zone, lagging: tuple[Lag, ...], now: Now) -> None:
+    def _log_overdue(self, zone: ZoneState, lagging: tuple[ServerLag, ...], now: Now) -> None:
         """Log once when a name server becomes overdue, and once when it has caught up.
 
         A server stays overdue for as long as it lags, even if a newer change is not overdue yet.
@@ -219,7 +225,7 @@ class Verification:
         before, zone.told_overdue = zone.told_overdue, (zone.told_overdue & behind) | overdue.keys()
         for server, lag in overdue.items():
             if server not in before:
-                text = f"zone {zone.name}: {phrases.of_lag(lag)}"
+                text = f"zone {zone.name}: {phrases.describe_lag(lag)}"
                 self._journal.log("not-published", text, now, server=server)
         for server in sorted(before - behind):
             text = f"zone {zone.name}: {server} has caught up, or is no longer queried"

@@ -25,7 +25,7 @@ from dnslb.model.status import AgentView
 SKEW_S_MAX = 10.0
 """An agent whose clock differs from ours by more than this has no vote."""
 _SKEW_SAMPLES = 32
-_ON_THE_WAY_S = 1.0
+_REPORT_TRANSIT_S = 1.0
 """The time allowed for a report to travel from its agent."""
 
 
@@ -58,7 +58,7 @@ def _seen_mono(report: Report, skew_s: float | None) -> float:
     return report.arrived_mono - max(0.0, age_s)
 
 
-def _follows(report: Report, kept: Report | None) -> bool:
+def _is_newer_stored_report(report: Report, kept: Report | None) -> bool:
     """Return whether a stored report is at least as new as ``kept``, by their timestamps.
 
     Timestamps have whole seconds, so on our clock the newer report can appear older.
@@ -74,7 +74,7 @@ def _follows(report: Report, kept: Report | None) -> bool:
 
 
 @dataclass(slots=True)
-class _Agent:
+class _AgentState:
     """The latest report of one agent, and the state that decides whether its votes count."""
 
     report: Report | None = None
@@ -150,7 +150,7 @@ class VoteDetails(NamedTuple):
         return None
 
 
-class Agents:
+class AgentTracker:
     """Keeps the latest report of each configured agent, and decides whose votes count.
 
     An agent's votes count while its report is fresh and it reaches at least one anchor, if anchors
@@ -159,7 +159,7 @@ class Agents:
     """
 
     def __init__(self) -> None:
-        self._agents: dict[str, _Agent] = {}
+        self._agents: dict[str, _AgentState] = {}
         self._age_s_max = 45.0
         self._monitors = MonitorList()
         self._anchors: tuple[int, ...] = ()
@@ -173,7 +173,8 @@ class Agents:
         """Use new settings: forget removed agents, and map votes to the new monitor list."""
         has_anchors = bool(settings.anchors)
         self._agents = {
-            name: self._agents.get(name) or _Agent(blind=has_anchors) for name in settings.agents
+            name: self._agents.get(name) or _AgentState(blind=has_anchors)
+            for name in settings.agents
         }
         self._age_s_max = settings.report_max_age_s
         if settings.monitors != self._monitors:
@@ -182,7 +183,7 @@ class Agents:
         self._monitors = settings.monitors
         self._anchors = tuple(self._monitors.index_of[anchor] for anchor in settings.anchors)
         self._anchors_checked_s = max(
-            (a.interval_s + a.fall * a.timeout_s + _ON_THE_WAY_S for a in settings.anchors),
+            (a.interval_s + a.fall * a.timeout_s + _REPORT_TRANSIT_S for a in settings.anchors),
             default=0.0,
         )
         checked = {e.monitor for lb in settings.loadbalancers for e in lb.endpoints if has_anchors}
@@ -193,7 +194,7 @@ class Agents:
             agent.blind = agent.blind and has_anchors
             if agent.report is not None:
                 agent.until_mono = fresh_until(agent.report, agent.skew_s, self._age_s_max)
-                self._look_at_anchors(agent)
+                self._update_anchor_state(agent)
 
     def add_report(self, report: Report) -> bool:
         """Keep a report unless it is outdated or from an unknown agent; return True if kept."""
@@ -203,25 +204,29 @@ class Agents:
         seen_mono = _seen_mono(report, agent.skew_s)
         # After reconnecting, an agent first repeats its latest report.
         is_back = agent.report is not None and agent.report.cut_off
-        if seen_mono < agent.seen_mono and not is_back and not _follows(report, agent.report):
+        if (
+            seen_mono < agent.seen_mono
+            and not is_back
+            and not _is_newer_stored_report(report, agent.report)
+        ):
             return False
         if report.sent_wall is not None and not report.stored and report.age_s == 0.0:
             agent.note_skew(report.arrived_wall - report.sent_wall)
-        self._note_reworded(agent.report, report)
+        self._note_changed_reasons(agent.report, report)
         agent.failures.add_report(report, seen_mono)
         knows_before = self._anchors and agent.report is not None and not agent.blind
         before = self._votes_of(agent) if knows_before else None
         agent.report, agent.seen_mono = report, max(seen_mono, agent.seen_mono)
         agent.votes_list = None
         agent.until_mono = fresh_until(report, agent.skew_s, self._age_s_max)
-        self._look_at_anchors(agent)
+        self._update_anchor_state(agent)
         if self._anchors:
-            self._doubt(agent, before, report.arrived_mono)
+            self._mark_unconfirmed_failures(agent, before, report.arrived_mono)
         if report.complete and report.arrived_mono < agent.until_mono and not agent.blind:
             agent.complete_mono = report.arrived_mono
         return True
 
-    def _note_reworded(self, before: Report | None, report: Report) -> None:
+    def _note_changed_reasons(self, before: Report | None, report: Report) -> None:
         """Record the monitors that are still down, but with a different failure reason."""
         if before is None or before.reasons == report.reasons:
             return
@@ -239,7 +244,7 @@ class Agents:
         fresh = (agent.failures for agent in self._agents.values() if agent.fresh)
         return first_failure(fresh, monitor, len(self._agents) // 2 + 1)
 
-    def pop_reworded(self) -> list[int]:
+    def pop_changed_reasons(self) -> list[int]:
         """Return the indexes of the monitors whose failure reason changed since the last call."""
         places = [self._monitors.index_of.get(monitor) for monitor in self._reworded]
         self._reworded.clear()
@@ -256,15 +261,17 @@ class Agents:
             fresh = agent.report is not None and now.mono < agent.until_mono and not agent.blind
             if fresh != agent.fresh:
                 agent.fresh = fresh
-                turned.append(_sentence(name, agent))
+                turned.append(_describe_agent(name, agent))
             if fresh:
                 votes.append(self._votes_of(agent))
         self._mark_suspects()
         if any(a.fresh and now.mono < a.doubted_until_mono for a in self._agents.values()):
-            votes = self._without_doubted(now)
+            votes = self._votes_without_unconfirmed(now)
         return votes, turned
 
-    def _doubt(self, agent: _Agent, before: bytes | None, now_mono: float) -> None:
+    def _mark_unconfirmed_failures(
+        self, agent: _AgentState, before: bytes | None, now_mono: float
+    ) -> None:
         """Mark an agent's new "down" votes as unconfirmed until it has rechecked its anchors.
 
         An agent that loses its network can fail an endpoint before its anchors, and can reach an
@@ -275,30 +282,30 @@ class Agents:
         if before is None:
             agent.proven, agent.is_back = bytes(len(self._monitors)), True
             agent.doubted_until_mono = until_mono
-        elif _as_number(self._votes_of(agent), _IS_DOWN) & ~_as_number(before, _IS_DOWN):
+        elif _to_bitmask(self._votes_of(agent), _IS_DOWN) & ~_to_bitmask(before, _IS_DOWN):
             if now_mono >= agent.doubted_until_mono:
                 agent.proven, agent.is_back = before, False
             agent.doubted_until_mono = until_mono
 
-    def _without_doubted(self, now: Now) -> list[bytes]:
+    def _votes_without_unconfirmed(self, now: Now) -> list[bytes]:
         """Return the fresh agents' votes, with unconfirmed "down" votes changed to unknown.
 
         An unconfirmed vote is changed only if another agent reports the endpoint up, or if the
         agent's anchors are failing now or were unreachable until now.
         """
         fresh = [agent for agent in self._agents.values() if agent.fresh]
-        ups = reduce(or_, (_as_number(agent.votes, _IS_UP) for agent in fresh), 0)
+        ups = reduce(or_, (_to_bitmask(agent.votes, _IS_UP) for agent in fresh), 0)
         votes = []
         for agent in fresh:
             doubted = 0
             if now.mono < agent.doubted_until_mono:
-                new = _as_number(agent.votes, _IS_DOWN) & ~_as_number(agent.proven, _IS_DOWN)
+                new = _to_bitmask(agent.votes, _IS_DOWN) & ~_to_bitmask(agent.proven, _IS_DOWN)
                 doubted = new if agent.is_unsure or agent.is_back else new & ups
             number = int.from_bytes(agent.votes) ^ doubted * (DOWN ^ UNKNOWN)
             votes.append(number.to_bytes(len(agent.votes)))
         return votes
 
-    def _look_at_anchors(self, agent: _Agent) -> None:
+    def _update_anchor_state(self, agent: _AgentState) -> None:
         """Update whether an agent reaches its anchors; one that does not would vote everything
         down.
 
@@ -315,11 +322,11 @@ class Agents:
                 for index in self._anchors
             )
 
-    def _votes_of(self, agent: _Agent) -> bytes:
+    def _votes_of(self, agent: _AgentState) -> bytes:
         """Return the agent's votes in the order of the current monitor list."""
         assert agent.report is not None
         if agent.votes_list is not self._monitors:
-            agent.votes = _votes_against(agent.report, self._monitors)
+            agent.votes = _remap_votes(agent.report, self._monitors)
             agent.votes_list = self._monitors
         return agent.votes
 
@@ -335,15 +342,15 @@ class Agents:
         self._compared = votes
         fresh = [agent for agent in self._agents.values() if agent.fresh]
         sees_life = [agent for agent in fresh if UP in agent.votes]
-        ups, downs = (_places(votes.values(), table) for table in (_IS_UP, _IS_DOWN))
+        ups, downs = (_vote_bitmasks(votes.values(), table) for table in (_IS_UP, _IS_DOWN))
         for i, agent in enumerate(fresh):
             dead = agent.votes.count(DOWN)
             agent.sees_nothing = bool(sees_life and agent not in sees_life and dead > 1)
-            alone = downs[i] & _any_but(ups, i) & ~_any_but(downs, i)
+            alone = downs[i] & _union_of_others(ups, i) & ~_union_of_others(downs, i)
             voted = dead + agent.votes.count(UP)
             agent.suspect = agent.sees_nothing or (dead > 1 and alone.bit_count() * 2 > voted)
 
-    def void_rounds(self) -> None:
+    def discard_rounds(self) -> None:
         """Discard all completed rounds of checks, after a long stall of the event loop."""
         for agent in self._agents.values():
             agent.complete_mono = float("-inf")
@@ -362,7 +369,7 @@ class Agents:
     def views(self) -> tuple[AgentView, ...]:
         return tuple(self._view(name, agent) for name, agent in self._agents.items())
 
-    def _view(self, name: str, agent: _Agent) -> AgentView:
+    def _view(self, name: str, agent: _AgentState) -> AgentView:
         report = agent.report
         return AgentView(
             name=name,
@@ -372,7 +379,7 @@ class Agents:
             report=report,
             healthy=self._count_healthy(agent.votes) if agent.fresh else 0,
             skew_s=agent.skew_s,
-            sentence=_sentence(name, agent),
+            sentence=_describe_agent(name, agent),
             votes=self._votes_of(agent) if agent.fresh else b"",
             is_disregarded=agent.blind or abs(agent.skew_s or 0.0) > SKEW_S_MAX,
         )
@@ -400,25 +407,25 @@ def _reason(report: Report, monitors: MonitorList, index: int) -> Reason | None:
     return None if place is None else report.reasons.get(place)
 
 
-def _places(votes: Iterable[bytes], table: bytes) -> list[int]:
+def _vote_bitmasks(votes: Iterable[bytes], table: bytes) -> list[int]:
     """Return a bitmask for each agent, with a bit set for each vote that ``table`` selects.
 
     Bitmasks avoid a slow loop over ten thousand monitors.
     """
-    return [_as_number(each, table) for each in votes]
+    return [_to_bitmask(each, table) for each in votes]
 
 
-def _as_number(votes: bytes, table: bytes) -> int:
+def _to_bitmask(votes: bytes, table: bytes) -> int:
     return int.from_bytes(votes.translate(table))
 
 
-def _any_but(places: Sequence[int], own: int) -> int:
+def _union_of_others(places: Sequence[int], own: int) -> int:
     """Return the union of all bitmasks except the one at index ``own``."""
     others = (place for i, place in enumerate(places) if i != own)
     return reduce(or_, others, 0)
 
 
-def _votes_against(report: Report, monitors: MonitorList) -> bytes:
+def _remap_votes(report: Report, monitors: MonitorList) -> bytes:
     """Return a report's votes in the order of ``monitors``; those it lacks are unknown."""
     if report.monitors is monitors or report.monitors == monitors:
         return report.votes
@@ -427,7 +434,7 @@ def _votes_against(report: Report, monitors: MonitorList) -> bytes:
     return bytes(UNKNOWN if place is None else report.votes[place] for place in places)
 
 
-def _sentence(name: str, agent: _Agent) -> str:
+def _describe_agent(name: str, agent: _AgentState) -> str:
     """Describe an agent's state, including why it has no vote or is suspect."""
     skew = agent.skew_s
     if skew is not None and abs(skew) > SKEW_S_MAX:
@@ -445,17 +452,20 @@ def _sentence(name: str, agent: _Agent) -> str:
         what = "reports all endpoints down while other agents do not"
         if not agent.sees_nothing:
             what = "is the only agent that reports most endpoints down"
-        return f"{name} {what}: {_why_down(agent.report) or 'its own network may be broken'}"
+        return (
+            f"{name} {what}: "
+            f"{_most_common_failure(agent.report) or 'its own network may be broken'}"
+        )
     return f"{name} is reporting"
 
 
-def _why_down(report: Report) -> str:
+def _most_common_failure(report: Report) -> str:
     """Return the most common failure reason in a report, or ""."""
     said = [one for index, one in report.reasons.items() if report.votes[index] == DOWN]
     return "".join(str(one) for one, _ in Counter(said).most_common(1))
 
 
-def _why_not_fresh(name: str, report: Report, agent: _Agent) -> str:
+def _why_not_fresh(name: str, report: Report, agent: _AgentState) -> str:
     if report.sent_wall is None or agent.until_mono > report.arrived_mono:
         return f"{name} is not reporting, so it has no vote"
     # Its reports do arrive, so "not reporting" would mislead.
@@ -500,7 +510,7 @@ def _verdict(state: int, ups: int, downs: int, agents: int) -> Verdict:
 
 
 @cache
-def _by_majority(vote: int, agents: int) -> bytes:
+def _majority_table(vote: int, agents: int) -> bytes:
     """Return a translation table from a vote count to ``vote`` if a majority, else unknown."""
     return bytes(vote if count * 2 > agents else UNKNOWN for count in range(256))
 
@@ -517,7 +527,7 @@ def count_votes(votes: Iterable[bytes], size: int, agents: int) -> VoteCount:
         ups += int.from_bytes(one.translate(_IS_UP), "little")
         downs += int.from_bytes(one.translate(_IS_DOWN), "little")
     up_lanes, down_lanes = ups.to_bytes(size, "little"), downs.to_bytes(size, "little")
-    up_states = int.from_bytes(up_lanes.translate(_by_majority(UP, agents)), "little")
-    down_states = int.from_bytes(down_lanes.translate(_by_majority(DOWN, agents)), "little")
+    up_states = int.from_bytes(up_lanes.translate(_majority_table(UP, agents)), "little")
+    down_states = int.from_bytes(down_lanes.translate(_majority_table(DOWN, agents)), "little")
     states = (up_states | down_states).to_bytes(size, "little")
     return VoteCount(states, up_lanes, down_lanes, agents)

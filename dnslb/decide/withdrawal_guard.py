@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from dnslb.decide.votes import Agents
+from dnslb.decide.votes import AgentTracker
 from dnslb.model.decision_settings import GuardSettings, Settings
 from dnslb.model.fingerprint import digest_of
 from dnslb.model.instant import Now
@@ -19,7 +19,7 @@ from dnslb.model.loadbalancer import rtype_of, share_of
 from dnslb.model.names import plain_name
 from dnslb.model.operator_commands import OperatorState
 from dnslb.model.records import RRsetKey
-from dnslb.model.stored_state import Flaps, GuardMemory, Held, Member, Window
+from dnslb.model.stored_state import Flaps, GuardMemory, HeldWithdrawals, Member, WithdrawalWindow
 
 LOST_S_MAX = 600.0
 """An address withdrawn at most this long before a total outage counts as part of it."""
@@ -30,7 +30,7 @@ _WHOLE = ""
 
 
 @dataclass(slots=True)
-class Losses:
+class FailedAddresses:
     """The failed addresses of one load balancer, and the start of its total outage."""
 
     addresses: dict[str, float] = field(default_factory=dict)
@@ -39,7 +39,7 @@ class Losses:
     """When all addresses were known to be down; kept until the recovery grace period ends."""
 
 
-class Outages:
+class OutageTracker:
     """Tracks the addresses withdrawn for failing, and the load balancers that are entirely down.
 
     A total outage publishes the withdrawn addresses again; withdrawing them later only undoes that
@@ -47,7 +47,7 @@ class Outages:
     """
 
     def __init__(self) -> None:
-        self._losses: dict[str, Losses] = {}
+        self._losses: dict[str, FailedAddresses] = {}
         # The addresses of each load balancer that need manual failback.
         self._kept_out: dict[str, set[str]] = {}
         self._oldest_mono = math.inf
@@ -57,24 +57,24 @@ class Outages:
     def __bool__(self) -> bool:
         return bool(self._losses)
 
-    def of(self, lb: str) -> Losses | None:
+    def failures_of(self, lb: str) -> FailedAddresses | None:
         return self._losses.get(lb)
 
-    def has_lost(self, member: Member) -> bool:
+    def was_withdrawn_for_failure(self, member: Member) -> bool:
         """Return whether an address was withdrawn for failing and has not recovered."""
         losses = self._losses.get(member[0])
         return losses is not None and member[1] in losses.addresses
 
-    def note_lost(self, member: Member, mono: float) -> None:
+    def record_withdrawal(self, member: Member, mono: float) -> None:
         """Record that an address is withdrawn for failing; the time is kept until it recovers."""
         lb, address = member
-        losses = self._losses.setdefault(lb, Losses())
+        losses = self._losses.setdefault(lb, FailedAddresses())
         if address not in losses.addresses:
             losses.addresses[address] = mono
             self._oldest_mono = min(self._oldest_mono, mono)
             self.version += 1
 
-    def note_living(self, lb: str, living: Collection[str]) -> None:
+    def record_recovered(self, lb: str, living: Collection[str]) -> None:
         """Forget the withdrawals of the addresses that are healthy again."""
         if (losses := self._losses.get(lb)) is None:
             return
@@ -83,15 +83,15 @@ class Outages:
             self.version += 1
         self._drop_empty(lb, losses)
 
-    def begin(self, lb: str, mono: float) -> float:
+    def begin_total_outage(self, lb: str, mono: float) -> float:
         """Record that all addresses of a load balancer are down, and return when that began."""
-        losses = self._losses.setdefault(lb, Losses())
+        losses = self._losses.setdefault(lb, FailedAddresses())
         if losses.down_since is None:
             losses.down_since = mono
             self.version += 1
         return losses.down_since
 
-    def end(self, lb: str) -> None:
+    def end_total_outage(self, lb: str) -> None:
         """End a load balancer's total outage, once its addresses have had time to recover."""
         if (losses := self._losses.get(lb)) is not None and losses.down_since is not None:
             losses.down_since = None
@@ -100,19 +100,19 @@ class Outages:
 
     def forget(self, member: Member) -> None:
         """Forget an address's withdrawal, so that a total outage does not publish it again."""
-        self.note_living(member[0], (member[1],))
+        self.record_recovered(member[0], (member[1],))
 
-    def kept_out_of(self, lb: str) -> Collection[str]:
+    def awaiting_failback(self, lb: str) -> Collection[str]:
         """Return the load balancer's addresses that need manual failback (`safety.md` 4.12)."""
         return self._kept_out.get(lb, ())
 
-    def keep_out(self, lb: str, addresses: Collection[str]) -> None:
+    def require_failback(self, lb: str, addresses: Collection[str]) -> None:
         """Require manual failback for these addresses, which are being withdrawn for failing."""
         if addresses and not (kept := self._kept_out.setdefault(lb, set())).issuperset(addresses):
             kept.update(addresses)
             self.version += 1
 
-    def let_in(self, lb: str, addresses: Collection[str]) -> None:
+    def allow_failback(self, lb: str, addresses: Collection[str]) -> None:
         """Stop requiring manual failback for these addresses."""
         if (kept := self._kept_out.get(lb)) and not kept.isdisjoint(addresses):
             self.version += 1
@@ -121,17 +121,17 @@ class Outages:
             else:
                 del self._kept_out[lb]
 
-    def keep(self, lbs: Collection[str]) -> None:
+    def retain_only(self, lbs: Collection[str]) -> None:
         """Forget all load balancers except those in ``lbs``."""
         for known in (self._losses, self._kept_out):
             for lb in known.keys() - lbs:
                 del known[lb]
 
-    def _drop_empty(self, lb: str, losses: Losses) -> None:
+    def _drop_empty(self, lb: str, losses: FailedAddresses) -> None:
         if losses.down_since is None and not losses.addresses:
             del self._losses[lb]
 
-    def to_memory(self, now: Now) -> dict[Member, float]:
+    def to_stored(self, now: Now) -> dict[Member, float]:
         """Return the losses as ages in seconds for storing, without those too old to matter."""
         mono = now.mono
         if self._oldest_mono < mono - LOST_S_MAX:
@@ -146,10 +146,10 @@ class Outages:
         return memory
 
     @property
-    def kept_out(self) -> frozenset[Member]:
+    def all_awaiting_failback(self) -> frozenset[Member]:
         return frozenset((lb, address) for lb, kept in self._kept_out.items() for address in kept)
 
-    def restore_kept_out(self, members: Collection[Member]) -> None:
+    def restore_awaiting_failback(self, members: Collection[Member]) -> None:
         self._kept_out = {}
         for lb, address in members:
             self._kept_out.setdefault(lb, set()).add(address)
@@ -166,7 +166,7 @@ class Outages:
         """Replace the losses with stored ages that were computed ``older_s`` seconds ago."""
         self._losses, self._oldest_mono = {}, -math.inf
         for (lb, address), age_s in memory.items():
-            losses, at = self._losses.setdefault(lb, Losses()), now.mono - age_s - older_s
+            losses, at = self._losses.setdefault(lb, FailedAddresses()), now.mono - age_s - older_s
             if address == _WHOLE:
                 losses.down_since = at
             else:
@@ -201,7 +201,7 @@ class Withdrawal(NamedTuple):
     """How many addresses the load balancer has in DNS."""
 
 
-def _once(counts: Mapping[str, int]) -> Counter[str]:
+def _merge_across_providers(counts: Mapping[str, int]) -> Counter[str]:
     """Merge counts by DNS name, so that a failure counts once even with several providers."""
     found = Counter[str]()
     for lb, count in counts.items():
@@ -211,7 +211,7 @@ def _once(counts: Mapping[str, int]) -> Counter[str]:
 
 
 @dataclass(slots=True)
-class _Window:
+class _LimitWindow:
     """The withdrawals counted in the current time window, and the totals that limit them."""
 
     opened_mono: float
@@ -232,10 +232,10 @@ class _Window:
     """The withdrawn addresses that are in DNS again."""
 
     def __post_init__(self) -> None:
-        self.sizes = _once(self.base)
+        self.sizes = _merge_across_providers(self.base)
         self.total = self.sizes.total()
 
-    def include(self, lb: str, published: int) -> None:
+    def include_published(self, lb: str, published: int) -> None:
         """Add addresses that were published after the window opened to the total.
 
         Otherwise a window that opened with few addresses would never limit the later ones.
@@ -249,13 +249,13 @@ class _Window:
             self.sizes[name] += more
             self.total += more - known
 
-    def to_base(self) -> dict[str, int]:
+    def stored_totals(self) -> dict[str, int]:
         """Return the totals to store; names without withdrawals are summed to save space."""
         base = {lb: self.base[lb] for lb in self.spent if lb in self.base}
-        others = self.total - _once(base).total()
+        others = self.total - _merge_across_providers(base).total()
         return base if others <= 0 else {**base, _OTHERS: others}
 
-    def charge(self, member: Member) -> bool:
+    def count_withdrawal(self, member: Member) -> bool:
         """Count a withdrawal against the limits; return False if it was already counted."""
         self.back.discard(member)
         if member in self.withdrawn:
@@ -268,11 +268,11 @@ class _Window:
             self.lost_total += 1
         return True
 
-    def lost_with(self, lb: str) -> int:
+    def total_with_one_more(self, lb: str) -> int:
         """Return the global withdrawal count if one more address of ``lb`` were withdrawn."""
         return self.lost_total + (self.spent[lb] >= self.lost[plain_name(lb)])
 
-    def drop_returned(self) -> bool:
+    def uncount_republished(self) -> bool:
         """Stop counting the addresses that are in DNS again, and return whether there were any.
 
         This is called only at the limit; otherwise every recovery would need a commit.
@@ -281,14 +281,14 @@ class _Window:
             return False
         self.withdrawn -= self.back
         self.spent.subtract(lb for lb, _ in self.back)
-        self.lost = _once(self.spent)
+        self.lost = _merge_across_providers(self.spent)
         self.lost_total = self.lost.total()
         self.back.clear()
         return True
 
 
 @dataclass(slots=True)
-class Episode:
+class HoldEpisode:
     """The held withdrawals of one RRset, from the first hold until none is left."""
 
     number: int
@@ -297,14 +297,14 @@ class Episode:
     addresses: set[str]
 
 
-class Guard:
+class WithdrawalGuard:
     """Enforces the withdrawal limit, so that faulty health checks cannot empty DNS.
 
     The first withdrawal opens a *window* of `window_s` seconds. Within it, at most a share of each
     load balancer's addresses, and a share of all addresses, may be withdrawn. Additions, overrides
     and approved changes are never limited.
 
-    A withdrawal beyond the limit is *held* in an `Episode`. It stays held until an operator
+    A withdrawal beyond the limit is *held* in an `HoldEpisode`. It stays held until an operator
     approves it, or the address recovers or leaves DNS; a new window does not release it.
 
     The state must be durable before a withdrawal is sent, so that a restart or a new leader cannot
@@ -312,13 +312,13 @@ class Guard:
     """
 
     def __init__(self) -> None:
-        self._window: _Window | None = None
-        self._episodes: dict[RRsetKey, Episode] = {}
+        self._window: _LimitWindow | None = None
+        self._episodes: dict[RRsetKey, HoldEpisode] = {}
         self._version = 0
         self._count = 0
-        self.outages = Outages()
+        self.outages = OutageTracker()
 
-    def judge(
+    def apply_limits(
         self,
         withdrawals: Iterable[Withdrawal],
         published: Mapping[str, int],
@@ -339,19 +339,19 @@ class Guard:
         yield
         if window := self._window:
             for w in order:
-                window.include(w.lb, max(w.published, published.get(w.lb, 0)))
+                window.include_published(w.lb, max(w.published, published.get(w.lb, 0)))
                 yield
         for withdrawal in order if self.outages else ():
-            self._charge_again(withdrawal, published, now)
+            self._count_repeated_withdrawals(withdrawal, published, now)
             yield
         for withdrawal in order:
-            kept = self._judge_one(withdrawal, published, settings, now)
+            kept = self._apply_limits_to_rrset(withdrawal, published, settings, now)
             if kept:
                 held[withdrawal.key] = kept
             yield
 
-    def has_judged(self, w: Withdrawal, settings: GuardSettings, now: Now) -> bool:
-        """Return whether `judge` has already counted or held all these addresses."""
+    def is_already_decided(self, w: Withdrawal, settings: GuardSettings, now: Now) -> bool:
+        """Return whether `apply_limits` has already counted or held all these addresses."""
         episode, window = self._episodes.get(w.key), self._window
         left = w.addresses - w.exempt - (episode.addresses if episode else frozenset())
         if not left:
@@ -367,17 +367,21 @@ class Guard:
             members = {(lb, address) for address in addresses}
             window.back |= members & window.withdrawn
 
-    def lost(self, settings: GuardSettings, now: Now) -> set[Member]:
+    def failed_in_window(self, settings: GuardSettings, now: Now) -> set[Member]:
         """Return the addresses withdrawn for failing in this window that have not recovered."""
         window = self._window
         if window is None or now.mono - window.opened_mono >= settings.window_s:
             return set()
-        return {member for member in window.withdrawn if self.outages.has_lost(member)}
+        return {
+            member for member in window.withdrawn if self.outages.was_withdrawn_for_failure(member)
+        }
 
     def needs_counts(
         self, withdrawals: Iterable[Withdrawal], settings: GuardSettings, now: Now
     ) -> bool:
-        """Return whether `judge` needs its ``published`` counts, which are expensive to compute."""
+        """Return whether `apply_limits` needs its ``published`` counts, which are expensive to
+        compute.
+        """
         window = self._window
         if window is not None and now.mono - window.opened_mono >= settings.window_s:
             window = None
@@ -388,16 +392,18 @@ class Guard:
                     return True
         return False
 
-    def _charge_again(self, w: Withdrawal, published: Mapping[str, int], now: Now) -> None:
+    def _count_repeated_withdrawals(
+        self, w: Withdrawal, published: Mapping[str, int], now: Now
+    ) -> None:
         """Count, but never hold, addresses that are in DNS only because an outage restored them."""
         episode = self._episodes.get(w.key)
         latched = episode.addresses if episode else frozenset[str]()
         for address in w.addresses - w.exempt - latched:
-            if self.outages.has_lost((w.lb, address)):
-                self._window = self._window or _Window(now.mono, dict(published))
-                self._version += self._window.charge((w.lb, address))
+            if self.outages.was_withdrawn_for_failure((w.lb, address)):
+                self._window = self._window or _LimitWindow(now.mono, dict(published))
+                self._version += self._window.count_withdrawal((w.lb, address))
 
-    def _judge_one(
+    def _apply_limits_to_rrset(
         self, w: Withdrawal, published: Mapping[str, int], settings: GuardSettings, now: Now
     ) -> frozenset[str]:
         """Apply the limits to one RRset's withdrawal, and return the addresses that are held."""
@@ -407,24 +413,24 @@ class Guard:
             member = (w.lb, address)
             latched = episode is not None and address in episode.addresses
             is_limited = address not in w.unlimited
-            if latched or not self._charge(
+            if latched or not self._try_count_withdrawal(
                 member, w.share, published, settings, now, is_limited=is_limited
             ):
                 kept.add(address)
             elif address in w.dead:
-                self.outages.note_lost(member, now.mono)
+                self.outages.record_withdrawal(member, now.mono)
         if w.for_good:
-            self.outages.keep_out(w.lb, (w.addresses & w.dead) - kept)
+            self.outages.require_failback(w.lb, (w.addresses & w.dead) - kept)
         if kept:
             if episode is None:
                 self._count += 1
-                episode = self._episodes[w.key] = Episode(self._count, now.mono, set())
+                episode = self._episodes[w.key] = HoldEpisode(self._count, now.mono, set())
             if not episode.addresses.issuperset(kept):
                 episode.addresses |= kept
                 self._version += 1
         return frozenset(kept)
 
-    def _charge(
+    def _try_count_withdrawal(
         self,
         member: Member,
         share: float,
@@ -435,7 +441,7 @@ class Guard:
         is_limited: bool,
     ) -> bool:
         """Count one address against the limits; return False if that would exceed them."""
-        window = self._window or _Window(now.mono, dict(published))
+        window = self._window or _LimitWindow(now.mono, dict(published))
         lb = member[0]
         base = window.base.get(lb, published.get(lb, 0))
 
@@ -446,16 +452,18 @@ class Guard:
                 return False
             total_share = settings.max_withdraw_total
             counts = total_share < 1 and window.total >= settings.total_from
-            return not counts or window.lost_with(lb) <= share_of(total_share, window.total)
+            return not counts or window.total_with_one_more(lb) <= share_of(
+                total_share, window.total
+            )
 
-        if not has_room() and not (window.drop_returned() and has_room()):
+        if not has_room() and not (window.uncount_republished() and has_room()):
             return False
         window.base.setdefault(lb, base)
-        self._version += window.charge(member)
+        self._version += window.count_withdrawal(member)
         self._window = window
         return True
 
-    def release(self, key: RRsetKey, addresses: Collection[str]) -> None:
+    def release_held(self, key: RRsetKey, addresses: Collection[str]) -> None:
         """End the hold on addresses, for example because they recovered or were withdrawn."""
         episode = self._episodes.get(key)
         if episode is not None and not episode.addresses.isdisjoint(addresses):
@@ -464,33 +472,35 @@ class Guard:
             if not episode.addresses:
                 del self._episodes[key]
 
-    def episode(self, key: RRsetKey) -> Episode | None:
+    def episode(self, key: RRsetKey) -> HoldEpisode | None:
         return self._episodes.get(key)
 
     @property
-    def episodes(self) -> Mapping[RRsetKey, Episode]:
+    def episodes(self) -> Mapping[RRsetKey, HoldEpisode]:
         return self._episodes
 
-    def to_memory(self, flaps: Mapping[Member, Flaps], now: Now) -> GuardMemory:
+    def to_stored(self, flaps: Mapping[Member, Flaps], now: Now) -> GuardMemory:
         """Return a snapshot of the guard's state for storing, with times converted to ages."""
         window = self._window
         held = {
-            key: Held(e.number, max(0.0, now.mono - e.since_mono), frozenset(e.addresses))
+            key: HeldWithdrawals(
+                e.number, max(0.0, now.mono - e.since_mono), frozenset(e.addresses)
+            )
             for key, e in self._episodes.items()
         }
         return GuardMemory(
             window=None
             if window is None
-            else Window(
+            else WithdrawalWindow(
                 max(0.0, now.mono - window.opened_mono),
-                window.to_base(),
+                window.stored_totals(),
                 frozenset(window.withdrawn),
             ),
             held=held,
             flaps=flaps,
             episodes=self._count,
-            lost=self.outages.to_memory(now),
-            kept_out=self.outages.kept_out,
+            lost=self.outages.to_stored(now),
+            kept_out=self.outages.all_awaiting_failback,
         )
 
     def restore(self, memory: GuardMemory, older_s: float, now: Now) -> None:
@@ -498,16 +508,16 @@ class Guard:
         self._window = None
         if memory.window is not None:
             opened = now.mono - memory.window.age_s - older_s
-            self._window = _Window(opened, dict(memory.window.base))
+            self._window = _LimitWindow(opened, dict(memory.window.base))
             for member in memory.window.withdrawn:
-                self._window.charge(member)
+                self._window.count_withdrawal(member)
         self._episodes = {
-            key: Episode(held.episode, now.mono - held.age_s - older_s, set(held.addresses))
+            key: HoldEpisode(held.episode, now.mono - held.age_s - older_s, set(held.addresses))
             for key, held in memory.held.items()
         }
         self._count = memory.episodes
         self.outages.restore(memory.lost, older_s, now)
-        self.outages.restore_kept_out(memory.kept_out)
+        self.outages.restore_awaiting_failback(memory.kept_out)
 
     @property
     def version(self) -> int:
@@ -515,14 +525,16 @@ class Guard:
         return self._version + self.outages.version
 
 
-def held_id(kind: str, zone: str, key: RRsetKey, addresses: Iterable[str], episode: int) -> str:
+def held_change_id(
+    kind: str, zone: str, key: RRsetKey, addresses: Iterable[str], episode: int
+) -> str:
     """Return the id of a held change: eight hex digits hashed from its content and episode."""
     return digest_of((kind, zone, key.name, key.rtype, sorted(addresses), episode), 4).hex()
 
 
-def return_id(lb: str, address: str) -> str:
+def failback_id(lb: str, address: str) -> str:
     """Return the id of the held change for an address that awaits manual failback."""
-    return held_id("return", "", RRsetKey(lb, rtype_of(address)), [address], 0)
+    return held_change_id("return", "", RRsetKey(lb, rtype_of(address)), [address], 0)
 
 
 def is_approved(operator: OperatorState, id_: str, now: Now) -> bool:
@@ -556,7 +568,7 @@ class StartupGate:
             self._started_mono = now.mono
 
     @property
-    def waits(self) -> bool:
+    def is_waiting(self) -> bool:
         """Whether the gate is waiting for a full round; another stall does not restart it."""
         return self._stalled_mono is not None or not self._opened
 
@@ -565,11 +577,11 @@ class StartupGate:
         """When the wait for a full round began; None if the gate is open."""
         return self._stalled_mono if self._opened else self._started_mono
 
-    def stalled(self, ended_mono: float) -> None:
+    def on_stall(self, ended_mono: float) -> None:
         """Block withdrawals until a full round has been reported after the stall's end."""
         self._stalled_mono = ended_mono
 
-    def refresh(self, agents: Agents, settings: Settings, now: Now) -> None:
+    def refresh(self, agents: AgentTracker, settings: Settings, now: Now) -> None:
         """Open the gate if enough agents have reported, and update the reasons."""
         if self._started_mono is None:
             return
@@ -581,16 +593,16 @@ class StartupGate:
                 self.no_withdrawals = None
             else:
                 what = "after an event loop stall, withdrawals"
-                self.no_withdrawals = _waiting(what, settings)
+                self.no_withdrawals = _describe_wait(what, settings)
         if not self._opened:
             heard = agents.rounds_since(self._started_mono)
             self._opened = heard >= settings.quorum
-            self.closed = None if self._opened else _waiting("DNS updates", settings)
+            self.closed = None if self._opened else _describe_wait("DNS updates", settings)
         why = self.closed or self.no_withdrawals
         self.told = None if why is None else f"{why}; {heard} so far"
 
 
-def _waiting(what: str, settings: Settings) -> str:
+def _describe_wait(what: str, settings: Settings) -> str:
     return (
         f"{what} wait until {settings.quorum} of {len(settings.agents)} agents have checked every "
         "endpoint"

@@ -1,6 +1,6 @@
 """Turns plans into writes: decides which zone may be written now, and what must be stored first.
 
-A plan is sent (as `Apply`) when the planner allows it, no gate blocks it, and its intent is
+A plan is sent (as `ApplyPlan`) when the planner allows it, no gate blocks it, and its intent is
 durable. The lease is checked here only to save work; the authoritative check is the zone worker's
 `WriteGate`, directly before the first byte is sent.
 """
@@ -16,19 +16,25 @@ from dnslb.api import legacy_text
 from dnslb.decide import phrases
 from dnslb.decide.alerts import wording
 from dnslb.decide.balancer import Balancer
-from dnslb.decide.change_history import ChangeHistory, FailingFor
-from dnslb.decide.event_log import Journal
-from dnslb.decide.events import Action, Apply, Recall
-from dnslb.decide.plan import Draft, Kept, Planner, PlanningInputs, ZonePlan
-from dnslb.decide.record_diff import as_found, as_written, differences, earlier_than, is_as_left
+from dnslb.decide.change_history import ChangeHistory, FailureDurationLookup
+from dnslb.decide.event_log import EventLogBuffer
+from dnslb.decide.events import Action, ApplyPlan, CancelWrite
+from dnslb.decide.plan import KeptAddresses, Planner, PlanningInputs, ZoneDraft, ZonePlan
+from dnslb.decide.record_diff import (
+    diff_load_balancer,
+    earlier_possible_values,
+    matches_our_write,
+    owned_after_write,
+    owned_from_existing,
+)
 from dnslb.decide.state.active_config import ActiveConfiguration
-from dnslb.decide.state.store import Store
-from dnslb.decide.verification import Verification
+from dnslb.decide.state.store import StoreClient
+from dnslb.decide.verification import PropagationTracker
 from dnslb.decide.withdrawal_guard import StartupGate, Withdrawal
 from dnslb.decide.zones.pacing import WAITS_FOR_BUDGET
-from dnslb.decide.zones.registry import Zones
-from dnslb.decide.zones.schedule import Backlog, Schedule
-from dnslb.decide.zones.zone import GATED_WAIT_S, Unanswered, Zone
+from dnslb.decide.zones.registry import ZoneRegistry
+from dnslb.decide.zones.schedule import DueTimes, WorkQueue
+from dnslb.decide.zones.zone import GATED_WAIT_S, UnconfirmedWrite, ZoneState
 from dnslb.errors import PlanRefused
 from dnslb.model.decision_settings import Settings
 from dnslb.model.instant import Now
@@ -37,14 +43,14 @@ from dnslb.model.records import (
     Change,
     Failure,
     Plan,
-    Receipt,
     RRsetKey,
-    Sighting,
+    VerificationReport,
     WriteOutcome,
+    WriteReceipt,
 )
-from dnslb.model.stored_state import Owned
+from dnslb.model.stored_state import OwnedRRset
 
-_WORK_A_PASS = 100
+_WORK_PER_PASS = 100
 """The most load balancers and zones planned or sent per pass, to bound other events' delay."""
 _READY_S_MAX = 10.0
 """A plan that waited longer than this for its commit is discarded and made again."""
@@ -59,7 +65,7 @@ FEW_NAMES = 250
 
 
 @dataclass(frozen=True, slots=True)
-class StepContext:
+class PassContext:
     """The controller's state during one pass, as planning and the status builder need it."""
 
     settings: Settings
@@ -71,10 +77,10 @@ class StepContext:
     now: Now
 
 
-class _Ready(NamedTuple):
+class _ReadyPlan(NamedTuple):
     """A zone's planned changes, waiting for their intent to become durable."""
 
-    zone: Zone
+    zone: ZoneState
     plan: ZonePlan
     changes: list[Change]
     version: int
@@ -82,7 +88,7 @@ class _Ready(NamedTuple):
     made: Now
     """When the changes were decided."""
 
-    def changes_the_same(self, changes: Iterable[Change]) -> bool:
+    def has_same_changes(self, changes: Iterable[Change]) -> bool:
         """Return whether ``changes`` has the same effect on DNS, ignoring the reasons."""
         ours, theirs = (
             [(one.key, one.before, one.after) for one in each] for each in (self.changes, changes)
@@ -90,20 +96,24 @@ class _Ready(NamedTuple):
         return ours == theirs
 
 
-class Writer:
+class WriteDispatcher:
     """Plans the zones where something changed, and sends their writes once they are safe.
 
-    A zone moves through these stages, at most `_WORK_A_PASS` zones and names per pass:
+    A zone moves through these stages, at most `_WORK_PER_PASS` zones and names per pass:
 
     1. Queued (``_to_plan``), after its records, its load balancers or the shared inputs changed.
     2. Waiting until all its names are evaluated (``_incomplete``), or until the guard has seen all
        withdrawals of a mass failure (``_asked``).
     3. Planned, with its intent recorded but not yet sent (``_ready``). Any change queues it again.
-    4. Sent as `Apply`, once the intent is durable. `record_outcome` handles the result.
+    4. Sent as `ApplyPlan`, once the intent is durable. `record_outcome` handles the result.
     """
 
     def __init__(
-        self, zones: Zones, store: Store, journal: Journal, failing_for_s: FailingFor
+        self,
+        zones: ZoneRegistry,
+        store: StoreClient,
+        journal: EventLogBuffer,
+        failing_for_s: FailureDurationLookup,
     ) -> None:
         self._zones = zones
         self._store = store
@@ -115,25 +125,25 @@ class Writer:
         """By zone, the names that differ from their desired state or have not been compared yet."""
         self._withdrawing: set[str] = set()
         """The zones that may have to withdraw an address; they are planned first."""
-        self._to_plan = Backlog(self._withdrawing.__contains__)
+        self._to_plan = WorkQueue(self._withdrawing.__contains__)
         self._incomplete: set[str] = set()
         """The zones to plan once all their names are evaluated, to avoid needless writes."""
         self._asked: dict[str, list[Withdrawal]] = {}
         """The zones whose withdrawals wait until the guard can see those of all zones."""
-        self._judged = Backlog()
+        self._judged = WorkQueue()
         """The zones from ``_asked`` that the guard has seen; planned when nothing newer is urgent.
         """
-        self._ready: dict[str, _Ready] = {}
-        self._replanned: dict[str, _Ready] = {}
+        self._ready: dict[str, _ReadyPlan] = {}
+        self._replanned: dict[str, _ReadyPlan] = {}
         """Ready plans that were invalidated by a change in their zone before they were sent."""
         self._basis: tuple[object, ...] = ()
         self._no_withdrawals: str | None = None
-        self._due = Schedule()
+        self._due = DueTimes()
         # The approvals that each write in flight will consume, by plan id.
         self._approvals: dict[str, dict[str, tuple[RRsetKey, frozenset[str]]]] = {}
         self._held_logged: set[str] = set()
         self._journal = journal
-        self.verification = Verification(zones, store, journal)
+        self.verification = PropagationTracker(zones, store, journal)
         self.active_configuration = ActiveConfiguration()
         self._settings = Settings()
 
@@ -143,10 +153,10 @@ class Writer:
         self._settings = settings
         self.verification.configure(settings)
         guard = self._store.decisions.guard
-        guard.outages.keep(settings.by_name)
+        guard.outages.retain_only(settings.by_name)
         for key, episode in list(guard.episodes.items()):
             if key.name not in settings.by_name:
-                guard.release(key, set(episode.addresses))
+                guard.release_held(key, set(episode.addresses))
         for names in self._open.values():
             names.intersection_update(settings.by_name)
 
@@ -158,9 +168,9 @@ class Writer:
         for waiting in (self._to_plan, self._incomplete, self._asked, self._judged):
             waiting.clear()
 
-    def restore_soon(self, names: Collection[str]) -> None:
+    def reset_repair_backoff(self, names: Collection[str]) -> None:
         """End the repair back-off for these names, even if another writer keeps changing them."""
-        self._planner.rewrites.forgive(names)
+        self._planner.rewrites.reset(names)
 
     def _forget(self, zones: Collection[str]) -> None:
         """Drop the plans and open changes of these zones."""
@@ -178,7 +188,7 @@ class Writer:
         return min(self._due.soonest, self.verification.due_mono)
 
     @property
-    def is_behind(self) -> bool:
+    def has_pending_work(self) -> bool:
         """Whether the last pass left work that could be planned or sent right now."""
         oldest = next(iter(self._ready.values()), None)
         is_durable = oldest is not None and oldest.version <= self._store.decisions.committed
@@ -187,7 +197,7 @@ class Writer:
     def has_planned(self, name: str) -> bool:
         """Return whether a load balancer was compared with DNS since its last evaluation."""
         zone = self._zones.by_name.get(self._zones.of_owner.get(name, ""))
-        if zone is None or not self._zones.is_readable(zone):
+        if zone is None or not self._zones.is_ready_to_plan(zone):
             return False
         if name not in zone.names_read or name in zone.hidden:
             return False
@@ -195,7 +205,7 @@ class Writer:
         return not any(zone.name in zones for zones in waiting)
 
     def plan(
-        self, evaluated: Iterable[str], unevaluated: Backlog, context: StepContext
+        self, evaluated: Iterable[str], unevaluated: WorkQueue, context: PassContext
     ) -> Generator[None, None, list[Action]]:
         """Plan the zones that changed, and return the commits and writes that are due.
 
@@ -203,8 +213,8 @@ class Writer:
         sent for those in ``unevaluated``.
         """
         lease, now, decisions = context.lease, context.now, self._store.decisions
-        self._look_at_configuration(lease, now)
-        self._note_news(evaluated, context)
+        self._refresh_active_configuration(lease, now)
+        self._queue_changed_zones(evaluated, context)
         yield
         inputs = PlanningInputs(
             decisions,
@@ -214,25 +224,25 @@ class Writer:
             context.gate.no_withdrawals,
             now,
         )
-        drafts: list[Draft] = []
+        drafts: list[ZoneDraft] = []
         for zone, balancers in self._next_zones(context.balancers, unevaluated):
             drafts.append((yield from self._planner.draft(zone, balancers, inputs)))
         # Only urgent names matter to the guard: the others have no address to withdraw.
         is_whole = not (unevaluated.has_urgent or self._to_plan.has_urgent)
-        drafts, kept = yield from self._judge(drafts, inputs, is_whole=is_whole)
+        drafts, kept = yield from self._apply_guard(drafts, inputs, is_whole=is_whole)
         actions: list[Action] = []
-        planned: list[tuple[Zone, ZonePlan, list[Change]]] = []
+        planned: list[tuple[ZoneState, ZonePlan, list[Change]]] = []
         for draft in drafts:
             zone, plan = draft.zone, (yield from self._planner.finish(draft, kept, inputs))
-            self._keep(zone, plan)
-            zone.blocked = self._blocked(zone, context) if plan.changes else None
-            changes = self._select(zone, plan, now) if zone.blocked is None else []
+            self._store_plan(zone, plan)
+            zone.blocked = self._blocked_reason(zone, context) if plan.changes else None
+            changes = self._select_sendable(zone, plan, now) if zone.blocked is None else []
             self.history.record_plan(zone.name, plan, zone.blocked, now)
-            self._store.settle(names=plan.deleted_names)
+            self._store.mark_consumed(names=plan.deleted_names)
             if not (plan.changes or plan.waiting):
-                zone.nothing_to_write()
+                zone.clear_write_failures()
                 if zone.outstanding:
-                    actions.append(Recall(zone.name))
+                    actions.append(CancelWrite(zone.name))
             if changes:
                 planned.append((zone, plan, changes))
             else:
@@ -242,11 +252,11 @@ class Writer:
             return []
         if (due := self.active_configuration.due) is not None:
             # Store the configuration first: the next leader must know which one led to the write.
-            commit = self._store.propose_precedent(due, now)
+            commit = self._store.propose_configuration(due, now)
             return actions if commit is None else [*actions, commit]
-        decisions.note_charges()
+        decisions.note_guard_changes()
         for zone, plan, changes in planned:
-            self._intend(zone, plan, changes, now)
+            self._record_intent(zone, plan, changes, now)
             yield
         newest = next(reversed(self._ready.values()), None)
         awaited = newest is not None and newest.version > decisions.committed
@@ -254,22 +264,22 @@ class Writer:
         if self._withdrawing.isdisjoint(self._ready):
             more = more or bool(self._to_plan) or len(context.balancers) > FEW_NAMES
         flapped = (context.balancers[name] for name in context.flapped)
-        if commit := self._store.propose_record(flapped, now, awaited=awaited, more=more):
+        if commit := self._store.propose_decisions(flapped, now, awaited=awaited, more=more):
             actions.append(commit)
         for ready in self._pop_durable(unevaluated, now):
             actions += self._send(ready, context, lease)
             yield
         return actions
 
-    def _select(self, zone: Zone, plan: ZonePlan, now: Now) -> list[Change]:
+    def _select_sendable(self, zone: ZoneState, plan: ZonePlan, now: Now) -> list[Change]:
         """Return the changes to send now, without quarantined ones or rate-limited repairs."""
         changes = zone.quarantine.select(plan.changes, now)
         repairs: set[str] = set()
         if plan.repairs:
-            paced = plan.repairs - zone.keys_under_way()
+            paced = plan.repairs - zone.keys_in_flight()
             urgent = {change.key.name for change in changes if change.key not in paced}
             repairs = {key.name for key in paced} - urgent
-        admitted = self._zones.pacing.admit(zone.name, changes, repairs, now.mono)
+        admitted = self._zones.pacing.admit_changes(zone.name, changes, repairs, now.mono)
         if changes and not admitted:
             # The quarantine may have passed over an urgent change in favour of these repairs.
             skipped = {key.name for key in plan.repairs}
@@ -279,23 +289,23 @@ class Writer:
             zone.blocked = None if admitted else WAITS_FOR_BUDGET
         return admitted
 
-    def _look_at_configuration(self, lease: Lease | None, now: Now) -> None:
+    def _refresh_active_configuration(self, lease: Lease | None, now: Now) -> None:
         """Update the active configuration, and log when ours has become active."""
         waited = self.active_configuration.due
-        self.active_configuration.look(
-            self._store.precedent, storable=self._store.can_put_in_force(now)
+        self.active_configuration.refresh(
+            self._store.active_configuration, storable=self._store.can_store_configuration(now)
         )
-        if waited is not None and waited == self._store.precedent and lease is not None:
+        if waited is not None and waited == self._store.active_configuration and lease is not None:
             text = f"the configuration of {lease.holder} is now active"
             self._journal.log("configuration", text, now, digest=waited.digest)
 
-    def _note_news(self, names: Iterable[str], context: StepContext) -> None:
+    def _queue_changed_zones(self, names: Iterable[str], context: PassContext) -> None:
         """Queue the zones that must be planned again."""
         lease, gate, now = context.lease, context.gate, context.now
         news = {*self._zones.news, *self._due.pop_due(now.mono)}
         for name in names:
             zone_name, balancer = self._zones.of_owner.get(name), context.balancers[name]
-            if zone_name is not None and not self._is_settled(balancer):
+            if zone_name is not None and not self._is_in_sync(balancer):
                 self._open.setdefault(zone_name, set()).add(name)
                 news.add(zone_name)
                 if not set(balancer.desired.addresses).issuperset(
@@ -305,18 +315,20 @@ class Writer:
             elif zone_name in self._incomplete:
                 news.add(zone_name)
         if gate.no_withdrawals != self._no_withdrawals:
-            news |= self._concerned_by_stall(gate.no_withdrawals)
+            news |= self._zones_affected_by_stall(gate.no_withdrawals)
         basis = (
             context.settings,
             self._store.decisions.loads,
             self._store.operator,
             self.active_configuration.revision,
             gate.closed,
-            lease is not None and (lease.token, lease.holds(now.boot)),
+            lease is not None and (lease.token, lease.is_valid_at(now.boot)),
         )
         if has_other_basis := basis != self._basis:
             self._basis = basis
-            news.update(self.plans, self._open, self._incomplete, self._asked, self._deleting())
+            news.update(
+                self.plans, self._open, self._incomplete, self._asked, self._zones_with_deletions()
+            )
         self._incomplete -= news
         self._to_plan.add(news)
         for name in news:
@@ -325,15 +337,15 @@ class Writer:
         if has_other_basis:
             self._replanned.clear()
 
-    def _is_settled(self, balancer: Balancer) -> bool:
+    def _is_in_sync(self, balancer: Balancer) -> bool:
         """Return whether a load balancer needs no planning: DNS matches, is owned, and has no
         holds.
         """
         name = balancer.lb.name
         zone = self._zones.by_name.get(self._zones.of_owner.get(name, ""))
-        if zone is None or balancer.frozen is not None or not self._zones.is_readable(zone):
+        if zone is None or balancer.frozen is not None or not self._zones.is_ready_to_plan(zone):
             return False
-        if zone.write_trouble is not None or zone.quarantine.trouble is not None:
+        if zone.write_trouble is not None or zone.quarantine.oldest_failure is not None:
             return False
         if zone.serial_fell or zone.needs_test_write:
             return False
@@ -342,18 +354,18 @@ class Writer:
         if name not in zone.names_read:
             return False
         decisions = self._store.decisions
-        if balancer.awaiting or decisions.guard.outages.kept_out_of(name):
+        if balancer.awaiting or decisions.guard.outages.awaiting_failback(name):
             return False
         ttl_min = self._settings.provider_of(zone.name).capabilities.ttl_min
-        different, equal = differences(balancer, zone, decisions.owned, ttl_min)
+        different, equal = diff_load_balancer(balancer, zone, decisions.owned, ttl_min)
         return not different and all(
             decisions.guard.episode(key) is None
             and (rrset := zone.rrsets.get(key)) is not None
-            and (known := decisions.owned.get(key)) == as_found(zone.name, rrset, known)
+            and (known := decisions.owned.get(key)) == owned_from_existing(zone.name, rrset, known)
             for key in equal
         )
 
-    def _concerned_by_stall(self, no_withdrawals: str | None) -> set[str]:
+    def _zones_affected_by_stall(self, no_withdrawals: str | None) -> set[str]:
         """Return the zones to plan again when a stall starts or stops blocking withdrawals.
 
         Only zones with withdrawals are returned: on a slow host, planning everything would stall
@@ -376,10 +388,10 @@ class Writer:
         return concerned
 
     def _next_zones(
-        self, balancers: Mapping[str, Balancer], unevaluated: Backlog
-    ) -> Iterator[tuple[Zone, list[Balancer]]]:
+        self, balancers: Mapping[str, Balancer], unevaluated: WorkQueue
+    ) -> Iterator[tuple[ZoneState, list[Balancer]]]:
         """Yield as many queued zones as fit into one pass, with the load balancers to compare."""
-        deleting, room = self._deleting(), _WORK_A_PASS
+        deleting, room = self._zones_with_deletions(), _WORK_PER_PASS
         while room > 0 and (self._to_plan or self._judged):
             is_newer = self._to_plan.has_urgent or not self._judged
             name = (self._to_plan if is_newer else self._judged).take()
@@ -391,8 +403,8 @@ class Writer:
             elif self._zones.has_any(name, unevaluated):
                 self._incomplete.add(name)
                 if name in self._withdrawing:
-                    unevaluated.hurry(self._zones.names_in(name))
-            elif (names or name in deleting or name in self.plans) and self._zones.is_readable(
+                    unevaluated.mark_urgent(self._zones.names_in(name))
+            elif (names or name in deleting or name in self.plans) and self._zones.is_ready_to_plan(
                 zone
             ):
                 # Avoid a set intersection, which would scan thousands of names for each zone.
@@ -408,16 +420,16 @@ class Writer:
             elif self._zones.pacing.has_unfinished_read(name) and any(
                 self._has_other_addresses(balancers[one]) for one in names if one in balancers
             ):
-                self._zones.hurry(name)
+                self._zones.prioritize_read(name)
 
     def _has_other_addresses(self, balancer: Balancer) -> bool:
         """Return whether the wanted addresses differ from those last read or written."""
         published = self._zones.published(balancer.lb.name) or ()
         return set(balancer.desired.addresses) != set(published)
 
-    def _judge(
-        self, drafts: list[Draft], inputs: PlanningInputs, *, is_whole: bool
-    ) -> Generator[None, None, tuple[list[Draft], Kept]]:
+    def _apply_guard(
+        self, drafts: list[ZoneDraft], inputs: PlanningInputs, *, is_whole: bool
+    ) -> Generator[None, None, tuple[list[ZoneDraft], KeptAddresses]]:
         """Run the guard; return the drafts that can be finished, and the addresses that must stay.
 
         The guard must see all withdrawals of a failure together, however many zones it affects.
@@ -429,15 +441,15 @@ class Writer:
             self._judged.add(self._asked)
             self._asked.clear()
         else:
-            is_judged = [self._planner.is_judged(draft, inputs) for draft in drafts]
+            is_judged = [self._planner.is_guard_result_known(draft, inputs) for draft in drafts]
             for draft, is_known in zip(drafts, is_judged, strict=True):
                 if not is_known:
                     self._asked[draft.zone.name] = draft.withdrawals
             drafts = [draft for draft in drafts if draft.zone.name not in self._asked]
-        kept = yield from self._planner.judge(drafts, others, self._zones.by_name, inputs)
+        kept = yield from self._planner.apply_guard(drafts, others, self._zones.by_name, inputs)
         return drafts, kept
 
-    def _keep(self, zone: Zone, plan: ZonePlan) -> None:
+    def _store_plan(self, zone: ZoneState, plan: ZonePlan) -> None:
         """Keep a zone's plan, its open names and its next due time for later passes."""
         name = zone.name
         self._zones.news.add(name)
@@ -452,16 +464,16 @@ class Writer:
             self.plans.pop(name, None)
         self._due.put(name, plan.due_mono)
 
-    def _deleting(self) -> set[str]:
+    def _zones_with_deletions(self) -> set[str]:
         """Return the zones that contain names whose deletion an operator requested."""
         found = (self._zones.of_owner.get(n) for n in self._store.operator.deletions)
         return {zone for zone in found if zone is not None}
 
-    def _pop_durable(self, unevaluated: Backlog, now: Now) -> list[_Ready]:
+    def _pop_durable(self, unevaluated: WorkQueue, now: Now) -> list[_ReadyPlan]:
         """Remove and return the ready plans whose intent is durable, at most one pass's worth."""
         committed = self._store.decisions.committed
         # Plans are in the order in which they were made, so the durable ones come first.
-        oldest = islice(self._ready.values(), _WORK_A_PASS)
+        oldest = islice(self._ready.values(), _WORK_PER_PASS)
         durable = [
             ready
             for ready in oldest
@@ -474,12 +486,12 @@ class Writer:
         self._to_plan.add(late)
         return [ready for ready in durable if ready.zone.name not in late]
 
-    def _blocked(self, zone: Zone, context: StepContext) -> str | None:
+    def _blocked_reason(self, zone: ZoneState, context: PassContext) -> str | None:
         """Return why the zone cannot be written now, or None if it can."""
         settings, lease, now = context.settings, context.lease, context.now
         if settings.dry_run:
             return legacy_text.DRY_RUN
-        if lease is None or not lease.holds(now.boot):
+        if lease is None or not lease.is_valid_at(now.boot):
             return "this instance does not hold the lease"
         if context.gate.closed is not None:
             return context.gate.closed
@@ -496,7 +508,9 @@ class Writer:
             return _PAUSES
         return None
 
-    def _intend(self, zone: Zone, plan: ZonePlan, changes: list[Change], now: Now) -> None:
+    def _record_intent(
+        self, zone: ZoneState, plan: ZonePlan, changes: list[Change], now: Now
+    ) -> None:
         """Record the intent to write these changes; it must be durable before they are sent."""
         decisions = self._store.decisions
         for change in changes:
@@ -508,21 +522,21 @@ class Writer:
                 values = known.values if change.cause == "drift" else values
                 ttl = known.ttl
             intended = change.after.values if change.after else ()
-            earlier = () if known is None else earlier_than(intended, values, known)
-            owned = Owned(zone.name, ttl, values, intended, earlier)
+            earlier = () if known is None else earlier_possible_values(intended, values, known)
+            owned = OwnedRRset(zone.name, ttl, values, intended, earlier)
             if known is not None:
                 owned = replace(owned, asked_ttl=known.asked_ttl)
-            decisions.remember(change.key, owned)
+            decisions.set_owned(change.key, owned)
         before = self._replanned.pop(zone.name, None)
-        if before is not None and before.changes_the_same(changes):
+        if before is not None and before.has_same_changes(changes):
             # Keep the original time, so that one more vote does not cost another round of
             # heartbeats (`safety.md` 1.8).
             now = before.made
         # This version also includes what the guard counted for these changes.
-        self._ready[zone.name] = _Ready(zone, plan, changes, decisions.version, now)
+        self._ready[zone.name] = _ReadyPlan(zone, plan, changes, decisions.version, now)
 
-    def _send(self, ready: _Ready, context: StepContext, lease: Lease) -> list[Action]:
-        """Run the final safety check on a ready plan, and return its `Apply` action."""
+    def _send(self, ready: _ReadyPlan, context: PassContext, lease: Lease) -> list[Action]:
+        """Run the final safety check on a ready plan, and return its `ApplyPlan` action."""
         zone, plan, changes, _, made = ready
         self._zones.news.add(zone.name)
         outgoing = Plan(zone.name, tuple(changes), lease.term, zone.basis, made.boot)
@@ -533,15 +547,15 @@ class Writer:
         try:
             outgoing.check(owned)
         except PlanRefused as e:
-            plan.troubles.append(wording.refused(zone.name, e))
+            plan.troubles.append(wording.unsafe_plan_alert(zone.name, e))
             return []
         zone.outstanding[outgoing.id] = outgoing
         self._zones.pacing.record_write(zone.name)
         capabilities = context.settings.provider_of(zone.name).capabilities
         zone.note_write(capabilities.pause_s, context.now.mono)
         self._approvals[outgoing.id] = dict(plan.approvals)
-        self.history.sent(outgoing, context.now)
-        return [Apply(outgoing)]
+        self.history.record_sent(outgoing, context.now)
+        return [ApplyPlan(outgoing)]
 
     def record_outcome(self, outcome: WriteOutcome, now: Now) -> None:
         """Handle the result of a write: update the known records, or schedule a retry."""
@@ -552,42 +566,43 @@ class Writer:
             zone.outstanding.pop(plan.id, None)
             if plan.id in zone.left_behind:
                 zone.left_behind.remove(plan.id)
-                self.history.superseded(plan)
+                self.history.record_superseded(plan)
                 return
         if not isinstance(result, Failure) or result.kind == "conflict":
             for change in plan.changes:
-                self._planner.rewrites.note_undone(change.key)
+                self._planner.rewrites.note_reverted(change.key)
         if isinstance(result, Failure):
             if result.kind == "gated":
-                self.history.superseded(plan)
+                self.history.record_superseded(plan)
                 if zone is not None:
                     zone.not_before_mono = max(zone.not_before_mono, now.mono + GATED_WAIT_S)
                 return
-            self.history.failed(plan, result)
+            self.history.record_failed(plan, result)
             if zone is not None and result.kind in ("unknown", "temporary", "unmarked"):
                 zone.record_unanswered(plan, approvals)
             if zone is not None and (
-                result.kind == "refused" or zone.quarantine.foresaw(plan.changes, result)
+                result.kind == "refused"
+                or zone.quarantine.is_explained_by_blocker(plan.changes, result)
             ):
                 zone.record_refusal(plan, result, now)
             elif zone is not None:
                 zone.record_write_failure(result, now)
-                self._zones.note_answer(zone.name, result, zone.write_trouble)
+                self._zones.record_provider_result(zone.name, result, zone.write_trouble)
             return
-        self._zones.note_answer(plan.zone, None, None)
+        self._zones.record_provider_result(plan.zone, None, None)
         if zone is not None:
             zone.record_receipt(plan, result, now)
-            self._settle(plan, zone)
+            self._close_written_names(plan, zone)
             self.verification.expect(zone, {c.key: plan.id for c in plan.changes}, now)
-        self.history.applied(plan, now)
-        self._remember_written(plan, result, set() if zone is None else zone.keys_under_way())
+        self.history.record_applied(plan, now)
+        self._remember_written(plan, result, set() if zone is None else zone.keys_in_flight())
         changed = {change.key for change in plan.changes}
         for id_, (key, addresses) in approvals.items():
             if key in changed:
-                self._use_up(id_, key, addresses)
+                self._consume_approval(id_, key, addresses)
 
     def _remember_written(
-        self, plan: Plan, receipt: Receipt, under_way: Collection[RRsetKey]
+        self, plan: Plan, receipt: WriteReceipt, under_way: Collection[RRsetKey]
     ) -> None:
         """Record what the provider stored as owned; its TTL may differ from the plan's."""
         decisions = self._store.decisions
@@ -596,20 +611,20 @@ class Writer:
             after, known = change.after, decisions.owned.get(change.key)
             owned = None
             if after is not None:
-                owned = as_written(plan.zone, stored.get(change.key, after), after.ttl)
+                owned = owned_after_write(plan.zone, stored.get(change.key, after), after.ttl)
             if change.key in under_way and known is not None:
                 # A later write is in flight, and the next leader must recognize its values too.
-                owned = owned or Owned(plan.zone, known.ttl, ())
-                earlier = earlier_than(known.intended, owned.values, known)
+                owned = owned or OwnedRRset(plan.zone, known.ttl, ())
+                earlier = earlier_possible_values(known.intended, owned.values, known)
                 owned = replace(owned, intended=known.intended, earlier=earlier)
-            decisions.remember(change.key, owned)
+            decisions.set_owned(change.key, owned)
 
-    def _use_up(self, approval: str, key: RRsetKey, addresses: frozenset[str]) -> None:
+    def _consume_approval(self, approval: str, key: RRsetKey, addresses: frozenset[str]) -> None:
         """Consume an approval whose change has been written, and end the hold on its addresses."""
-        self._store.decisions.guard.release(key, addresses)
-        self._store.settle(held_ids=[approval])
+        self._store.decisions.guard.release_held(key, addresses)
+        self._store.mark_consumed(held_ids=[approval])
 
-    def _settle(self, written: Plan, zone: Zone) -> None:
+    def _close_written_names(self, written: Plan, zone: ZoneState) -> None:
         """Close the names whose health changes were fully written, so they are not planned again.
 
         The evaluation that follows reopens a name if it still differs.
@@ -624,45 +639,45 @@ class Writer:
             del self._open[zone.name]
             self._withdrawing.discard(zone.name)
 
-    def recognize(self, zone: Zone, now: Now) -> list[Unanswered]:
+    def confirm_unanswered_writes(self, zone: ZoneState, now: Now) -> list[UnconfirmedWrite]:
         """After a zone read, find and return the writes that succeeded but got no response.
 
         Their records are recorded as owned, even if a later plan has different values by now.
         """
         decisions = self._store.decisions
         seen = {key for key in zone.unanswered if key.name not in zone.hidden}
-        found: list[Unanswered] = []
-        for key in sorted(seen - zone.keys_under_way()):
+        found: list[UnconfirmedWrite] = []
+        for key in sorted(seen - zone.keys_in_flight()):
             existing, known = zone.rrsets.get(key), decisions.owned.get(key)
             sent = reversed(zone.unanswered.pop(key))
-            done = next((one for one in sent if one.change.has_led_to(existing)), None)
+            done = next((one for one in sent if one.change.is_applied_in(existing)), None)
             if done is None:
                 continue
             after = done.change.after
             if known is not None and existing and after and existing.ttl != after.ttl:
-                decisions.remember(key, as_written(zone.name, existing, after.ttl))
-            elif known is not None and not is_as_left(existing, known):
+                decisions.set_owned(key, owned_after_write(zone.name, existing, after.ttl))
+            elif known is not None and not matches_our_write(existing, known):
                 ttl, values = (existing.ttl, existing.values) if existing else (known.ttl, ())
-                decisions.remember(key, Owned(zone.name, ttl, values))
+                decisions.set_owned(key, OwnedRRset(zone.name, ttl, values))
             for id_, addresses in done.approvals.items():
-                self._use_up(id_, key, addresses)
+                self._consume_approval(id_, key, addresses)
             told = f"{done.change.reason} ({phrases.UNANSWERED})"
             found.append(done._replace(change=replace(done.change, reason=told)))
         if found:
-            self.history.found(zone.name, found, now)
+            self.history.record_confirmed_by_read(zone.name, found, now)
             self.verification.expect(zone, {one.change.key: one.plan_id for one in found}, now)
         return found
 
     def verify(self, leads: bool, now: Now) -> Generator[None, None, list[Action]]:
-        """Return `Verify` actions for the zones whose expected records changed."""
-        yield from self.verification.review(leads, now)
+        """Return `VerifyPropagation` actions for the zones whose expected records changed."""
+        yield from self.verification.drop_outdated(leads, now)
         is_crowded = leads and len(self._approvals) + len(self._ready) > _FEW_WRITES
-        return self.verification.requests(is_crowded, now)
+        return self.verification.verify_actions(is_crowded, now)
 
-    def record_sighting(self, sighting: Sighting, now: Now) -> None:
+    def record_verification(self, sighting: VerificationReport, now: Now) -> None:
         """Record what a zone's name servers return, and mark the confirmed changes as published."""
         zone = self._zones.by_name.get(sighting.zone)
-        self.history.published(self.verification.record(sighting, zone, now), now)
+        self.history.record_published(self.verification.record_result(sighting, zone, now), now)
 
     def _log_held(self, now: Now) -> None:
         """Write one event log entry for each newly held change."""
@@ -672,6 +687,6 @@ class Writer:
             if question.dropped_by is not None:
                 continue
             text = f"held {id_}: {question.change.reason}"
-            addresses = phrases.listed(sorted(question.addresses))
+            addresses = phrases.join_limited(sorted(question.addresses))
             self._journal.log("held", text, now, id=id_, addresses=addresses)
         self._held_logged = set(current)

@@ -35,7 +35,7 @@ _CALM_S = 3 * BACKOFF_S_MAX
 
 
 @dataclass(slots=True)
-class Outage:
+class ProviderOutage:
     """A series of consecutive probe rounds in which the leader could not reach one provider."""
 
     since_mono: float
@@ -46,7 +46,7 @@ class HandoverPolicy:
     """The leader's record of provider outages, and its backoff between handovers."""
 
     def __init__(self) -> None:
-        self.outages: dict[str, Outage] = {}
+        self.outages: dict[str, ProviderOutage] = {}
         self._recoveries: deque[float] = deque(maxlen=2 * (SUCCESSES_MAX - SUCCESSES_MIN))
         self._handovers = 0
         self._last_handover_mono = -math.inf
@@ -55,7 +55,7 @@ class HandoverPolicy:
 
     def record_failure(self, provider: str, round_began_mono: float) -> None:
         """Record a round in which no call to the provider succeeded."""
-        self.outages.setdefault(provider, Outage(round_began_mono)).rounds += 1
+        self.outages.setdefault(provider, ProviderOutage(round_began_mono)).rounds += 1
 
     def record_success(self, provider: str, mono: float) -> None:
         """Record a call that reached the provider, which ends its outage."""
@@ -67,7 +67,7 @@ class HandoverPolicy:
 
         ``earlier`` is the number of recent handovers that preceded this one.
         """
-        self._handovers = max(earlier, self.handovers(mono)) + 1
+        self._handovers = max(earlier, self.recent_handovers(mono)) + 1
         self._last_handover_mono = mono
 
     def record_attempt(self, member: str, mono: float) -> None:
@@ -77,12 +77,12 @@ class HandoverPolicy:
         recent = {one: at for one, at in self._tried_mono.items() if mono - at < _CALM_S}
         self._tried_mono = recent | {member: mono}
 
-    def handovers(self, mono: float) -> int:
+    def recent_handovers(self, mono: float) -> int:
         """Return the number of handovers since the backoff was last reset."""
         return self._handovers if mono - self._last_handover_mono < _CALM_S else 0
 
     def is_backing_off(self, mono: float) -> bool:
-        count = self.handovers(mono)
+        count = self.recent_handovers(mono)
         return count > 0 and mono < self._last_handover_mono + _BACKOFF.delay_s(count, 0.0)
 
     def successes_needed(self, mono: float) -> int:
@@ -90,12 +90,12 @@ class HandoverPolicy:
         recoveries = sum(mono - at < RECOVERIES_KEPT_S for at in self._recoveries)
         return SUCCESSES_MIN + recoveries // 2
 
-    def lost(self, mono: float) -> set[str]:
+    def lost_providers(self, mono: float) -> set[str]:
         """Return the providers whose outage has lasted long enough to justify a handover."""
         needed = self.successes_needed(mono)
         return {provider for provider, outage in self.outages.items() if outage.rounds > needed}
 
-    def successor(
+    def choose_successor(
         self, is_limited: Mapping[str, bool], replies: Mapping[str, ProbeReply], mono: float
     ) -> str | None:
         """Return the member to hand over to, or None if no member qualifies.
@@ -107,7 +107,7 @@ class HandoverPolicy:
         """
         if self.is_backing_off(mono):
             return None
-        lost, needed = self.lost(mono) & is_limited.keys(), self.successes_needed(mono)
+        lost, needed = self.lost_providers(mono) & is_limited.keys(), self.successes_needed(mono)
         gains = {
             member: sum(reply.successes.get(one, 0) >= needed - is_limited[one] for one in lost)
             for member, reply in sorted(replies.items())

@@ -36,7 +36,7 @@ class Successors(Protocol):
     def others(self) -> int:
         """The number of other members that could become leader, reachable or not."""
 
-    async def ask(self, request: ProbeRequest) -> Mapping[str, ProbeReply]:
+    async def request_probes(self, request: ProbeRequest) -> Mapping[str, ProbeReply]:
         """Ask the other members to probe the providers; return this round's replies by member."""
 
     async def hand_over(self, member: str) -> str:
@@ -46,34 +46,34 @@ class Successors(Protocol):
         """
 
 
-class Workers(Protocol):
+class DnsWriters(Protocol):
     """The tasks that write to DNS providers under the lease."""
 
-    async def rest(self, token: FencingToken) -> None:
+    async def quiesce(self, token: FencingToken) -> None:
         """Block new writes under ``token``, and return once no write is in flight."""
 
     def resume(self, token: FencingToken) -> None:
-        """Allow writes under ``token`` again after `rest`, because the token is still valid."""
+        """Allow writes under ``token`` again after `quiesce`, because the token is still valid."""
 
 
-class Note(Protocol):
+class EventRecorder(Protocol):
     """A callback that adds an entry to the event log."""
 
     def __call__(self, kind: str, message: str, **fields: object) -> None: ...
 
 
 @dataclass(frozen=True, slots=True)
-class Surroundings:
+class DaemonServices:
     """The services that the daemon provides to an elector."""
 
-    workers: Workers
+    workers: DnsWriters
     perform: Perform
     """Executes an operator command as the leader."""
     read: Read
     """Answers a control API query as the leader."""
     stop: Callable[[], None]
     """Asks the daemon to shut down."""
-    note: Note
+    note: EventRecorder
     alerts: Alerts
     voters: Callable[[tuple[str, ...]], None]
     """Called with the ids of the voters whenever they change."""

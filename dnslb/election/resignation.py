@@ -22,7 +22,7 @@ def was_clock_set(before: Now, now: Now) -> bool:
     return abs(wall_jump_s(before, now)) > WALL_JUMP_S
 
 
-class Resignations:
+class ResignationBackoff:
     """The exponential backoff for how long an instance stays without a lease after it resigns.
 
     It keeps the cluster from constantly retrying a zone that no member may write. The delay doubles

@@ -27,7 +27,7 @@ from typing import NamedTuple
 
 import trio
 
-from dnslb.election.state_codec import Saved, from_bytes, to_bytes
+from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
 from dnslb.election.state_directory import (
     REPLACED_SUFFIX,
     FileStamp,
@@ -59,7 +59,7 @@ class Slot(NamedTuple):
     value: bytes
 
 
-def slot_bytes(capacity: int, sequence: int, value: bytes) -> bytes:
+def encode_slot(capacity: int, sequence: int, value: bytes) -> bytes:
     """Encode a slot as its header and value, without padding to ``capacity``."""
     numbers = b"%010d %019d %010d" % (capacity, sequence, len(value))
     digest = hashlib.blake2b(numbers + value, digest_size=16).hexdigest()
@@ -79,7 +79,7 @@ def _read_slot(data: bytes, capacity: int, place: int) -> Slot | None:
         return None
     sequence, length = int(header[2]), int(header[3])
     value = data[header.end() : header.end() + length]
-    written = slot_bytes(capacity, sequence, value)
+    written = encode_slot(capacity, sequence, value)
     same = data.startswith(written, place * capacity) and len(value) == length
     return Slot(sequence, place, value) if same and len(written) <= capacity else None
 
@@ -130,7 +130,7 @@ class SlotFile:
             raise OSError(f"the state exceeds the limit of {VALUE_BYTES_MAX} bytes")
         slot = Slot(self._now.sequence + 1, 1 - self._now.place, value)
         fits = _HEADER_BYTES + len(value) <= self._capacity
-        descriptor = self._open_ours() if fits else None
+        descriptor = self._open_if_unchanged() if fits else None
         if descriptor is None:
             self._replace(slot)
             return
@@ -151,7 +151,7 @@ class SlotFile:
 
         May raise OSError, which leaves the value intact.
         """
-        if self._mirrored or (descriptor := self._open_ours()) is None:
+        if self._mirrored or (descriptor := self._open_if_unchanged()) is None:
             return
         try:
             self._overwrite(descriptor, self._now._replace(place=1 - self._now.place))
@@ -189,7 +189,7 @@ class SlotFile:
 
     # -------------------------------------------------------------------------------- in place
 
-    def _open_ours(self) -> int | None:
+    def _open_if_unchanged(self) -> int | None:
         """Open the file for writing, or return None if it is not the one that we last used."""
         if self._ours is None:
             return None
@@ -204,7 +204,7 @@ class SlotFile:
         return None
 
     def _overwrite(self, descriptor: int, slot: Slot) -> None:
-        data = slot_bytes(self._capacity, slot.sequence, slot.value)
+        data = encode_slot(self._capacity, slot.sequence, slot.value)
         _write_at(descriptor, data, slot.place * self._capacity)
         os.fdatasync(descriptor)
         self._ours = FileStamp.of(os.fstat(descriptor))
@@ -216,12 +216,12 @@ class SlotFile:
         capacity = self._capacity
         if needed > capacity:
             capacity = -(-int(needed * _SPARE) // _BLOCK) * _BLOCK
-        half = slot_bytes(capacity, slot.sequence, slot.value).ljust(capacity, b"\0")
-        status = self._put(half + half)
+        half = encode_slot(capacity, slot.sequence, slot.value).ljust(capacity, b"\0")
+        status = self._replace_file(half + half)
         self._now, self._mirrored, self._exists = slot, True, True
         self._capacity, self._ours = capacity, FileStamp.of(status)
 
-    def _put(self, data: bytes) -> os.stat_result:
+    def _replace_file(self, data: bytes) -> os.stat_result:
         beside = self._path.with_name(self._path.name + ".new")
         try:
             status = _write_synced(beside, data)
@@ -235,11 +235,11 @@ class SlotFile:
         except OSError:
             # The rename might still reach the disk, so restore the previous value.
             with contextlib.suppress(OSError):
-                self._put_back(beside)
+                self._restore_previous(beside)
             raise
         return status
 
-    def _put_back(self, beside: Path) -> None:
+    def _restore_previous(self, beside: Path) -> None:
         if not self._exists:
             os.unlink(self._path)
             return
@@ -302,7 +302,7 @@ class StateFileStore:
         self._directory = directory
         self._file = SlotFile(path)
         self._clock = clock
-        self._saved: Saved | None = None
+        self._saved: SavedState | None = None
         self._turn = trio.Lock()
         self._written = trio.Event()
 
@@ -318,7 +318,7 @@ class StateFileStore:
 
     async def propose(self, changes: tuple[StateChange, ...]) -> StoredState:
         async with self._turn:
-            saved = (await self._load()).changed(changes, self._clock.now().wall)
+            saved = (await self._load()).with_changes(changes, self._clock.now().wall)
             await self._store(replace(saved, clean_stop=False))
             return saved.state
 
@@ -375,30 +375,30 @@ class StateFileStore:
             with contextlib.suppress(OSError):
                 await trio.to_thread.run_sync(self._file.mirror)
 
-    async def _load(self) -> Saved:
+    async def _load(self) -> SavedState:
         if self._saved is None:
             self._saved = await trio.to_thread.run_sync(self._read)
         return self._saved
 
-    async def _store(self, saved: Saved) -> None:
+    async def _store(self, saved: SavedState) -> None:
         saved = replace(saved, saved_wall=self._clock.now().wall)
         await trio.to_thread.run_sync(self._write, saved)
         self._saved = saved
         self._written.set()
 
-    def _read(self) -> Saved:
+    def _read(self) -> SavedState:
         try:
             data = self._file.read()
         except OSError as e:
             raise StoreError(f"The state file {self._path} cannot be read: {e.strerror}.") from e
         if data is None:
-            return Saved()
+            return SavedState()
         if len(data) > VALUE_BYTES_MAX:
             limit = f"larger than {VALUE_BYTES_MAX} bytes"
             raise StoreError(f"The state file {self._path} is {limit}.")
         return from_bytes(data, f"The state file {self._path}")
 
-    def _write(self, saved: Saved) -> None:
+    def _write(self, saved: SavedState) -> None:
         if not self._is_locked():
             raise StoreError(f"The state directory {self._path.parent} was removed or replaced.")
         data = to_bytes(saved)

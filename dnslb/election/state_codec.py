@@ -17,13 +17,13 @@ import msgspec
 from dnslb.compat.overrides import decode_override, encode_override
 from dnslb.compat.stored_state import (
     StoredFlaps,
+    decode_auto_checks,
     decode_flaps,
     decode_places,
-    decode_ways,
+    encode_auto_checks,
     encode_flaps,
     encode_places,
-    encode_ways,
-    is_way,
+    is_auto_check_source,
 )
 from dnslb.errors import StoreError
 from dnslb.model.discovery import Target
@@ -32,15 +32,15 @@ from dnslb.model.operator_commands import Approval, OperatorState, Override, Pau
 from dnslb.model.records import RRsetKey
 from dnslb.model.stored_state import (
     Checkpoint,
+    ConfigDigests,
     GuardMemory,
-    Held,
+    HeldWithdrawals,
     Member,
-    Owned,
-    Precedent,
+    OwnedRRset,
     RecordDecisions,
     StateChange,
     StoredState,
-    Window,
+    WithdrawalWindow,
 )
 
 FORMAT = 2
@@ -48,11 +48,11 @@ FORMAT = 2
 
 A state without `_Additions` is written in format 1, which older releases can read.
 """
-FILE_WAY_OUT = "restore it from a backup, or move the file away to start with an empty state"
+FILE_RECOVERY_STEP = "restore it from a backup, or move the file away to start with an empty state"
 
 
 @dataclass(frozen=True, slots=True)
-class Saved:
+class SavedState:
     """The content of a state file: the stored state and its metadata."""
 
     state: StoredState = field(default_factory=StoredState)
@@ -71,7 +71,7 @@ class Saved:
         """Return the age of the guard's state; never negative, even if the clock was set back."""
         return max(0.0, wall - self.guard_wall) if self.guard_wall else 0.0
 
-    def changed(self, changes: Iterable[StateChange], wall: float) -> Saved:
+    def with_changes(self, changes: Iterable[StateChange], wall: float) -> SavedState:
         """Return a copy with ``changes`` applied at Unix time ``wall``."""
         state, guard_wall = self.state, self.guard_wall
         for change in changes:
@@ -91,7 +91,7 @@ class _Format(msgspec.Struct):
     format: int
 
 
-class _Window(msgspec.Struct, forbid_unknown_fields=True):
+class _StoredWindow(msgspec.Struct, forbid_unknown_fields=True):
     age_s: float
     base: dict[str, int]
     withdrawn: list[Member]
@@ -108,7 +108,7 @@ class _Additions(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True)
     found: dict[str, tuple[Target, ...]] = {}
 
 
-class _Content(msgspec.Struct, forbid_unknown_fields=True):
+class _StateDocument(msgspec.Struct, forbid_unknown_fields=True):
     """The JSON layout of the state.
 
     A mapping keyed by pairs is stored as [key1, key2, value] rows.
@@ -125,26 +125,26 @@ class _Content(msgspec.Struct, forbid_unknown_fields=True):
     deletions: dict[str, Approval]
     owned: msgspec.Raw
     """A pre-encoded array of `_OwnedRow`: by far the largest part, and one that rarely changes."""
-    window: _Window | None
-    held: list[tuple[str, str, Held]]
+    window: _StoredWindow | None
+    held: list[tuple[str, str, HeldWithdrawals]]
     flaps: list[tuple[str, str, StoredFlaps]]
     episodes: int
-    precedent: Precedent = msgspec.field(default_factory=Precedent)
+    precedent: ConfigDigests = msgspec.field(default_factory=ConfigDigests)
     additions: _Additions | msgspec.UnsetType = msgspec.UNSET
 
 
-_OwnedRow = tuple[str, str, Owned]
+_OwnedRow = tuple[str, str, OwnedRRset]
 _ROWS_KEPT_MAX = 50_000
 
 _encoder = msgspec.json.Encoder(order="deterministic")
 _envelopes = msgspec.json.Decoder(_Envelope)
-_contents = msgspec.json.Decoder(_Content)
+_contents = msgspec.json.Decoder(_StateDocument)
 _owned_row = msgspec.json.Decoder(_OwnedRow)
 _owned_rows = msgspec.json.Decoder(list[_OwnedRow])
 _formats = msgspec.json.Decoder(_Format)
 
 
-def to_bytes(saved: Saved, *, was_stored: bool = False) -> bytes:
+def to_bytes(saved: SavedState, *, was_stored: bool = False) -> bytes:
     """Encode a state file. Raises `StoreError` if it would not decode to the same value.
 
     ``was_stored`` skips that check, which is half the work, for a state that has already passed it.
@@ -163,7 +163,7 @@ def to_bytes(saved: Saved, *, was_stored: bool = False) -> bytes:
     return _encoder.encode(envelope) + b"\n"
 
 
-def from_bytes(data: bytes, place: str, way_out: str = FILE_WAY_OUT) -> Saved:
+def from_bytes(data: bytes, place: str, way_out: str = FILE_RECOVERY_STEP) -> SavedState:
     """Decode a state file.
 
     Raises `StoreError` if it is corrupt or too new. The message names the source, ``place``, and
@@ -192,8 +192,8 @@ def from_bytes(data: bytes, place: str, way_out: str = FILE_WAY_OUT) -> Saved:
         raise StoreError(f"{place} is damaged: {e}. {advice}.") from e
 
 
-def split(saved: Saved) -> tuple[Saved, Saved]:
-    """Split a state into the part that fits format 1 and the rest; `join` reverses this.
+def split_by_format(saved: SavedState) -> tuple[SavedState, SavedState]:
+    """Split a state into the part that fits format 1 and the rest; `join_formats` reverses this.
 
     Older releases can then read the first part during a rolling upgrade.
     """
@@ -211,11 +211,11 @@ def split(saved: Saved) -> tuple[Saved, Saved]:
     plain = replace(checkpoint, guard=known, places={}, found={}, ways={}, naming={})
     return (
         replace(saved, state=StoredState(saved.state.operator, plain), runs=()),
-        Saved(StoredState(checkpoint=rest, incidents=saved.state.incidents), runs=saved.runs),
+        SavedState(StoredState(checkpoint=rest, incidents=saved.state.incidents), runs=saved.runs),
     )
 
 
-def join(plain: Saved, rest: Saved) -> Saved:
+def join_formats(plain: SavedState, rest: SavedState) -> SavedState:
     checkpoint, more = plain.state.checkpoint, rest.state.checkpoint
     guard = replace(checkpoint.guard, lost=more.guard.lost, kept_out=more.guard.kept_out)
     whole = replace(
@@ -234,7 +234,7 @@ def _digest(content: bytes) -> str:
     return hashlib.blake2b(content, digest_size=16).hexdigest()
 
 
-def _to_content(saved: Saved) -> _Content:
+def _to_content(saved: SavedState) -> _StateDocument:
     operator, checkpoint = saved.state.operator, saved.state.checkpoint
     guard = checkpoint.guard
     window = guard.window
@@ -244,9 +244,12 @@ def _to_content(saved: Saved) -> _Content:
         runs=list(saved.runs),
         incidents=list(saved.state.incidents),
         kept_out=sorted(guard.kept_out),
-        found={**checkpoint.found, **{p: t for p, t in encode_ways(checkpoint.ways).items() if t}},
+        found={
+            **checkpoint.found,
+            **{p: t for p, t in encode_auto_checks(checkpoint.ways).items() if t},
+        },
     )
-    return _Content(
+    return _StateDocument(
         epoch=saved.epoch,
         clean_stop=saved.clean_stop,
         saved_wall=saved.saved_wall,
@@ -259,7 +262,7 @@ def _to_content(saved: Saved) -> _Content:
         owned=msgspec.Raw(b"[%b]" % b",".join(starmap(_to_row, checkpoint.owned.items()))),
         window=None
         if window is None
-        else _Window(window.age_s, dict(window.base), sorted(window.withdrawn)),
+        else _StoredWindow(window.age_s, dict(window.base), sorted(window.withdrawn)),
         held=[(*key, held) for key, held in guard.held.items()],
         flaps=[(*member, encode_flaps(flaps)) for member, flaps in guard.flaps.items()],
         episodes=guard.episodes,
@@ -269,20 +272,20 @@ def _to_content(saved: Saved) -> _Content:
 
 
 @lru_cache(_ROWS_KEPT_MAX)
-def _to_row(key: RRsetKey, owned: Owned) -> bytes:
+def _to_row(key: RRsetKey, owned: OwnedRRset) -> bytes:
     row = _encoder.encode((*key, owned))
     if _owned_row.decode(row) != (*key, owned):
         raise StoreError(f"The state cannot be written: {key} would not decode to the same value.")
     return row
 
 
-def _from_content(content: _Content, owned: Mapping[RRsetKey, Owned]) -> Saved:
+def _from_content(content: _StateDocument, owned: Mapping[RRsetKey, OwnedRRset]) -> SavedState:
     window = content.window
     additions = content.additions or _Additions()
     guard = GuardMemory(
         window=None
         if window is None
-        else Window(window.age_s, window.base, frozenset(window.withdrawn)),
+        else WithdrawalWindow(window.age_s, window.base, frozenset(window.withdrawn)),
         held={RRsetKey(name, rtype): held for name, rtype, held in content.held},
         flaps={(lb, address): decode_flaps(flaps) for lb, address, flaps in content.flaps},
         episodes=content.episodes,
@@ -296,12 +299,12 @@ def _from_content(content: _Content, owned: Mapping[RRsetKey, Owned]) -> Saved:
         dropped=content.dropped,
         deletions=content.deletions,
     )
-    found = {p: there for p, there in additions.found.items() if not is_way(p)}
-    ways = {name: known for name, known in decode_ways(additions.found).items() if known}
+    found = {p: there for p, there in additions.found.items() if not is_auto_check_source(p)}
+    ways = {name: known for name, known in decode_auto_checks(additions.found).items() if known}
     places, holders = decode_places(additions.places)
     naming = {zone: holder for zone, holder in holders.items() if holder is not None}
     checkpoint = Checkpoint(owned, guard, content.precedent, places, found, ways, naming)
-    return Saved(
+    return SavedState(
         state=StoredState(operator, checkpoint, tuple(additions.incidents)),
         epoch=content.epoch,
         clean_stop=content.clean_stop,

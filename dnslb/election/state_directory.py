@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import NamedTuple, Self
 
 from dnslb.errors import LocalError
-from dnslb.net.file_access import check_makeable, in_time, sync_directory
+from dnslb.net.file_access import call_with_timeout, check_can_create, sync_directory
 
 LOCK_NAME = "lock"
 REPLACED_SUFFIX = ".replaced"
@@ -77,10 +77,10 @@ def _mount_point(path: Path) -> Path:
     return next((one for one in (real, *real.parents) if os.path.ismount(one)), Path(real.root))
 
 
-def _make(directory: Path, mode: int) -> None:
+def _make_directory(directory: Path, mode: int) -> None:
     if directory.is_dir():
         return
-    _make(directory.parent, 0o777)
+    _make_directory(directory.parent, 0o777)
     directory.mkdir(mode, exist_ok=True)
     os.close(open_for_owner(directory, os.O_RDONLY | os.O_DIRECTORY))
     # An unreadable parent directory cannot be synced, but it is still usable.
@@ -101,7 +101,7 @@ def check_usable(path: Path) -> None:
     Creates nothing and takes no lock, so it also works while the daemon is running.
     """
     try:
-        in_time(lambda: check_makeable(path))
+        call_with_timeout(lambda: check_can_create(path))
     except OSError as e:
         raise _unusable(path, e) from e
 
@@ -165,7 +165,7 @@ class StateDirectory:
         self._mount_point = _mount_point(self.path)
 
     def _open_and_lock(self) -> int:
-        _make(self.path, 0o700)
+        _make_directory(self.path, 0o700)
         descriptor = open_for_owner(self.path / LOCK_NAME, os.O_RDWR | os.O_CREAT)
         try:
             self._lock(descriptor)

@@ -21,7 +21,7 @@ from typing import Protocol
 
 import trio
 
-from dnslb.election.interfaces import Note
+from dnslb.election.interfaces import EventRecorder
 from dnslb.election.state_directory import StateDirectory
 from dnslb.errors import CommandRefused, LocalError
 from dnslb.model.lease import Lease
@@ -33,7 +33,7 @@ STATE_DIRECTORY = "state-directory"
 
 
 class StateFiles(Protocol):
-    """The operations that `StoreWatch` needs on the files of a state store."""
+    """The operations that `StateDirectoryMonitor` needs on the files of a state store."""
 
     async def is_in_place(self) -> bool:
         """Return whether a restart would find the lock and the state as this process left them."""
@@ -48,7 +48,7 @@ class StateFiles(Protocol):
         """
 
 
-class StoreWatch:
+class StateDirectoryMonitor:
     """Monitors the state directory, and restores its files if they are removed or replaced.
 
     ``restart_advice`` tells the operator how to preserve the state if dnslb has to be restarted.
@@ -59,7 +59,7 @@ class StoreWatch:
         directory: StateDirectory,
         files: StateFiles,
         alerts: Alerts,
-        note: Note,
+        note: EventRecorder,
         restart_advice: str,
     ) -> None:
         self._directory = directory
@@ -136,10 +136,10 @@ class StoreWatch:
         self._alerts.put("critical", STATE_DIRECTORY, str(path), self._problem, step)
 
 
-class WatchedElector:
+class DirectoryGuardedElector:
     """An elector wrapper that withholds the lease while another process has the state directory."""
 
-    def __init__(self, elector: Elector, watch: StoreWatch) -> None:
+    def __init__(self, elector: Elector, watch: StateDirectoryMonitor) -> None:
         self._elector = elector
         self._watch = watch
 

@@ -7,9 +7,15 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from dnslb.journal.line_format import AnyLine, Damage, Shown, Step, Unlisted
-from dnslb.journal.reader import JournalFile, records
-from dnslb.model.availability import Timelines, Turn
+from dnslb.journal.line_format import (
+    AnyLine,
+    CorruptionMarker,
+    InputLine,
+    LoadBalancerLine,
+    LoadBalancerRemovedLine,
+)
+from dnslb.journal.reader import JournalFile, read_lines
+from dnslb.model.availability import StateTransition, Timelines
 from dnslb.model.health import VerdictState
 from dnslb.model.status import LoadBalancerState
 
@@ -36,28 +42,30 @@ class TimelineReader:
             self._run = file.began.run
         for line in self._all() if file.began.jumped_s else ():
             _shift(line, file.began.jumped_s)
-        for one in records(file.path, ("lb", "lb-gone"), and_last_step=True):
-            if isinstance(one, Step):
+        for one in read_lines(file.path, ("lb", "lb-gone"), and_last_step=True):
+            if isinstance(one, InputLine):
                 self._ended_wall = one.at.wall
-            elif isinstance(one, Damage):
+            elif isinstance(one, CorruptionMarker):
                 self.end()
             else:
                 self._add(one)
 
     def _add(self, line: AnyLine) -> None:
         match line:
-            case Shown():
-                self._turn(line.name, "", _OF_NAMES[line.state], line.wall)
+            case LoadBalancerLine():
+                self._add_transition(line.name, "", _OF_NAMES[line.state], line.wall)
                 for row in line.endpoints:
-                    self._turn(line.name, row.id, row.state, row.since_wall)
+                    self._add_transition(line.name, row.id, row.state, row.since_wall)
                 for id_ in line.gone:
                     if id_ in self.timelines[line.name]:
-                        self._turn(line.name, id_, None, line.wall)
-            case Unlisted(wall=wall, name=name):
+                        self._add_transition(line.name, id_, None, line.wall)
+            case LoadBalancerRemovedLine(wall=wall, name=name):
                 for id_ in self.timelines.get(name, ()):
-                    self._turn(name, id_, None, wall)
+                    self._add_transition(name, id_, None, wall)
 
-    def _turn(self, lb: str, endpoint: str, state: VerdictState | None, wall: float) -> None:
+    def _add_transition(
+        self, lb: str, endpoint: str, state: VerdictState | None, wall: float
+    ) -> None:
         line = self.timelines.setdefault(lb, {}).setdefault(endpoint, [])
         if state == (line[-1].state if line else None):
             return
@@ -65,20 +73,20 @@ class TimelineReader:
         # the previous state had zero duration or ended before since_wall
         if line and line[-1].wall == wall:
             line.pop()
-        line.append(Turn(wall, state))
+        line.append(StateTransition(wall, state))
 
     def end(self) -> None:
         """End all timelines at the last recorded step; the state after it is unknown."""
         for line in self._all():
             if line and line[-1].state is not None:
-                line.append(Turn(max(self._ended_wall, line[-1].wall), None))
+                line.append(StateTransition(max(self._ended_wall, line[-1].wall), None))
 
-    def _all(self) -> Iterator[list[Turn]]:
+    def _all(self) -> Iterator[list[StateTransition]]:
         for endpoints in self.timelines.values():
             yield from endpoints.values()
 
 
-def _shift(line: list[Turn], seconds: float) -> None:
+def _shift(line: list[StateTransition], seconds: float) -> None:
     """Shift the current run's transitions by the size of a wall-clock jump, which preserves their
     durations.
     """
@@ -86,4 +94,4 @@ def _shift(line: list[Turn], seconds: float) -> None:
         wall, state = line[index]
         if state is None:
             break
-        line[index] = Turn(wall + seconds, state)
+        line[index] = StateTransition(wall + seconds, state)

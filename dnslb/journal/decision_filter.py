@@ -8,14 +8,14 @@ from dataclasses import replace
 from msgspec import structs
 
 from dnslb.journal.line_format import (
+    AgentsLine,
+    AlertListLine,
     AnyLine,
-    Changed,
+    DnsChangeLine,
     EndpointLine,
-    Heard,
-    Listed,
-    Logged,
-    Shown,
-    Unlisted,
+    LoadBalancerLine,
+    LoadBalancerRemovedLine,
+    LogEntryLine,
     from_bytes,
     to_bytes,
 )
@@ -40,24 +40,26 @@ class DecisionFilter:
 
     def _reduce(self, line: AnyLine) -> AnyLine | None:
         match line:
-            case Logged():
+            case LogEntryLine():
                 return structs.replace(line, message="")
-            case Shown():
+            case LoadBalancerLine():
                 return self._reduce_loadbalancer(line)
-            case Unlisted(name=name):
+            case LoadBalancerRemovedLine(name=name):
                 self._last.pop(("lb", name), None)
                 self._endpoints.pop(name, None)
-            case Changed(change=change):
+            case DnsChangeLine(change=change):
                 bare = replace(change, reason="", error=_presence(change.error))
-                return self._if_new("change", change.id, Changed(bare))
-            case Heard(agents=agents):
-                return self._if_new("agents", "", Heard([a._replace(sentence="") for a in agents]))
-            case Listed(rows=rows, gate=gate):
+                return self._if_new("change", change.id, DnsChangeLine(bare))
+            case AgentsLine(agents=agents):
+                return self._if_new(
+                    "agents", "", AgentsLine([a._replace(sentence="") for a in agents])
+                )
+            case AlertListLine(rows=rows, gate=gate):
                 alerts = [row._replace(sentence="", next="") for row in rows]
-                return self._if_new("alerts", "", Listed(alerts, _presence(gate)))
+                return self._if_new("alerts", "", AlertListLine(alerts, _presence(gate)))
         return line
 
-    def _reduce_loadbalancer(self, line: Shown) -> Shown | None:
+    def _reduce_loadbalancer(self, line: LoadBalancerLine) -> LoadBalancerLine | None:
         known = self._endpoints.setdefault(line.name, {})
         rows = (row._replace(reason="") for row in line.endpoints)
         changed = [row for row in rows if known.get(row.id) != row]

@@ -6,16 +6,23 @@ from dataclasses import replace
 
 from dnslb.decide.events import Committed, StateLoaded
 from dnslb.decide.peer_changes import changes_between
-from dnslb.journal.input_codec import EventReader, has_members
-from dnslb.journal.line_format import AnyLine, Began, Changed, Configured, Logged, Stored
+from dnslb.journal.input_codec import EventReader, is_cluster_settings
+from dnslb.journal.line_format import (
+    AnyLine,
+    DnsChangeLine,
+    HeaderLine,
+    LogEntryLine,
+    SettingsLine,
+    StoredStateLine,
+)
 from dnslb.journal.output_codec import OPEN
-from dnslb.journal.reader import JournalFile, records
+from dnslb.journal.reader import JournalFile, read_lines
 from dnslb.model.records import Plan, RRsetKey
 from dnslb.model.status import ChangeView
 from dnslb.model.stored_state import Checkpoint
 
 
-class Changes:
+class ChangeCollector:
     """Collects DNS changes from journal files added oldest first.
 
     Changes by other instances are inferred from the stored state, which does not record their
@@ -37,26 +44,26 @@ class Changes:
 
     def add_file(self, file: JournalFile) -> None:
         reader = EventReader(lambda zone, id_: Plan(zone, (), 0))
-        for line in records(file.path, ("began", "settings", "change", "state", "log")):
+        for line in read_lines(file.path, ("began", "settings", "change", "state", "log")):
             self._add(line, reader)
 
     def _add(self, line: AnyLine, reader: EventReader) -> None:
-        if isinstance(line, Logged):
+        if isinstance(line, LogEntryLine):
             self._wall = line.wall
         match line:
-            case Began(first=True):
+            case HeaderLine(first=True):
                 self._leader, self._is_behind = "", True
-                self._end_open()
-            case Logged(kind="election", fields={"leader": str(leader)}):
+                self._supersede_unfinished()
+            case LogEntryLine(kind="election", fields={"leader": str(leader)}):
                 self._leader, self._is_behind = leader, False
-            case Configured(settings=settings):
-                self._has_members = has_members(settings)
-            case Changed(change=change):
+            case SettingsLine(settings=settings):
+                self._has_members = is_cluster_settings(settings)
+            case DnsChangeLine(change=change):
                 self._put(change)
                 self._note_write(change)
-            case Stored(at=now):
+            case StoredStateLine(at=now):
                 self._wall = now.wall
-                event = reader.known_event(line)
+                event = reader.try_decode(line)
                 if isinstance(event, StateLoaded | Committed):
                     stored = event.state.checkpoint
                     # A cluster member starts from its stored state, which may be older than what it
@@ -73,7 +80,7 @@ class Changes:
                 if sorted(change.after) != sorted(self._newest.get(change.key, change.before)):
                     self._put(change)
         self._stored = stored
-        self._end_writes(stored)
+        self._resolve_in_flight_writes(stored)
 
     def _put(self, change: ChangeView) -> None:
         if change.applied_wall is not None:
@@ -81,7 +88,7 @@ class Changes:
         self._found.pop((change.id, change.created_wall), None)
         self._found[change.id, change.created_wall] = change
 
-    def _end_open(self) -> None:
+    def _supersede_unfinished(self) -> None:
         """Mark the previous process's unfinished changes as superseded; the new process plans
         afresh.
         """
@@ -106,7 +113,7 @@ class Changes:
                 sent = replace(sent, applied_wall=now_wall)
             self._under_way[change.key] = sent
 
-    def _end_writes(self, stored: Checkpoint) -> None:
+    def _resolve_in_flight_writes(self, stored: Checkpoint) -> None:
         """Resolve in-flight writes whose outcome was never recorded.
 
         This happens if dnslb was killed or lost the lease during a write. The write counts as

@@ -11,8 +11,15 @@ import msgspec
 
 from dnslb.decide.events import LeaseChanged
 from dnslb.decide.zones.failure_backoff import REFUSED_S_MAX
-from dnslb.journal.line_format import AnyLine, Began, Changed, Step, Together, Told
-from dnslb.journal.reader import JournalFile, records
+from dnslb.journal.line_format import (
+    AnyLine,
+    DnsChangeLine,
+    EventBatchLine,
+    GenericEventLine,
+    HeaderLine,
+    InputLine,
+)
+from dnslb.journal.reader import JournalFile, read_lines
 from dnslb.model.records import Failure, Plan, RRsetKey
 
 log = logging.getLogger(__name__)
@@ -32,7 +39,7 @@ class _Outcome(msgspec.Struct):
     failure: Failure | None = None
 
 
-class Span(NamedTuple):
+class FailurePeriod(NamedTuple):
     """A wall-clock period during which writes to a zone failed."""
 
     zone: str
@@ -42,7 +49,7 @@ class Span(NamedTuple):
     ended_wall: float
 
 
-class Answer(NamedTuple):
+class SimulatedWriteOutcome(NamedTuple):
     """The simulated outcome of a write."""
 
     failure: Failure | None
@@ -57,28 +64,30 @@ class FailedWrites:
     """The write failures in a set of journal files, so that a simulation can reproduce them."""
 
     def __init__(self, files: Sequence[JournalFile]) -> None:
-        self._of: dict[str, list[Span]] = {}
-        spans = _Spans()
+        self._of: dict[str, list[FailurePeriod]] = {}
+        spans = _FailurePeriodBuilder()
         self._unanswered = spans.unanswered
         for file in files:
-            for line in records(file.path, ("began", "event", "events", "change")):
+            for line in read_lines(file.path, ("began", "event", "events", "change")):
                 spans.add(line)
         for span in spans.all():
             self._of.setdefault(span.zone, []).append(span)
 
-    def ends(self) -> list[tuple[float, str]]:
+    def recoveries(self) -> list[tuple[float, str]]:
         """Return the time and zone of each recovery from write failures, oldest first."""
         spans = (span for spans in self._of.values() for span in spans)
         return sorted((span.ended_wall, span.zone) for span in spans)
 
-    def answer(self, plan: Plan, wall: float) -> Answer:
+    def outcome_of(self, plan: Plan, wall: float) -> SimulatedWriteOutcome:
         """Return the outcome that writing ``plan`` at time ``wall`` would have had."""
         keys = {None, *(change.key for change in plan.changes)}
         for _, key, began_wall, ended_wall in self._of.get(plan.zone, ()):
             if key in keys and began_wall <= wall < ended_wall:
                 failure = Failure("refused" if key else "unknown", "DNS could not be written")
-                return Answer(failure, None if key else self._pop_unanswered(plan.zone, wall))
-        return Answer(None, wall)
+                return SimulatedWriteOutcome(
+                    failure, None if key else self._pop_unanswered(plan.zone, wall)
+                )
+        return SimulatedWriteOutcome(None, wall)
 
     def _pop_unanswered(self, zone: str, wall: float) -> float | None:
         """Return when a write that was unacknowledged at ``wall`` was found to be applied, or None.
@@ -93,7 +102,7 @@ class FailedWrites:
         return None
 
 
-class _Open:
+class _OngoingFailure:
     """A period of write failures that has not ended yet."""
 
     def __init__(self, began_wall: float) -> None:
@@ -103,24 +112,24 @@ class _Open:
         self.read_wall = math.inf
 
 
-class _Spans:
+class _FailurePeriodBuilder:
     """Builds the periods of write failures from journal lines added in order."""
 
     def __init__(self) -> None:
         # Unacknowledged writes that a later read showed to be applied: zone, then time sent, to
         # time confirmed.
         self.unanswered: dict[str, dict[float, float]] = {}
-        self._ended: list[Span] = []
-        self._open: dict[str, _Open] = {}
-        self._refused: dict[RRsetKey, Span] = {}
+        self._ended: list[FailurePeriod] = []
+        self._open: dict[str, _OngoingFailure] = {}
+        self._refused: dict[RRsetKey, FailurePeriod] = {}
         self._written_wall: dict[str, float] = {}
         self._keys: dict[str, set[RRsetKey]] = {}
 
     def add(self, line: AnyLine) -> None:
         match line:
-            case Changed(change=change) if change.state == "applying" and change.plan_id:
+            case DnsChangeLine(change=change) if change.state == "applying" and change.plan_id:
                 self._keys.setdefault(change.plan_id, set()).add(change.key)
-            case Changed(change=change) if change.applied_wall is not None:
+            case DnsChangeLine(change=change) if change.applied_wall is not None:
                 span = self._refused.get(change.key)
                 if span is not None and span.began_wall < change.applied_wall:
                     del self._refused[change.key]
@@ -129,16 +138,16 @@ class _Spans:
                 if current is not None and current.read_wall == change.applied_wall:
                     writes = self.unanswered.setdefault(change.zone, {})
                     writes[current.sent_wall] = current.read_wall
-            case Began(first=True, wall=wall):
+            case HeaderLine(first=True, wall=wall):
                 self._end_all(wall)
-            case Told(name="lease", at=now, value=value) if bytes(value) == _NO_LEASE:
+            case GenericEventLine(name="lease", at=now, value=value) if bytes(value) == _NO_LEASE:
                 self._end_all(now.wall)
-            case Told(name=name, value=value):
+            case GenericEventLine(name=name, value=value):
                 self._add_outcomes(line, [(name, value)])
-            case Together(events=events):
+            case EventBatchLine(events=events):
                 self._add_outcomes(line, events)
 
-    def _add_outcomes(self, step: Step, events: Sequence[tuple[str, msgspec.Raw]]) -> None:
+    def _add_outcomes(self, step: InputLine, events: Sequence[tuple[str, msgspec.Raw]]) -> None:
         for name, value in events:
             if name not in _OUTCOMES:
                 continue
@@ -163,25 +172,25 @@ class _Spans:
             sent_wall = max(sent_wall, self._written_wall.get(zone, 0.0))
             if failure.kind == "refused" and name == "written":
                 for key in self._keys.get(outcome.plan, ()):
-                    refused = self._refused.get(key) or Span(zone, key, sent_wall, 0.0)
+                    refused = self._refused.get(key) or FailurePeriod(zone, key, sent_wall, 0.0)
                     self._refused[key] = refused._replace(ended_wall=wall + REFUSED_S_MAX)
                 return
             if current is not None and current.read_wall < sent_wall:
                 self._end(zone, wall)
-            span = self._open.setdefault(zone, _Open(sent_wall))
+            span = self._open.setdefault(zone, _OngoingFailure(sent_wall))
             span.sent_wall, span.read_wall = sent_wall, math.inf
 
     def _end(self, zone: str, wall: float) -> None:
         if (span := self._open.pop(zone, None)) is not None:
             ended_wall = min(span.read_wall, wall)
-            self._ended.append(Span(zone, None, span.began_wall, ended_wall))
+            self._ended.append(FailurePeriod(zone, None, span.began_wall, ended_wall))
 
     def _end_all(self, wall: float) -> None:
         """End all open periods, because this instance stopped writing and another may take over."""
         for zone in list(self._open):
             self._end(zone, wall)
 
-    def all(self) -> Iterator[Span]:
+    def all(self) -> Iterator[FailurePeriod]:
         self._end_all(math.inf)
         yield from self._ended
         yield from self._refused.values()

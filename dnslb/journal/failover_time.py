@@ -15,7 +15,7 @@ WRITES_MAX = 20
 _USUAL = 0.9
 
 
-class Span(NamedTuple):
+class DurationRange(NamedTuple):
     """A range of durations, in seconds."""
 
     least_s: float
@@ -26,35 +26,35 @@ class Span(NamedTuple):
         return f"{most} s" if least == most else f"{least} to {most} s"
 
 
-def one_after_the_other(*parts: Span) -> Span:
-    return Span(sum(part.least_s for part in parts), sum(part.most_s for part in parts))
+def sum_ranges(*parts: DurationRange) -> DurationRange:
+    return DurationRange(sum(part.least_s for part in parts), sum(part.most_s for part in parts))
 
 
-class Noticing(NamedTuple):
+class DetectionTime(NamedTuple):
     """How long the agents take to detect a failure."""
 
-    ended: Span
+    ended: DurationRange
     """Detection time when the server process exits."""
-    silent: Span
+    silent: DurationRange
     """Detection time when the host stops responding."""
     is_held: bool
     """Whether the agents keep idle connections open, which usually reveals an exit immediately."""
 
     @property
-    def either(self) -> Span:
-        return Span(min(self.ended.least_s, self.silent.least_s), self.silent.most_s)
+    def overall(self) -> DurationRange:
+        return DurationRange(min(self.ended.least_s, self.silent.least_s), self.silent.most_s)
 
 
-def noticing(monitors: Collection[Monitor]) -> Noticing:
+def estimate_detection_time(monitors: Collection[Monitor]) -> DetectionTime:
     """Estimate how long these health checks take to detect a failure.
 
     A failure can occur just before a check or just after one. The additional checks that `fall`
     requires start right away, even while the first is still waiting.
     """
     again = [(one, (one.fall - 1) * APART_S) for one in monitors]
-    return Noticing(
-        Span(min(s for _, s in again), max(one.interval_s + s for one, s in again)),
-        Span(
+    return DetectionTime(
+        DurationRange(min(s for _, s in again), max(one.interval_s + s for one, s in again)),
+        DurationRange(
             min(one.timeout_s + s for one, s in again),
             max(one.interval_s + one.timeout_s + s for one, s in again),
         ),
@@ -62,18 +62,18 @@ def noticing(monitors: Collection[Monitor]) -> Noticing:
     )
 
 
-class Writing(NamedTuple):
+class DnsUpdateTime(NamedTuple):
     """The measured time from a decision until all name servers serve the change.
 
     If name servers are not queried, the time ends when the provider accepts the change.
     """
 
-    span: Span
+    span: DurationRange
     measured: int
     """The number of changes that were measured."""
 
 
-def writing(newest_first: Iterable[ChangeView]) -> Writing | None:
+def measure_update_time(newest_first: Iterable[ChangeView]) -> DnsUpdateTime | None:
     """Return the duration of recent DNS updates, ignoring the slowest tenth.
 
     Returns None if this instance has not written anything recently.
@@ -82,7 +82,7 @@ def writing(newest_first: Iterable[ChangeView]) -> Writing | None:
     if not written:
         return None
     took_s = sorted(map(_took_s, written))[: math.ceil(_USUAL * len(written))]
-    return Writing(Span(took_s[0], took_s[-1]), len(written))
+    return DnsUpdateTime(DurationRange(took_s[0], took_s[-1]), len(written))
 
 
 def _took_s(change: ChangeView) -> float:

@@ -18,7 +18,7 @@ from collections import deque
 from collections.abc import Iterator
 from pathlib import Path
 
-from dnslb.journal.line_format import Damaged
+from dnslb.journal.line_format import CorruptLine
 from dnslb.net.file_access import sync_directory
 
 DIRECTORY = "journal"
@@ -31,7 +31,7 @@ FREE_SHARE_MIN = 0.1
 """The fraction of the disk to leave free, or `FREE_BYTES_MIN` if that is smaller."""
 
 
-def files_in(directory: Path) -> list[Path]:
+def list_journal_files(directory: Path) -> list[Path]:
     """Return the journal's files, oldest first, or an empty list if there is no journal."""
     try:
         names = [entry.name for entry in os.scandir(directory)]
@@ -41,15 +41,15 @@ def files_in(directory: Path) -> list[Path]:
     return [directory / found[number] for number in sorted(found)]
 
 
-def number_of(path: Path) -> int:
+def file_number(path: Path) -> int:
     """Return the sequence number of a journal file. Consecutive files have consecutive numbers."""
     return int(path.name[:8])
 
 
-def lines_in(path: Path) -> Iterator[bytes]:
+def read_raw_lines(path: Path) -> Iterator[bytes]:
     """Yield the complete lines of a file, skipping a partly written last line.
 
-    Raises `Damaged` when the rest of the file cannot be decompressed.
+    Raises `CorruptLine` when the rest of the file cannot be decompressed.
     """
     with gzip.open(path) if path.suffix == ".gz" else path.open("rb") as file:
         try:
@@ -57,10 +57,10 @@ def lines_in(path: Path) -> Iterator[bytes]:
                 if line.endswith(b"\n"):
                     yield line
         except (EOFError, gzip.BadGzipFile, zlib.error) as error:
-            raise Damaged(str(error)) from error
+            raise CorruptLine(str(error)) from error
 
 
-class JournalFiles:
+class JournalFileWriter:
     """Appends to the newest journal file, and deletes older ones beyond ``bytes_max`` or
     ``age_s_max``.
     """
@@ -73,7 +73,7 @@ class JournalFiles:
         self._waiting: deque[bytes] = deque()
         self._lock = threading.Lock()
 
-    def begin(self, wall: float) -> None:
+    def rotate(self, wall: float) -> None:
         """Start a new file, compress the previous one and delete expired ones.
 
         Pass 0 as ``wall`` right after a clock jump, so that no file is deleted for its age.
@@ -83,8 +83,8 @@ class JournalFiles:
             part.unlink()  # left by a process that exited during compression
         for packed in self._directory.glob("*.gz"):
             packed.with_suffix("").unlink(missing_ok=True)  # original left after compression
-        older = files_in(self._directory)
-        newest = number_of(older[-1]) if older else 0
+        older = list_journal_files(self._directory)
+        newest = file_number(older[-1]) if older else 0
         path = self._directory / f"{newest + 1:08}.jsonl"
         os.close(os.open(path, os.O_CREAT | os.O_EXCL | os.O_WRONLY | os.O_CLOEXEC, 0o600))
         sync_directory(self._directory)
@@ -116,7 +116,7 @@ class JournalFiles:
             os.fdatasync(file.fileno())
 
     def _prune(self, wall: float) -> None:
-        files = files_in(self._directory)[:-1]
+        files = list_journal_files(self._directory)[:-1]
         sizes = {path: path.stat() for path in files}
         total = sum(found.st_size for found in sizes.values())
         disk = os.statvfs(self._directory)
@@ -134,7 +134,7 @@ class JournalFiles:
 
         The state file may be on the same disk, and DNS updates stop if it cannot be written.
         """
-        older = files_in(self._directory)[:-1]
+        older = list_journal_files(self._directory)[:-1]
         while not self._has_room():
             if not older:
                 why = "the disk is almost full; the remaining space is reserved for dnslb's state"

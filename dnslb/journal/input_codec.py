@@ -19,42 +19,42 @@ import msgspec
 
 from dnslb.compat.reasons import decode_reason, encode_reason
 from dnslb.decide.events import (
-    CommandGiven,
+    CommandReceived,
     CommitFailed,
     Committed,
-    EndpointsFound,
+    DeadlineReached as WokeEvent,
+    EndpointsDiscovered,
     Event,
-    FenceTaken,
     LeaseChanged,
     LoopStalled,
+    MarkerClaimEnded,
     MarkerRead,
-    MembersCompared,
+    MemberConfigsCompared,
     PublicationChecked,
     ReportArrived,
     SettingsChanged,
     StateLoaded,
-    Woke as WokeEvent,
     WriteEnded,
-    ZoneAnswer,
-    ZoneFound,
+    ZoneLookupEnded,
     ZoneRead,
-    ZonesAnswered,
-    ZonesTouched,
+    ZoneResult,
+    ZoneResultBatch,
+    ZonesPossiblyChanged,
 )
-from dnslb.election.state_codec import Saved, from_bytes, to_bytes
+from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
 from dnslb.journal.line_format import (
     AnyLine,
-    Configured,
-    Line,
-    Monitors,
-    Reported,
-    Stored,
-    Together,
-    Told,
-    Unreadable,
-    Woke,
+    EventBatchLine,
+    GenericEventLine,
+    JournalLine,
+    MonitorListLine,
+    ReportLine,
+    SettingsLine,
+    StoredStateLine,
+    UnreadableLine,
+    WakeupLine,
 )
-from dnslb.journal.redaction import monitors_without, settings_without
+from dnslb.journal.redaction import redact_monitors, redact_settings
 from dnslb.model.decision_settings import Settings
 from dnslb.model.health import DOWN, UNKNOWN, UP, Report
 from dnslb.model.instant import Now
@@ -63,20 +63,20 @@ from dnslb.model.loadbalancer import MonitorList
 from dnslb.model.readiness import Blocker
 from dnslb.model.reason import Reason
 from dnslb.model.records import (
-    Expected,
+    ConfirmedRRset,
+    ExpectedRRset,
     Failure,
-    Lag,
     Plan,
     ReadOutcome,
-    Receipt,
     RRset,
     RRsetKey,
-    Seen,
-    Sighting,
+    ServerLag,
+    VerificationReport,
     WriteOutcome,
+    WriteReceipt,
     ZoneReading,
 )
-from dnslb.model.stored_state import Precedent, StoredState
+from dnslb.model.stored_state import ConfigDigests, StoredState
 from dnslb.model.wildcards import Wildcard
 
 log = logging.getLogger("dnslb.journal.inputs")  # JSON logs show this name
@@ -91,7 +91,7 @@ T = TypeVar("T")
 Rows = list[tuple[str, str, int, tuple[str, ...]]]
 
 
-class _Read(msgspec.Struct, omit_defaults=True):
+class _StoredZoneRead(msgspec.Struct, omit_defaults=True):
     """The stored form of a zone read's result."""
 
     zone: str
@@ -110,7 +110,7 @@ class _Read(msgspec.Struct, omit_defaults=True):
     needs_test_write: bool = False
 
 
-class _Written(msgspec.Struct, omit_defaults=True):
+class _StoredWriteResult(msgspec.Struct, omit_defaults=True):
     """The stored form of a write's result."""
 
     zone: str
@@ -122,7 +122,7 @@ class _Written(msgspec.Struct, omit_defaults=True):
     failure: Failure | None = None
 
 
-class _Seen(msgspec.Struct, omit_defaults=True):
+class _StoredPropagation(msgspec.Struct, omit_defaults=True):
     key: RRsetKey
     plan: str | None
     applied_mono: float
@@ -131,12 +131,12 @@ class _Seen(msgspec.Struct, omit_defaults=True):
     rrsets: Rows = []
 
 
-class _Sighted(msgspec.Struct, omit_defaults=True):
+class _StoredPropagationCheck(msgspec.Struct, omit_defaults=True):
     """The stored form of a propagation check's result."""
 
     zone: str
-    seen: list[_Seen] = []
-    lagging: tuple[Lag, ...] = ()
+    seen: list[_StoredPropagation] = []
+    lagging: tuple[ServerLag, ...] = ()
     unverified: str | None = None
     unasked: tuple[str, ...] = ()
     answered: tuple[tuple[RRsetKey, tuple[str, ...]], ...] = ()
@@ -145,16 +145,16 @@ class _Sighted(msgspec.Struct, omit_defaults=True):
 
 
 _PLAIN: Mapping[str, type[Any]] = {
-    "answered": ZoneFound,
-    "command": CommandGiven,
+    "answered": ZoneLookupEnded,
+    "command": CommandReceived,
     "commit-failed": CommitFailed,
-    "compared": MembersCompared,
-    "fence": FenceTaken,
-    "found": EndpointsFound,
+    "compared": MemberConfigsCompared,
+    "fence": MarkerClaimEnded,
+    "found": EndpointsDiscovered,
     "lease": LeaseChanged,
     "marker": MarkerRead,
     "stalled": LoopStalled,
-    "touched": ZonesTouched,
+    "touched": ZonesPossiblyChanged,
 }
 """The event classes that are stored without conversion, by their name in the journal."""
 _NAMES = {kind: name for name, kind in _PLAIN.items()}
@@ -179,12 +179,12 @@ def _grouped(blockers: Mapping[RRsetKey, Blocker]) -> list[tuple[Blocker, list[R
     return list(groups.items())
 
 
-def _told(event: Event) -> tuple[str, object]:
+def _encode_event(event: Event) -> tuple[str, object]:
     match event:
         case ZoneRead(ReadOutcome(zone, Failure() as failure)):
-            return "read", _Read(zone, failure=failure)
+            return "read", _StoredZoneRead(zone, failure=failure)
         case ZoneRead(ReadOutcome(zone, ZoneReading() as reading)):
-            return "read", _Read(
+            return "read", _StoredZoneRead(
                 zone,
                 sorted(reading.names),
                 _rows(tuple(reading.rrsets.values())),
@@ -200,13 +200,13 @@ def _told(event: Event) -> tuple[str, object]:
                 needs_test_write=reading.needs_test_write,
             )
         case WriteEnded(WriteOutcome(plan, Failure() as failure, took_s)):
-            return "written", _Written(plan.zone, plan.id, took_s, failure=failure)
-        case WriteEnded(WriteOutcome(plan, Receipt() as receipt, took_s)):
+            return "written", _StoredWriteResult(plan.zone, plan.id, took_s, failure=failure)
+        case WriteEnded(WriteOutcome(plan, WriteReceipt() as receipt, took_s)):
             rows = _rows(receipt.rrsets)
-            return "written", _Written(plan.zone, plan.id, took_s, rows, receipt.notices)
+            return "written", _StoredWriteResult(plan.zone, plan.id, took_s, rows, receipt.notices)
         case PublicationChecked(sighting):
             seen = [
-                _Seen(
+                _StoredPropagation(
                     e.key,
                     e.plan_id,
                     e.applied_mono,
@@ -216,7 +216,7 @@ def _told(event: Event) -> tuple[str, object]:
                 )
                 for e, took_s in sighting.seen
             ]
-            return "sighted", _Sighted(
+            return "sighted", _StoredPropagationCheck(
                 sighting.zone,
                 seen,
                 sighting.lagging,
@@ -233,9 +233,9 @@ def _told(event: Event) -> tuple[str, object]:
             return _NAMES[type(event)], event
 
 
-def _event(name: str, raw: msgspec.Raw, find_plan: FindPlan) -> ZoneAnswer | Event:
+def _decode_event(name: str, raw: msgspec.Raw, find_plan: FindPlan) -> ZoneResult | Event:
     if name == "read":
-        read = msgspec.json.decode(raw, type=_Read)
+        read = msgspec.json.decode(raw, type=_StoredZoneRead)
         if read.failure is not None:
             return ZoneRead(ReadOutcome(read.zone, read.failure))
         reading = ZoneReading(
@@ -255,15 +255,15 @@ def _event(name: str, raw: msgspec.Raw, find_plan: FindPlan) -> ZoneAnswer | Eve
         )
         return ZoneRead(ReadOutcome(read.zone, reading))
     if name == "written":
-        written = msgspec.json.decode(raw, type=_Written)
-        result = written.failure or Receipt(_rrsets(written.rrsets), None, written.notices)
+        written = msgspec.json.decode(raw, type=_StoredWriteResult)
+        result = written.failure or WriteReceipt(_rrsets(written.rrsets), None, written.notices)
         plan = find_plan(written.zone, written.plan)
         return WriteEnded(WriteOutcome(plan, result, written.took_s))
     if name == "sighted":
-        sighted = msgspec.json.decode(raw, type=_Sighted)
+        sighted = msgspec.json.decode(raw, type=_StoredPropagationCheck)
         seen = tuple(
-            Seen(
-                Expected(
+            ConfirmedRRset(
+                ExpectedRRset(
                     one.key,
                     next(iter(_rrsets(one.rrsets)), None),
                     one.plan,
@@ -275,7 +275,7 @@ def _event(name: str, raw: msgspec.Raw, find_plan: FindPlan) -> ZoneAnswer | Eve
             for one in sighted.seen
         )
         return PublicationChecked(
-            Sighting(
+            VerificationReport(
                 sighted.zone,
                 seen,
                 sighted.lagging,
@@ -287,7 +287,9 @@ def _event(name: str, raw: msgspec.Raw, find_plan: FindPlan) -> ZoneAnswer | Eve
             )
         )
     if (kind := _PLAIN.get(name)) is None:
-        raise Unreadable(f"the journal has an event {name!r} that this release does not support")
+        raise UnreadableLine(
+            f"the journal has an event {name!r} that this release does not support"
+        )
     event: Event = msgspec.json.decode(raw, type=kind)
     if isinstance(event, LeaseChanged) and event.lease is not None:
         return LeaseChanged(replace(event.lease, good_until_boot=math.inf))
@@ -301,7 +303,7 @@ def _raw(value: object) -> msgspec.Raw:
 _in_use: WeakValueDictionary[bytes, Any] = WeakValueDictionary()
 
 
-def _decoded(raw: msgspec.Raw, kind: type[T]) -> T:
+def _decode_cached(raw: msgspec.Raw, kind: type[T]) -> T:
     """Decode a value, reusing an identical one still in memory; every file repeats the
     configuration.
     """
@@ -316,7 +318,7 @@ class _Digest(msgspec.Struct):
     digest: object = ""
 
 
-def has_members(settings: msgspec.Raw) -> bool:
+def is_cluster_settings(settings: msgspec.Raw) -> bool:
     """Return whether encoded settings belong to a cluster member, without decoding all of them."""
     try:
         return bool(msgspec.json.decode(settings, type=_Digest).digest)
@@ -335,7 +337,7 @@ class EventWriter:
         self._has_precedent = False
         self._newest: dict[str, tuple[Event, Now]] = {}
 
-    def newest(self) -> Iterator[tuple[Event, Now]]:
+    def current_state_events(self) -> Iterator[tuple[Event, Now]]:
         """Yield the events that describe the current state, for repeating at the start of a new
         file.
 
@@ -345,7 +347,7 @@ class EventWriter:
         yield from self._newest.values()
 
     def remember(self, event: Event, now: Now) -> None:
-        """Remember an event for `newest` without encoding it."""
+        """Remember an event for `current_state_events` without encoding it."""
         match event:
             case SettingsChanged():
                 self._newest["settings"] = event, now
@@ -363,7 +365,7 @@ class EventWriter:
                 self._newest.pop(f"sighted {sighting.zone}", None)
                 if sighting.answered:
                     self._newest[f"sighted {sighting.zone}"] = event, now
-            case ZonesAnswered(answers):
+            case ZoneResultBatch(answers):
                 for answer in answers:
                     if isinstance(answer, PublicationChecked):
                         self.remember(answer, now)
@@ -383,35 +385,35 @@ class EventWriter:
                 return age_s + now.mono - then.mono
         return 0.0
 
-    def lines(self, event: Event, now: Now) -> Iterator[Line]:
-        """Yield the journal lines for an event, and remember it for `newest`."""
+    def lines(self, event: Event, now: Now) -> Iterator[JournalLine]:
+        """Yield the journal lines for an event, and remember it for `current_state_events`."""
         self.remember(event, now)
         match event:
             case WokeEvent():
-                yield Woke(now)
+                yield WakeupLine(now)
             case ReportArrived(report):
                 yield from self._report(report, now)
             case SettingsChanged(settings):
-                yield Configured(now, _raw(settings_without(settings)))
+                yield SettingsLine(now, _raw(redact_settings(settings)))
             case StateLoaded(state, guard_age_s):
                 yield self._stored(state, now, guard_age_s=guard_age_s)
             case Committed(ticket, state):
                 yield self._stored(state, now, ticket=ticket)
-            case ZonesAnswered(answers):
-                told = [_told(answer) for answer in answers]
-                yield Together(now, [(name, _raw(value)) for name, value in told])
+            case ZoneResultBatch(answers):
+                told = [_encode_event(answer) for answer in answers]
+                yield EventBatchLine(now, [(name, _raw(value)) for name, value in told])
             case _:
-                name, value = _told(event)
-                yield Told(now, name, _raw(value))
+                name, value = _encode_event(event)
+                yield GenericEventLine(now, name, _raw(value))
 
-    def _report(self, report: Report, now: Now) -> Iterator[Line]:
+    def _report(self, report: Report, now: Now) -> Iterator[JournalLine]:
         number = next((i for i, one in enumerate(self._lists) if one is report.monitors), None)
         if number is None:
             if len(self._lists) >= _LISTS_MAX:
                 self._lists, self._reports = [], {}
             number = len(self._lists)
             self._lists.append(report.monitors)
-            yield Monitors(number, _raw(monitors_without(report.monitors)))
+            yield MonitorListLine(number, _raw(redact_monitors(report.monitors)))
         last = self._reports.get(report.agent)
         self._reports[report.agent] = report
         votes, turned, known = "", dict[int, str](), dict[int, Reason]()
@@ -419,7 +421,9 @@ class EventWriter:
             votes = _letters(report.votes)
         else:
             known = dict(last.reasons)
-            turned = {i: _letters(report.votes[i : i + 1]) for i in _turned(last, report)}
+            turned = {
+                i: _letters(report.votes[i : i + 1]) for i in _changed_vote_indexes(last, report)
+            }
             if len(turned) > _TURNED_SHARE_MAX * len(report.votes):
                 votes, turned = _letters(report.votes), {}
         messages: dict[int, str] = {}
@@ -428,7 +432,7 @@ class EventWriter:
                 i: encode_reason(one) for i, one in report.reasons.items() if known.get(i) != one
             }
             messages.update(dict.fromkeys(known.keys() - report.reasons.keys(), ""))
-        yield Reported(
+        yield ReportLine(
             now,
             report.agent,
             number,
@@ -447,7 +451,7 @@ class EventWriter:
 
     def _stored(
         self, state: StoredState, now: Now, ticket: int | None = None, guard_age_s: float = 0.0
-    ) -> Stored:
+    ) -> StoredStateLine:
         before, after = self._state.checkpoint, state.checkpoint
         self._state = state
         known = before.owned
@@ -455,10 +459,12 @@ class EventWriter:
         gone = [] if known is after.owned else sorted(known.keys() - after.owned.keys())
         news = replace(after, owned=owned)
         if same := self._has_precedent and after.precedent is before.precedent:
-            news = replace(news, precedent=Precedent())
+            news = replace(news, precedent=ConfigDigests())
         self._has_precedent = True
-        raw = msgspec.Raw(to_bytes(Saved(replace(state, checkpoint=news)), was_stored=True).strip())
-        return Stored(now, raw, gone, not same, ticket, guard_age_s)
+        raw = msgspec.Raw(
+            to_bytes(SavedState(replace(state, checkpoint=news)), was_stored=True).strip()
+        )
+        return StoredStateLine(now, raw, gone, not same, ticket, guard_age_s)
 
 
 class EventReader:
@@ -474,52 +480,52 @@ class EventReader:
         self._settings = Settings()
         self.state = StoredState()
 
-    def known_event(self, line: AnyLine) -> Event | None:
-        """Decode a line like `event`, but return None instead of raising `Unreadable`."""
+    def try_decode(self, line: AnyLine) -> Event | None:
+        """Decode a line like `decode`, but return None instead of raising `UnreadableLine`."""
         try:
-            return self.event(line)
-        except Unreadable as error:
+            return self.decode(line)
+        except UnreadableLine as error:
             log.debug("%s", error)
             return None
 
-    def event(self, line: AnyLine) -> Event | None:
+    def decode(self, line: AnyLine) -> Event | None:
         """Decode a line into an event, or return None if it does not represent one.
 
-        Raises `Unreadable` if the line is invalid or depends on a missing earlier line.
+        Raises `UnreadableLine` if the line is invalid or depends on a missing earlier line.
         """
         try:
             return self._event(line)
         except (msgspec.MsgspecError, ValueError, LookupError) as error:
-            raise Unreadable(f"invalid journal line: {error}") from error
+            raise UnreadableLine(f"invalid journal line: {error}") from error
 
     def _event(self, line: AnyLine) -> Event | None:
         match line:
-            case Woke():
+            case WakeupLine():
                 return WokeEvent()
-            case Monitors(number, monitors):
+            case MonitorListLine(number, monitors):
                 # Reuse the settings' list if it is equal: the controller compares identical objects
                 # much faster.
                 own = self._settings.monitors
                 is_own = monitors == _raw(own)
-                self._lists[number] = own if is_own else _decoded(monitors, MonitorList)
-            case Reported():
+                self._lists[number] = own if is_own else _decode_cached(monitors, MonitorList)
+            case ReportLine():
                 return ReportArrived(self._report(line))
-            case Configured(settings=settings):
-                self._settings = _decoded(settings, Settings)
+            case SettingsLine(settings=settings):
+                self._settings = _decode_cached(settings, Settings)
                 return SettingsChanged(self._settings)
-            case Stored():
+            case StoredStateLine():
                 self._store(line)
                 if line.ticket is None:
                     return StateLoaded(self.state, line.guard_age_s)
                 return Committed(line.ticket, self.state)
-            case Told(name=name, value=value):
-                return _event(name, value, self._find_plan)
-            case Together(events=events):
-                answers = [_event(name, value, self._find_plan) for name, value in events]
-                return ZonesAnswered(tuple(answers))  # type: ignore[arg-type]
+            case GenericEventLine(name=name, value=value):
+                return _decode_event(name, value, self._find_plan)
+            case EventBatchLine(events=events):
+                answers = [_decode_event(name, value, self._find_plan) for name, value in events]
+                return ZoneResultBatch(tuple(answers))  # type: ignore[arg-type]
         return None
 
-    def _report(self, line: Reported) -> Report:
+    def _report(self, line: ReportLine) -> Report:
         monitors = self._lists[line.monitors]
         number, last = self._reports.get(line.agent, (None, None))
         votes = b""
@@ -527,7 +533,7 @@ class EventReader:
         if last is not None and number == line.monitors:
             votes, reasons = last.votes, last.reasons
         elif len(line.votes) != len(monitors):
-            raise Unreadable(f"the earlier report of {line.agent} is missing")
+            raise UnreadableLine(f"the earlier report of {line.agent} is missing")
         if line.votes:
             votes = _votes(line.votes)
         if line.turned:
@@ -555,7 +561,7 @@ class EventReader:
         self._reports[line.agent] = line.monitors, report
         return report
 
-    def _store(self, line: Stored) -> None:
+    def _store(self, line: StoredStateLine) -> None:
         state = from_bytes(bytes(line.state), "a line of the journal").state
         before, news = self.state.checkpoint, state.checkpoint
         owned = dict(before.owned)
@@ -567,7 +573,7 @@ class EventReader:
         self.state = replace(state, checkpoint=checkpoint)
 
 
-def _turned(before: Report, after: Report) -> Iterator[int]:
+def _changed_vote_indexes(before: Report, after: Report) -> Iterator[int]:
     """Yield the indexes of the votes that differ. XOR keeps this fast for thousands of votes."""
     if before.votes != after.votes:
         both = int.from_bytes(before.votes, "big") ^ int.from_bytes(after.votes, "big")

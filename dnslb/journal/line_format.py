@@ -15,17 +15,17 @@ from dnslb.errors import LocalError
 from dnslb.model.instant import Now
 from dnslb.model.operator_commands import Override
 from dnslb.model.records import RRsetKey
-from dnslb.model.status import Attention, ChangeView, LoadBalancerState, Severity
+from dnslb.model.status import ChangeView, LoadBalancerState, Severity, StatusAlert
 
 FORMAT = 1
 """The version of the journal format. Readers reject higher versions."""
 
 
-class Line(msgspec.Struct, tag_field="is", omit_defaults=True):
+class JournalLine(msgspec.Struct, tag_field="is", omit_defaults=True):
     """The base class of all journal lines."""
 
 
-class Began(Line, tag="began"):
+class HeaderLine(JournalLine, tag="began"):
     """The header line of a journal file."""
 
     format: int
@@ -42,31 +42,31 @@ class Began(Line, tag="began"):
     """How far the wall clock jumped between the previous file and this one."""
 
 
-class Based(Line, tag="based"):
+class SnapshotEndLine(JournalLine, tag="based"):
     """Marks the end of the state snapshot with which every file but a process's first begins."""
 
 
 # ------------------------------------------------------------------------------------ inputs
 
 
-class Step(Line):
+class InputLine(JournalLine):
     """The base class of lines that record an event handled by the controller at time ``at``."""
 
     at: Now
 
 
-class Woke(Step, tag="woke"):
+class WakeupLine(InputLine, tag="woke"):
     """The controller was woken because its deadline was reached."""
 
 
-class Monitors(Line, tag="monitors"):
+class MonitorListLine(JournalLine, tag="monitors"):
     """Defines a `MonitorList`, which later report lines refer to by its number."""
 
     number: int
     monitors: msgspec.Raw
 
 
-class Reported(Step, tag="report"):
+class ReportLine(InputLine, tag="report"):
     """An agent's health report, encoded relative to that agent's previous report."""
 
     agent: str
@@ -88,7 +88,7 @@ class Reported(Step, tag="report"):
     cut_off: bool = False
 
 
-class Configured(Step, tag="settings"):
+class SettingsLine(InputLine, tag="settings"):
     """The controller received new settings."""
 
     settings: msgspec.Raw
@@ -96,7 +96,7 @@ class Configured(Step, tag="settings"):
     """
 
 
-class Stored(Step, tag="state"):
+class StoredStateLine(InputLine, tag="state"):
     """The contents of the state store changed."""
 
     state: msgspec.Raw
@@ -111,14 +111,14 @@ class Stored(Step, tag="state"):
     guard_age_s: float = 0.0
 
 
-class Told(Step, tag="event"):
+class GenericEventLine(InputLine, tag="event"):
     """An event that has no line kind of its own, stored as a name and a value."""
 
     name: str
     value: msgspec.Raw
 
 
-class Together(Step, tag="events"):
+class EventBatchLine(InputLine, tag="events"):
     """A batch of zone results that the controller handled in one step."""
 
     events: list[tuple[str, msgspec.Raw]]
@@ -127,7 +127,7 @@ class Together(Step, tag="events"):
 # ----------------------------------------------------------------------------------- outputs
 
 
-class Logged(Line, tag="log"):
+class LogEntryLine(JournalLine, tag="log"):
     """An entry of the event log."""
 
     wall: float
@@ -138,7 +138,7 @@ class Logged(Line, tag="log"):
     """Whether the controller logged it in the last step, rather than another part of the daemon."""
 
 
-class Planned(Line, tag="plan"):
+class PlanSubmittedLine(JournalLine, tag="plan"):
     """The controller submitted a plan to be written to DNS."""
 
     zone: str
@@ -162,7 +162,7 @@ class EndpointLine(NamedTuple):
     override: Override | None = None
 
 
-class Shown(Line, tag="lb"):
+class LoadBalancerLine(JournalLine, tag="lb"):
     """The new status of a load balancer."""
 
     wall: float
@@ -183,20 +183,20 @@ class Shown(Line, tag="lb"):
     """The ids of the endpoints that were removed."""
 
 
-class Unlisted(Line, tag="lb-gone"):
+class LoadBalancerRemovedLine(JournalLine, tag="lb-gone"):
     """A load balancer was removed from the configuration."""
 
     wall: float
     name: str
 
 
-class Changed(Line, tag="change"):
+class DnsChangeLine(JournalLine, tag="change"):
     """A DNS change was created or moved to another state."""
 
     change: ChangeView
 
 
-class Agent(NamedTuple):
+class AgentStatusEntry(NamedTuple):
     """The stored status of one agent."""
 
     name: str
@@ -207,14 +207,14 @@ class Agent(NamedTuple):
     sentence: str
 
 
-class Heard(Line, tag="agents"):
+class AgentsLine(JournalLine, tag="agents"):
     """The status of all agents, written whenever that of any agent changes."""
 
-    agents: list[Agent]
+    agents: list[AgentStatusEntry]
 
 
 class AlertLine(NamedTuple):
-    """The stored fields of an `Attention`. Older releases reject an array with more elements."""
+    """The stored fields of an `StatusAlert`. Older releases reject an array with more elements."""
 
     severity: Severity
     kind: str
@@ -225,75 +225,83 @@ class AlertLine(NamedTuple):
     part_of: str | None = None
 
     @classmethod
-    def of(cls, alert: Attention) -> AlertLine:
+    def of(cls, alert: StatusAlert) -> AlertLine:
         severity, kind, subject, since_wall, sentence, step, part_of, _ = alert
         return cls(severity, kind, subject, since_wall, sentence, step, part_of)
 
-    def to_alert(self) -> Attention:
-        return Attention(*self, facts=None)
+    def to_alert(self) -> StatusAlert:
+        return StatusAlert(*self, facts=None)
 
 
-class Listed(Line, tag="attention"):
+class AlertListLine(JournalLine, tag="attention"):
     """The current alerts, and why the startup gate blocks writes, if it does."""
 
     rows: list[AlertLine]
     gate: str | None = None
 
 
-class Damage(Line, tag="damage"):
+class CorruptionMarker(JournalLine, tag="damage"):
     """A placeholder that readers yield for the unreadable rest of a file. It is never written."""
 
     why: str
 
 
 AnyLine = (
-    Began
-    | Damage
-    | Based
-    | Woke
-    | Monitors
-    | Reported
-    | Configured
-    | Stored
-    | Told
-    | Together
-    | Logged
-    | Planned
-    | Shown
-    | Unlisted
-    | Changed
-    | Heard
-    | Listed
+    HeaderLine
+    | CorruptionMarker
+    | SnapshotEndLine
+    | WakeupLine
+    | MonitorListLine
+    | ReportLine
+    | SettingsLine
+    | StoredStateLine
+    | GenericEventLine
+    | EventBatchLine
+    | LogEntryLine
+    | PlanSubmittedLine
+    | LoadBalancerLine
+    | LoadBalancerRemovedLine
+    | DnsChangeLine
+    | AgentsLine
+    | AlertListLine
 )
 
-Output = Logged | Planned | Shown | Unlisted | Changed | Heard | Listed
+Output = (
+    LogEntryLine
+    | PlanSubmittedLine
+    | LoadBalancerLine
+    | LoadBalancerRemovedLine
+    | DnsChangeLine
+    | AgentsLine
+    | AlertListLine
+)
 
 _encoder = msgspec.json.Encoder()
 _decoder = msgspec.json.Decoder(AnyLine)
 
 
-class Unreadable(LocalError):
+class UnreadableLine(LocalError):
     """A journal line is corrupt, or was written by a newer release."""
 
 
-class Damaged(Unreadable):
+class CorruptLine(UnreadableLine):
     """A journal line is corrupt, so the lines after it, which may depend on it, cannot be used."""
 
 
-def to_bytes(line: Line) -> bytes:
+def to_bytes(line: JournalLine) -> bytes:
     return _encoder.encode(line)
 
 
 def from_bytes(data: bytes) -> AnyLine:
-    """Decode one journal line. Raises `Unreadable` if it is corrupt or from a newer release."""
+    """Decode one journal line. Raises `UnreadableLine` if it is corrupt or from a newer release."""
     try:
         line: AnyLine = _decoder.decode(data)
     except msgspec.ValidationError as error:
-        raise Unreadable(f"unsupported journal line: {error}") from error
+        raise UnreadableLine(f"unsupported journal line: {error}") from error
     except (msgspec.MsgspecError, ValueError) as error:
-        raise Damaged(f"corrupt journal line: {error}") from error
-    if isinstance(line, Began) and line.format > FORMAT:
-        raise Unreadable(
+        raise CorruptLine(f"corrupt journal line: {error}") from error
+    if isinstance(line, HeaderLine) and line.format > FORMAT:
+        raise UnreadableLine(
             f"the journal has format {line.format}, this dnslb reads up to {FORMAT}: "
             "it was written by a later release"
         )

@@ -8,19 +8,19 @@ from typing import NamedTuple
 
 from dnslb.decide.events import ReportArrived
 from dnslb.errors import InvalidValue
-from dnslb.journal.failover_time import Noticing, noticing
-from dnslb.journal.reconstruct import Picture
-from dnslb.journal.simulated_controller import Made, Simulation, heard_at
+from dnslb.journal.failover_time import DetectionTime, estimate_detection_time
+from dnslb.journal.reconstruct import ReconstructedState
+from dnslb.journal.simulated_controller import SimulatedChange, Simulation, with_arrival_time
 from dnslb.model.health import DOWN, Report
 from dnslb.model.loadbalancer import Monitor
-from dnslb.model.normalize import read_called
+from dnslb.model.normalize import normalize_selector
 from dnslb.model.reason import Reason
 from dnslb.model.sites import site_in
-from dnslb.model.status import Attention, ChangeView
+from dnslb.model.status import ChangeView, StatusAlert
 
 SETTLE_S = 120.0
 """Simulated warm-up time: a simulation starts like a new daemon and needs time to settle."""
-LOOK_S = 600.0
+OBSERVE_S = 600.0
 """How long the simulation runs after the outage begins."""
 REPEAT_S = 10.0
 _AGENT = "agent:"
@@ -28,18 +28,18 @@ _SIMULATED = Reason("other", "simulated")
 
 
 @dataclass(frozen=True, slots=True)
-class Outage:
+class SimulatedOutage:
     """The result of a simulated outage."""
 
     began_wall: float
     """The simulated time at which all agents report the failure."""
-    noticing: Noticing | None
+    noticing: DetectionTime | None
     """How long the agents would take to detect it; None if only agents fail."""
-    changes: list[Made]
+    changes: list[SimulatedChange]
     """The DNS changes that would be made, with their times."""
     held: list[ChangeView]
     """The changes that would be held for approval."""
-    alerts: list[Attention]
+    alerts: list[StatusAlert]
     """The new alerts, excluding informational ones."""
 
     @property
@@ -48,26 +48,30 @@ class Outage:
         return [one.wall - self.began_wall for one in self.changes]
 
 
-def imagine(picture: Picture, wall: float, subjects: Sequence[str]) -> Outage:
+def simulate_outage(
+    picture: ReconstructedState, wall: float, subjects: Sequence[str]
+) -> SimulatedOutage:
     """Simulate the failure of ``subjects``, starting from a reconstructed state.
 
     A subject is an endpoint, a site (``site:fra``) or an agent that stops reporting (``agent:a1``).
     Raises `InvalidValue` for an unknown subject.
     """
-    gone = _gone(picture, subjects)
-    reports = list(picture.heard)
+    gone = _resolve_subjects(picture, subjects)
+    reports = list(picture.fresh_reports)
     simulation = Simulation(picture.settings, picture)
-    _go_on(simulation, reports, SETTLE_S)
+    _advance(simulation, reports, SETTLE_S)
     began_wall = simulation.now.wall
     status, known = simulation.status, len(simulation.made)
     before = {row[:3] for row in status.attention}
     held = {change.id for change in status.changes if change.state == "held"}
-    reports = [_with_dead(one, gone.monitors) for one in reports if one.agent not in gone.agents]
-    _go_on(simulation, reports, LOOK_S)
+    reports = [
+        _with_down_votes(one, gone.monitors) for one in reports if one.agent not in gone.agents
+    ]
+    _advance(simulation, reports, OBSERVE_S)
     status = simulation.status
-    return Outage(
+    return SimulatedOutage(
         began_wall,
-        noticing(gone.monitors.values()) if gone.monitors else None,
+        estimate_detection_time(gone.monitors.values()) if gone.monitors else None,
         simulation.made[known:],
         [c for c in status.changes if c.state == "held" and c.id not in held],
         [
@@ -78,50 +82,50 @@ def imagine(picture: Picture, wall: float, subjects: Sequence[str]) -> Outage:
     )
 
 
-def _go_on(simulation: Simulation, reports: Sequence[Report], seconds: float) -> None:
+def _advance(simulation: Simulation, reports: Sequence[Report], seconds: float) -> None:
     """Advance the simulation by ``seconds`` while the agents keep repeating their reports."""
     ends = simulation.now.later(seconds)
     while simulation.now.mono < ends.mono:
         for report in reports:
-            simulation.tell(ReportArrived(heard_at(report, simulation.now)))
+            simulation.deliver(ReportArrived(with_arrival_time(report, simulation.now)))
         simulation.run_until(min(simulation.now.later(REPEAT_S), ends))
 
 
-class _Gone(NamedTuple):
+class _FailedSubjects(NamedTuple):
     """The agents and monitors (by id) that fail in a simulated outage."""
 
     agents: set[str]
     monitors: dict[str, Monitor]
 
 
-def _gone(picture: Picture, subjects: Sequence[str]) -> _Gone:
+def _resolve_subjects(picture: ReconstructedState, subjects: Sequence[str]) -> _FailedSubjects:
     stored = picture.state.checkpoint
-    settings = picture.settings.with_found(stored.found, stored.ways)
+    settings = picture.settings.with_discovered(stored.found, stored.ways)
     endpoints = [one for lb in settings.loadbalancers for one in lb.endpoints]
-    gone = _Gone(set(), {})
+    gone = _FailedSubjects(set(), {})
     for subject in subjects:
         if subject.startswith(_AGENT):
             agent = subject.removeprefix(_AGENT)
             if agent not in settings.agents:
-                raise InvalidValue(f"unknown agent {agent}; {_there_are(settings.agents)}")
+                raise InvalidValue(f"unknown agent {agent}; {_list_choices(settings.agents)}")
             gone.agents.add(agent)
             continue
-        called = read_called(subject)
-        found = {one.monitor.id: one.monitor for one in endpoints if one.is_called(called)}
+        called = normalize_selector(subject)
+        found = {one.monitor.id: one.monitor for one in endpoints if one.matches_selector(called)}
         if not found and (site := site_in(called)) is not None:
             sites = sorted({one.site for one in endpoints if one.site})
-            raise InvalidValue(f"unknown site {site}; {_there_are(sites)}")
+            raise InvalidValue(f"unknown site {site}; {_list_choices(sites)}")
         if not found:
             raise InvalidValue(f"unknown endpoint {subject}; see dnslbctl endpoints")
         gone.monitors.update(found)
     return gone
 
 
-def _there_are(names: Sequence[str]) -> str:
+def _list_choices(names: Sequence[str]) -> str:
     return f"choose from {', '.join(names)}" if names else "none is configured"
 
 
-def _with_dead(report: Report, dead: Container[str]) -> Report:
+def _with_down_votes(report: Report, dead: Container[str]) -> Report:
     votes = bytearray(report.votes)
     reasons = dict(report.reasons)
     for index, monitor in enumerate(report.monitors.monitors):

@@ -9,35 +9,35 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 
 from dnslb.compat.overrides import encode_override
-from dnslb.decide.events import Action, Apply, Log, PublishStatus
+from dnslb.decide.events import Action, ApplyPlan, Log, PublishStatus
 from dnslb.journal.line_format import (
-    Agent,
+    AgentsLine,
+    AgentStatusEntry,
     AlertLine,
-    Changed,
+    AlertListLine,
+    DnsChangeLine,
     EndpointLine,
-    Heard,
-    Line,
-    Listed,
-    Logged,
-    Planned,
-    Shown,
-    Unlisted,
+    JournalLine,
+    LoadBalancerLine,
+    LoadBalancerRemovedLine,
+    LogEntryLine,
+    PlanSubmittedLine,
 )
 from dnslb.model.status import (
     AgentView,
-    Attention,
     ChangeView,
     LoadBalancerView,
     LogEntry,
     Status,
-    renewed,
+    StatusAlert,
+    changed_views,
 )
 
 OPEN = ("pending", "held", "applying")
 
 
-def logged(entry: LogEntry, *, controller: bool) -> Logged:
-    return Logged(entry.at_wall, entry.kind, entry.message, dict(entry.fields), controller)
+def encode_log_entry(entry: LogEntry, *, controller: bool) -> LogEntryLine:
+    return LogEntryLine(entry.at_wall, entry.kind, entry.message, dict(entry.fields), controller)
 
 
 class OutputWriter:
@@ -48,21 +48,21 @@ class OutputWriter:
         self._rows: dict[str, dict[str, EndpointLine]] = {}
         self._changes: tuple[ChangeView, ...] = ()
         self._told: dict[str, ChangeView] = {}
-        self._agents: list[Agent] = []
-        self._attention: tuple[Attention, ...] = ()
+        self._agents: list[AgentStatusEntry] = []
+        self._attention: tuple[StatusAlert, ...] = ()
         self._gate: str | None = None
 
-    def lines(self, actions: Iterable[Action]) -> Iterator[Line]:
+    def lines(self, actions: Iterable[Action]) -> Iterator[JournalLine]:
         for action in actions:
             match action:
                 case Log(entry):
-                    yield logged(entry, controller=True)
-                case Apply(plan):
-                    yield Planned(plan.zone, plan.id, plan.term)
+                    yield encode_log_entry(entry, controller=True)
+                case ApplyPlan(plan):
+                    yield PlanSubmittedLine(plan.zone, plan.id, plan.term)
                 case PublishStatus(status):
                     yield from self.status(status)
 
-    def status(self, status: Status) -> Iterator[Line]:
+    def status(self, status: Status) -> Iterator[JournalLine]:
         yield from self._loadbalancers(status.loadbalancers, status.at.wall)
         if status.changes is not self._changes:
             self._changes = status.changes
@@ -70,24 +70,26 @@ class OutputWriter:
         agents = [_agent(view) for view in status.agents]
         if agents != self._agents:
             self._agents = agents
-            yield Heard(agents)
+            yield AgentsLine(agents)
         if status.attention is not self._attention or status.gate != self._gate:
             self._attention, self._gate = status.attention, status.gate
-            yield Listed([AlertLine.of(row) for row in status.attention], status.gate)
+            yield AlertListLine([AlertLine.of(row) for row in status.attention], status.gate)
 
-    def _loadbalancers(self, views: Mapping[str, LoadBalancerView], wall: float) -> Iterator[Line]:
+    def _loadbalancers(
+        self, views: Mapping[str, LoadBalancerView], wall: float
+    ) -> Iterator[JournalLine]:
         before, self._views = self._views, views
         if views is before:
             return
-        changed = renewed(views, before)
+        changed = changed_views(views, before)
         stayed = len(views) - sum(view.name not in before for view in changed)
         for name in before.keys() - views.keys() if stayed < len(before) else ():
             del self._rows[name]
-            yield Unlisted(wall, name)
+            yield LoadBalancerRemovedLine(wall, name)
         for view in changed:
             yield self._loadbalancer(view, wall)
 
-    def _loadbalancer(self, view: LoadBalancerView, wall: float) -> Shown:
+    def _loadbalancer(self, view: LoadBalancerView, wall: float) -> LoadBalancerLine:
         known = self._rows.get(view.name, {})
         rows = {
             one.endpoint.id: EndpointLine(
@@ -103,7 +105,7 @@ class OutputWriter:
             for one in view.endpoints
         }
         self._rows[view.name] = rows
-        return Shown(
+        return LoadBalancerLine(
             wall,
             view.name,
             view.zone,
@@ -119,7 +121,7 @@ class OutputWriter:
             [id_ for id_ in known if id_ not in rows],
         )
 
-    def _new_changes(self, changes: tuple[ChangeView, ...]) -> Iterator[Line]:
+    def _new_changes(self, changes: tuple[ChangeView, ...]) -> Iterator[JournalLine]:
         """Yield a line for each DNS change that is new, updated or superseded.
 
         Only the newest entry for a change id is used; older entries with that id are finished.
@@ -129,12 +131,12 @@ class OutputWriter:
             told[change.id] = change
         for id_, change in self._told.items():
             if id_ not in told and change.state in OPEN:
-                yield Changed(replace(change, state="superseded"))
+                yield DnsChangeLine(replace(change, state="superseded"))
         for id_, change in told.items():
             if self._told.get(id_) != change:
-                yield Changed(change)
+                yield DnsChangeLine(change)
         self._told = told
 
 
-def _agent(view: AgentView) -> Agent:
-    return Agent(view.name, view.fresh, view.suspect, view.healthy, view.sentence)
+def _agent(view: AgentView) -> AgentStatusEntry:
+    return AgentStatusEntry(view.name, view.fresh, view.suspect, view.healthy, view.sentence)

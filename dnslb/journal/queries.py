@@ -1,7 +1,7 @@
 """Queries the journal for past status, events and DNS changes. Uses blocking file I/O.
 
-A query for a time that the journal does not cover raises `NotKept`; it never returns data from an
-earlier or later time instead.
+A query for a time that the journal does not cover raises `HistoryUnavailable`; it never returns
+data from an earlier or later time instead.
 """
 
 from __future__ import annotations
@@ -12,12 +12,12 @@ from itertools import pairwise
 from pathlib import Path
 
 from dnslb.api.codec import to_time
-from dnslb.errors import NotKept
+from dnslb.errors import HistoryUnavailable
 from dnslb.journal.availability import TimelineReader
-from dnslb.journal.dns_changes import Changes
-from dnslb.journal.line_format import Damage, Logged, Shown, Step
-from dnslb.journal.reader import JournalFile, all_files, files_since, records
-from dnslb.journal.reconstruct import Picture
+from dnslb.journal.dns_changes import ChangeCollector
+from dnslb.journal.line_format import CorruptionMarker, InputLine, LoadBalancerLine, LogEntryLine
+from dnslb.journal.reader import JournalFile, all_files, files_since, read_lines
+from dnslb.journal.reconstruct import ReconstructedState
 from dnslb.model.availability import Timelines
 from dnslb.model.instant import Now
 from dnslb.model.status import ChangeView, LogEntry, Status
@@ -26,7 +26,7 @@ _PAUSE_S = 1.0
 """How long after a run's last entry dnslb is still assumed to have been running."""
 
 
-class Past:
+class JournalArchive:
     """Read-only queries on the journal in one directory."""
 
     def __init__(self, directory: Path) -> None:
@@ -35,71 +35,78 @@ class Past:
         self.unwritten_since_wall: float | None = None
 
     def status_at(self, wall: float) -> tuple[Status, Now]:
-        """Return the status at a past time, and that time on all clocks. Raises `NotKept`."""
-        return self.picture_at(wall).status(wall)
+        """Return the status at a past time, and that time on all clocks.
 
-    def picture_at(self, wall: float) -> Picture:
-        """Reconstruct the controller's state at a past time. Raises `NotKept`."""
+        Raises `HistoryUnavailable`.
+        """
+        return self.state_at(wall).status(wall)
+
+    def state_at(self, wall: float) -> ReconstructedState:
+        """Reconstruct the controller's state at a past time. Raises `HistoryUnavailable`."""
         since_wall = self.unwritten_since_wall
         if since_wall is not None and wall > since_wall:
-            raise NotKept(f"journal writes have been failing since {to_time(since_wall)}")
+            raise HistoryUnavailable(
+                f"journal writes have been failing since {to_time(since_wall)}"
+            )
         files = all_files(self.directory)
         earlier = [file for file in files if file.began.wall <= wall]
         if not earlier:
             since = f"it begins at {to_time(files[0].began.wall)}" if files else "it is empty"
-            raise NotKept(f"the journal does not go back to {to_time(wall)}: {since}")
-        picture = Picture()
-        for line in records(earlier[-1].path):
-            if isinstance(line, Step) and line.at.wall > wall:
+            raise HistoryUnavailable(f"the journal does not go back to {to_time(wall)}: {since}")
+        picture = ReconstructedState()
+        for line in read_lines(earlier[-1].path):
+            if isinstance(line, InputLine) and line.at.wall > wall:
                 break
-            if isinstance(line, Damage) and wall > picture.now.wall:
+            if isinstance(line, CorruptionMarker) and wall > picture.now.wall:
                 then = to_time(picture.now.wall or earlier[-1].began.wall)
-                raise NotKept(f"the journal is corrupt after {then}: {line.why}")
+                raise HistoryUnavailable(f"the journal is corrupt after {then}: {line.why}")
             picture.add(line)
         else:
             if earlier[-1].is_last_known and wall > picture.now.wall + _PAUSE_S:
                 then = to_time(picture.now.wall)
-                raise NotKept(f"the journal file after {then} cannot be read")
+                raise HistoryUnavailable(f"the journal file after {then} cannot be read")
             if earlier[-1] is not files[-1]:
                 self._check_running(picture, wall, files[len(earlier)])
         return picture
 
-    def _check_running(self, picture: Picture, wall: float, following: JournalFile) -> None:
-        """Raise `NotKept` if ``wall`` falls into downtime or a recording gap after the end of a
-        file.
+    def _check_running(
+        self, picture: ReconstructedState, wall: float, following: JournalFile
+    ) -> None:
+        """Raise `HistoryUnavailable` if ``wall`` falls into downtime or a recording gap after the
+        end of a file.
         """
         last = picture.now.wall
         if wall <= last + _PAUSE_S:
             return
         if following.began.gap:
-            raise NotKept(
+            raise HistoryUnavailable(
                 f"the journal could not be written from {to_time(last)} until "
                 f"{to_time(following.began.wall)}"
             )
         if following.began.run != picture.run:
-            raise NotKept(
+            raise HistoryUnavailable(
                 f"the journal has no data for {to_time(wall)}: dnslb last wrote to it at "
                 f"{to_time(last)} and restarted at {to_time(following.began.wall)}"
             )
 
-    def begins(self) -> float:
+    def earliest_complete_time(self) -> float:
         """Return the earliest time from which a simulation can start.
 
         That is when the configuration and the DNS records of all names are first known. Raises
-        `NotKept` if there is no such time.
+        `HistoryUnavailable` if there is no such time.
         """
-        picture, known = Picture(), set[str]()
+        picture, known = ReconstructedState(), set[str]()
         for file in all_files(self.directory):
-            for line in records(file.path):
+            for line in read_lines(file.path):
                 picture.add(line)
-                if isinstance(line, Shown) and picture.published_of(line) is not None:
+                if isinstance(line, LoadBalancerLine) and picture.published_of(line) is not None:
                     known.add(line.name)
                 names = picture.settings.by_name.keys()
                 if names and len(known) >= len(names) and names <= known and not picture.repeats:
                     return picture.now.wall
-        raise NotKept("the journal has not yet recorded the DNS records of all names")
+        raise HistoryUnavailable("the journal has not yet recorded the DNS records of all names")
 
-    def kept_since(self) -> float:
+    def oldest_time(self) -> float:
         """Return the time at which the journal starts, or infinity if there is no journal."""
         return min((file.began.wall for file in all_files(self.directory)), default=math.inf)
 
@@ -122,8 +129,8 @@ class Past:
         for file in reversed(files):
             terms = [
                 line.fields.get("term")
-                for line in records(file.path, ("log",))
-                if isinstance(line, Logged) and line.kind == "election" and line.wall <= wall
+                for line in read_lines(file.path, ("log",))
+                if isinstance(line, LogEntryLine) and line.kind == "election" and line.wall <= wall
             ]
             if terms and isinstance(terms[-1], int):
                 return terms[-1]
@@ -141,8 +148,8 @@ class Past:
         began_wall = files[0].began.wall if files else 0.0
         for file, following in pairwise(files):
             if file.began.run != following.began.run:
-                steps = records(file.path, ("began",), and_last_step=True)
-                ended = (line.at.wall for line in steps if isinstance(line, Step))
+                steps = read_lines(file.path, ("began",), and_last_step=True)
+                ended = (line.at.wall for line in steps if isinstance(line, InputLine))
                 runs.append((began_wall, max(ended, default=began_wall)))
                 began_wall = following.began.wall
         return [*runs, (began_wall, None)] if files else []
@@ -150,13 +157,13 @@ class Past:
     def events(self, since_wall: float) -> Iterator[LogEntry]:
         """Yield the event log entries since ``since_wall``, oldest first."""
         for file in files_since(self.directory, since_wall):
-            for line in records(file.path, ("log",)):
-                if isinstance(line, Logged) and line.wall >= since_wall:
+            for line in read_lines(file.path, ("log",)):
+                if isinstance(line, LogEntryLine) and line.wall >= since_wall:
                     yield LogEntry(line.wall, line.kind, line.message, line.fields)
 
     def changes(self, since_wall: float) -> list[ChangeView]:
         """Return the last state of each DNS change decided or finished since then, newest first."""
-        changes = Changes()
+        changes = ChangeCollector()
         for file in files_since(self.directory, since_wall):
             changes.add_file(file)
         return [one for one in changes.newest_first if one.ended_wall >= since_wall]

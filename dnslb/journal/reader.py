@@ -8,9 +8,16 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
-from dnslb.errors import NotKept
-from dnslb.journal.files import files_in, lines_in
-from dnslb.journal.line_format import AnyLine, Began, Damage, Damaged, Unreadable, from_bytes
+from dnslb.errors import HistoryUnavailable
+from dnslb.journal.files import list_journal_files, read_raw_lines
+from dnslb.journal.line_format import (
+    AnyLine,
+    CorruptionMarker,
+    CorruptLine,
+    HeaderLine,
+    UnreadableLine,
+    from_bytes,
+)
 
 log = logging.getLogger("dnslb.journal.reading")  # JSON logs show this name
 
@@ -22,33 +29,33 @@ class JournalFile(NamedTuple):
     """A journal file and its header line."""
 
     path: Path
-    began: Began
+    began: HeaderLine
     is_last_known: bool = False
     """Whether the file that follows this one is unreadable."""
 
 
 @contextmanager
-def explained() -> Iterator[None]:
-    """Convert an `OSError` from reading the journal into `NotKept`."""
+def translate_read_errors() -> Iterator[None]:
+    """Convert an `OSError` from reading the journal into `HistoryUnavailable`."""
     try:
         yield
     except OSError as error:
         why = f"{error.filename}: {error.strerror}" if error.strerror else error
-        raise NotKept(f"the journal cannot be read: {why}") from error
+        raise HistoryUnavailable(f"the journal cannot be read: {why}") from error
 
 
 def all_files(directory: Path) -> list[JournalFile]:
     """Return the journal's files, oldest first, skipping those without a readable header."""
     found: list[JournalFile] = []
-    for path in files_in(directory):
+    for path in list_journal_files(directory):
         try:
-            first = next(lines_in(path), None)
+            first = next(read_raw_lines(path), None)
             began = from_bytes(first) if first else None
-        except Unreadable:
+        except UnreadableLine:
             if found:
                 found[-1] = found[-1]._replace(is_last_known=True)
             continue
-        if isinstance(began, Began):
+        if isinstance(began, HeaderLine):
             found.append(JournalFile(path, began))
     return found
 
@@ -60,10 +67,10 @@ def files_since(directory: Path, wall: float) -> list[JournalFile]:
     return files[max(before - 1, 0) :]
 
 
-def records(
+def read_lines(
     path: Path, only: tuple[str, ...] = (), *, and_last_step: bool = False
 ) -> Iterator[AnyLine]:
-    """Yield the decoded lines of a file, ending with `Damage` if the rest is unreadable.
+    """Yield the decoded lines of a file, ending with `CorruptionMarker` if the rest is unreadable.
 
     ``only`` selects line kinds. With ``and_last_step``, the file's last event is also yielded,
     whatever its kind, so that the caller learns when the file ends.
@@ -71,26 +78,26 @@ def records(
     starts = tuple(f'{{"is":"{kind}"'.encode() for kind in only)
     last, damage = b"", None
     try:
-        for data in lines_in(path):
+        for data in read_raw_lines(path):
             is_wanted = not only or data.startswith(starts)
             if and_last_step and data.find(b',"at":[', 0, 30) > 0:
                 last = b"" if is_wanted else data
             if is_wanted or not data.startswith(_START) or not data.endswith(_END):
-                yield from _known(data)
-    except Damaged as error:
+                yield from _decode_if_supported(data)
+    except CorruptLine as error:
         log.warning("%s is corrupt; skipping the rest of the file: %s", path, error)
-        damage = Damage(str(error))
+        damage = CorruptionMarker(str(error))
     if last:
-        yield from _known(last)
+        yield from _decode_if_supported(last)
     if damage is not None:
         yield damage
 
 
-def _known(data: bytes) -> Iterator[AnyLine]:
-    """Yield the decoded line, or nothing if it is from a newer release. Raises `Damaged`."""
+def _decode_if_supported(data: bytes) -> Iterator[AnyLine]:
+    """Yield the decoded line, or nothing if it is from a newer release. Raises `CorruptLine`."""
     try:
         yield from_bytes(data)
-    except Damaged:
+    except CorruptLine:
         raise
-    except Unreadable as error:
+    except UnreadableLine as error:
         log.debug("skipping a journal line: %s", error)

@@ -14,44 +14,44 @@ from dnslb.decide.events import (
     ReportArrived,
     SettingsChanged,
     StateLoaded,
-    ZonesAnswered,
+    ZoneResultBatch,
 )
 from dnslb.decide.peer_changes import changes_between
 from dnslb.journal.input_codec import EventReader
 from dnslb.journal.line_format import (
-    Agent,
+    AgentsLine,
+    AgentStatusEntry,
+    AlertListLine,
     AnyLine,
-    Based,
-    Began,
-    Changed,
-    Configured,
+    DnsChangeLine,
     EndpointLine,
-    Heard,
-    Listed,
-    Logged,
-    Monitors,
-    Reported,
-    Shown,
-    Step,
-    Stored,
-    Together,
-    Told,
-    Unlisted,
+    EventBatchLine,
+    GenericEventLine,
+    HeaderLine,
+    InputLine,
+    LoadBalancerLine,
+    LoadBalancerRemovedLine,
+    LogEntryLine,
+    MonitorListLine,
+    ReportLine,
+    SettingsLine,
+    SnapshotEndLine,
+    StoredStateLine,
 )
 from dnslb.model.decision_settings import Settings
 from dnslb.model.health import Report, Verdict
 from dnslb.model.instant import Now
 from dnslb.model.lease import Lease
 from dnslb.model.loadbalancer import LoadBalancer, MonitorList
-from dnslb.model.records import Plan, RRsetKey, Sighting
+from dnslb.model.records import Plan, RRsetKey, VerificationReport
 from dnslb.model.status import (
     AgentView,
-    Attention,
     ChangeView,
     Decision,
     EndpointView,
     LoadBalancerView,
     Status,
+    StatusAlert,
     ZoneView,
 )
 from dnslb.model.stored_state import StoredState
@@ -60,7 +60,7 @@ DECISIONS_MAX = 20
 CHANGES_MAX = 1000
 
 
-class Picture:
+class ReconstructedState:
     """The controller's inputs and status at one point in a journal, built line by line."""
 
     def __init__(self) -> None:
@@ -75,41 +75,47 @@ class Picture:
         self._reader = EventReader(lambda zone, id_: Plan(zone, (), 0))
         self.settings = Settings()
         self._lease: Lease | None = None
-        self._sighted: dict[str, Sighting] = {}
+        self._sighted: dict[str, VerificationReport] = {}
         self.reports: dict[str, Report] = {}
-        self._loadbalancers: dict[str, Shown] = {}
+        self._loadbalancers: dict[str, LoadBalancerLine] = {}
         self._endpoints: dict[str, dict[str, EndpointLine]] = {}
         self._decisions: dict[str, deque[Decision]] = {}
         self._changes: dict[str, ChangeView] = {}
-        self._agents: list[Agent] = []
-        self._attention: tuple[Attention, ...] = ()
+        self._agents: list[AgentStatusEntry] = []
+        self._attention: tuple[StatusAlert, ...] = ()
         self._gate: str | None = None
         self._leader = ""
 
     def add(self, line: AnyLine) -> None:
-        if isinstance(line, Step):
+        if isinstance(line, InputLine):
             self.now = line.at
         match line:
-            case Began():
+            case HeaderLine():
                 self.run, self.repeats = line.run, not line.first
-            case Based():
+            case SnapshotEndLine():
                 self.repeats = False
-            case Configured() | Stored() | Reported() | Monitors() | Told(name="lease" | "sighted"):
+            case (
+                SettingsLine()
+                | StoredStateLine()
+                | ReportLine()
+                | MonitorListLine()
+                | GenericEventLine(name="lease" | "sighted")
+            ):
                 self._add_event(line)
-            case Together(events=events) if any(name == "sighted" for name, _ in events):
+            case EventBatchLine(events=events) if any(name == "sighted" for name, _ in events):
                 self._add_event(line)
-            case Shown():
+            case LoadBalancerLine():
                 self._add_loadbalancer(line)
-            case Unlisted(name=name):
+            case LoadBalancerRemovedLine(name=name):
                 for known in (self._loadbalancers, self._endpoints, self._decisions):
                     known.pop(name, None)
-            case Changed(change=change):
+            case DnsChangeLine(change=change):
                 self._add_change(change)
-            case Logged(kind="election", fields={"leader": str(leader)}):
+            case LogEntryLine(kind="election", fields={"leader": str(leader)}):
                 self._leader = leader
-            case Heard(agents=agents):
+            case AgentsLine(agents=agents):
                 self._agents = agents
-            case Listed(rows=rows, gate=gate):
+            case AlertListLine(rows=rows, gate=gate):
                 self._attention, self._gate = tuple(row.to_alert() for row in rows), gate
 
     def _add_change(self, change: ChangeView) -> None:
@@ -120,7 +126,7 @@ class Picture:
 
     def _add_event(self, line: AnyLine) -> None:
         before = self.state.checkpoint
-        match self._reader.known_event(line):
+        match self._reader.try_decode(line):
             case SettingsChanged(settings):
                 self.settings = settings
             case LeaseChanged(lease):
@@ -129,7 +135,7 @@ class Picture:
                     self._sighted.clear()
             case PublicationChecked(sighting):
                 self._sighted[sighting.zone] = sighting
-            case ZonesAnswered(answers):
+            case ZoneResultBatch(answers):
                 seen = (one.sighting for one in answers if isinstance(one, PublicationChecked))
                 self._sighted.update((sighting.zone, sighting) for sighting in seen)
             case ReportArrived(report):
@@ -143,7 +149,7 @@ class Picture:
             case Committed(_, state) if state.checkpoint.guard != before.guard:
                 self.guard_wall = self.now.wall
 
-    def _add_loadbalancer(self, line: Shown) -> None:
+    def _add_loadbalancer(self, line: LoadBalancerLine) -> None:
         self._loadbalancers[line.name] = line
         rows = self._endpoints.setdefault(line.name, {})
         rows.update((row.id, row) for row in line.endpoints)
@@ -157,7 +163,7 @@ class Picture:
         return self._reader.state
 
     @property
-    def heard(self) -> Iterator[Report]:
+    def fresh_reports(self) -> Iterator[Report]:
         """The latest report of each agent whose report is still fresh."""
         for agent in self._agents:
             if agent.fresh and (report := self.reports.get(agent.name)) is not None:
@@ -179,7 +185,9 @@ class Picture:
         line.
         """
         now = self.now.later(max(0.0, wall - self.now.wall))
-        settings = self.settings.with_found(self.state.checkpoint.found, self.state.checkpoint.ways)
+        settings = self.settings.with_discovered(
+            self.state.checkpoint.found, self.state.checkpoint.ways
+        )
         views = {
             name: self._view(line, settings.by_name[name], settings.monitors)
             for name, line in self._loadbalancers.items()
@@ -203,7 +211,7 @@ class Picture:
         )
         return status, now
 
-    def _agent(self, agent: Agent) -> AgentView:
+    def _agent(self, agent: AgentStatusEntry) -> AgentView:
         report = self.reports.get(agent.name)
         return AgentView(
             agent.name,
@@ -216,7 +224,9 @@ class Picture:
             agent.sentence,
         )
 
-    def _view(self, line: Shown, lb: LoadBalancer, monitors: MonitorList) -> LoadBalancerView:
+    def _view(
+        self, line: LoadBalancerLine, lb: LoadBalancer, monitors: MonitorList
+    ) -> LoadBalancerView:
         rows, index_of = self._endpoints[line.name], monitors.index_of
 
         def draw() -> tuple[EndpointView, ...]:
@@ -250,11 +260,11 @@ class Picture:
             frozen=line.frozen,
             history=tuple(self._decisions[line.name]),
             ttl=lb.policy.ttl,
-            min_published=lb.least,
+            min_published=lb.min_published_count,
             draw=draw,
         )
 
-    def published_of(self, line: Shown) -> tuple[str, ...] | None:
+    def published_of(self, line: LoadBalancerLine) -> tuple[str, ...] | None:
         """Return the load balancer's addresses in DNS, or None if they are unknown.
 
         Followers do not read zones, so they use what the leader stored as written or about to be
@@ -267,7 +277,7 @@ class Picture:
         return tuple(value for one in ours if one is not None for value in one.newest)
 
 
-def _zone(sighting: Sighting) -> ZoneView:
+def _zone(sighting: VerificationReport) -> ZoneView:
     """Build a zone view with only the name servers' responses; the rest is not recorded."""
     answered = dict(sighting.answered)
     return ZoneView(sighting.zone, None, None, False, 0, None, None, answered=answered)

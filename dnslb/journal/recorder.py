@@ -18,11 +18,11 @@ import trio
 
 from dnslb.decide.controller import Controller
 from dnslb.decide.events import Action, Event
-from dnslb.journal.files import JournalFiles
-from dnslb.journal.line_format import FORMAT, Began, Line, to_bytes
-from dnslb.journal.output_codec import logged
-from dnslb.journal.queries import Past
-from dnslb.journal.transcript import Transcript
+from dnslb.journal.files import JournalFileWriter
+from dnslb.journal.line_format import FORMAT, HeaderLine, JournalLine, to_bytes
+from dnslb.journal.output_codec import encode_log_entry
+from dnslb.journal.queries import JournalArchive
+from dnslb.journal.transcript import StepEncoder
 from dnslb.model.instant import Now
 from dnslb.model.status import LogEntry, Status
 from dnslb.net.clock import Clock, mono_s
@@ -58,7 +58,7 @@ class _Step(NamedTuple):
 class RecordedController:
     """Wraps a controller and records each of its passes, unless ``recorder`` is None."""
 
-    def __init__(self, controller: Controller, recorder: Recorder | None) -> None:
+    def __init__(self, controller: Controller, recorder: JournalRecorder | None) -> None:
         self._controller = controller
         self._recorder = recorder
 
@@ -66,8 +66,8 @@ class RecordedController:
     def status(self) -> Status | None:
         return self._controller.status
 
-    def work(self, event: Event, now: Now) -> Generator[None, None, list[Action]]:
-        actions = yield from self._controller.work(event, now)
+    def handle_event(self, event: Event, now: Now) -> Generator[None, None, list[Action]]:
+        actions = yield from self._controller.handle_event(event, now)
         if self._recorder is not None:
             self._recorder.record(event, now, actions)
         return actions
@@ -76,7 +76,7 @@ class RecordedController:
         return self._controller.deadline()
 
 
-class Recorder:
+class JournalRecorder:
     """Writes queued controller steps and log entries to the journal in the background.
 
     `run` starts a file and appends to it until the file is full, the queue overflows or the wall
@@ -97,8 +97,8 @@ class Recorder:
         alerts: Alerts,
     ) -> None:
         self._directory = directory
-        self.past = Past(directory)
-        self._files = JournalFiles(directory, bytes_max, age_s_max)
+        self.past = JournalArchive(directory)
+        self._files = JournalFileWriter(directory, bytes_max, age_s_max)
         self._instance = instance
         self._version = version
         self._clock = clock
@@ -108,7 +108,7 @@ class Recorder:
         self._filled = trio.Event()
         self._has_gap = False
         self._offset_s = 0.0
-        self._transcript = Transcript()
+        self._transcript = StepEncoder()
         self._written = 0
         self._synced_mono = clock.now().mono
         self._written_wall = clock.now().wall
@@ -118,7 +118,7 @@ class Recorder:
         """Queue a controller step without blocking."""
         self._put(_Step(event, now, actions))
 
-    def note(self, entry: LogEntry) -> None:
+    def record_log_entry(self, entry: LogEntry) -> None:
         """Queue an event log entry that does not come from the controller."""
         self._put(entry)
 
@@ -147,18 +147,18 @@ class Recorder:
         first = True
         while True:
             try:
-                await self._begin(first=first)
+                await self._start_file(first=first)
                 self._alerts.clear("journal")
                 self.past.unwritten_since_wall = None
-                await self._write_on()
+                await self._write_until_rotation()
             except Exception as error:  # noqa: BLE001 - the journal must never end the daemon
-                self._tell(error)
+                self._report_error(error)
                 self.past.unwritten_since_wall = self._written_wall
                 await trio.sleep(RETRY_S)
                 self._drop_waiting()
             first = False
 
-    def _tell(self, error: Exception) -> None:
+    def _report_error(self, error: Exception) -> None:
         why = (error.strerror if isinstance(error, OSError) else None) or str(error)
         if not isinstance(error, OSError):
             log.error("writing the journal failed because of a bug in dnslb", exc_info=error)
@@ -171,11 +171,11 @@ class Recorder:
             "the directory if it is missing",
         )
 
-    async def _begin(self, *, first: bool) -> None:
+    async def _start_file(self, *, first: bool) -> None:
         now, jumped_s = self._clock.now(), 0.0 if first else self._jumped_s()
         wall = 0.0 if jumped_s else now.wall
-        await trio.to_thread.run_sync(self._files.begin, wall, abandon_on_cancel=True)
-        began = Began(
+        await trio.to_thread.run_sync(self._files.rotate, wall, abandon_on_cancel=True)
+        began = HeaderLine(
             FORMAT,
             self._run_id,
             self._instance,
@@ -187,13 +187,13 @@ class Recorder:
         )
         self._offset_s = now.wall - now.mono
         self._has_gap = False
-        lines = [began] if first else chain([began], self._transcript.repeat())
+        lines = [began] if first else chain([began], self._transcript.snapshot_lines())
         data = await self._encoded(iter(lines))
         self._written = len(data)
         self._file_bytes_max = max(FILE_BYTES_MIN, FILE_BYTES_FACTOR * len(data))
         await self._append(data)
 
-    async def _write_on(self) -> None:
+    async def _write_until_rotation(self) -> None:
         """Append to the current file until it is full, steps are dropped or the clock jumps."""
         try:
             while self._written < self._file_bytes_max and not (self._has_gap or self._jumped_s()):
@@ -229,7 +229,7 @@ class Recorder:
         self._written += len(data)
         await trio.to_thread.run_sync(self._files.flush, abandon_on_cancel=True)
 
-    async def _encoded(self, lines: Iterator[Line]) -> bytes:
+    async def _encoded(self, lines: Iterator[JournalLine]) -> bytes:
         """Encode lines, letting other tasks run every millisecond.
 
         Shielded from cancellation, so that the lines of one step stay together.
@@ -244,10 +244,10 @@ class Recorder:
                     turn_ends = mono_s() + TURN_S
         return b"".join(parts)
 
-    def _lines(self) -> Iterator[Line]:
+    def _lines(self) -> Iterator[JournalLine]:
         while self._waiting:
             item = self._waiting.popleft()
             if isinstance(item, LogEntry):
-                yield logged(item, controller=False)
+                yield encode_log_entry(item, controller=False)
             else:
                 yield from self._transcript.lines(*item)

@@ -5,11 +5,11 @@ from __future__ import annotations
 from dataclasses import replace
 
 from dnslb.model.decision_settings import Settings
-from dnslb.model.http_options import Sourced
-from dnslb.model.loadbalancer import Endpoint, LoadBalancer, Monitor, MonitorList, Visits
+from dnslb.model.http_options import SourcedValue
+from dnslb.model.loadbalancer import AutoCheckSet, Endpoint, LoadBalancer, Monitor, MonitorList
 
 
-def settings_without(settings: Settings) -> Settings:
+def redact_settings(settings: Settings) -> Settings:
     """Return the settings without secrets, or the same object if they cannot contain any."""
     lbs = settings.loadbalancers
     if all(one.monitor.http is None for lb in lbs for one in (*lb.endpoints, *lb.configured)):
@@ -17,7 +17,7 @@ def settings_without(settings: Settings) -> Settings:
     return replace(settings, loadbalancers=tuple(map(_loadbalancer, lbs)))
 
 
-def monitors_without(monitors: MonitorList) -> MonitorList:
+def redact_monitors(monitors: MonitorList) -> MonitorList:
     """Return the monitor list without secrets, or the same object if it cannot contain any."""
     if all(monitor.http is None for monitor in monitors.monitors):
         return monitors
@@ -26,7 +26,7 @@ def monitors_without(monitors: MonitorList) -> MonitorList:
 
 def _loadbalancer(lb: LoadBalancer) -> LoadBalancer:
     sources = tuple(replace(one, patterns=_endpoints(one.patterns)) for one in lb.sources)
-    visits = Visits(
+    visits = AutoCheckSet(
         _endpoints(lb.visits.servers),
         _endpoints(lb.visits.checks),
         _endpoints(lb.visits.asked),
@@ -50,6 +50,6 @@ def _monitor(monitor: Monitor) -> Monitor:
     http = monitor.http
     if http is None:
         return monitor
-    headers = tuple((name, Sourced(value.source, "")) for name, value in http.headers)
-    ca = None if http.ca is None else Sourced(http.ca.source, "")
+    headers = tuple((name, SourcedValue(value.source, "")) for name, value in http.headers)
+    ca = None if http.ca is None else SourcedValue(http.ca.source, "")
     return replace(monitor, http=replace(http, headers=headers, ca=ca))

@@ -11,27 +11,27 @@ from pathlib import Path
 from typing import NamedTuple
 
 from dnslb.decide.controller import Controller
-from dnslb.decide.events import Action, Apply
-from dnslb.journal.files import number_of
+from dnslb.decide.events import Action, ApplyPlan
+from dnslb.journal.files import file_number
 from dnslb.journal.input_codec import EventReader
 from dnslb.journal.line_format import (
     AnyLine,
-    Based,
-    Damage,
-    Logged,
+    CorruptionMarker,
+    InputLine,
+    LogEntryLine,
     Output,
-    Step,
-    Unreadable,
+    SnapshotEndLine,
+    UnreadableLine,
     to_bytes,
 )
 from dnslb.journal.output_codec import OutputWriter
-from dnslb.journal.reader import JournalFile, all_files, records
+from dnslb.journal.reader import JournalFile, all_files, read_lines
 from dnslb.model.records import Plan
 
 _PLANS_KEPT = 10_000
 
 
-class Decided(NamedTuple):
+class ReplayedStep(NamedTuple):
     """The output lines of the event at ``wall``, as ``recorded`` and as produced ``again`` by the
     replay.
     """
@@ -41,36 +41,36 @@ class Decided(NamedTuple):
     again: list[bytes]
 
 
-class LeftOut(NamedTuple):
+class SkippedFile(NamedTuple):
     """A journal file, or the rest of one, that cannot be replayed, and the reason."""
 
     path: Path
     why: str
 
 
-def replay(directory: Path) -> Iterator[Decided | LeftOut]:
+def replay(directory: Path) -> Iterator[ReplayedStep | SkippedFile]:
     """Replay a whole journal and yield the result of each step. Uses blocking file I/O."""
-    process: _Process | None = None
+    process: _ProcessReplay | None = None
     for file in all_files(directory):
         if file.began.first:
-            process = _Process()
-        elif process is None or not process.has_all_before(file):
+            process = _ProcessReplay()
+        elif process is None or not process.is_next_file(file):
             process = None
-            yield LeftOut(file.path, "earlier events of this run are missing from the journal")
+            yield SkippedFile(file.path, "earlier events of this run are missing from the journal")
             continue
         try:
-            yield from process.go_on(file)
-        except Unreadable as error:
+            yield from process.replay_file(file)
+        except UnreadableLine as error:
             process = None
-            yield LeftOut(file.path, str(error))
+            yield SkippedFile(file.path, str(error))
 
 
 def _is_decision(line: AnyLine) -> bool:
     """Return whether the line is controller output that a replay must reproduce."""
-    return isinstance(line, Output) and (not isinstance(line, Logged) or line.controller)
+    return isinstance(line, Output) and (not isinstance(line, LogEntryLine) or line.controller)
 
 
-class _Process:
+class _ProcessReplay:
     """Replays the journal files of one process, in order, through one controller."""
 
     def __init__(self) -> None:
@@ -79,28 +79,28 @@ class _Process:
         self._plans: dict[tuple[str, str], Plan] = {}
         self._number = 0
 
-    def has_all_before(self, file: JournalFile) -> bool:
-        return number_of(file.path) == self._number + 1 and not file.began.gap
+    def is_next_file(self, file: JournalFile) -> bool:
+        return file_number(file.path) == self._number + 1 and not file.began.gap
 
-    def go_on(self, file: JournalFile) -> Iterator[Decided]:
-        """Replay the process's next file and yield each step's result. Raises `Unreadable`."""
-        self._number = number_of(file.path)
+    def replay_file(self, file: JournalFile) -> Iterator[ReplayedStep]:
+        """Replay the process's next file and yield each step's result. Raises `UnreadableLine`."""
+        self._number = file_number(file.path)
         reader = EventReader(lambda zone, id_: self._plans[zone, id_])
         repeats = not file.began.first
-        decided: Decided | None = None
-        for line in records(file.path):
-            if isinstance(line, Damage):
-                raise Unreadable(line.why)
-            event = reader.event(line)
+        decided: ReplayedStep | None = None
+        for line in read_lines(file.path):
+            if isinstance(line, CorruptionMarker):
+                raise UnreadableLine(line.why)
+            event = reader.decode(line)
             if repeats:
-                repeats = not isinstance(line, Based)
-            elif event is not None and isinstance(line, Step):
+                repeats = not isinstance(line, SnapshotEndLine)
+            elif event is not None and isinstance(line, InputLine):
                 if decided is not None:
                     yield decided
                 actions = self._controller.step(event, line.at)
                 self._remember_plans(actions)
                 again = [to_bytes(one) for one in self._outputs.lines(actions)]
-                decided = Decided(line.at.wall, [], again)
+                decided = ReplayedStep(line.at.wall, [], again)
             elif decided is not None and _is_decision(line):
                 decided.recorded.append(to_bytes(line))
         if decided is not None:
@@ -109,7 +109,7 @@ class _Process:
 
     def _remember_plans(self, actions: list[Action]) -> None:
         for action in actions:
-            if isinstance(action, Apply):
+            if isinstance(action, ApplyPlan):
                 self._plans[action.plan.zone, action.plan.id] = action.plan
                 if len(self._plans) > _PLANS_KEPT:
                     del self._plans[next(iter(self._plans))]

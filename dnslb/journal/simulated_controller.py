@@ -14,29 +14,29 @@ from typing import NamedTuple
 from dnslb.decide.controller import Controller
 from dnslb.decide.events import (
     Action,
-    Apply,
-    CommandGiven,
+    ApplyPlan,
+    ClaimMarker,
+    CommandReceived,
     Commit,
     Committed,
+    DeadlineReached,
     Event,
-    FenceTaken,
     FindZones,
     LeaseChanged,
+    MarkerClaimEnded,
     MarkerRead,
     ReadMarker,
     ReadZone,
     SettingsChanged,
     StateLoaded,
-    TakeFence,
-    Woke,
     WriteEnded,
-    ZoneAnswer,
-    ZoneFound,
+    ZoneLookupEnded,
     ZoneRead,
-    ZonesAnswered,
+    ZoneResult,
+    ZoneResultBatch,
 )
 from dnslb.journal.failed_writes import FailedWrites
-from dnslb.journal.reconstruct import Picture
+from dnslb.journal.reconstruct import ReconstructedState
 from dnslb.model.decision_settings import ProviderSettings, Settings
 from dnslb.model.health import Report
 from dnslb.model.instant import Now
@@ -48,27 +48,27 @@ from dnslb.model.records import (
     Change,
     Plan,
     ReadOutcome,
-    Receipt,
     RRset,
     RRsetKey,
     WriteOutcome,
+    WriteReceipt,
     ZoneReading,
 )
 from dnslb.model.status import ChangeView, Status
-from dnslb.model.stored_state import Owned, RecordDecisions, StoredState
+from dnslb.model.stored_state import OwnedRRset, RecordDecisions, StoredState
 
 _STEPS_MAX = 10_000
 _STEP_S_MIN = 0.001
 
 
-class Made(NamedTuple):
+class SimulatedChange(NamedTuple):
     """A DNS change that the simulation applied at time ``wall``."""
 
     wall: float
     change: Change
 
 
-def heard_at(report: Report, now: Now) -> Report:
+def with_arrival_time(report: Report, now: Now) -> Report:
     """Return a copy of the report as if it had arrived at ``now``."""
     return replace(
         report,
@@ -92,9 +92,12 @@ class Simulation:
     """
 
     def __init__(
-        self, settings: Settings | None, start: Picture, failed: FailedWrites | None = None
+        self,
+        settings: Settings | None,
+        start: ReconstructedState,
+        failed: FailedWrites | None = None,
     ) -> None:
-        self.made: list[Made] = []
+        self.made: list[SimulatedChange] = []
         self._failed = failed or FailedWrites(())
         self._term = 0
         self._tried = settings
@@ -105,9 +108,9 @@ class Simulation:
         self._known_zones = {zone: zone for zone in self._zones.values()}
         self._records = dict(_records(start))
         self._stale_serials: set[str] = set()
-        self.begin(start.now)
+        self.restart(start.now)
 
-    def begin(self, now: Now) -> None:
+    def restart(self, now: Now) -> None:
         """Simulate a process start.
 
         The new controller writes only after enough agents have reported.
@@ -132,7 +135,7 @@ class Simulation:
             owner_id=real.owner_id,
             agents=tried.agents or real.agents,
             local_agent=None,
-            download_interval_s=math.inf,  # Only `edit` changes DNS externally.
+            download_interval_s=math.inf,  # Only `repeat_external_edit` changes DNS externally.
             dry_run=False,
             keeps_monitor_list=False,
             digest="",
@@ -140,12 +143,14 @@ class Simulation:
 
     def _configure(self) -> None:
         self._settings = self._combined()
-        self.tell(SettingsChanged(self._settings))
+        self.deliver(SettingsChanged(self._settings))
 
     def _load(self) -> None:
-        self.tell(StateLoaded(self._state, max(0.0, self.now.wall - self._guard_wall)))
+        self.deliver(StateLoaded(self._state, max(0.0, self.now.wall - self._guard_wall)))
 
-    def follow(self, real: StoredState, others: Mapping[RRsetKey, Owned | None]) -> None:
+    def adopt_real_state(
+        self, real: StoredState, others: Mapping[RRsetKey, OwnedRRset | None]
+    ) -> None:
         """Adopt the overrides and discovered endpoints of the real stored state.
 
         ``others`` holds RRsets that another instance changed. They are applied only while the
@@ -180,13 +185,13 @@ class Simulation:
             if self.now.mono + wait_s > now.mono:
                 break
             self.now = self.now.later(wait_s)
-            self.tell(Woke())
+            self.deliver(DeadlineReached())
         if now.mono > self.now.mono:
             self.now = now
 
-    def tell(self, event: Event) -> None:
+    def deliver(self, event: Event) -> None:
         """Deliver an event to the controller, and then all events that result from it."""
-        self._work_on(event)
+        self._run_until_idle(event)
         if not self.leads and self.status.gate is None:
             self.take_over()
 
@@ -195,27 +200,27 @@ class Simulation:
         self.leads = True
         self._term += 1
         token = FencingToken(self._real.owner_id, 1, self._term, "simulated")
-        self._work_on(LeaseChanged(None))
-        self._work_on(LeaseChanged(Lease("simulated", token, clean_start=True)))
+        self._run_until_idle(LeaseChanged(None))
+        self._run_until_idle(LeaseChanged(Lease("simulated", token, clean_start=True)))
 
-    def _work_on(self, event: Event) -> None:
+    def _run_until_idle(self, event: Event) -> None:
         waiting = deque([event])
         for _ in range(_STEPS_MAX):
             if not waiting:
                 due_mono = self._controller.deadline()
                 if due_mono is None or due_mono > self.now.mono:
                     return
-                waiting.append(Woke())
-            for action in self._controller.step(_take(waiting), self.now):
+                waiting.append(DeadlineReached())
+            for action in self._controller.step(_pop_event(waiting), self.now):
                 waiting.extend(self._carry_out(action))
         raise RuntimeError("the simulation does not converge; this is a bug in dnslb")
 
     def _carry_out(self, action: Action) -> Iterator[Event]:
         match action:
             case FindZones(names):
-                yield from (ZoneFound(name, self._zone_of(name)) for name in names)
-            case TakeFence(zone, token):
-                yield FenceTaken(zone, token)
+                yield from (ZoneLookupEnded(name, self._zone_of(name)) for name in names)
+            case ClaimMarker(zone, token):
+                yield MarkerClaimEnded(zone, token)
             case ReadMarker(zone):
                 yield MarkerRead(zone, None)
             case ReadZone(zone, names):
@@ -229,7 +234,7 @@ class Simulation:
                     if isinstance(change, RecordDecisions):
                         self._guard_wall = self.now.wall
                 yield Committed(ticket, self._state)
-            case Apply(plan):
+            case ApplyPlan(plan):
                 yield self._write(plan)
 
     def _zone_of(self, name: str) -> str:
@@ -240,7 +245,7 @@ class Simulation:
         known = self._zones.get(name) or of_closest_zone(name, self._known_zones)
         return known or name.partition(".")[2] or name
 
-    def edit(self, restored: ChangeView) -> None:
+    def repeat_external_edit(self, restored: ChangeView) -> None:
         """Repeat the external edit that ``restored`` reverted, and have it detected at once."""
         if restored.is_serial_increment:
             self._stale_serials.add(restored.zone)
@@ -253,16 +258,16 @@ class Simulation:
 
     def retry(self, zone: str) -> None:
         """Make the controller reread a zone and retry its failed writes immediately."""
-        self.tell(CommandGiven(0, Command("sync", (zone,), "simulated")))
+        self.deliver(CommandReceived(0, Command("sync", (zone,), "simulated")))
 
     def _write(self, plan: Plan) -> WriteEnded:
-        failure, made_wall = self._failed.answer(plan, self.now.wall)
+        failure, made_wall = self._failed.outcome_of(plan, self.now.wall)
         if made_wall is not None:
             self._stale_serials.discard(plan.zone)
             for change in plan.changes:
-                self.made.append(Made(made_wall, change))
+                self.made.append(SimulatedChange(made_wall, change))
                 self._set_record(change.key, change.after)
-        return WriteEnded(WriteOutcome(plan, failure or Receipt()))
+        return WriteEnded(WriteOutcome(plan, failure or WriteReceipt()))
 
     def _set_record(self, key: RRsetKey, rrset: RRset | None) -> None:
         if rrset is None or not rrset.values:
@@ -271,13 +276,13 @@ class Simulation:
             self._records[key] = rrset
 
 
-def _take(waiting: deque[Event]) -> Event:
+def _pop_event(waiting: deque[Event]) -> Event:
     """Pop the next event, batching consecutive zone results as the daemon does."""
-    answers: list[ZoneAnswer] = []
-    while waiting and isinstance(first := waiting[0], ZoneAnswer):
+    answers: list[ZoneResult] = []
+    while waiting and isinstance(first := waiting[0], ZoneResult):
         answers.append(first)
         waiting.popleft()
-    return ZonesAnswered(tuple(answers)) if answers else waiting.popleft()
+    return ZoneResultBatch(tuple(answers)) if answers else waiting.popleft()
 
 
 def _simulated(provider: ProviderSettings) -> ProviderSettings:
@@ -292,7 +297,7 @@ def _simulated(provider: ProviderSettings) -> ProviderSettings:
     return replace(provider, capabilities=able)
 
 
-def _records(start: Picture) -> Iterator[tuple[RRsetKey, RRset]]:
+def _records(start: ReconstructedState) -> Iterator[tuple[RRsetKey, RRset]]:
     """Yield the RRsets that were in DNS at the start of the simulation."""
     for name, addresses in start.published.items():
         for rtype in ("A", "AAAA"):

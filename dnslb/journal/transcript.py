@@ -6,13 +6,13 @@ from collections.abc import Iterator, Sequence
 
 from dnslb.decide.events import Action, Event, PublishStatus
 from dnslb.journal.input_codec import EventWriter
-from dnslb.journal.line_format import Based, Line
+from dnslb.journal.line_format import JournalLine, SnapshotEndLine
 from dnslb.journal.output_codec import OutputWriter
 from dnslb.model.instant import Now
 from dnslb.model.status import Status
 
 
-class Transcript:
+class StepEncoder:
     """Encodes controller steps as journal lines, and the current state for each new file."""
 
     def __init__(self) -> None:
@@ -21,24 +21,24 @@ class Transcript:
         self._status: Status | None = None
 
     def skip(self, event: Event, now: Now, actions: Sequence[Action]) -> None:
-        """Remember a step's effect on the state for `repeat`, without producing lines."""
+        """Remember a step's effect on the state for `snapshot_lines`, without producing lines."""
         self._inputs.remember(event, now)
         for action in actions:
             if isinstance(action, PublishStatus):
                 self._status = action.status
 
-    def lines(self, event: Event, now: Now, actions: Sequence[Action]) -> Iterator[Line]:
+    def lines(self, event: Event, now: Now, actions: Sequence[Action]) -> Iterator[JournalLine]:
         self.skip(event, now, actions)
         yield from self._inputs.lines(event, now)
         yield from self._outputs.lines(actions)
 
-    def repeat(self) -> Iterator[Line]:
+    def snapshot_lines(self) -> Iterator[JournalLine]:
         """Yield a snapshot of the current state, so that a new file is readable without earlier
         ones.
         """
         known, self._inputs, self._outputs = self._inputs, EventWriter(), OutputWriter()
-        for event, now in known.newest():
+        for event, now in known.current_state_events():
             yield from self._inputs.lines(event, now)
         if self._status is not None:
             yield from self._outputs.status(self._status)
-        yield Based()
+        yield SnapshotEndLine()

@@ -6,7 +6,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from dnslb.journal.simulated_controller import Made
+from dnslb.journal.simulated_controller import SimulatedChange
 from dnslb.model.records import RRsetKey
 from dnslb.model.status import ChangeView
 
@@ -15,7 +15,7 @@ SAME_S_MAX = 30.0
 _Sort = tuple[tuple[str, ...], tuple[str, ...]]
 
 
-class Compared(NamedTuple):
+class ChangeComparison(NamedTuple):
     """One change to an RRset, with its time in reality and in the simulation."""
 
     key: RRsetKey
@@ -39,24 +39,26 @@ class Compared(NamedTuple):
         return self.retold_wall - self.real_wall
 
 
-def compare(real: Sequence[ChangeView], retold: Sequence[Made]) -> list[Compared]:
+def compare(
+    real: Sequence[ChangeView], retold: Sequence[SimulatedChange]
+) -> list[ChangeComparison]:
     """Match real (applied) changes with simulated ones, and return all of them in time order.
 
     If several changes are identical, those closest in time are paired.
     """
-    by_key: dict[RRsetKey, tuple[list[Compared], list[Compared]]] = {}
+    by_key: dict[RRsetKey, tuple[list[ChangeComparison], list[ChangeComparison]]] = {}
     for change in real:
-        row = Compared(
+        row = ChangeComparison(
             change.key, change.before, change.after, change.applied_wall, None, change.reason
         )
         by_key.setdefault(row.key, ([], []))[0].append(row)
     for made in retold:
-        row = _retold(made)
+        row = _from_simulated(made)
         by_key.setdefault(row.key, ([], []))[1].append(row)
-    found: list[Compared] = []
+    found: list[ChangeComparison] = []
     for ours, theirs in by_key.values():
-        rows, others = _pair(sorted(ours, key=_wall), sorted(theirs, key=_wall), _sort)
-        rows, others = _join(rows, others)
+        rows, others = _pair(sorted(ours, key=_wall), sorted(theirs, key=_wall), _before_and_after)
+        rows, others = _match_merged_changes(rows, others)
         # If the configurations list different addresses, match on what was added and removed.
         rows, others = _pair(rows, others, _difference)
         found += rows + others
@@ -64,8 +66,10 @@ def compare(real: Sequence[ChangeView], retold: Sequence[Made]) -> list[Compared
 
 
 def _pair(
-    real: list[Compared], retold: list[Compared], sort: Callable[[Compared], _Sort]
-) -> tuple[list[Compared], list[Compared]]:
+    real: list[ChangeComparison],
+    retold: list[ChangeComparison],
+    sort: Callable[[ChangeComparison], _Sort],
+) -> tuple[list[ChangeComparison], list[ChangeComparison]]:
     """Pair the real and simulated changes of one RRset that have the same ``sort`` key.
 
     Returns the real changes, updated with their matches, and the unmatched simulated changes.
@@ -89,7 +93,9 @@ def _pair(
     return rows, [other for number, other in enumerate(retold) if number not in paired]
 
 
-def _join(real: list[Compared], retold: list[Compared]) -> tuple[list[Compared], list[Compared]]:
+def _match_merged_changes(
+    real: list[ChangeComparison], retold: list[ChangeComparison]
+) -> tuple[list[ChangeComparison], list[ChangeComparison]]:
     """Match a single change on one side with an equivalent sequence of changes on the other.
 
     Changes in quick succession are merged into one write if the previous write is slow.
@@ -109,9 +115,9 @@ def _join(real: list[Compared], retold: list[Compared]) -> tuple[list[Compared],
     return rows, left
 
 
-def _steps(whole: Compared, parts: Sequence[Compared]) -> list[Compared]:
+def _steps(whole: ChangeComparison, parts: Sequence[ChangeComparison]) -> list[ChangeComparison]:
     """Return consecutive ``parts`` whose combined effect equals ``whole``, or an empty list."""
-    steps: list[Compared] = []
+    steps: list[ChangeComparison] = []
     at = sorted(whole.before)
     for part in parts:
         if abs(part.wall - whole.wall) <= SAME_S_MAX:
@@ -125,28 +131,28 @@ def _steps(whole: Compared, parts: Sequence[Compared]) -> list[Compared]:
     return []
 
 
-def _wall(row: Compared) -> float:
+def _wall(row: ChangeComparison) -> float:
     return row.wall
 
 
-def _near(rows: Sequence[Compared], indexes: Sequence[int], wall: float) -> Sequence[int]:
+def _near(rows: Sequence[ChangeComparison], indexes: Sequence[int], wall: float) -> Sequence[int]:
     """Return the time-ordered ``indexes`` whose changes are within `SAME_S_MAX` of ``wall``."""
     first = bisect_left(indexes, wall - SAME_S_MAX, key=lambda index: rows[index].wall)
     end = bisect_right(indexes, wall + SAME_S_MAX, key=lambda index: rows[index].wall)
     return indexes[first:end]
 
 
-def _retold(made: Made) -> Compared:
+def _from_simulated(made: SimulatedChange) -> ChangeComparison:
     change = made.change
     before = change.before.values if change.before else ()
     after = change.after.values if change.after else ()
-    return Compared(change.key, before, after, None, made.wall, change.reason)
+    return ChangeComparison(change.key, before, after, None, made.wall, change.reason)
 
 
-def _sort(row: Compared) -> _Sort:
+def _before_and_after(row: ChangeComparison) -> _Sort:
     return tuple(sorted(row.before)), tuple(sorted(row.after))
 
 
-def _difference(row: Compared) -> _Sort:
+def _difference(row: ChangeComparison) -> _Sort:
     before, after = {*row.before}, {*row.after}
     return tuple(sorted(before - after)), tuple(sorted(after - before))

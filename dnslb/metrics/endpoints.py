@@ -13,9 +13,9 @@ from typing import NamedTuple
 
 import trio
 
-from dnslb.model.availability import Availability
+from dnslb.model.availability import AvailabilityStats
 from dnslb.model.health import VerdictState
-from dnslb.model.status import ChangeView, LoadBalancerView, renewed
+from dnslb.model.status import ChangeView, LoadBalancerView, changed_views
 
 ENDPOINTS_MAX = 1000
 """The number of endpoints above which per-endpoint metrics are off, unless explicitly enabled."""
@@ -28,7 +28,7 @@ Beyond it the oldest are dropped, so short outages may be missed.
 Views = Mapping[str, LoadBalancerView]
 
 
-class _News(NamedTuple):
+class _StatusUpdate(NamedTuple):
     """A queued status update.
 
     ``applied`` has the DNS changes that the provider has just accepted.
@@ -43,14 +43,14 @@ class _News(NamedTuple):
 class EndpointTotals:
     """The availability and withdrawal totals of one endpoint."""
 
-    seen: Availability
+    seen: AvailabilityStats
     withdrawals: int = 0
     """How many times its address was withdrawn from DNS while it was down."""
     withdrawal_s: float = 0.0
     """The total time from the start of those outages until the withdrawal."""
 
     def turn(self, state: VerdictState | None, mono: float) -> None:
-        self.seen.turn(state, max(mono, self.seen.since))
+        self.seen.record_transition(state, max(mono, self.seen.since))
 
 
 class EndpointTally:
@@ -61,13 +61,13 @@ class EndpointTally:
 
     def __init__(self, wanted: bool | None = None) -> None:
         self._wanted = wanted
-        self._waiting: deque[_News] = deque(maxlen=WAITING_MAX)
+        self._waiting: deque[_StatusUpdate] = deque(maxlen=WAITING_MAX)
         self._filled = trio.Event()
         self._newest: Views = {}
         self._views: Views = {}
         self._of: dict[str, dict[tuple[str, str], EndpointTotals]] = {}
 
-    def counts(self, views: Views) -> bool:
+    def is_enabled_for(self, views: Views) -> bool:
         """Return whether per-endpoint metrics are enabled for these load balancers."""
         if self._wanted is not None:
             return self._wanted
@@ -79,7 +79,7 @@ class EndpointTally:
         """Queue a status update without blocking."""
         before, self._newest = self._newest, views
         if self._wanted is not False and (views is not before or applied):
-            self._waiting.append(_News(views, applied, mono))
+            self._waiting.append(_StatusUpdate(views, applied, mono))
             self._filled.set()
 
     async def run(self) -> None:
@@ -90,19 +90,19 @@ class EndpointTally:
             self._filled = trio.Event()
             await self._filled.wait()
 
-    async def _add(self, news: _News) -> None:
-        before, self._views = self._views, news.views if self.counts(news.views) else {}
+    async def _add(self, news: _StatusUpdate) -> None:
+        before, self._views = self._views, news.views if self.is_enabled_for(news.views) else {}
         if self._views is not before:
             for name in before.keys() - self._views.keys():
                 del self._of[name]
-            for view in renewed(self._views, before):
-                self._look(view, news.mono)
+            for view in changed_views(self._views, before):
+                self._update_states(view, news.mono)
                 await trio.lowlevel.checkpoint()
         for change in news.applied:
-            self._time(change, news.mono)
+            self._record_withdrawals(change, news.mono)
         await trio.lowlevel.checkpoint()
 
-    def _look(self, view: LoadBalancerView, mono: float) -> None:
+    def _update_states(self, view: LoadBalancerView, mono: float) -> None:
         known = self._of.get(view.name, {})
         if view.frozen is not None:  # a frozen load balancer lists no endpoints
             for totals in known.values():
@@ -112,12 +112,12 @@ class EndpointTally:
         found = self._of[view.name] = {}
         for one in view.endpoints:
             key = one.endpoint.label, one.endpoint.address
-            totals = known.get(key) or EndpointTotals(Availability(view.name))
+            totals = known.get(key) or EndpointTotals(AvailabilityStats(view.name))
             if totals.seen.state != one.verdict.state:
                 totals.turn(one.verdict.state, mono)
             found[key] = totals
 
-    def _time(self, change: ChangeView, mono: float) -> None:
+    def _record_withdrawals(self, change: ChangeView, mono: float) -> None:
         gone = {*change.before} - {*change.after} if change.cause == "health" else ()
         for (_, address), totals in self._of.get(change.key.name, {}).items() if gone else ():
             if address in gone and totals.seen.out_since is not None:

@@ -25,11 +25,11 @@ from dnslb.model.status import (
     OUTAGE,
     SEVERITIES,
     AgentView,
-    Attention,
     ChangeState,
     LoadBalancerState,
     LoadBalancerView,
     Status,
+    StatusAlert,
     ZoneView,
 )
 
@@ -42,7 +42,7 @@ def _sync_ms(name: str, text: str) -> Histogram:
     return Histogram(name, text, SYNC_MS_BOUNDS)
 
 
-class Checks(NamedTuple):
+class CheckCounters(NamedTuple):
     """The counters of the built-in health checks."""
 
     started: int = 0
@@ -69,7 +69,7 @@ class Counters:
     """The duration of the longest event loop stall."""
     reloads: int = 0
     reloads_refused: int = 0
-    checks: Callable[[], Checks] = Checks
+    checks: Callable[[], CheckCounters] = CheckCounters
     """Returns the current counters of the built-in health checks."""
     refused: Counter[tuple[str, str]] = field(default_factory=Counter)
     """The number of rejected clients, by listener and reason."""
@@ -139,7 +139,7 @@ class BuildInfo:
 
 
 @dataclass(frozen=True)
-class _Process:
+class _ProcessScrape:
     """The inputs for the metrics that both a daemon and a standalone agent export."""
 
     counters: Counters
@@ -147,7 +147,7 @@ class _Process:
 
 
 @dataclass(frozen=True)
-class _Scrape(_Process):
+class _Scrape(_ProcessScrape):
     """The inputs for one scrape of a daemon's metrics."""
 
     status: Status
@@ -172,7 +172,9 @@ class _Scrape(_Process):
         """The totals of each endpoint, or None if per-endpoint metrics are off."""
         tally = self.counters.endpoints
         return (
-            dict(tally.totals(self.now.mono)) if tally.counts(self.status.loadbalancers) else None
+            dict(tally.totals(self.now.mono))
+            if tally.is_enabled_for(self.status.loadbalancers)
+            else None
         )
 
     def total(self, *names: str) -> float:
@@ -180,7 +182,7 @@ class _Scrape(_Process):
 
 
 _Value = float | Mapping[Any, float] | None
-S_contra = TypeVar("S_contra", bound=_Process, contravariant=True)
+S_contra = TypeVar("S_contra", bound=_ProcessScrape, contravariant=True)
 
 
 @dataclass(frozen=True)
@@ -229,7 +231,7 @@ def families(
 
 def agent_families(counters: Counters, started_wall: float) -> Iterator[Family]:
     """Yield the current values of a standalone agent's metrics."""
-    scrape = _Process(counters, started_wall)
+    scrape = _ProcessScrape(counters, started_wall)
     for metric in (*_PROCESS, *_CHECKS):
         if (found := metric.family(scrape)) is not None:
             yield found
@@ -285,7 +287,7 @@ def _verdicts(s: _Scrape) -> dict[str, float] | None:
     return None if verdicts is None else {word: verdicts.get(word, 0) for word in VOTE_WORDS}
 
 
-def _effects(status: Status) -> Iterator[Attention]:
+def _effects(status: Status) -> Iterator[StatusAlert]:
     """Return the status's alerts, excluding the outage alerts that only summarize others."""
     return (row for row in status.attention if row.kind != OUTAGE)
 
@@ -297,7 +299,7 @@ def _count(found: Iterator[str], words: Sequence[str]) -> dict[str, float]:
 
 
 def _lease_held(s: _Scrape) -> bool:
-    return s.status.lease is not None and s.status.lease.holds(s.now.boot)
+    return s.status.lease is not None and s.status.lease.is_valid_at(s.now.boot)
 
 
 def _lease_remaining_s(s: _Scrape) -> float | None:
@@ -318,7 +320,7 @@ def _build_labels(s: _Scrape) -> dict[tuple[str, ...], float]:
     return {(build.version, build.election, build.provider, build.instance_id): 1.0}
 
 
-_PROCESS: tuple[_Metric[_Process], ...] = (
+_PROCESS: tuple[_Metric[_ProcessScrape], ...] = (
     _counter("process_cpu_seconds_total", "CPU time of this process.", lambda s: process.cpu_s()),
     _gauge("process_open_fds", "Open file descriptors.", lambda s: process.open_files()),
     _gauge(
@@ -341,7 +343,7 @@ _PROCESS: tuple[_Metric[_Process], ...] = (
     ),
     _gauge("process_start_time_seconds", "When this process started.", lambda s: s.started_wall),
 )
-_CHECKS: tuple[_Metric[_Process], ...] = (
+_CHECKS: tuple[_Metric[_ProcessScrape], ...] = (
     _gauge(
         "dnslb_held_connections",
         "Idle connections that the built-in checks keep open to detect a server failure.",

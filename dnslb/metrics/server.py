@@ -18,11 +18,11 @@ from dnslb.model.cluster import ClusterView
 from dnslb.model.lease import Lease
 from dnslb.model.status import Status
 from dnslb.net.clock import Clock
-from dnslb.net.http.messages import Handler, Request, Response, Routes
-from dnslb.net.http.server_connection import Limits
+from dnslb.net.http.messages import Handler, Response, Routes, ServerRequest
+from dnslb.net.http.server_connection import HttpLimits
 from dnslb.ports import Watched
 
-LIMITS = Limits(
+LIMITS = HttpLimits(
     header_bytes_max=8 * 1024,
     body_bytes_max=0,
     connections_max=64,
@@ -67,7 +67,7 @@ def make_agent_handler(counters: Counters, started_wall: float) -> Handler:
 
 
 def _routes(read: Callable[[], Iterator[Family | Histogram]], not_ready: NotReady) -> Handler:
-    async def metrics(request: Request) -> Response:
+    async def metrics(request: ServerRequest) -> Response:
         parts = []
         for family in read():
             for piece in family.pieces():
@@ -75,10 +75,10 @@ def _routes(read: Callable[[], Iterator[Family | Histogram]], not_ready: NotRead
                 await trio.lowlevel.checkpoint()
         return Response(200, "".join(parts).encode(), CONTENT_TYPE)
 
-    async def healthz(request: Request) -> Response:
+    async def healthz(request: ServerRequest) -> Response:
         return Response.text(200, "ok")
 
-    async def readyz(request: Request) -> Response:
+    async def readyz(request: ServerRequest) -> Response:
         why_not = not_ready()
         return Response.text(200, "ready") if why_not is None else Response.text(503, why_not)
 

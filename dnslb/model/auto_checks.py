@@ -1,9 +1,9 @@
 """Auto-detected health checks for endpoints that are configured as a bare address. No I/O.
 
 Each server is checked the way a client would use the published name. Agents first run detection
-checks (`questions`) over https and http. From their results, `learn` picks one check (`Way`) for
-the whole name, which is stored. `endpoints_of` expands it into ordinary monitors, which agents of
-older releases can run too.
+checks (`detection_checks`) over https and http. From their results, `detect_check` picks one check
+(`AutoCheck`) for the whole name, which is stored. `endpoints_of` expands it into ordinary monitors,
+which agents of older releases can run too.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ from typing import Any, NamedTuple
 from dnslb.model.http_options import EXPRESSION, HttpOptions
 from dnslb.model.loadbalancer import (
     HTTP_PORTS,
+    AutoCheckSet,
     Endpoint,
     LoadBalancer,
     Monitor,
     Protocol,
-    Visits,
 )
 from dnslb.model.reason import Reason, ReasonKind
 
@@ -65,7 +65,7 @@ _CERTIFICATE_KINDS: frozenset[ReasonKind] = frozenset(
 _DISPUTED = Reason("other", "responds to only some of the agents")
 
 
-class Seen(NamedTuple):
+class DetectionResult(NamedTuple):
     """The result of one detection check: what a client gets from one server over one protocol."""
 
     protocol: Protocol
@@ -77,7 +77,7 @@ class Seen(NamedTuple):
     """Why there was no usable response; None if there was one."""
 
     @property
-    def lives(self) -> bool:
+    def is_working(self) -> bool:
         """Whether a client would consider this response to come from a working server."""
         if 300 <= self.status < 400:
             return bool(self.leads_to)
@@ -88,7 +88,7 @@ class Seen(NamedTuple):
         return _is_in(PAGE, self.status)
 
     @property
-    def answers(self) -> bool:
+    def is_unverifiable_response(self) -> bool:
         """Whether the server responded in a way that a browser might accept but the check cannot.
 
         Browsers support HTTP/2 and may trust other certificates.
@@ -105,7 +105,7 @@ class Seen(NamedTuple):
         return f"{text} to {self.leads_to}" if self.leads_to else text
 
 
-class Way(NamedTuple):
+class AutoCheck(NamedTuple):
     """The auto-detected check of a name.
 
     The protocol is ``tcp`` if the servers respond, but their responses cannot be evaluated.
@@ -119,19 +119,19 @@ class Way(NamedTuple):
     """The target of the servers' redirect to another host, if any."""
 
 
-class Known(NamedTuple):
+class StoredAutoCheck(NamedTuple):
     """The stored result of auto-detection for one name."""
 
-    way: Way
+    way: AutoCheck
     lived: tuple[str, ...] = ()
     """The addresses that have passed the check at least once."""
 
 
-Ways = Mapping[str, Known]
+AutoChecks = Mapping[str, StoredAutoCheck]
 """The auto-detection results by load balancer name."""
 
 
-def to_visit(name: str, address: str, **options: Any) -> Endpoint:
+def template_endpoint(name: str, address: str, **options: Any) -> Endpoint:
     """Return the template endpoint for a server of ``name`` whose check is auto-detected.
 
     ``options`` holds the explicitly configured `Monitor` fields.
@@ -141,24 +141,25 @@ def to_visit(name: str, address: str, **options: Any) -> Endpoint:
     return Endpoint(Monitor("https", address, 443, "/", **{**usual, **options}), address)
 
 
-def questions(servers: Iterable[Endpoint]) -> tuple[Endpoint, ...]:
+def detection_checks(servers: Iterable[Endpoint]) -> tuple[Endpoint, ...]:
     """Return the detection checks for the given servers: https and, if allowed, http.
 
-    A detection check succeeds if the server returns a page. `seen_by` interprets its failure.
+    A detection check succeeds if the server returns a page. `detection_result` interprets its
+    failure.
     """
     return tuple(
-        replace(server, monitor=_page(server.monitor, protocol, PAGE))
+        replace(server, monitor=_page_monitor(server.monitor, protocol, PAGE))
         for server in servers
-        for protocol in _ways_to(server.monitor)
+        for protocol in _detection_protocols(server.monitor)
     )
 
 
-def _ways_to(page: Monitor) -> tuple[Protocol, ...]:
+def _detection_protocols(page: Monitor) -> tuple[Protocol, ...]:
     """Return the protocols to try; only https if there are headers, which may hold a password."""
     return ("https",) if page.http is not None and page.http.headers else _WAYS
 
 
-def _page(
+def _page_monitor(
     monitor: Monitor, protocol: Protocol, expect: tuple[int, ...], *, has_site: bool = True
 ) -> Monitor:
     """Return a copy of ``monitor`` that requests the page over ``protocol``.
@@ -178,36 +179,36 @@ def _page(
     )
 
 
-def _port(server: Endpoint, port: int) -> Endpoint:
+def _port_endpoint(server: Endpoint, port: int) -> Endpoint:
     """Return the TCP check of a server's port.
 
     All names on the server share it, so it runs once.
     """
     page = server.monitor
     timeout_s = Monitor.timeout_s if page.timeout_s == PAGE_S else page.timeout_s
-    return replace(server, monitor=_knock(page.host, port, timeout_s))
+    return replace(server, monitor=_tcp_monitor(page.host, port, timeout_s))
 
 
 @lru_cache(4096)
-def _knock(host: str, port: int, timeout_s: float) -> Monitor:
+def _tcp_monitor(host: str, port: int, timeout_s: float) -> Monitor:
     return Monitor("tcp", host, port, timeout_s=timeout_s)
 
 
-def asked_page(monitor: Monitor) -> str:
+def client_url(monitor: Monitor) -> str:
     """Return the URL as clients see it (``https://www.example.org/``); "" for a non-HTTP check."""
     if monitor.protocol not in HTTP_PORTS:
         return ""
     return f"{monitor.protocol}://{monitor.host_header}{monitor.path}"
 
 
-def is_page(monitor: Monitor) -> bool:
+def is_page_check(monitor: Monitor) -> bool:
     """Return whether ``monitor`` is an auto-detected page check."""
     return monitor.expect[-len(PAGE) :] in (PAGE, LIVING)
 
 
-def seen_by(asked: Endpoint, failure: Reason | None) -> Seen:
+def detection_result(asked: Endpoint, failure: Reason | None) -> DetectionResult:
     """Return what a client gets, given why a detection check failed; None if it succeeded."""
-    seen = Seen(asked.monitor.protocol, asked.monitor.host)
+    seen = DetectionResult(asked.monitor.protocol, asked.monitor.host)
     if failure is None:
         return seen._replace(status=200)
     options = asked.monitor.http
@@ -220,7 +221,7 @@ def seen_by(asked: Endpoint, failure: Reason | None) -> Seen:
     return seen._replace(status=failure.status, leads_to=failure.leads_to)
 
 
-def agreed(answers: Sequence[Seen], quorum: int) -> Seen | None:
+def majority_result(answers: Sequence[DetectionResult], quorum: int) -> DetectionResult | None:
     """Return the majority's detection result, or None if fewer than ``quorum`` agents have
     reported.
 
@@ -228,47 +229,47 @@ def agreed(answers: Sequence[Seen], quorum: int) -> Seen | None:
     """
     if len(answers) < quorum:
         return None
-    living = [one for one in answers if one.lives]
-    dead = [one for one in answers if not one.lives]
+    living = [one for one in answers if one.is_working]
+    dead = [one for one in answers if not one.is_working]
     for alike in (living, dead):
         if len(alike) >= quorum:
             return Counter(alike).most_common(1)[0][0]
-    return Seen(dead[0].protocol, dead[0].host, problem=_DISPUTED)
+    return DetectionResult(dead[0].protocol, dead[0].host, problem=_DISPUTED)
 
 
-def learn(seen: Sequence[Seen]) -> Way | None:
+def detect_check(seen: Sequence[DetectionResult]) -> AutoCheck | None:
     """Return the check that most servers pass, or None if no server responds.
 
     https wins a tie. Choosing by majority keeps servers from being marked down just because one of
     them was upgraded to https first.
     """
-    living = {way: living_by(way, seen) for way in _WAYS}
+    living = {way: healthy_results(way, seen) for way in _WAYS}
     best = max(_WAYS, key=lambda way: len(living[way]))  # ties go to https
     if not living[best]:
-        ports = [HTTP_PORTS[one.protocol] for one in seen if one.answers]
-        return Way("tcp", max(ports)) if ports else None
+        ports = [HTTP_PORTS[one.protocol] for one in seen if one.is_unverifiable_response]
+        return AutoCheck("tcp", max(ports)) if ports else None
     statuses = [one.status for one in living[best] if not (one.shows_page or one.leads_to)]
     leads_to = next((one.leads_to for one in living[best] if one.leads_to), "")
-    return Way(best, HTTP_PORTS[best], max(statuses, default=200), leads_to)
+    return AutoCheck(best, HTTP_PORTS[best], max(statuses, default=200), leads_to)
 
 
-def living_by(protocol: Protocol, seen: Iterable[Seen]) -> list[Seen]:
+def healthy_results(protocol: Protocol, seen: Iterable[DetectionResult]) -> list[DetectionResult]:
     """Return the results of the servers that count as healthy over ``protocol``.
 
     If at least half of the working servers return a page or a redirect, the others are left out:
     usually they are not configured for the name.
     """
-    living = [one for one in seen if one.protocol == protocol and one.lives]
+    living = [one for one in seen if one.protocol == protocol and one.is_working]
     good = [one for one in living if one.shows_page or one.leads_to]
     return good if 2 * len(good) >= len(living) else living
 
 
-def endpoints_of(server: Endpoint, way: Way) -> tuple[Endpoint, ...]:
+def endpoints_of(server: Endpoint, way: AutoCheck) -> tuple[Endpoint, ...]:
     """Return the endpoints that implement ``way`` for one server: a page check and a TCP check.
 
     The TCP check runs every second, so it detects most failures first.
     """
-    port = _port(server, way.port)
+    port = _port_endpoint(server, way.port)
     if way.protocol == "tcp":
         return (port,)
     expect: tuple[int, ...] = PAGE if way.status == 200 else LIVING
@@ -276,11 +277,11 @@ def endpoints_of(server: Endpoint, way: Way) -> tuple[Endpoint, ...]:
         expect = (*_ELSEWHERE, *expect)
     # Servers that had only a default page during detection are also stored as NOT_FOUND.
     has_site = way.status != NOT_FOUND
-    page = _page(server.monitor, way.protocol, expect, has_site=has_site)
+    page = _page_monitor(server.monitor, way.protocol, expect, has_site=has_site)
     return replace(server, monitor=page), port
 
 
-def checked_by(name: str, way: Way) -> str:
+def describe_check(name: str, way: AutoCheck) -> str:
     """Return the event log message that describes the auto-detected check of ``name``."""
     if way.protocol == "tcp":
         return (
@@ -292,10 +293,10 @@ def checked_by(name: str, way: Way) -> str:
     return f"{name} uses the auto-detected check {way.protocol}://{name}/{also}"
 
 
-_NO_VISITS = Visits()
+_NO_VISITS = AutoCheckSet()
 
 
-def unlearned(servers: Sequence[Endpoint]) -> Visits:
+def checks_before_detection(servers: Sequence[Endpoint]) -> AutoCheckSet:
     """Return the checks to run for a name whose auto-detection has not finished.
 
     The TCP checks are already included, so that agents, which fetch the monitor list only
@@ -304,27 +305,31 @@ def unlearned(servers: Sequence[Endpoint]) -> Visits:
     if not servers:
         return _NO_VISITS
     unseen = frozenset(server.address for server in servers)
-    return Visits(tuple(servers), questions(servers), _ports(servers, _WAYS), unseen)
+    return AutoCheckSet(tuple(servers), detection_checks(servers), _ports(servers, _WAYS), unseen)
 
 
 def _ports(servers: Iterable[Endpoint], ways: Iterable[Protocol]) -> tuple[Endpoint, ...]:
-    return tuple(_port(server, HTTP_PORTS[way]) for way in ways for server in servers)
+    return tuple(_port_endpoint(server, HTTP_PORTS[way]) for way in ways for server in servers)
 
 
-class _Made(NamedTuple):
-    """A cache entry of `with_ways`: the expanded load balancer and the inputs that produced it."""
+class _CacheEntry(NamedTuple):
+    """A cache entry of `with_auto_checks`: the expanded load balancer and the inputs that produced
+    it.
+    """
 
     configured: LoadBalancer
-    known: Known | None
+    known: StoredAutoCheck | None
     intervals_s: tuple[float, ...]
     result: LoadBalancer
 
 
-Made = dict[str, _Made]
-"""The cache of `with_ways`, by name. Among thousands of names, few change at a time."""
+ExpansionCache = dict[str, _CacheEntry]
+"""The cache of `with_auto_checks`, by name. Among thousands of names, few change at a time."""
 
 
-def with_ways(lbs: tuple[LoadBalancer, ...], ways: Ways, made: Made) -> tuple[LoadBalancer, ...]:
+def with_auto_checks(
+    lbs: tuple[LoadBalancer, ...], ways: AutoChecks, made: ExpansionCache
+) -> tuple[LoadBalancer, ...]:
     """Return the load balancers with their bare addresses expanded into auto-detected checks.
 
     Explicitly configured checks are unchanged. ``made`` is a cache that is shared between calls.
@@ -334,33 +339,39 @@ def with_ways(lbs: tuple[LoadBalancer, ...], ways: Ways, made: Made) -> tuple[Lo
     if not names:
         return lbs
     return tuple(
-        _with_way(lb, ways.get(lb.name), names, made) if lb.visits.servers else lb for lb in lbs
+        _expand_cached(lb, ways.get(lb.name), names, made) if lb.visits.servers else lb
+        for lb in lbs
     )
 
 
-def _with_way(
-    lb: LoadBalancer, known: Known | None, names: Mapping[str, int], made: Made
+def _expand_cached(
+    lb: LoadBalancer, known: StoredAutoCheck | None, names: Mapping[str, int], made: ExpansionCache
 ) -> LoadBalancer:
     intervals_s = tuple(_interval_s(server, names) for server in lb.visits.servers)
     before = made.get(lb.name)
     if before is None or before[1:3] != (known, intervals_s) or before.configured is not lb:
-        result = _visited(lb, known, intervals_s)
-        before = made[lb.name] = _Made(lb, known, intervals_s, result)
+        result = _expand(lb, known, intervals_s)
+        before = made[lb.name] = _CacheEntry(lb, known, intervals_s, result)
     return before.result
 
 
-def _visited(lb: LoadBalancer, known: Known | None, intervals_s: tuple[float, ...]) -> LoadBalancer:
+def _expand(
+    lb: LoadBalancer, known: StoredAutoCheck | None, intervals_s: tuple[float, ...]
+) -> LoadBalancer:
     configured = lb.visits.servers
-    if known is None and all(map(_is_every, configured, intervals_s)):
+    if known is None and all(map(_has_interval, configured, intervals_s)):
         return lb
     servers = [
         replace(server, monitor=replace(server.monitor, interval_s=interval_s))
         for server, interval_s in zip(configured, intervals_s, strict=True)
     ]
-    visits = unlearned(servers)
-    if known is not None and known.way.protocol in ("tcp", *_ways_to(configured[0].monitor)):
+    visits = checks_before_detection(servers)
+    if known is not None and known.way.protocol in (
+        "tcp",
+        *_detection_protocols(configured[0].monitor),
+    ):
         stronger = _STRENGTH[_STRENGTH.index(known.way.protocol) + 1 :]
-        visits = Visits(
+        visits = AutoCheckSet(
             visits.servers,
             tuple(one for server in servers for one in endpoints_of(server, known.way)),
             (
@@ -384,7 +395,7 @@ def _visited(lb: LoadBalancer, known: Known | None, intervals_s: tuple[float, ..
     )
 
 
-def _is_every(server: Endpoint, interval_s: float) -> bool:
+def _has_interval(server: Endpoint, interval_s: float) -> bool:
     return server.monitor.interval_s == interval_s
 
 
@@ -399,7 +410,7 @@ def _interval_s(server: Endpoint, names: Mapping[str, int]) -> float:
     return min(PAGE_S * 2.0 ** math.ceil(math.log2(beside / NAMES_MAX)), 3600.0)
 
 
-def is_weaker(new: Way, old: Way) -> bool:
+def is_weaker(new: AutoCheck, old: AutoCheck) -> bool:
     """Return whether check ``new`` accepts a response that check ``old`` treats as a failure."""
     if old.protocol == "tcp":
         return False
@@ -410,17 +421,17 @@ def is_weaker(new: Way, old: Way) -> bool:
     )
 
 
-def is_common(way: Way, seen: Sequence[Seen]) -> bool:
+def works_for_majority(way: AutoCheck, seen: Sequence[DetectionResult]) -> bool:
     """Return whether more than half of the servers are healthy over the protocol of ``way``."""
     own = [one for one in seen if one.protocol == way.protocol]
-    return 2 * len(living_by(way.protocol, own)) > len(own)
+    return 2 * len(healthy_results(way.protocol, own)) > len(own)
 
 
 def _is_in(expect: Sequence[int], status: int) -> bool:
     return any(low <= status <= high for low, high in zip(expect[::2], expect[1::2], strict=True))
 
 
-def told(name: str, seen: Iterable[Seen]) -> str:
+def describe_detection_failure(name: str, seen: Iterable[DetectionResult]) -> str:
     """Return a message that explains, server by server, why auto-detection failed for ``name``."""
     by_host: dict[str, list[str]] = {}
     for one in seen:
@@ -430,7 +441,7 @@ def told(name: str, seen: Iterable[Seen]) -> str:
     return f"no server returns a working page for {name} ({'; '.join([*rows[:_TOLD_MAX], *more])})"
 
 
-def next_step(seen: Iterable[Seen]) -> str:
+def detection_failure_advice(seen: Iterable[DetectionResult]) -> str:
     """Return advice for the operator when auto-detection has failed with these results."""
     seen = tuple(seen)
     kinds = {one.problem.kind for one in seen if one.problem is not None}
@@ -444,7 +455,7 @@ def next_step(seen: Iterable[Seen]) -> str:
         return "renew the certificate of the servers"
     if "certificate" in kinds:
         return 'name the CA of the servers: ca = "/path/to/ca.pem"'
-    if any(one.answers for one in seen):
+    if any(one.is_unverifiable_response for one in seen):
         return "no action is needed if a TCP check of the port is sufficient"
     host = seen[0].host if seen else "192.0.2.1"
     host = f"[{host}]" if ":" in host else host

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from dnslb.model.health import VerdictState
 
 
-class Turn(NamedTuple):
+class StateTransition(NamedTuple):
     """A transition to a new health state at a wall-clock time.
 
     The state is None while dnslb is not running or does not monitor the endpoint.
@@ -19,7 +19,7 @@ class Turn(NamedTuple):
     state: VerdictState | None
 
 
-Timelines = dict[str, dict[str, list[Turn]]]
+Timelines = dict[str, dict[str, list[StateTransition]]]
 """State transitions by load balancer name and endpoint id.
 
 The id "" is the load balancer as a whole, which is up while any of its endpoints is.
@@ -27,7 +27,7 @@ The id "" is the load balancer as a whole, which is up while any of its endpoint
 
 
 @dataclass(slots=True)
-class Availability:
+class AvailabilityStats:
     """Accumulated uptime and outage statistics of one endpoint or load balancer.
 
     An outage ends only when the state is up again, so neither a restart of dnslb nor a period of
@@ -65,7 +65,7 @@ class Availability:
         """The median time from failure to withdrawal; None if there were no withdrawals."""
         return median(self.withdrawals_s) if self.withdrawals_s else None
 
-    def turn(self, state: VerdictState | None, at: float) -> None:
+    def record_transition(self, state: VerdictState | None, at: float) -> None:
         """Record a transition to ``state``, crediting the elapsed time to the previous state."""
         took_s = max(0.0, at - self.since)
         match self.state:

@@ -14,7 +14,7 @@ Any other loopback address is assumed to be published on purpose.
 """
 
 
-class Pitfall(NamedTuple):
+class ConfigWarning(NamedTuple):
     """A warning about the configuration, with advice on how to fix it."""
 
     kind: str
@@ -24,16 +24,16 @@ class Pitfall(NamedTuple):
     """What to configure instead."""
 
 
-def pitfalls(
+def find_config_warnings(
     lb: LoadBalancer, addresses: Iterable[str], names: Container[str]
-) -> Iterator[Pitfall]:
+) -> Iterator[ConfigWarning]:
     """Yield the configuration warnings for one load balancer.
 
     ``addresses`` are the addresses that it will publish; ``names`` are the names of all load
     balancers.
     """
     if address := next((one for one in addresses if one in _ONLY_HERE), None):
-        yield Pitfall(
+        yield ConfigWarning(
             "loopback-published",
             f"{lb.name} is published with {address}, which points clients to their own machines",
             "give each endpoint an address that clients can reach, such as { monitor = "
@@ -43,7 +43,7 @@ def pitfalls(
         place = source.place.removesuffix(".")
         published = [one.address for one in source.patterns if one.address != ANY_ADDRESS]
         if place in names and published:
-            yield Pitfall(
+            yield ConfigWarning(
                 "circular-check",
                 f"the check of {published[0]} for {lb.name} asks {place}, which dnslb publishes "
                 "itself: any server that is in DNS may answer",

@@ -10,11 +10,11 @@ from itertools import islice
 from typing import TYPE_CHECKING, Literal
 
 from dnslb.errors import InvalidValue
-from dnslb.model.auto_checks import Made, Ways, with_ways
-from dnslb.model.discovery import Found, with_found
+from dnslb.model.auto_checks import AutoChecks, ExpansionCache, with_auto_checks
+from dnslb.model.discovery import DiscoveredTargets, with_discovered_endpoints
 from dnslb.model.fingerprint import record
 from dnslb.model.loadbalancer import LoadBalancer, Monitor, MonitorList
-from dnslb.model.names import at_provider, of_closest_zone, plain_name, provider_in
+from dnslb.model.names import of_closest_zone, plain_name, provider_in, qualify_name
 from dnslb.model.records import Capabilities
 from dnslb.model.zone_holder import Naming, naming_for
 
@@ -130,13 +130,15 @@ class Settings:
         if self.drift not in DRIFT_POLICIES:
             raise InvalidValue(f"drift {self.drift!r} is none of {', '.join(DRIFT_POLICIES)}")
 
-    def with_found(self, found: Found, ways: Ways) -> Settings:
+    def with_discovered(self, found: DiscoveredTargets, ways: AutoChecks) -> Settings:
         """Return these settings with discovered endpoints and auto-detected checks added."""
-        lbs = with_ways(with_found(self.loadbalancers, found), ways, self._made)
+        lbs = with_auto_checks(
+            with_discovered_endpoints(self.loadbalancers, found), ways, self._expansion_cache
+        )
         return self if lbs is self.loadbalancers else replace(self, loadbalancers=lbs)
 
     @cached_property
-    def _made(self) -> Made:
+    def _expansion_cache(self) -> ExpansionCache:
         return {}
 
     @cached_property
@@ -166,31 +168,31 @@ class Settings:
         lb = self.by_name.get(member[0])
         return "" if lb is None else lb.sites.get(member[1], "")
 
-    def named_by(self, before: Naming, places: Mapping[str, str]) -> Settings:
+    def with_provider_naming(self, before: Naming, places: Mapping[str, str]) -> Settings:
         """Return these settings with load balancers named ``name`` or ``name@provider``.
 
         ``before`` and ``places`` come from the stored state; see `dnslb.model.zone_holder`.
         """
         has_tables = any(one.name for one in self.providers)
-        naming = naming_for(self._keepers, before, places) if has_tables else {}
+        naming = naming_for(self._providers_by_zone, before, places) if has_tables else {}
         if naming == self.naming:
             return self
         named = replace(self, loadbalancers=(), naming=naming)
         lbs = self.loadbalancers
         if any(one.is_final for one in (*naming.values(), *self.naming.values())):
-            lbs = tuple(named._called(lb, self.provider_of(lb.name)) for lb in lbs)
+            lbs = tuple(named._qualify_name(lb, self.provider_of(lb.name)) for lb in lbs)
         return replace(named, loadbalancers=lbs)
 
-    def _called(self, lb: LoadBalancer, provider: ProviderSettings) -> LoadBalancer:
+    def _qualify_name(self, lb: LoadBalancer, provider: ProviderSettings) -> LoadBalancer:
         if provider is NO_PROVIDER:
             return lb
         name = plain_name(lb.name)
         if self.provider_of(name) is not provider:
-            name = at_provider(name, provider.name)
+            name = qualify_name(name, provider.name)
         return lb if name == lb.name else replace(lb, name=name)
 
     @cached_property
-    def _keepers(self) -> dict[str, list[ProviderSettings]]:
+    def _providers_by_zone(self) -> dict[str, list[ProviderSettings]]:
         """The providers of each zone; the key "" covers all zones that are not listed."""
         keepers: dict[str, list[ProviderSettings]] = {}
         for one in self.providers:
@@ -202,8 +204,8 @@ class Settings:
     def _holders(self) -> dict[str, ProviderSettings]:
         """For each zone, the provider that owns its unqualified names."""
         holders = {}
-        for zone in {*self._keepers, *self.naming}:
-            keepers = of_closest_zone(zone, self._keepers) or []
+        for zone in {*self._providers_by_zone, *self.naming}:
+            keepers = of_closest_zone(zone, self._providers_by_zone) or []
             if (holder := of_closest_zone(zone, self.naming)) is not None:
                 keepers = [one for one in keepers if one.name == holder.provider]
             holders[zone] = keepers[0] if len(keepers) == 1 else NO_PROVIDER
@@ -221,18 +223,18 @@ class Settings:
         holder = of_closest_zone(plain, self._holders) or NO_PROVIDER
         if not (said := provider_in(name)):
             return holder
-        keepers = of_closest_zone(plain, self._keepers) or ()
+        keepers = of_closest_zone(plain, self._providers_by_zone) or ()
         return next((one for one in keepers if one.name == said != holder.name), NO_PROVIDER)
 
-    def alone(self, name: str) -> str:
+    def unambiguous_name(self, name: str) -> str:
         """Return ``name`` in the form that selects only its own provider in an operator command."""
         provider = self.provider_of(name).name
-        is_shared = provider and self.has_several_keepers(name)
-        return at_provider(plain_name(name), provider) if is_shared else name
+        is_shared = provider and self.has_several_providers(name)
+        return qualify_name(plain_name(name), provider) if is_shared else name
 
-    def has_several_keepers(self, zone: str) -> bool:
+    def has_several_providers(self, zone: str) -> bool:
         """Return whether more than one provider hosts ``zone``."""
-        return len(of_closest_zone(plain_name(zone), self._keepers) or ()) > 1
+        return len(of_closest_zone(plain_name(zone), self._providers_by_zone) or ()) > 1
 
     @cached_property
     def are_zones_shared_out(self) -> bool:

@@ -38,31 +38,33 @@ class Target(NamedTuple):
     site: str = ""
 
 
-Found = Mapping[str, tuple[Target, ...]]
+DiscoveredTargets = Mapping[str, tuple[Target, ...]]
 """The latest discovered targets, by discovery source (`EndpointSource.place`)."""
 
 
-def places_of(lbs: Iterable[LoadBalancer]) -> frozenset[str]:
+def discovery_sources(lbs: Iterable[LoadBalancer]) -> frozenset[str]:
     """Return the discovery sources of all given load balancers."""
     return frozenset(place for lb in lbs for place in lb.places)
 
 
-def with_found(lbs: tuple[LoadBalancer, ...], found: Found) -> tuple[LoadBalancer, ...]:
+def with_discovered_endpoints(
+    lbs: tuple[LoadBalancer, ...], found: DiscoveredTargets
+) -> tuple[LoadBalancer, ...]:
     """Return the load balancers with their discovered endpoints and fallback addresses added."""
     if not any(lb.places for lb in lbs):
         return lbs
     lbs = tuple(_with_fallback(lb, found) if lb.policy.fallback_names else lb for lb in lbs)
-    return tuple(_with_found(lb, found) if lb.sources else lb for lb in lbs)
+    return tuple(_add_discovered(lb, found) if lb.sources else lb for lb in lbs)
 
 
-def _with_fallback(lb: LoadBalancer, found: Found) -> LoadBalancer:
+def _with_fallback(lb: LoadBalancer, found: DiscoveredTargets) -> LoadBalancer:
     policy = lb.policy
     hosts = (target.host for name in policy.fallback_names for target in found.get(name, ()))
     addresses = tuple(dict.fromkeys((*policy.fallback, *hosts)))
     return replace(lb, policy=replace(policy, fallback=addresses))
 
 
-def _with_found(lb: LoadBalancer, found: Found) -> LoadBalancer:
+def _add_discovered(lb: LoadBalancer, found: DiscoveredTargets) -> LoadBalancer:
     """Return ``lb`` with its discovered endpoints added; configured ones win over duplicates.
 
     Never raises: limits are enforced when a source is read, and any excess addresses are dropped

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Collection, Set as AbstractSet
 from typing import Literal
 
-Rest = Literal["enough", "few", "nothing"]
+DrainRemainder = Literal["enough", "few", "nothing"]
 
 
-def rest_of(
+def classify_remainder(
     living: AbstractSet[str], leaving: AbstractSet[str], desired: Collection[str], least: int
-) -> Rest:
+) -> DrainRemainder:
     """Classify what remains of the healthy addresses (``living``) after draining ``leaving``.
 
     - ``enough``: the drain is safe.

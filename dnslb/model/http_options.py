@@ -28,7 +28,7 @@ _OURS = {
 
 
 @dataclass(frozen=True, slots=True)
-class Sourced:
+class SourcedValue:
     """A possibly secret value together with its origin, such as a file path.
 
     Only ``source`` is displayed and included in digests.
@@ -47,11 +47,11 @@ class HttpOptions:
     """The request and response options of an http or https check."""
 
     method: Method = "GET"
-    headers: tuple[tuple[str, Sourced], ...] = ()
+    headers: tuple[tuple[str, SourcedValue], ...] = ()
     body: str = ""
     """Text that the response body must contain, or a regular expression prefixed with `EXPRESSION`.
     """
-    ca: Sourced | None = None
+    ca: SourcedValue | None = None
     """PEM certificates to trust instead of the system's CAs."""
     server_name: str | None = None
     """The name that the server's certificate must match; None uses the Host header."""

@@ -86,6 +86,6 @@ class Lease:
     def term(self) -> int:
         return self.token.term
 
-    def holds(self, at_boot: float) -> bool:
+    def is_valid_at(self, at_boot: float) -> bool:
         """Return whether the lease is still valid at ``at_boot``, so that a write may start."""
         return at_boot < self.good_until_boot

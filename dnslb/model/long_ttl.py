@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dnslb.model.config_warnings import Pitfall
+from dnslb.model.config_warnings import ConfigWarning
 from dnslb.model.loadbalancer import Policy
 
 LONG_TTL = "long-ttl"
@@ -11,7 +11,7 @@ TTL_S_MAX = 300
 """A TTL up to this is not reported."""
 
 
-def long_ttl(name: str, policy: Policy, ttl: int, provider_ttl_min: int) -> Pitfall | None:
+def long_ttl(name: str, policy: Policy, ttl: int, provider_ttl_min: int) -> ConfigWarning | None:
     """Describe the long TTL of a name's address records, or return None if there is no surprise.
 
     ``ttl`` is the TTL in DNS. One that a write is about to lower is not reported.
@@ -21,9 +21,9 @@ def long_ttl(name: str, policy: Policy, ttl: int, provider_ttl_min: int) -> Pitf
     effect = f"{name} has a TTL of {ttl} s, so a failover can take that long to reach clients"
     if ttl <= provider_ttl_min:
         sentence = f"{effect}; the provider allows no lower TTL"
-        return Pitfall(LONG_TTL, sentence, f"to accept this, set ttl = {ttl} for this name")
+        return ConfigWarning(LONG_TTL, sentence, f"to accept this, set ttl = {ttl} for this name")
     if not policy.keeps_ttl:
         return None
     setting = f"ttl = {max(Policy().ttl, provider_ttl_min)}"
     step = f"set {setting} for this name, or at the top of the configuration file for all names"
-    return Pitfall(LONG_TTL, f"{effect}; {setting} in the configuration file lowers it", step)
+    return ConfigWarning(LONG_TTL, f"{effect}; {setting} in the configuration file lowers it", step)

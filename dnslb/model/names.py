@@ -106,7 +106,7 @@ def marker_name(zone: str) -> str:
     return f"{MARKER_LABEL}.{zone}"
 
 
-def at_provider(name: str, provider: str) -> str:
+def qualify_name(name: str, provider: str) -> str:
     """Return ``name`` qualified with a provider: ``name@provider``."""
     return f"{name}@{provider}"
 
@@ -121,13 +121,13 @@ def provider_in(name: str) -> str:
     return name.partition("@")[2]
 
 
-def to_shown_name(text: str) -> str:
+def to_qualified_name(text: str) -> str:
     """Normalize a name like `to_name`, but allow an ``@provider`` suffix."""
     name, at, provider = text.strip().partition("@")
-    return at_provider(to_name(name), provider) if at else to_name(name)
+    return qualify_name(to_name(name), provider) if at else to_name(name)
 
 
-def ways_to_say(name: str, provider: str = "") -> tuple[str, ...]:
+def name_spellings(name: str, provider: str = "") -> tuple[str, ...]:
     """Return the spellings by which an operator can refer to a zone or name at ``provider``.
 
     The unqualified name comes first; it selects all providers that host the name.
@@ -135,10 +135,10 @@ def ways_to_say(name: str, provider: str = "") -> tuple[str, ...]:
     plain = plain_name(name)
     if plain != name:
         return plain, name
-    return (plain, at_provider(plain, provider)) if provider else (plain,)
+    return (plain, qualify_name(plain, provider)) if provider else (plain,)
 
 
-def known_as(name: str, provider: str, known: Container[str]) -> str:
+def qualify_if_known(name: str, provider: str, known: Container[str]) -> str:
     """Return ``name@provider`` if that is in ``known``, otherwise the unqualified ``name``."""
-    other = at_provider(name, provider)
+    other = qualify_name(name, provider)
     return other if provider and other in known else name

@@ -73,8 +73,8 @@ def read_url(text: str) -> str:
     return f"{protocol}://{found[2]}{port}{found[4] or ''}"
 
 
-def read_called(text: str) -> str:
-    """Normalize an operator's reference to an endpoint, for `Endpoint.is_called`.
+def normalize_selector(text: str) -> str:
+    """Normalize an operator's reference to an endpoint, for `Endpoint.matches_selector`.
 
     Text that is not a site, address, endpoint id, URL or ``host:port`` is only stripped of
     whitespace.

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Literal, get_args
 
-from dnslb.model.names import ways_to_say
+from dnslb.model.names import name_spellings
 from dnslb.model.sites import site_in
 
 OverrideKind = Literal["drain", "force-up", "force-down"]
@@ -64,12 +64,12 @@ class Pause:
     expires_wall: float | None = None
 
 
-def scopes_over(provider: str, *names: str | None) -> list[str]:
+def covering_scopes(provider: str, *names: str | None) -> list[str]:
     """Return every pause scope that covers the given zones or names at ``provider``.
 
     The global scope comes first, followed by those of ``names`` in the given order.
     """
-    return [ANY_SCOPE, *(said for name in names if name for said in ways_to_say(name, provider))]
+    return [ANY_SCOPE, *(said for name in names if name for said in name_spellings(name, provider))]
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,7 +143,7 @@ class Approve:
 
 
 @dataclass(frozen=True, slots=True)
-class Drop:
+class RejectHeldChanges:
     """A state change that rejects held changes, replacing any approvals of them."""
 
     drops: tuple[Approval, ...]
@@ -155,7 +155,7 @@ class Drop:
 
 
 @dataclass(frozen=True, slots=True)
-class Settle:
+class RemoveSettledEntries:
     """A state change that removes completed or obsolete approvals, rejections and deletions."""
 
     held_ids: tuple[str, ...] = ()
@@ -187,8 +187,8 @@ OperatorChange = (
     | SetPause
     | ClearPauses
     | Approve
-    | Drop
-    | Settle
+    | RejectHeldChanges
+    | RemoveSettledEntries
     | RequestDeletion
 )
 

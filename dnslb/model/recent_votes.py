@@ -20,7 +20,7 @@ _HALVES: Final = {UP: 2, DOWN: 0, UP | DOWN: 1}
 """Maps the votes seen within a minute to the number of half-minutes that count as up."""
 
 
-class Levels(NamedTuple):
+class MinuteLevels(NamedTuple):
     """The recent health of one monitor, as strings with one character per minute, oldest first.
 
     "0" means that all votes were down, "9" that all were up, "1" to "8" a mix, and "?" no votes.
@@ -52,16 +52,18 @@ class RecentVotes:
     votes: Mapping[str, bytes] = field(default_factory=dict)
     """The current votes, by agent."""
 
-    def after(self, votes: Mapping[str, bytes], monitors: MonitorList, wall: float) -> RecentVotes:
+    def with_votes(
+        self, votes: Mapping[str, bytes], monitors: MonitorList, wall: float
+    ) -> RecentVotes:
         """Return the history with ``votes`` recorded at time ``wall``, or self if unchanged."""
-        before = self._on(monitors).at(wall)
+        before = self._reindexed(monitors).at(wall)
         if votes == before.votes:
             return before
         nothing = (b"",) * MINUTES
         said = {}
         for name, newest in votes.items():
             *earlier, present = before.said.get(name, nothing)
-            said[name] = (*earlier, _either(present, newest))
+            said[name] = (*earlier, _merge_votes(present, newest))
         return replace(before, said=said, votes=votes)
 
     def at(self, wall: float) -> RecentVotes:
@@ -77,7 +79,7 @@ class RecentVotes:
         }
         return replace(self, minute=minute, said=said)
 
-    def _on(self, monitors: MonitorList) -> RecentVotes:
+    def _reindexed(self, monitors: MonitorList) -> RecentVotes:
         """Return the history reindexed for a new monitor list, keeping the votes on shared
         monitors.
         """
@@ -99,7 +101,7 @@ class RecentVotes:
 
     # ------------------------------------------------------------------------------------ looking
 
-    def levels(self, monitor_index: int | None) -> Levels:
+    def levels(self, monitor_index: int | None) -> MinuteLevels:
         """Return the per-minute levels of one monitor; pass None for a monitor not in the list."""
         is_known = monitor_index is not None and bool(self.said)
         said = self._rows[monitor_index :: len(self.monitors)] if is_known else b""
@@ -117,11 +119,11 @@ class RecentVotes:
         return b"".join([row.ljust(size, b"\0") for row in rows])
 
     @cached_property
-    def _levels(self) -> dict[bytes, Levels]:
-        """A cache of `Levels` by vote history, which most monitors have in common."""
+    def _levels(self) -> dict[bytes, MinuteLevels]:
+        """A cache of `MinuteLevels` by vote history, which most monitors have in common."""
         return {}
 
-    def _to_levels(self, said: bytes) -> Levels:
+    def _to_levels(self, said: bytes) -> MinuteLevels:
         span = MINUTES + 1
         agents = {
             name: "".join([_level(said[i : i + 1]) for i in range(start, start + MINUTES)])
@@ -130,10 +132,10 @@ class RecentVotes:
         together = "".join([_level(said[i::span]) for i in range(span)])
         known = together.lstrip(NOBODY_KNEW) or NOBODY_KNEW
         run = self.minute + 2 - len(known), known.rstrip(known[-1]) + known[-1]
-        return Levels(together[:MINUTES], agents, run)
+        return MinuteLevels(together[:MINUTES], agents, run)
 
 
-def _either(some: bytes, others: bytes) -> bytes:
+def _merge_votes(some: bytes, others: bytes) -> bytes:
     """Return the bitwise OR of two vote strings."""
     if not some or not others or some == others:
         return some or others

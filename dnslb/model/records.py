@@ -91,7 +91,7 @@ _HALF = 1 << 31
 _WHOLE = 1 << 32
 
 
-def steps(before: int, after: int) -> int:
+def serial_distance(before: int, after: int) -> int:
     """Return how far zone serial ``after`` is ahead of ``before``; negative if it is behind.
 
     Serials have 32 bits and wrap around (RFC 1982). The order of two serials exactly half the range
@@ -102,7 +102,7 @@ def steps(before: int, after: int) -> int:
 
 
 def is_newer(serial: int, than: int) -> bool:
-    return steps(than, serial) > 0
+    return serial_distance(than, serial) > 0
 
 
 Cause = Literal["health", "operator", "configuration", "drift", "release"]
@@ -133,7 +133,7 @@ class Change:
     def withdrawn(self) -> tuple[str, ...]:
         return _minus(self.before, self.after)
 
-    def has_led_to(self, standing: RRset | None) -> bool:
+    def is_applied_in(self, standing: RRset | None) -> bool:
         """Return whether the RRset now in DNS (``standing``) shows that this change was applied."""
         values = standing.values if standing else ()
         return values == (self.after.values if self.after else ()) and standing != self.before
@@ -200,7 +200,7 @@ FailureKind = Literal["temporary", "refused", "conflict", "unknown", "unmarked",
 
 
 @dataclass(frozen=True, slots=True)
-class Receipt:
+class WriteReceipt:
     """A provider's confirmation that it has accepted a plan."""
 
     rrsets: tuple[RRset, ...] = ()
@@ -212,7 +212,7 @@ class Receipt:
 
 
 @dataclass(frozen=True, slots=True)
-class TakeBack:
+class Rollback:
     """The rollback of a change that the provider accepted but the name servers reject."""
 
     undo: Plan
@@ -246,7 +246,7 @@ class Failure:
 @dataclass(frozen=True, slots=True)
 class WriteOutcome:
     plan: Plan
-    result: Receipt | Failure
+    result: WriteReceipt | Failure
     took_s: float = 0.0
 
 
@@ -256,7 +256,7 @@ class ReadOutcome:
     result: ZoneReading | Failure
 
 
-class Serials(NamedTuple):
+class SerialComparison(NamedTuple):
     """The SOA serial that one name server returns for a zone, and the newest known one."""
 
     answers: int
@@ -296,7 +296,7 @@ CoreDNS polls every 60 s.
 """
 
 
-class Expected(NamedTuple):
+class ExpectedRRset(NamedTuple):
     """An RRset that all name servers are expected to return."""
 
     key: RRsetKey
@@ -318,7 +318,7 @@ class Expected(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Lag:
+class ServerLag:
     """A name server that does not yet return a change that the provider has accepted."""
 
     server: str
@@ -338,7 +338,7 @@ class Lag:
     other_view: bool = False
     """Whether it responds as the primary does to unsigned queries, which suggests a different view.
     """
-    serials: Serials | None = None
+    serials: SerialComparison | None = None
     """The server's serial compared with the newest one; None until they have been compared."""
     is_fault: bool = True
     """Whether the operator must act once the lag is ``overdue``."""
@@ -348,24 +348,24 @@ class Lag:
     """The DNS response code, if the server responds but the response is unusable."""
 
 
-class Seen(NamedTuple):
+class ConfirmedRRset(NamedTuple):
     """An RRset that all queried name servers return, ``took_s`` seconds after it was applied."""
 
-    expected: Expected
+    expected: ExpectedRRset
     took_s: float
 
 
 @dataclass(frozen=True, slots=True)
-class Sighting:
+class VerificationReport:
     """The verifier's report on what the name servers of one zone return."""
 
     zone: str
-    seen: tuple[Seen, ...] = ()
+    seen: tuple[ConfirmedRRset, ...] = ()
     """The RRsets confirmed since the previous report.
 
     All other fields describe the current state.
     """
-    lagging: tuple[Lag, ...] = ()
+    lagging: tuple[ServerLag, ...] = ()
     unverified: str | None = None
     """Why no name server can be queried; None if at least one can."""
     unasked: tuple[str, ...] = ()

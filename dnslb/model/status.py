@@ -17,11 +17,11 @@ from dnslb.model.health import Report, Verdict, VerdictState
 from dnslb.model.instant import Now
 from dnslb.model.lease import Lease
 from dnslb.model.loadbalancer import Endpoint, MonitorList
-from dnslb.model.names import plain_name, ways_to_say
-from dnslb.model.operator_commands import OperatorState, Override, Pause, scopes_over
+from dnslb.model.names import name_spellings, plain_name
+from dnslb.model.operator_commands import OperatorState, Override, Pause, covering_scopes
 from dnslb.model.readiness import Blocker
 from dnslb.model.recent_votes import RecentVotes
-from dnslb.model.records import Cause, Lag, RRsetKey
+from dnslb.model.records import Cause, RRsetKey, ServerLag
 
 Severity = Literal["critical", "warning", "info"]
 SEVERITIES: tuple[Severity, ...] = ("critical", "warning", "info")
@@ -62,7 +62,7 @@ DNS_SERVER = "the DNS server"
 """The subject of the ``server-silent`` alert. Subjects are stored identifiers, not prose."""
 
 
-class Attention(NamedTuple):
+class StatusAlert(NamedTuple):
     """An alert: a description of a condition, and the next step for the operator.
 
     ``status --check`` counts only critical and warning alerts.
@@ -91,7 +91,7 @@ class Attention(NamedTuple):
         sentence: str,
         next_step: str,
         facts: AlertFacts = NO_FACTS,
-    ) -> Attention:
+    ) -> StatusAlert:
         """Create an alert without a start time; the alert list fills that in."""
         return cls(severity, kind, subject, 0.0, sentence, next_step, facts=facts)
 
@@ -100,7 +100,7 @@ def worst(severities: Iterable[Severity]) -> Severity:
     return min(severities, key=SEVERITIES.index)
 
 
-def urgency(row: Attention) -> tuple[object, ...]:
+def alert_sort_key(row: StatusAlert) -> tuple[object, ...]:
     """Return an alert's sort key: most severe first, then oldest; outages lead the info alerts."""
     is_minor = row.severity == "info" and row.kind != OUTAGE
     rank = SEVERITIES.index(row.severity)
@@ -170,7 +170,7 @@ class SiteView(NamedTuple):
     """The override that applies to the site in all load balancers, if any."""
 
 
-class Death(NamedTuple):
+class DownAddress(NamedTuple):
     """An address that is down according to the agents' votes, regardless of overrides."""
 
     address: str
@@ -221,7 +221,7 @@ class LoadBalancerView:
     sites: Mapping[str, SiteCounts] = field(default_factory=dict)
     sources: tuple[str, ...] = ()
     """The load balancer's discovery sources."""
-    deaths: tuple[Death, ...] = ()
+    deaths: tuple[DownAddress, ...] = ()
     """The addresses that are down according to the agents' votes, regardless of overrides."""
     down_since: Mapping[str, float] = field(default_factory=dict)
     """The wall-clock time at which each address that is voted down went down, regardless of
@@ -239,7 +239,7 @@ class LoadBalancerView:
         return drawn
 
 
-def renewed(
+def changed_views(
     views: Mapping[str, LoadBalancerView], before: Mapping[str, LoadBalancerView]
 ) -> list[LoadBalancerView]:
     """Return the views that are new or have changed compared with ``before``, in order."""
@@ -284,12 +284,12 @@ class ZoneView:
     """The message of the latest failure, which occurred at ``failed_wall``."""
     blocked: str | None
     """Why writes are currently blocked (back-off, pause or rejection); None if they are not."""
-    lagging: tuple[Lag, ...] = ()
-    """See `Sighting.lagging`."""
+    lagging: tuple[ServerLag, ...] = ()
+    """See `VerificationReport.lagging`."""
     unasked: tuple[str, ...] = ()
-    """See `Sighting.unasked`."""
+    """See `VerificationReport.unasked`."""
     unverified: str | None = None
-    """See `Sighting.unverified`."""
+    """See `VerificationReport.unverified`."""
     failed_wall: float | None = None
     refused: tuple[str, ...] = ()
     """The names that ``error`` affects; empty if it affects the whole zone."""
@@ -308,7 +308,7 @@ class ZoneView:
     proxied: frozenset[str] = frozenset()
     """See `ZoneReading.proxied`."""
     not_serving: tuple[str, ...] = ()
-    """See `Sighting.not_serving`."""
+    """See `VerificationReport.not_serving`."""
     blockers: Mapping[RRsetKey, Blocker] = field(default_factory=dict)
     """The RRsets that failed the last readiness check."""
 
@@ -376,7 +376,7 @@ class ChangeView:
         return self.cause == "drift" and (self.before, self.ttl_before) == (self.after, self.ttl)
 
     @property
-    def is_elsewhere(self) -> bool:
+    def is_from_other_instance(self) -> bool:
         """Whether another instance wrote the change, so that it is known only from the stored
         state.
         """
@@ -401,7 +401,7 @@ class Status:
     """
     operator: OperatorState
     released: tuple[str, ...]
-    attention: tuple[Attention, ...]
+    attention: tuple[StatusAlert, ...]
     dry_run: bool
     counters: Mapping[str, float]
     """Monotonic totals since the start, by name: writes, failures, withdrawals held, ..."""
@@ -416,19 +416,19 @@ class Status:
         zone = self.zones.get(name if view is None else view.zone or "")
         return "" if zone is None else zone.provider
 
-    def meant(self, said: str, names: Iterable[str]) -> list[str]:
+    def matching_names(self, said: str, names: Iterable[str]) -> list[str]:
         """Return those of ``names`` that the operator's input ``said`` selects.
 
         A name without ``@provider`` selects that name at all providers.
         """
         plain = plain_name(said)
         alike = (name for name in names if plain_name(name) == plain)
-        return [name for name in alike if said in ways_to_say(name, self.provider_of(name))]
+        return [name for name in alike if said in name_spellings(name, self.provider_of(name))]
 
     def pauses_on(self, zone: str | None, lb: str) -> list[Pause]:
         """Return the pauses that cover a load balancer, widest scope first."""
         pauses = self.operator.pauses
-        scopes = scopes_over(self.provider_of(zone or ""), zone, lb) if pauses else ()
+        scopes = covering_scopes(self.provider_of(zone or ""), zone, lb) if pauses else ()
         return [pauses[scope] for scope in dict.fromkeys(scopes) if scope in pauses]
 
     @property

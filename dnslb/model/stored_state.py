@@ -11,12 +11,12 @@ from dataclasses import dataclass, field, replace
 
 from msgspec import UNSET, UnsetType
 
-from dnslb.model.auto_checks import Known, Ways
-from dnslb.model.discovery import Found, Target
+from dnslb.model.auto_checks import AutoChecks, StoredAutoCheck
+from dnslb.model.discovery import DiscoveredTargets, Target
 from dnslb.model.incident import Incident
 from dnslb.model.operator_commands import OperatorChange, OperatorState
 from dnslb.model.records import RRsetKey
-from dnslb.model.zone_holder import Holder, Naming
+from dnslb.model.zone_holder import Naming, ZoneHolder
 
 EARLIER_MAX = 4
 """The maximum number of earlier unconfirmed writes that are remembered per RRset."""
@@ -25,7 +25,7 @@ Member = tuple[str, str]
 
 
 @dataclass(frozen=True, slots=True)
-class Owned:
+class OwnedRRset:
     """The stored state of an RRset that dnslb manages.
 
     An empty tuple of addresses means that the RRset is known not to exist.
@@ -52,14 +52,14 @@ class Owned:
         return self.values if self.intended is None else self.intended
 
     @property
-    def may_show(self) -> tuple[tuple[str, ...], ...]:
+    def possible_values(self) -> tuple[tuple[str, ...], ...]:
         """Every set of addresses that our own writes may have left in DNS."""
         intended = () if self.intended is None else (self.intended,)
         return (self.values, *intended, *self.earlier)
 
 
 @dataclass(frozen=True, slots=True)
-class Window:
+class WithdrawalWindow:
     """The current time window of the withdrawal limit."""
 
     age_s: float
@@ -70,7 +70,7 @@ class Window:
 
 
 @dataclass(frozen=True, slots=True)
-class Held:
+class HeldWithdrawals:
     """The withdrawals from one RRset that are held for approval."""
 
     episode: int
@@ -97,8 +97,8 @@ class Flaps:
 class GuardMemory:
     """The persistent state of the withdrawal limit, flap damping and manual failback."""
 
-    window: Window | None = None
-    held: Mapping[RRsetKey, Held] = field(default_factory=dict)
+    window: WithdrawalWindow | None = None
+    held: Mapping[RRsetKey, HeldWithdrawals] = field(default_factory=dict)
     flaps: Mapping[Member, Flaps] = field(default_factory=dict)
     episodes: int = 0
     lost: Mapping[Member, float] = field(default_factory=dict)
@@ -108,7 +108,7 @@ class GuardMemory:
 
 
 @dataclass(frozen=True, slots=True)
-class Precedent:
+class ConfigDigests:
     """Digests of the configuration that the last DNS writer used."""
 
     digest: str = ""
@@ -121,17 +121,17 @@ class Precedent:
 class Checkpoint:
     """The controller's persistent state."""
 
-    owned: Mapping[RRsetKey, Owned] = field(default_factory=dict)
+    owned: Mapping[RRsetKey, OwnedRRset] = field(default_factory=dict)
     guard: GuardMemory = field(default_factory=GuardMemory)
-    precedent: Precedent = field(default_factory=Precedent)
+    precedent: ConfigDigests = field(default_factory=ConfigDigests)
     places: Mapping[str, str] = field(default_factory=dict)
     """By zone, a digest of the provider, server and owner id for which ``owned`` is valid.
 
     Empty if an older release stored the state; ``owned`` then applies to the current provider.
     """
-    found: Found = field(default_factory=dict)
+    found: DiscoveredTargets = field(default_factory=dict)
     """The discovered endpoints, by discovery source."""
-    ways: Ways = field(default_factory=dict)
+    ways: AutoChecks = field(default_factory=dict)
     """The auto-detected checks, by load balancer name."""
     naming: Naming = field(default_factory=dict)
     """The provider that owns the unqualified names of each zone."""
@@ -141,13 +141,13 @@ class Checkpoint:
 class RecordDecisions:
     """The state change that the lease holder stores before and after each DNS write."""
 
-    owned: Mapping[RRsetKey, Owned | None]
+    owned: Mapping[RRsetKey, OwnedRRset | None]
     """The RRsets that changed; None removes one that is no longer managed."""
     guard: GuardMemory
     """The complete guard state, which replaces the stored one."""
     places: Mapping[str, str] = field(default_factory=dict)
     """The changed entries of `Checkpoint.places`; "" removes one."""
-    naming: Mapping[str, Holder | None] = field(default_factory=dict)
+    naming: Mapping[str, ZoneHolder | None] = field(default_factory=dict)
     """The changed entries of `Checkpoint.naming`; None removes one."""
 
     def apply(self, checkpoint: Checkpoint) -> Checkpoint:
@@ -167,10 +167,10 @@ class RecordDecisions:
 
 
 @dataclass(frozen=True, slots=True)
-class PutInForce:
+class ActivateConfig:
     """A state change that makes the given configuration the active one."""
 
-    precedent: Precedent
+    precedent: ConfigDigests
 
     def apply(self, checkpoint: Checkpoint) -> Checkpoint:
         return replace(checkpoint, precedent=self.precedent)
@@ -184,7 +184,7 @@ class RecordIncidents:
 
 
 @dataclass(frozen=True, slots=True)
-class RecordFound:
+class RecordDiscovered:
     """A state change that sets the endpoints of discovery sources; None removes a source."""
 
     found: Mapping[str, tuple[Target, ...] | None]
@@ -195,10 +195,10 @@ class RecordFound:
 
 
 @dataclass(frozen=True, slots=True)
-class RecordWays:
+class RecordAutoChecks:
     """A state change that sets the auto-detected checks of names; None removes a name's entry."""
 
-    ways: Mapping[str, Known | None]
+    ways: Mapping[str, StoredAutoCheck | None]
 
     def apply(self, checkpoint: Checkpoint) -> Checkpoint:
         merged = {**checkpoint.ways, **self.ways}
@@ -206,7 +206,12 @@ class RecordWays:
 
 
 StateChange = (
-    OperatorChange | RecordDecisions | PutInForce | RecordFound | RecordWays | RecordIncidents
+    OperatorChange
+    | RecordDecisions
+    | ActivateConfig
+    | RecordDiscovered
+    | RecordAutoChecks
+    | RecordIncidents
 )
 
 
@@ -220,7 +225,9 @@ class StoredState:
     """The open incidents for which notifications were sent."""
 
     def apply(self, change: StateChange) -> StoredState:
-        if isinstance(change, RecordDecisions | PutInForce | RecordFound | RecordWays):
+        if isinstance(
+            change, RecordDecisions | ActivateConfig | RecordDiscovered | RecordAutoChecks
+        ):
             return replace(self, checkpoint=change.apply(self.checkpoint))
         if isinstance(change, RecordIncidents):
             return replace(self, incidents=change.incidents)

@@ -16,7 +16,7 @@ PLACE_OF_ALL = ""
 """The key in `Checkpoint.places` that covers all zones without an entry of their own."""
 
 
-class Holder(NamedTuple):
+class ZoneHolder(NamedTuple):
     """The provider that owns the unqualified names of a zone."""
 
     provider: str
@@ -25,11 +25,11 @@ class Holder(NamedTuple):
     """Whether the assignment is permanent, because the zone has had several providers."""
 
 
-Naming = Mapping[str, Holder]
+Naming = Mapping[str, ZoneHolder]
 """The holder of each zone and its subzones; "" is the default. Empty without named providers."""
 
 
-class Keeper(Protocol):
+class ProviderIdentity(Protocol):
     """The attributes of a configured provider that `naming_for` needs."""
 
     @property
@@ -40,11 +40,11 @@ class Keeper(Protocol):
 
 
 def naming_for(
-    keepers: Mapping[str, Sequence[Keeper]], before: Naming, places: Mapping[str, str]
+    keepers: Mapping[str, Sequence[ProviderIdentity]], before: Naming, places: Mapping[str, str]
 ) -> Naming:
     """Return the holder of each zone, given its configured providers and the stored state."""
     written = (zone for zone in places if not provider_in(zone))
-    naming: dict[str, Holder] = {}
+    naming: dict[str, ZoneHolder] = {}
     for zone in sorted({*keepers, *before, *written}, key=lambda zone: (len(zone), zone)):
         place = places.get(zone) or places.get(PLACE_OF_ALL)
         holder = _holder(of_closest_zone(zone, before), of_closest_zone(zone, keepers) or (), place)
@@ -53,12 +53,14 @@ def naming_for(
     return naming
 
 
-def _holder(before: Holder | None, keepers: Sequence[Keeper], place: str | None) -> Holder | None:
+def _holder(
+    before: ZoneHolder | None, keepers: Sequence[ProviderIdentity], place: str | None
+) -> ZoneHolder | None:
     if not keepers or (before is not None and before.is_final):
         return before
     if len(keepers) == 1:
-        return Holder(keepers[0].name)
+        return ZoneHolder(keepers[0].name)
     if before is not None and any(one.name == before.provider for one in keepers):
-        return Holder(before.provider, is_final=True)
+        return ZoneHolder(before.provider, is_final=True)
     # Older releases and unnamed providers store no holder, so match on their write destination.
-    return Holder(next((one.name for one in keepers if one.place == place), ""), is_final=True)
+    return ZoneHolder(next((one.name for one in keepers if one.place == place), ""), is_final=True)

@@ -92,7 +92,7 @@ def wall_jump_s(before: Now, after: Now) -> float:
     return (after.wall - before.wall) - (after.boot - before.boot)
 
 
-class StallWatch(trio.abc.Instrument):
+class StallDetector(trio.abc.Instrument):
     """Detects event loop stalls, caused by a long-running task or by the process being stopped.
 
     ``on_stall`` is called with the duration of each stall longer than ``limit_s``. Durations use
@@ -152,7 +152,7 @@ class StallWatch(trio.abc.Instrument):
             self._nap.deadline = mono_s() + self._period_s
 
 
-class Pace:
+class ChangeThrottle:
     """Rate-limits reports of a change: the first is immediate, and repeated ones back off
     exponentially.
     """

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 
 
-def unreached_sentence(error: OSError) -> str:
+def describe_connect_error(error: OSError) -> str:
     """Return the distinct reasons why a connection failed, without a final period.
 
     trio tries every address of a host and stores the individual errors in the exception's cause.

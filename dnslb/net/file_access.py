@@ -19,7 +19,7 @@ FILE_S_MAX = 5.0
 T = TypeVar("T")
 
 
-class Attempt(Generic[T]):
+class BackgroundCall(Generic[T]):
     """A blocking call that starts immediately in its own daemon thread."""
 
     def __init__(self, work: Callable[[], T]) -> None:
@@ -36,7 +36,7 @@ class Attempt(Generic[T]):
             self._error = error
 
     @property
-    def is_over(self) -> bool:
+    def is_done(self) -> bool:
         return not self._thread.is_alive()
 
     def result(self, wait_s: float) -> T:
@@ -53,9 +53,9 @@ class Attempt(Generic[T]):
         return self._results[0]
 
 
-def in_time(work: Callable[[], T]) -> T:
+def call_with_timeout(work: Callable[[], T]) -> T:
     """Run ``work`` in a thread and return its result. Raises `TimeoutError` after `FILE_S_MAX`."""
-    return Attempt(work).result(FILE_S_MAX)
+    return BackgroundCall(work).result(FILE_S_MAX)
 
 
 def read_file(path: str | Path, bytes_max: int) -> bytes:
@@ -68,14 +68,14 @@ def read_file(path: str | Path, bytes_max: int) -> bytes:
         with open(path, "rb") as file:
             return file.read(bytes_max + 1)
 
-    return in_time(read)
+    return call_with_timeout(read)
 
 
-def why_not_run(program: str) -> str | None:
+def why_not_executable(program: str) -> str | None:
     """Return why ``program`` cannot be executed, or None if it can."""
     try:
-        is_there = in_time(lambda: os.path.isfile(program))
-        may_run = is_there and in_time(lambda: os.access(program, os.X_OK))
+        is_there = call_with_timeout(lambda: os.path.isfile(program))
+        may_run = is_there and call_with_timeout(lambda: os.access(program, os.X_OK))
     except TimeoutError as error:
         return f"{program!r} cannot be run: {error.strerror}"
     if may_run:
@@ -83,7 +83,7 @@ def why_not_run(program: str) -> str | None:
     return f"{program!r} cannot be run: {'permission denied' if is_there else 'no such file'}"
 
 
-def check_makeable(directory: Path) -> None:
+def check_can_create(directory: Path) -> None:
     """Raise the `OSError` that creating ``directory``, or a file in it, would raise.
 
     Creates nothing.
@@ -112,10 +112,10 @@ class SecretFile(NamedTuple):
     """
 
 
-def dated(path: str | Path) -> str:
+def format_path_with_mtime(path: str | Path) -> str:
     """Format ``path`` with its modification time, for use in a message. Uses blocking I/O."""
     try:
-        changed = datetime.fromtimestamp(in_time(lambda: os.stat(path).st_mtime), UTC)
+        changed = datetime.fromtimestamp(call_with_timeout(lambda: os.stat(path).st_mtime), UTC)
     except OSError:
         return str(path)
     return f"{path} (last changed {changed:%Y-%m-%d %H:%M:%S}Z)"
@@ -130,7 +130,7 @@ def sync_directory(directory: Path) -> None:
         os.close(descriptor)
 
 
-def to_text(content: bytes) -> str:
+def decode_text(content: bytes) -> str:
     """Decode UTF-8, or UTF-16 with a byte-order mark (as PowerShell writes it).
 
     Any byte-order mark is removed. Raises `UnicodeDecodeError`.

@@ -13,7 +13,7 @@ _ERROR = 3
 _LEVELS = ((logging.CRITICAL, 2), (logging.ERROR, _ERROR), (logging.WARNING, 4), (logging.INFO, 6))
 
 
-def is_journal(stream: TextIO) -> bool:
+def is_journald_stream(stream: TextIO) -> bool:
     """Return whether the stream is connected to journald (JOURNAL_STREAM in systemd.exec(5))."""
     told = os.environ.get("JOURNAL_STREAM")
     if not told:
@@ -27,10 +27,10 @@ def is_journal(stream: TextIO) -> bool:
 
 def print_error(text: str, stream: TextIO) -> None:
     """Print an error message, with error priority if the stream is connected to journald."""
-    print(_marked(text, _ERROR) if is_journal(stream) else text, file=stream)
+    print(_with_priority(text, _ERROR) if is_journald_stream(stream) else text, file=stream)
 
 
-class JournalFormatter(logging.Formatter):
+class JournaldFormatter(logging.Formatter):
     """Adds journald priorities to the output of ``lines``, a formatter without timestamps."""
 
     def __init__(self, lines: logging.Formatter) -> None:
@@ -39,8 +39,8 @@ class JournalFormatter(logging.Formatter):
 
     def format(self, record: logging.LogRecord) -> str:
         found = (priority for level, priority in _LEVELS if record.levelno >= level)
-        return _marked(self._lines.format(record), next(found, 7))
+        return _with_priority(self._lines.format(record), next(found, 7))
 
 
-def _marked(text: str, priority: int) -> str:
+def _with_priority(text: str, priority: int) -> str:
     return "\n".join(f"<{priority}>{line}" for line in text.splitlines())

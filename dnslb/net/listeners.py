@@ -174,7 +174,7 @@ async def open_unix(
         directory_fd = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
             await _lock(directory_fd, path)
-            _clear_dead(path)
+            _remove_stale_socket(path)
             return _bind_unix(path, gid, backlog)
         finally:
             os.close(directory_fd)
@@ -216,10 +216,10 @@ def _make_directory(directory: Path, gid: int | None) -> None:
     if found.st_mode & stat.S_IWOTH and not found.st_mode & stat.S_ISVTX:
         raise ListenError(f"{directory} is world-writable; run chmod o-w on it")
     if gid is not None and found.st_uid == os.geteuid():
-        _let_in(directory, found, gid)
+        _grant_group_access(directory, found, gid)
 
 
-def _let_in(directory: Path, found: os.stat_result, gid: int) -> None:
+def _grant_group_access(directory: Path, found: os.stat_result, gid: int) -> None:
     """Give the group access to an existing socket directory that it cannot enter.
 
     A directory that contains anything but sockets, such as a home directory, is left unchanged.
@@ -242,7 +242,7 @@ async def _lock(directory_fd: int, path: Path) -> None:
     )
 
 
-def _clear_dead(path: Path) -> None:
+def _remove_stale_socket(path: Path) -> None:
     """Remove a stale socket file. Raises `ListenError` if the path is in use or is not a socket."""
     try:
         mode = path.lstat().st_mode
@@ -302,14 +302,14 @@ class ConnectionSlots:
     def __init__(self, most: int, most_each: int) -> None:
         self._most = most
         self._most_each = most_each
-        # Occupied slots by `Peer.account`, in order of arrival.
+        # Occupied slots by `PeerIdentity.limit_key`, in order of arrival.
         self._held: dict[Hashable, dict[trio.CancelScope, None]] = {}
 
     def __len__(self) -> int:
         return sum(map(len, self._held.values()))
 
     @contextmanager
-    def held(self, account: Hashable) -> Iterator[trio.CancelScope]:
+    def occupy(self, account: Hashable) -> Iterator[trio.CancelScope]:
         """Occupy a slot. The yielded scope is cancelled if another connection needs the slot."""
         self._make_room(account)
         scope = trio.CancelScope()
@@ -359,7 +359,7 @@ class UnixCredentials:
 
 
 @dataclass(frozen=True, slots=True)
-class Peer:
+class PeerIdentity:
     """The identity of a connection's peer, from the kernel or a certificate, never a request."""
 
     address: tuple[str, int] | None = None
@@ -370,7 +370,7 @@ class Peer:
     """The names in the client certificate, after a mutual TLS handshake."""
 
     @property
-    def account(self) -> Hashable:
+    def limit_key(self) -> Hashable:
         """The key for per-peer limits: the local user id or the IP address.
 
         IPv6 addresses are grouped by /64, the smallest prefix that a host is assigned (RFC 7421).
@@ -381,10 +381,10 @@ class Peer:
 
     @property
     def owner(self) -> Hashable:
-        """The peer's certificate names, regardless of its address, or `account` if it has no
+        """The peer's certificate names, regardless of its address, or `limit_key` if it has no
         certificate.
         """
-        return self.certificate or self.account
+        return self.certificate or self.limit_key
 
     def __str__(self) -> str:
         where = join_address(*self.address) if self.address else "an unnamed peer"
@@ -403,7 +403,7 @@ def _network(host: str) -> str:
     return f"{IPv6Address(int(address) >> 64 << 64)}/64"
 
 
-def read_peer(stream: trio.abc.Stream) -> Peer:
+def read_peer(stream: trio.abc.Stream) -> PeerIdentity:
     """Return the identity of a stream's peer, which is empty if the stream is not a socket.
 
     The certificate is available only after the handshake. Raises OSError if the peer has
@@ -415,13 +415,15 @@ def read_peer(stream: trio.abc.Stream) -> Peer:
             certificate = CertificateNames.from_peercert(stream.getpeercert())
         stream = stream.transport_stream
     if not isinstance(stream, trio.SocketStream):
-        return Peer(certificate=certificate)
+        return PeerIdentity(certificate=certificate)
     sock = stream.socket
     if sock.family == socket.AF_UNIX:
         raw = sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _UCRED.size)
-        return Peer(credentials=UnixCredentials(*_UCRED.unpack(raw)), certificate=certificate)
+        return PeerIdentity(
+            credentials=UnixCredentials(*_UCRED.unpack(raw)), certificate=certificate
+        )
     host, port = sock.getpeername()[:2]
-    return Peer(address=(host, port), certificate=certificate)
+    return PeerIdentity(address=(host, port), certificate=certificate)
 
 
 def _handshake_done(stream: trio.SSLStream[trio.abc.Stream]) -> bool:

@@ -6,7 +6,7 @@ import ipaddress
 import socket
 
 
-def is_own(address: str) -> bool:
+def is_local_address(address: str) -> bool:
     """Return whether ``address`` is local, using a route lookup that sends no packets.
 
     Trying to bind to it would prove nothing if `ip_nonlocal_bind` is set.

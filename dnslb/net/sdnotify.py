@@ -16,13 +16,13 @@ from dnslb.net.clock import monotonic_usec
 
 STATUS_CHARACTERS_MAX = 400
 """Maximum length of a status. systemd drops messages larger than one page (NOTIFY_BUFFER_MAX)."""
-LOOK_S = 1.0
-"""How often `Notifier.run` checks whether the status has changed."""
+STATUS_POLL_S = 1.0
+"""How often `SystemdNotifier.run` checks whether the status has changed."""
 AGAIN_S = 0.05
 TRIES_MAX = 20
 
 
-class Notifier:
+class SystemdNotifier:
     """A client for systemd's notification socket. It does nothing if ``address`` is None."""
 
     def __init__(self, address: str | None, watchdog_s: float | None = None) -> None:
@@ -32,7 +32,7 @@ class Notifier:
         """The watchdog timeout in seconds, or None if the watchdog is disabled."""
 
     @classmethod
-    def from_environment(cls, environ: Mapping[str, str] = os.environ) -> Notifier:
+    def from_environment(cls, environ: Mapping[str, str] = os.environ) -> SystemdNotifier:
         """Create a notifier from NOTIFY_SOCKET, WATCHDOG_USEC and WATCHDOG_PID
         (sd_watchdog_enabled(3)).
         """
@@ -45,40 +45,40 @@ class Notifier:
 
     def ready(self, status: str = "") -> bool:
         """Report that startup or a reload is complete."""
-        return self._tell("READY=1", status)
+        return self._send("READY=1", status)
 
     def reloading(self) -> bool:
         """Report that a reload has started, as Type=notify-reload requires. `ready` must follow."""
-        return self._tell(f"RELOADING=1\nMONOTONIC_USEC={monotonic_usec()}")
+        return self._send(f"RELOADING=1\nMONOTONIC_USEC={monotonic_usec()}")
 
     def stopping(self, status: str = "") -> bool:
         """Report that shutdown has started."""
-        return self._tell("STOPPING=1", status)
+        return self._send("STOPPING=1", status)
 
     def watchdog(self) -> bool:
         """Ping the watchdog. Call this at least twice per `watchdog_s`."""
-        return self._tell("WATCHDOG=1")
+        return self._send("WATCHDOG=1")
 
     def status(self, sentence: str) -> bool:
         """Set the status line that ``systemctl status`` shows."""
-        return self._tell("", sentence)
+        return self._send("", sentence)
 
-    async def insist_ready(self, status: str = "") -> bool:
+    async def ready_with_retry(self, status: str = "") -> bool:
         """Send `ready`, retrying briefly if systemd is busy.
 
         If the message were lost, systemd would kill the process at its start timeout.
         """
-        return await self._insist(lambda: self.ready(status))
+        return await self._retry(lambda: self.ready(status))
 
-    async def insist_reloading(self) -> bool:
+    async def reloading_with_retry(self) -> bool:
         """Send `reloading`, retrying briefly if systemd is busy.
 
         Without it, a Type=notify-reload unit does not accept `ready` as the end of the reload, and
         ``systemctl reload`` waits until it times out.
         """
-        return await self._insist(self.reloading)
+        return await self._retry(self.reloading)
 
-    async def _insist(self, tell: Callable[[], bool]) -> bool:
+    async def _retry(self, tell: Callable[[], bool]) -> bool:
         for _ in range(TRIES_MAX):
             if self._address is None or tell():
                 return self._address is not None
@@ -93,8 +93,8 @@ class Notifier:
         if self._address is None:
             return
         # Ping three times per watchdog period, so that losing one message is harmless.
-        feed_s = LOOK_S if self.watchdog_s is None else self.watchdog_s / 3
-        look_s, fed_s, told = min(LOOK_S, feed_s), feed_s, ""
+        feed_s = STATUS_POLL_S if self.watchdog_s is None else self.watchdog_s / 3
+        look_s, fed_s, told = min(STATUS_POLL_S, feed_s), feed_s, ""
         while True:
             fed_s += look_s
             if self.watchdog_s is not None and fed_s >= feed_s and self.watchdog():
@@ -104,7 +104,7 @@ class Notifier:
                 told = sentence
             await trio.sleep(look_s)
 
-    def _tell(self, state: str, status: str = "") -> bool:
+    def _send(self, state: str, status: str = "") -> bool:
         """Send one notification, and return whether systemd's socket accepted it."""
         if self._address is None:
             return False

@@ -15,10 +15,10 @@ from typing import Protocol
 import trio
 
 from dnslb.net.clock import mono_s
-from dnslb.net.http.server_connection import OnRefused, Refusal
+from dnslb.net.http.server_connection import OnRefused, RejectionReason
 from dnslb.net.http2_preface import PREFACE, peek_is_preface, read_first_bytes
-from dnslb.net.listeners import ConnectionSlots, Peer, read_peer
-from dnslb.net.tls import accept_tls, handshake_sentence
+from dnslb.net.listeners import ConnectionSlots, PeerIdentity, read_peer
+from dnslb.net.tls import accept_tls, describe_handshake_error
 
 HTTP_FIRST = bytes(range(ord("A"), ord("Z") + 1))
 TLS_FIRST = b"\x16"  # a handshake record (RFC 8446 5.1)
@@ -49,7 +49,7 @@ class Serve(Protocol):
     """
 
     def __call__(
-        self, stream: trio.abc.Stream, *, received: bytes, peer: Peer
+        self, stream: trio.abc.Stream, *, received: bytes, peer: PeerIdentity
     ) -> Awaitable[None]: ...
 
 
@@ -111,35 +111,41 @@ class SharedPort:
         self._closing.set()
         self._places.clear()
 
-    async def serve_stream(self, stream: trio.abc.Stream, *, peer: Peer | None = None) -> None:
+    async def serve_stream(
+        self, stream: trio.abc.Stream, *, peer: PeerIdentity | None = None
+    ) -> None:
         """Detect the protocol of one connection and serve it until it ends.
 
         ``peer`` overrides the identity read from the stream before TLS.
         """
         try:
-            decided = await self._decide_in_time(stream, peer)
+            decided = await self._detect_protocol_in_slot(stream, peer)
             if decided is not None:
                 serve, secured, received, peer = decided
                 await serve(secured, received=received, peer=peer)
         finally:
             await trio.aclose_forcefully(stream)
 
-    async def _decide_in_time(self, stream: trio.abc.Stream, known: Peer | None) -> _Decided | None:
+    async def _detect_protocol_in_slot(
+        self, stream: trio.abc.Stream, known: PeerIdentity | None
+    ) -> _Decided | None:
         try:
             peer = known or read_peer(stream)
         except OSError:
             return None  # the client has already disconnected
         decided = None
-        with self._places.held(peer.account) as scope:
+        with self._places.occupy(peer.limit_key) as scope:
             if not self._closing.is_set():
-                decided = await self._decide(stream, peer)
+                decided = await self._detect_protocol(stream, peer)
         if scope.cancelled_caught and not self._closing.is_set():
-            self._on_refused(Refusal.EVICTED, peer, "silent connection closed to make room")
+            self._on_refused(RejectionReason.EVICTED, peer, "silent connection closed to make room")
         return decided
 
     # --------------------------------------------------------------------------- the first byte
 
-    async def _decide(self, stream: trio.abc.Stream, peer: Peer) -> _Decided | None:
+    async def _detect_protocol(
+        self, stream: trio.abc.Stream, peer: PeerIdentity
+    ) -> _Decided | None:
         try:
             if self._tls is not None:
                 secured = await self._shake_hands(stream, self._tls(), peer)
@@ -151,12 +157,12 @@ class SharedPort:
         except _GONE:
             return None
         if in_time.cancelled_caught:
-            self._on_refused(Refusal.HEADER_TIMEOUT, peer, "it connected but sent no data")
+            self._on_refused(RejectionReason.HEADER_TIMEOUT, peer, "it connected but sent no data")
             return None
         if not received:
             return None  # closed without sending data, as TCP probes do
         if received == PREFACE:
-            self._on_refused(Refusal.HTTP2, peer, _NO_HTTP2)
+            self._on_refused(RejectionReason.HTTP2, peer, _NO_HTTP2)
             return None
         first = received[:1]
         if first in HTTP_FIRST:
@@ -164,23 +170,25 @@ class SharedPort:
         if first in self._others_first:
             return self._others, stream, received, peer
         what = "TLS on a plaintext port" if first == TLS_FIRST else "an unknown protocol"
-        self._on_refused(Refusal.UNSUPPORTED, peer, f"it uses {what}")
+        self._on_refused(RejectionReason.UNSUPPORTED, peer, f"it uses {what}")
         return None
 
     async def _shake_hands(
-        self, stream: trio.abc.Stream, context: ssl.SSLContext, peer: Peer
+        self, stream: trio.abc.Stream, context: ssl.SSLContext, peer: PeerIdentity
     ) -> trio.SSLStream[trio.abc.Stream] | None:
         with trio.move_on_after(self._limits.handshake_s):
             await self._wait_turn()
             try:
                 if await peek_is_preface(stream):
-                    self._on_refused(Refusal.HTTP2, peer, _NO_HTTP2)
+                    self._on_refused(RejectionReason.HTTP2, peer, _NO_HTTP2)
                     return None
                 return await accept_tls(stream, context)
             except _GONE as error:
-                self._on_refused(Refusal.HANDSHAKE_FAILED, peer, handshake_sentence(error))
+                self._on_refused(
+                    RejectionReason.HANDSHAKE_FAILED, peer, describe_handshake_error(error)
+                )
                 return None
-        self._on_refused(Refusal.HANDSHAKE_TIMEOUT, peer, "the TLS handshake took too long")
+        self._on_refused(RejectionReason.HANDSHAKE_TIMEOUT, peer, "the TLS handshake took too long")
         return None
 
     async def _wait_turn(self) -> None:
@@ -211,4 +219,4 @@ class _Waiter:
         self.is_newest = trio.Event()
 
 
-_Decided = tuple[Serve, trio.abc.Stream, bytes, Peer]
+_Decided = tuple[Serve, trio.abc.Stream, bytes, PeerIdentity]

@@ -18,7 +18,7 @@ KILLED_S_MAX = 5.0
 _HARMLESS = ("PATH", "HOME", "LANG", "LC_ALL", "TZ")
 
 
-class CommandEnd(NamedTuple):
+class SubprocessResult(NamedTuple):
     """The result of an external command."""
 
     code: int | None
@@ -39,7 +39,7 @@ async def run_command(
     grace_s: float = 0.0,
     environment: Mapping[str, str] | None = None,
     stdin: bytes = b"",
-) -> CommandEnd:
+) -> SubprocessResult:
     """Run a command and return its result. On timeout, kill its whole process group.
 
     ``grace_s`` is how long it may continue after a cancellation. If ``environment`` is None, it
@@ -63,7 +63,7 @@ async def run_command(
         if starting.cancelled_caught:
             raise TimeoutError("it did not start in time")
         code = await _wait_ended(process, timeout_s, grace_s)
-        return CommandEnd(code, _last_words(output))
+        return SubprocessResult(code, _output_tail(output))
 
 
 async def _wait_ended(process: trio.Process, timeout_s: float, grace_s: float) -> int | None:
@@ -82,7 +82,7 @@ async def _wait_ended(process: trio.Process, timeout_s: float, grace_s: float) -
     return None
 
 
-def _last_words(output: IO[bytes]) -> str:
+def _output_tail(output: IO[bytes]) -> str:
     size = output.seek(0, os.SEEK_END)
     output.seek(max(0, size - OUTPUT_SHOWN_MAX))
     text = output.read(OUTPUT_SHOWN_MAX).decode(errors="replace")

@@ -20,7 +20,7 @@ import trio
 
 from dnslb.errors import ConfigError
 from dnslb.net.clock import boot_s
-from dnslb.net.file_access import FILE_S_MAX, Attempt, in_time
+from dnslb.net.file_access import FILE_S_MAX, BackgroundCall, call_with_timeout
 from dnslb.net.pem import find_damage
 
 log = logging.getLogger(__name__)
@@ -29,7 +29,7 @@ ROLE_PREFIX = "urn:dnslb:role:"
 INSTANCE_PREFIX = "urn:dnslb:instance:"
 MEMBER = "member"
 AGENT = "agent"
-LOOK_S_MAX = 0.05
+RELOAD_WAIT_S_MAX = 0.05
 """How long the event loop waits for the certificate files.
 
 Reading usually takes a millisecond; a longer time on a busy host is not an error.
@@ -175,7 +175,7 @@ def _load_system_certs(context: ssl.SSLContext) -> None:
     """Load the CAs that curl would trust. OpenSSL itself reads SSL_CERT_FILE and SSL_CERT_DIR."""
     context.load_default_certs(ssl.Purpose.SERVER_AUTH)
     bundles = [bundle] if (bundle := os.environ.get("CURL_CA_BUNDLE")) else []
-    if not (knows_anybody(context) or {"SSL_CERT_FILE", "SSL_CERT_DIR"} & os.environ.keys()):
+    if not (trusts_any_ca(context) or {"SSL_CERT_FILE", "SSL_CERT_DIR"} & os.environ.keys()):
         # A Python built on another system, such as uv's, may have the wrong default paths.
         bundles += _SYSTEM_BUNDLES
     for bundle in bundles:
@@ -184,7 +184,7 @@ def _load_system_certs(context: ssl.SSLContext) -> None:
             context.load_verify_locations(bundle)
 
 
-def knows_anybody(context: ssl.SSLContext) -> bool:
+def trusts_any_ca(context: ssl.SSLContext) -> bool:
     """Return whether a context that uses the system trust store trusts any CA at all."""
     if context.cert_store_stats()["x509_ca"]:
         return True
@@ -309,12 +309,12 @@ class ReloadingContext:
         self._build = build
         self._on_problem = on_problem
         self._seen: object = None
-        self._look: Attempt[_Found] | None = None
+        self._look: BackgroundCall[_Found] | None = None
         self._look_began = 0.0
         self._unanswered: TlsError | None = None
         self._unusable: TlsError | None = None
         try:
-            self._seen, found = in_time(self._look_now)
+            self._seen, found = call_with_timeout(self._rebuild_if_changed)
         except TimeoutError as error:
             raise self._hanging(error) from error
         if isinstance(found, TlsError):
@@ -328,19 +328,24 @@ class ReloadingContext:
         return self._unanswered or self._unusable
 
     @property
-    def is_looking(self) -> bool:
+    def is_reloading(self) -> bool:
         """Whether a reload is in progress, so that `context` may soon return a new context."""
         return self._look is not None
 
     def context(self) -> ssl.SSLContext:
         """Return the context built from the latest valid files.
 
-        If reading the files hangs, this waits once for `LOOK_S_MAX` and then returns the previous
-        context until the read finishes. A hang longer than `FILE_S_MAX` is reported as a problem.
+        If reading the files hangs, this waits once for `RELOAD_WAIT_S_MAX` and then returns the
+        previous context until the read finishes. A hang longer than `FILE_S_MAX` is reported as a
+        problem.
         """
         wait_s = 0.0
         if self._look is None:
-            self._look, self._look_began, wait_s = Attempt(self._look_now), boot_s(), LOOK_S_MAX
+            self._look, self._look_began, wait_s = (
+                BackgroundCall(self._rebuild_if_changed),
+                boot_s(),
+                RELOAD_WAIT_S_MAX,
+            )
         try:
             seen, found = self._look.result(wait_s)
         except TimeoutError as error:
@@ -362,7 +367,7 @@ class ReloadingContext:
     def _hanging(self, error: TimeoutError) -> TlsError:
         return TlsError(f"{self._files.cert or self._files.ca} cannot be read: {error.strerror}")
 
-    def _look_now(self) -> _Found:
+    def _rebuild_if_changed(self) -> _Found:
         """Rebuild the context if the files changed. If they did not, this costs four stat calls."""
         signature = self._signature()
         if signature == self._seen:
@@ -455,16 +460,17 @@ def is_hang_up(error: ssl.SSLError) -> bool:
     return isinstance(error, ssl.SSLEOFError) or reason == "UNEXPECTED_EOF_WHILE_READING"
 
 
-def verify_sentence(error: ssl.SSLCertVerificationError) -> str:
+def describe_verify_error(error: ssl.SSLCertVerificationError) -> str:
     """Return why the peer's certificate was rejected."""
     return _VERIFY_SENTENCES.get(error.verify_code, error.verify_message)
 
 
-def handshake_sentence(error: BaseException) -> str:
+def describe_handshake_error(error: BaseException) -> str:
     """Describe an error during or right after a TLS handshake, for the operator.
 
     In TLS 1.3, the client's handshake completes before the server verifies the client certificate.
-    A client that is disconnected before any response should therefore use `hung_up_sentence`.
+    A client that is disconnected before any response should therefore use
+    `describe_early_disconnect`.
     """
     cause: BaseException | None = error
     while cause is not None and not isinstance(cause, ssl.SSLError):
@@ -472,7 +478,7 @@ def handshake_sentence(error: BaseException) -> str:
     if cause is None:
         return "the peer closed the connection during the TLS handshake"
     if isinstance(cause, ssl.SSLCertVerificationError):
-        return f"the peer's certificate was rejected: {verify_sentence(cause)}"
+        return f"the peer's certificate was rejected: {describe_verify_error(cause)}"
     if is_hang_up(cause):
         return "the peer closed the connection during the TLS handshake"
     reason = getattr(cause, "reason", None) or ""  # set only by OpenSSL itself
@@ -481,7 +487,7 @@ def handshake_sentence(error: BaseException) -> str:
     )
 
 
-def hung_up_sentence() -> str:
+def describe_early_disconnect() -> str:
     """Return the message for a TLS client disconnected before any response (RFC 8446 4.4.2.4)."""
     return "the server disconnected without responding; it may have rejected our certificate"
 
@@ -511,7 +517,7 @@ async def accept_tls(transport: T, context: ssl.SSLContext) -> trio.SSLStream[T]
 
     On failure, the TLS alert is sent to the client (RFC 8446 6.2). trio would drop it, and a client
     with an expired certificate would see only a closed connection. Raises trio.BrokenResourceError,
-    which `handshake_sentence` can describe. The caller must close ``transport``.
+    which `describe_handshake_error` can describe. The caller must close ``transport``.
     """
     witness = _AlertCapture(context)
     stream = trio.SSLStream(transport, cast(ssl.SSLContext, witness), server_side=True)
@@ -556,7 +562,7 @@ class OwnCertificate:
     ends_wall: float
 
 
-def read_own(files: TlsFiles, host: str) -> OwnCertificate:
+def read_own_certificate(files: TlsFiles, host: str) -> OwnCertificate:
     """Read this instance's certificate as peers that connect to ``host`` will see it.
 
     The standard library exposes a certificate's names only to a peer that has verified it, so this
@@ -583,7 +589,7 @@ def read_own(files: TlsFiles, host: str) -> OwnCertificate:
             f"{files.cert} would be rejected by peers connecting to {host}: {why}"
         ) from error
     except ssl.SSLError as error:
-        raise TlsError(f"{files.cert} is unusable: {handshake_sentence(error)}") from error
+        raise TlsError(f"{files.cert} is unusable: {describe_handshake_error(error)}") from error
     found = client.getpeercert() or {}
     return OwnCertificate(
         CertificateNames.from_peercert(found),

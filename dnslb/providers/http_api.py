@@ -20,16 +20,16 @@ from dnslb.errors import (
     ProviderRefusal,
     ProviderTemporary,
 )
-from dnslb.net.http.client import HttpAnswer, HttpClient, HttpFailure, TooSlow
+from dnslb.net.http.client import ClientResponse, HttpClient, HttpFailure, ResponseTimeout
 from dnslb.net.http.proxy import proxy_for
 from dnslb.net.tls import TlsFiles, client_context
-from dnslb.providers.http_dump import Dump, Redactor, plain
+from dnslb.providers.http_dump import Dump, HttpDumpFormatter, escape_unprintable
 from dnslb.providers.redaction import Scrubber
 
 T = TypeVar("T")
 
 
-def checked_url(setting: str, text: str, example: str) -> str:
+def validate_api_url(setting: str, text: str, example: str) -> str:
     """Validate the API URL ``text`` and return it without a trailing slash.
 
     Raises `ConfigError` if the URL is malformed, contains credentials, or uses plain HTTP for a
@@ -60,21 +60,21 @@ def _is_loopback(host: str) -> bool:
         return host == "localhost"
 
 
-async def ask(
+async def send_request(
     client: HttpClient,
     request: httpx.Request,
-    redactor: Redactor,
+    redactor: HttpDumpFormatter,
     dump: Dump | None,
     *,
     s_max: float,
     bytes_max: int,
     may_connect: bool = True,
     on_sent: Callable[[], None] = lambda: None,
-) -> HttpAnswer:
+) -> ClientResponse:
     """Send ``request``, and pass the redacted request and response to ``dump``."""
     if dump is not None:
         dump(redactor.request(request.method, str(request.url), request.headers, request.content))
-    answer = await client.ask(
+    answer = await client.send(
         request, s_max=s_max, bytes_max=bytes_max, may_connect=may_connect, on_sent=on_sent
     )
     if dump is not None:
@@ -97,7 +97,7 @@ class ErrorStatus(Exception):
         self.status = status
 
 
-def status_of(error: ProviderError) -> int | None:
+def http_status_of(error: ProviderError) -> int | None:
     """Return the HTTP status for which `JsonApi` raised ``error``, or None for other errors."""
     return error.__cause__.status if isinstance(error.__cause__, ErrorStatus) else None
 
@@ -108,7 +108,7 @@ class JsonApi:
     The API must leave everything unchanged when it returns a 4xx status.
 
     - ``who``: the service's name, for error messages.
-    - ``url``: the base URL, as returned by `checked_url`.
+    - ``url``: the base URL, as returned by `validate_api_url`.
     - ``credentials``: returns the authentication headers; called for each request.
     - ``renew``: reloads the credentials after a 401 and returns whether they changed. It may block.
     - ``advice``: troubleshooting advice to add to the error message, by HTTP status.
@@ -161,25 +161,27 @@ class JsonApi:
 
     async def _call(
         self, method: str, path: str, what: str, body: bytes | None = None
-    ) -> HttpAnswer:
+    ) -> ClientResponse:
         """Send a request, retrying once with reloaded credentials after a 401; raise unless 2xx."""
-        answer = await self._ask(method, path, what, body)
+        answer = await self._send(method, path, what, body)
         if answer.status == 401 and await trio.to_thread.run_sync(self._renew):
-            answer = await self._ask(method, path, what, body)
+            answer = await self._send(method, path, what, body)
         if not 200 <= answer.status < 300:
-            raise self._error(answer, what, writes=body is not None) from ErrorStatus(answer.status)
+            raise self._status_error(answer, what, writes=body is not None) from ErrorStatus(
+                answer.status
+            )
         return answer
 
-    async def _ask(self, method: str, path: str, what: str, body: bytes | None) -> HttpAnswer:
+    async def _send(self, method: str, path: str, what: str, body: bytes | None) -> ClientResponse:
         headers = {"Accept": "application/json", **self._credentials()}
         if body is not None:
             headers["Content-Type"] = "application/json"
         try:
-            client = await self._opened()
-            return await ask(
+            client = await self._get_client()
+            return await send_request(
                 client,
-                client.request(method, f"{self._url}{path}", headers=headers, content=body),
-                Redactor(self._credentials().values()),
+                client.build_request(method, f"{self._url}{path}", headers=headers, content=body),
+                HttpDumpFormatter(self._credentials().values()),
                 self._dump,
                 s_max=READ_S_MAX if body is None else WRITE_S_MAX,
                 bytes_max=BODY_BYTES_MAX,
@@ -191,14 +193,16 @@ class JsonApi:
                     "outcome is unknown; the zone will be read again."
                 ) from error
             why = str(error)
-            hung_up = error.sent and error.partial is None and not isinstance(error, TooSlow)
+            hung_up = (
+                error.sent and error.partial is None and not isinstance(error, ResponseTimeout)
+            )
             if hung_up and self._hang_up_advice:
                 why += f". {self._hang_up_advice}"
             raise ProviderTemporary(
                 f"Request to {self._who} failed while {what}: {why}."
             ) from error
 
-    async def _opened(self) -> HttpClient:
+    async def _get_client(self) -> HttpClient:
         """Return the HTTP client, creating it on first use."""
         if self._client is None:
             is_tls = self._url.startswith("https:")
@@ -212,12 +216,12 @@ class JsonApi:
             )
         return self._client
 
-    def _error(self, answer: HttpAnswer, what: str, *, writes: bool) -> ProviderError:
+    def _status_error(self, answer: ClientResponse, what: str, *, writes: bool) -> ProviderError:
         said = f"{self._who} returned HTTP {answer.status} while {what}"
         # Redact before truncating: a secret that is cut in half would no longer be recognized.
         scrub = Scrubber(self._credentials().values())
         words = scrub(answer.body[: 4 * ERROR_LENGTH_MAX].decode(errors="replace"))
-        if shown := " ".join(plain(words).split())[:ERROR_LENGTH_MAX]:
+        if shown := " ".join(escape_unprintable(words).split())[:ERROR_LENGTH_MAX]:
             said += f" ({shown})"
         if (advice := self._advice.get(answer.status)) is not None:
             said += f": {advice}"

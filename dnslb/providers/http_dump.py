@@ -28,7 +28,7 @@ _SHOWN = frozenset(
 )
 
 
-class Redactor:
+class HttpDumpFormatter:
     """Renders HTTP requests and responses as text that is safe to log.
 
     Headers that are not on the allowlist are shown as ``***``. The plain-text ``secrets`` are then
@@ -41,16 +41,16 @@ class Redactor:
         self._private = private
 
     def request(self, method: str, url: str, headers: Mapping[str, str], body: bytes) -> str:
-        return self._show(f"> {method} {url}", headers, body)
+        return self._format(f"> {method} {url}", headers, body)
 
     def response(self, status: int, headers: Mapping[str, str], body: bytes) -> str:
-        return self._show(f"< {status}", headers, body)
+        return self._format(f"< {status}", headers, body)
 
-    def clean(self, text: str) -> str:
+    def redact(self, text: str) -> str:
         """Return ``text`` with all secrets redacted."""
         return self._scrub(text)
 
-    def _show(self, first: str, headers: Mapping[str, str], body: bytes) -> str:
+    def _format(self, first: str, headers: Mapping[str, str], body: bytes) -> str:
         mark = first[0]
         lines = [first]
         lines += [
@@ -59,17 +59,17 @@ class Redactor:
         ]
         if body:
             lines.append(f"{mark} {HIDDEN}" if self._private else f"{mark} {self._body(body)}")
-        return "\n".join(plain(self.clean(line)) for line in lines)
+        return "\n".join(escape_unprintable(self.redact(line)) for line in lines)
 
     def _body(self, body: bytes) -> str:
         # Redact before truncating: a secret that is cut in half would no longer be recognized.
-        text = self.clean(body.decode(errors="replace"))
+        text = self.redact(body.decode(errors="replace"))
         if len(text) <= BODY_LENGTH_MAX:
             return text
         return f"{text[:BODY_LENGTH_MAX]}... ({len(body)} bytes in total)"
 
 
-def plain(text: str) -> str:
+def escape_unprintable(text: str) -> str:
     """Return ``text`` with unprintable characters replaced by hexadecimal escapes."""
     if text.isprintable():
         return text

@@ -38,7 +38,7 @@ _RESET = (
 )
 
 
-def to_text(token: FencingToken, zone: str = "", names: Iterable[str] = ()) -> str:
+def format_marker(token: FencingToken, zone: str = "", names: Iterable[str] = ()) -> str:
     """Serialize ``token`` as the text of an ownership marker.
 
     The result is printable ASCII without quotes or backslashes, so no zone file, API or log has to
@@ -68,10 +68,10 @@ def to_text(token: FencingToken, zone: str = "", names: Iterable[str] = ()) -> s
     return text
 
 
-def from_text(text: str) -> FencingToken:
+def parse_marker(text: str) -> FencingToken:
     """Parse the text of an ownership marker into its fencing token.
 
-    Raises `InvalidValue` for any text that `to_text` would not produce.
+    Raises `InvalidValue` for any text that `format_marker` would not produce.
     """
     found = _TOKEN.fullmatch(text)
     if found is not None:
@@ -79,7 +79,7 @@ def from_text(text: str) -> FencingToken:
         nonce, begin, listed = nonce.partition(_NAMES)
         token = FencingToken(unquote(owner), int(epoch), int(term), unquote(nonce))
         # Accept only the canonical spelling, so that comparing texts and comparing tokens agree.
-        if nonce and to_text(token) + begin + listed == text:
+        if nonce and format_marker(token) + begin + listed == text:
             return token
     shown = text if len(text) <= 80 else f"{text[:77]}..."
     raise InvalidValue(
@@ -97,7 +97,7 @@ def listed_names(zone: str, texts: Iterable[str]) -> tuple[str, ...]:
     return tuple(found)
 
 
-def newest(zone: str, texts: Iterable[str]) -> FencingToken | None:
+def newest_token(zone: str, texts: Iterable[str]) -> FencingToken | None:
     """Return the newest fencing token among the marker ``texts``, or None if there are none.
 
     Raises `ProviderRefusal` if a text cannot be parsed, or if the markers conflict so that the
@@ -108,7 +108,7 @@ def newest(zone: str, texts: Iterable[str]) -> FencingToken | None:
     # Sort for a stable error message: 'fence reset' compares it, and servers shuffle records.
     for text in sorted(texts):
         try:
-            tokens.add(from_text(text))
+            tokens.add(parse_marker(text))
         except InvalidValue as error:
             raise ProviderRefusal(f"Unexpected TXT record {where}: {error}.") from error
     if not tokens:
@@ -128,22 +128,23 @@ def newest(zone: str, texts: Iterable[str]) -> FencingToken | None:
     return held
 
 
-def seen(zone: str, texts: Iterable[str]) -> FencingToken | None:
-    """Return the newest fencing token like `newest`, but None for invalid or conflicting markers.
+def newest_token_or_none(zone: str, texts: Iterable[str]) -> FencingToken | None:
+    """Return the newest fencing token like `newest_token`, but None for invalid or conflicting
+    markers.
 
     The error is reported later, when dnslb tries to acquire the marker.
     """
     with suppress(ProviderRefusal):
-        return newest(zone, texts)
+        return newest_token(zone, texts)
     return None
 
 
-def check_write(zone: str, held: FencingToken | None, token: FencingToken) -> None:
+def check_can_write(zone: str, held: FencingToken | None, token: FencingToken) -> None:
     """Raise unless the zone's ownership marker (``held``) contains exactly our ``token``.
 
     Raises `ProviderRefusal` if the marker has another owner id, `FenceLost` if a newer writer with
     our owner id holds it, and `MarkerChanged` for any other difference. In that last case
-    `check_take` decides whether the marker may be acquired again.
+    `check_can_acquire` decides whether the marker may be acquired again.
     """
     if held == token:
         return
@@ -156,16 +157,17 @@ def check_write(zone: str, held: FencingToken | None, token: FencingToken) -> No
     if (held.epoch, held.term) > (token.epoch, token.term):
         raise FenceLost(
             f"The ownership marker of {zone} is held by a newer instance with owner id "
-            f"{held.owner_id!r} ({_told(held, token)}): this instance has stopped writing."
+            f"{held.owner_id!r} ({_describe_terms(held, token)}): this instance has stopped "
+            "writing."
         )
     raise MarkerChanged(
         f"The ownership marker of {zone} was written by another dnslb process with owner id "
-        f"{held.owner_id!r} ({_told(held, token)}): this instance will reacquire it before the "
-        "next update, unless that process is newer."
+        f"{held.owner_id!r} ({_describe_terms(held, token)}): this instance will reacquire it "
+        "before the next update, unless that process is newer."
     )
 
 
-def check_take(
+def check_can_acquire(
     zone: str,
     held: FencingToken | None,
     token: FencingToken,
@@ -206,16 +208,16 @@ def check_take(
         )
     raise FenceLost(
         f"The ownership marker of {zone} is held by another instance with owner id "
-        f"{held.owner_id!r} that is not older than this one ({_told(held, token)}): the zone "
-        f"will not be updated. {_RESET.format(zone=zone)}"
+        f"{held.owner_id!r} that is not older than this one ({_describe_terms(held, token)}): "
+        f"the zone will not be updated. {_RESET.format(zone=zone)}"
     )
 
 
-def _told(held: FencingToken, token: FencingToken) -> str:
+def _describe_terms(held: FencingToken, token: FencingToken) -> str:
     return f"epoch {held.epoch}, term {held.term}; ours: epoch {token.epoch}, term {token.term}"
 
 
-def check_reset(zone: str, held: FencingToken | None, only: FencingToken | None) -> None:
+def check_can_reset(zone: str, held: FencingToken | None, only: FencingToken | None) -> None:
     """Raise `ProviderConflict` if the marker to remove (``held``) is not the expected one.
 
     ``only`` is the token that the caller expects; None allows removing any marker.

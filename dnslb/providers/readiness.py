@@ -42,6 +42,6 @@ def refused_changes(
     return blockers
 
 
-def at_names(names: Iterable[str], blocker: Blocker) -> dict[RRsetKey, Blocker]:
+def block_names(names: Iterable[str], blocker: Blocker) -> dict[RRsetKey, Blocker]:
     """Return ``blocker`` for the A and AAAA RRsets of each name, whether they exist or not."""
     return {RRsetKey(name, rtype): blocker for name in names for rtype in ADDRESS_TYPES}

@@ -19,7 +19,7 @@ class Scrubber:
     """A callable that replaces ``secrets``, and their encoded forms, with ``***`` in a text."""
 
     def __init__(self, secrets: Iterable[str]) -> None:
-        spelled = {way for secret in secrets if secret for way in _spellings(secret)}
+        spelled = {way for secret in secrets if secret for way in _encoded_forms(secret)}
         # Replace the longest first, because one secret may contain another.
         self._patterns = sorted(spelled, key=lambda way: (-len(way), way))
 
@@ -30,18 +30,18 @@ class Scrubber:
         a secret.
         """
         if is_cut:
-            text = text[self._piece_length(text) :]
+            text = text[self._leading_secret_length(text) :]
         for secret in self._patterns:
             text = text.replace(secret, HIDDEN)
         return text
 
-    def _piece_length(self, text: str) -> int:
+    def _leading_secret_length(self, text: str) -> int:
         """Return the length of the longest suffix of a secret that ``text`` starts with."""
         lengths = range(min(len(text), max(map(len, self._patterns), default=0)), 0, -1)
         return next((n for n in lengths if any(s.endswith(text[:n]) for s in self._patterns)), 0)
 
 
-def _spellings(secret: str) -> Iterator[str]:
+def _encoded_forms(secret: str) -> Iterator[str]:
     """Yield the forms in which ``secret`` may appear in a text.
 
     These are the secret itself; its URL, JSON, HTML and `repr` escapes, nested up to two deep; its
@@ -54,7 +54,7 @@ def _spellings(secret: str) -> Iterator[str]:
     data = secret.encode(errors="surrogatepass")
     if len(data) >= _ENCODED_LENGTH_MIN:
         yield from (data.hex(), data.hex().upper())
-        yield from _within_base64(data)
+        yield from _base64_fragments(data)
     yield from (line for line in secret.split() if len(line) >= LINE_LENGTH_MIN)
 
 
@@ -71,7 +71,7 @@ def _escaped(text: str) -> Iterator[str]:
     yield escape(text)
 
 
-def _within_base64(data: bytes) -> Iterator[str]:
+def _base64_fragments(data: bytes) -> Iterator[str]:
     """Yield the substrings that encode ``data`` within the base64 of a longer text.
 
     An example is the password in ``user:password``. All three byte alignments are covered, and

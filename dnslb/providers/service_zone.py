@@ -15,10 +15,10 @@ from dnslb.model.loadbalancer import address_of
 from dnslb.model.names import ancestors, is_within, marker_name
 from dnslb.model.proxying import last_proxied_record
 from dnslb.model.readiness import Blocker, WriteBlocked
-from dnslb.model.records import Change, Receipt, RRset, RRsetKey
+from dnslb.model.records import Change, RRset, RRsetKey, WriteReceipt
 from dnslb.model.wildcards import Wildcard
 from dnslb.providers import marker
-from dnslb.providers.readiness import at_names, refused_changes, trial_withdrawal
+from dnslb.providers.readiness import block_names, refused_changes, trial_withdrawal
 
 VALUE_SHOWN_MAX = 60
 _ADDRESSES = ("A", "AAAA")
@@ -27,7 +27,7 @@ _ALIASES = frozenset({"CNAME", "ALIAS", "LUA", "PROCEED", "PROCEED_MUC", "URLFWD
 
 
 @dataclass(frozen=True, slots=True)
-class Record:
+class ServiceRecord:
     """One DNS record, as read from a service."""
 
     name: str
@@ -40,10 +40,10 @@ class Record:
 
 
 @dataclass(frozen=True, slots=True)
-class Contents:
+class ZoneContents:
     """The raw result of reading a zone from a service."""
 
-    records: Sequence[Record]
+    records: Sequence[ServiceRecord]
     """All records at the requested names."""
     total: int
     """The number of records in the whole zone."""
@@ -60,13 +60,13 @@ class Contents:
 
 
 @dataclass(frozen=True, slots=True)
-class Edit:
+class RRsetEdit:
     """A change to one RRset: replace its ``present`` records with ``values``, or delete it if
     empty.
     """
 
     key: RRsetKey
-    present: tuple[Record, ...]
+    present: tuple[ServiceRecord, ...]
     ttl: int
     values: tuple[str, ...]
     proxied: bool = False
@@ -79,13 +79,13 @@ def names_to_read(zone: str, names: Iterable[str]) -> frozenset[str]:
     return frozenset({*names, *cuts, marker_name(zone)})
 
 
-class View:
+class ZoneSnapshot:
     """A parsed snapshot of the relevant part of a zone: the records at ``names`` and the marker.
 
     ``who`` is the service's name, for messages.
     """
 
-    def __init__(self, who: str, zone: str, names: frozenset[str], contents: Contents) -> None:
+    def __init__(self, who: str, zone: str, names: frozenset[str], contents: ZoneContents) -> None:
         self.zone = zone
         self.names = names
         self.contents = contents
@@ -95,7 +95,7 @@ class View:
         # The target of each name that has a CNAME or a vendor-specific alias record.
         self.cnames: dict[str, str] = {}
         self._who = who
-        self._records: dict[RRsetKey, list[Record]] = {}
+        self._records: dict[RRsetKey, list[ServiceRecord]] = {}
         for record in contents.records:
             self._add(record)
         self.refused |= {name: why for name, why in contents.refused.items() if name in names}
@@ -103,14 +103,14 @@ class View:
         marks = self.rrsets.pop(self.marker, None)
         self.marker_texts = () if marks is None else marks.values
 
-    def _add(self, record: Record) -> None:
+    def _add(self, record: ServiceRecord) -> None:
         name, rtype = key = RRsetKey(record.name, record.rtype)
         if key == self.marker:
-            self._keep(record, _unquoted(record.value))
+            self._store_record(record, _unquoted(record.value))
         elif rtype == "NS" and name != self.zone:
-            self._refuse_below(name, f"is at or below the NS records of {name}")
+            self._block_names_below(name, f"is at or below the NS records of {name}")
         elif rtype == "DNAME":
-            self._refuse_below(name, f"is below the DNAME record of {name}", but=name)
+            self._block_names_below(name, f"is below the DNAME record of {name}", but=name)
         if name not in self.names:
             return
         if rtype in _ADDRESSES:
@@ -124,7 +124,7 @@ class View:
                     "delete that record, or remove the name from the configuration",
                 )
 
-    def _refuse_below(self, cut: str, why: str, but: str = "") -> None:
+    def _block_names_below(self, cut: str, why: str, but: str = "") -> None:
         """Block all managed names at or below ``cut``, except for the name ``but``."""
         for name in self.names - {but}:
             if is_within(name, cut):
@@ -133,7 +133,7 @@ class View:
                     f"delete that record of {cut}, or remove the name from the configuration",
                 )
 
-    def _add_address(self, key: RRsetKey, record: Record) -> None:
+    def _add_address(self, key: RRsetKey, record: ServiceRecord) -> None:
         address = address_of(record.value, key.rtype)
         if address is None:
             self.refused[key.name] = Blocker(
@@ -141,9 +141,9 @@ class View:
                 "correct the record manually",
             )
             address = record.value
-        self._keep(record, address)
+        self._store_record(record, address)
 
-    def _keep(self, record: Record, value: str) -> None:
+    def _store_record(self, record: ServiceRecord, value: str) -> None:
         """Store ``record`` with its value replaced by the canonical form ``value``."""
         kept = record if value == record.value else replace(record, value=value)
         self._records.setdefault(RRsetKey(record.name, record.rtype), []).append(kept)
@@ -154,14 +154,14 @@ class View:
 
         Raises `ProviderRefusal` if the markers are invalid or conflict with each other.
         """
-        return marker.newest(self.zone, self.marker_texts)
+        return marker.newest_token(self.zone, self.marker_texts)
 
     # ---------------------------------------------------------------------- before and after
 
-    def edit(self, key: RRsetKey, ttl: int, values: Iterable[str]) -> Edit:
-        return Edit(key, tuple(self._records.get(key, ())), ttl, tuple(values))
+    def edit(self, key: RRsetKey, ttl: int, values: Iterable[str]) -> RRsetEdit:
+        return RRsetEdit(key, tuple(self._records.get(key, ())), ttl, tuple(values))
 
-    def edits(self, changes: Iterable[Change]) -> list[Edit]:
+    def edits(self, changes: Iterable[Change]) -> list[RRsetEdit]:
         """Convert the ``changes`` of a plan into edits of this zone's records.
 
         Raises `ProviderRefusal` if a name is blocked, and `ProviderConflict` if the records differ
@@ -203,14 +203,14 @@ class View:
     def blockers(self, names: Collection[str]) -> dict[RRsetKey, Blocker]:
         """Return the RRsets at ``names`` that could not fail over, each with the reason."""
         unready = self.contents.unready
-        found = {} if unready is None else at_names(names, unready)
+        found = {} if unready is None else block_names(names, unready)
         for name, blocker in self.refused.items():
             if name in names:  # Even if the name has no addresses to withdraw yet.
-                found |= at_names([name], blocker)
+                found |= block_names([name], blocker)
         trials = self.trial_withdrawals(names)
         return found | refused_changes(trials, lambda change: self.edits([change]))
 
-    def receipt(self, changes: Sequence[Change], *, keeps_ttls: bool) -> Receipt:
+    def confirm_changes(self, changes: Sequence[Change], *, keeps_ttls: bool) -> WriteReceipt:
         """Return the receipt for ``changes`` if this snapshot, read after the write, shows them.
 
         If the service stored a different TTL, the receipt carries a notice. With ``keeps_ttls``, an
@@ -221,11 +221,11 @@ class View:
         for change, rrset in zip(changes, stand, strict=True):
             is_pending = keeps_ttls and rrset == change.before != change.after
             if _values(rrset) != _values(change.after) or is_pending:
-                raise self._not_as_written(changes, stand, change.key)
+                raise self._mismatch_error(changes, stand, change.key)
         kept = tuple(rrset for rrset in stand if rrset is not None)
-        return Receipt(rrsets=kept, notices=tuple(_ttl_notices(changes, stand)))
+        return WriteReceipt(rrsets=kept, notices=tuple(_ttl_notices(changes, stand)))
 
-    def _not_as_written(
+    def _mismatch_error(
         self, changes: Sequence[Change], stand: Sequence[RRset | None], key: RRsetKey
     ) -> OutcomeUnknown | ProviderConflict:
         if stand == [change.before for change in changes]:
@@ -246,7 +246,7 @@ def _unquoted(value: str) -> str:
     return value
 
 
-def _rrset(key: RRsetKey, records: Iterable[Record]) -> RRset:
+def _rrset(key: RRsetKey, records: Iterable[ServiceRecord]) -> RRset:
     ttl = min(record.ttl for record in records)
     return RRset(key, ttl, tuple(sorted({record.value for record in records})))
 

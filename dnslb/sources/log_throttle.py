@@ -9,13 +9,13 @@ SAID_MAX = 1000
 NAMED_MAX = 5
 
 
-class Repeats:
+class RepeatFilter:
     """Suppresses duplicate warnings: the same one is logged at most once per `SAID_AGAIN_S`."""
 
     def __init__(self) -> None:
         self._given: dict[tuple[object, ...], float] = {}
 
-    def is_news(self, key: tuple[object, ...], at_mono: float) -> bool:
+    def should_log(self, key: tuple[object, ...], at_mono: float) -> bool:
         """Return whether the warning identified by ``key`` should be logged now."""
         given_at = self._given.pop(key, None)
         if len(self._given) >= SAID_MAX:
@@ -27,7 +27,7 @@ class Repeats:
         return True
 
 
-def few(names: Sequence[str]) -> str:
+def join_truncated(names: Sequence[str]) -> str:
     """Join the first few names with commas, followed by "and N more" if any are left out."""
     more = len(names) - NAMED_MAX
     return ", ".join(names[:NAMED_MAX]) + (f" and {more} more" if more > 0 else "")

@@ -14,13 +14,29 @@ import trio
 from dnslb.api.codec import to_time
 from dnslb.model.records import RRsetKey
 from dnslb.net.clock import Clock
-from dnslb.net.dns.wire import AUTHORITATIVE, DS, NS, RRSIG, Response, RRs, name_text, name_wire
-from dnslb.ports import Alerts, Standing
-from dnslb.verify.dns_query import Exchange, Question, Records, Server, Silence, to_answer
+from dnslb.net.dns.wire import (
+    AUTHORITATIVE,
+    DS,
+    NS,
+    RRSIG,
+    DnsResponse,
+    ParsedRRset,
+    decode_name,
+    encode_name,
+)
+from dnslb.ports import Alerts, PublishedRecords
+from dnslb.verify.dns_query import (
+    DnsQueryClient,
+    NameServer,
+    QueryFailure,
+    Question,
+    Records,
+    to_answer,
+)
 from dnslb.verify.servers import (
     ASK_S_MAX,
     LookUp,
-    NotKnown,
+    NameServersUnknown,
     resolve_addresses,
     resolve_name_servers,
 )
@@ -34,14 +50,14 @@ ENDED_S = 300.0
 """The grace period after a signature's expiry, to allow for clock skew."""
 DELEGATED, SIGNATURES = "delegated-elsewhere", "signatures-ended"
 
-Ask = Callable[[str, Question], Awaitable[Response | None]]
+Ask = Callable[[str, Question], Awaitable[DnsResponse | None]]
 """Sends a query to an address; returns the response, or None if there is none."""
-Find = Callable[[str], Awaitable[tuple[Server, ...]]]
+Find = Callable[[str], Awaitable[tuple[NameServer, ...]]]
 
 
-async def ask(address: str, asked: Question) -> Response | None:
-    found = await Exchange().exchange(Server(address), asked, ASK_S_MAX)
-    return None if isinstance(found, Silence) else found
+async def ask(address: str, asked: Question) -> DnsResponse | None:
+    found = await DnsQueryClient().exchange(NameServer(address), asked, ASK_S_MAX)
+    return None if isinstance(found, QueryFailure) else found
 
 
 class Referral(NamedTuple):
@@ -53,16 +69,17 @@ class Referral(NamedTuple):
     """Whether the parent has a DS record, so that validating resolvers require signatures."""
 
 
-class Outside:
+class DelegationChecker:
     """Periodically alerts on zones that are delegated elsewhere or have expired DNSSEC signatures.
 
-    ``find`` returns the name servers that dnslb verifies for a zone, or raises `NotKnown`.
+    ``find`` returns the name servers that dnslb verifies for a zone, or raises
+    `NameServersUnknown`.
     """
 
     def __init__(
         self,
         find: Find,
-        standing: Standing,
+        standing: PublishedRecords,
         alerts: Alerts,
         clock: Clock,
         *,
@@ -89,27 +106,27 @@ class Outside:
                 if (found := self._standing.records(name)) is not None and found[1]:
                     zones.setdefault(*found)
             for kind, zone in [told for told in self._told if told[1] not in zones]:
-                self._tell(kind, zone, "", "")
+                self._set_alert(kind, zone, "", "")
             for zone, records in zones.items():
                 if self._clock.now().mono < due_mono.get(zone, 0.0):
                     continue
-                await self._look(zone, records)
+                await self._check_zone(zone, records)
                 # Recheck a zone with an alert sooner, so that the alert resolves soon after the
                 # fix.
                 is_told = any(zone == told for _, told in self._told)
                 due_mono[zone] = self._clock.now().mono + (FIRST_S if is_told else EVERY_S)
                 await trio.sleep(ZONE_S)
 
-    async def _look(self, zone: str, records: Mapping[RRsetKey, tuple[str, ...]]) -> None:
+    async def _check_zone(self, zone: str, records: Mapping[RRsetKey, tuple[str, ...]]) -> None:
         try:
             servers = [s for s in await self._find(zone) if not _is_loopback(s.address)]
             referral = await self._referral(zone) if servers else None
             if referral is None:
                 return
-            elsewhere = await self._elsewhere(referral, servers, records)
-        except NotKnown:
+            elsewhere = await self._find_foreign_server(referral, servers, records)
+        except NameServersUnknown:
             return
-        self._tell(
+        self._set_alert(
             DELEGATED,
             zone,
             elsewhere
@@ -118,15 +135,15 @@ class Outside:
             f"fix the delegation of {zone} at the registrar, or point dnslb at the provider "
             "that serves it",
         )
-        ended = await self._ended(zone, servers) if referral.is_signed else ""
-        self._tell(
+        ended = await self._find_expired_signatures(zone, servers) if referral.is_signed else ""
+        self._set_alert(
             SIGNATURES,
             zone,
             ended and f"{ended}: validating resolvers cannot resolve {zone}",
             f"re-sign {zone} on that server, or remove the DS record at the registrar",
         )
 
-    def _tell(self, kind: str, zone: str, sentence: str, step: str) -> None:
+    def _set_alert(self, kind: str, zone: str, sentence: str, step: str) -> None:
         if sentence:
             self._told.add((kind, zone))
             self._alerts.put("warning", kind, zone, sentence, step)
@@ -138,7 +155,7 @@ class Outside:
         """Return the zone's delegation from the closest parent zone that has name servers.
 
         Return None if that parent does not delegate the zone or does not respond. Raises
-        `NotKnown`.
+        `NameServersUnknown`.
         """
         parent, hosts = zone, tuple[str, ...]()
         while not hosts and (parent := parent.partition(".")[2]):
@@ -149,12 +166,12 @@ class Outside:
         found = {rrs.rtype: rrs for rrs in _all_at(zone, response)}
         if NS not in found:
             return None
-        targets = (name_text(rdata).lower() for rdata in found[NS].rdatas)
+        targets = (decode_name(rdata).lower() for rdata in found[NS].rdatas)
         return Referral(frozenset(targets), DS in found)
 
     async def _first_answer(
         self, hosts: Iterable[str], asked: Question
-    ) -> tuple[str, Response | None]:
+    ) -> tuple[str, DnsResponse | None]:
         """Query the hosts in turn, and return the first one that responds together with its
         response.
         """
@@ -164,10 +181,10 @@ class Outside:
                     return host, response
         return "", None
 
-    async def _elsewhere(
+    async def _find_foreign_server(
         self,
         referral: Referral,
-        servers: Iterable[Server],
+        servers: Iterable[NameServer],
         records: Mapping[RRsetKey, tuple[str, ...]],
     ) -> str:
         """Describe a delegated name server that serves other records than ours, or return "".
@@ -189,7 +206,7 @@ class Outside:
             return ""
         return f"{host}, which {answer} for {key}"
 
-    async def _ended(self, zone: str, servers: Iterable[Server]) -> str:
+    async def _find_expired_signatures(self, zone: str, servers: Iterable[NameServer]) -> str:
         """Describe the first server whose DNSSEC signatures have expired, or return "".
 
         A server without signatures is ignored, because it may just be showing this machine a
@@ -211,9 +228,9 @@ class Outside:
         return ""
 
 
-def _all_at(name: str, response: Response) -> Iterator[RRs]:
+def _all_at(name: str, response: DnsResponse) -> Iterator[ParsedRRset]:
     """Return the response's records for ``name`` from both the answer and authority sections."""
-    owner = name_wire(name)
+    owner = encode_name(name)
     return (rrs for rrs in (*response.answer, *response.authority) if rrs.owner == owner)
 
 

@@ -19,7 +19,7 @@ import dns.rcode
 import trio
 
 from dnslb.net.clock import mono_s, wall_s
-from dnslb.net.dns.client import ask_by_tcp, ask_by_udp
+from dnslb.net.dns.client import query_tcp, query_udp
 from dnslb.net.dns.wire import (
     AAAA,
     AUTHORITATIVE,
@@ -30,11 +30,11 @@ from dnslb.net.dns.wire import (
     TRUNCATED,
     A,
     BadMessage,
+    DnsResponse,
     NotSigned,
-    PeerRefusal,
-    Response,
     Signer,
-    name_text,
+    TsigRejected,
+    decode_name,
     query,
     sign,
 )
@@ -64,7 +64,7 @@ class Records:
 
 
 @dataclass(frozen=True, slots=True)
-class Silence:
+class QueryFailure:
     """The result of a query that got no usable response."""
 
     sentence: str
@@ -80,7 +80,7 @@ class Silence:
         return self.sentence
 
 
-Answer = Records | Silence
+Answer = Records | QueryFailure
 
 
 class Question(NamedTuple):
@@ -92,17 +92,17 @@ class Question(NamedTuple):
     dnssec: bool = False
 
 
-def counts(response: Response) -> bool:
+def is_authoritative(response: DnsResponse) -> bool:
     """Return whether the response is an authoritative NOERROR or NXDOMAIN."""
-    return _silence(response) is None
+    return _failure_in(response) is None
 
 
-def to_answer(asked: Question, response: Response) -> Answer:
+def to_answer(asked: Question, response: DnsResponse) -> Answer:
     """Extract the queried addresses from a response, or the reason why it is unusable."""
-    if (silence := _silence(response)) is not None:
+    if (silence := _failure_in(response)) is not None:
         return silence
     if (alias := response.find(asked.name, CNAME)) is not None:
-        return Records(ttl=alias.ttl, alias=name_text(alias.rdatas[0]))
+        return Records(ttl=alias.ttl, alias=decode_name(alias.rdatas[0]))
     rtype = {"A": A, "AAAA": AAAA}.get(asked.rtype)
     found = None if rtype is None else response.find(asked.name, rtype)
     if found is None:
@@ -110,32 +110,32 @@ def to_answer(asked: Question, response: Response) -> Answer:
     return Records(tuple(str(ipaddress.ip_address(rdata)) for rdata in found.rdatas), found.ttl)
 
 
-def to_serial(asked: Question, response: Response) -> int | Silence:
+def to_serial(asked: Question, response: DnsResponse) -> int | QueryFailure:
     """Extract the zone's serial from an SOA response, or the reason why it is unusable."""
-    if (silence := _silence(response)) is not None:
+    if (silence := _failure_in(response)) is not None:
         return silence
     found = response.find(asked.name, SOA)
     if found is None:
-        return Silence(
+        return QueryFailure(
             "answers without the SOA of this zone, so it does not serve it", not_serving=True
         )
     # An SOA record ends with five 32-bit numbers, the first of which is the serial.
     return int.from_bytes(found.rdatas[0][-20:-16], "big")
 
 
-def to_targets(asked: Question, response: Response) -> tuple[str, ...]:
+def to_targets(asked: Question, response: DnsResponse) -> tuple[str, ...]:
     """Return the host names in a response to an NS query."""
     found = response.find(asked.name, NS)
-    return () if found is None else tuple(map(name_text, found.rdatas))
+    return () if found is None else tuple(map(decode_name, found.rdatas))
 
 
-def _silence(response: Response) -> Silence | None:
+def _failure_in(response: DnsResponse) -> QueryFailure | None:
     has_answer = response.rcode in (dns.rcode.NOERROR, dns.rcode.NXDOMAIN)
     if has_answer and response.flags & AUTHORITATIVE:
         return None
     rcode = dns.rcode.to_text(response.rcode)
     why = "without authority, so it does not serve this zone" if has_answer else rcode
-    return Silence(f"answers {why}", rcode=rcode, not_serving=True)
+    return QueryFailure(f"answers {why}", rcode=rcode, not_serving=True)
 
 
 REFUSED_S = 300.0
@@ -151,7 +151,7 @@ SocketAddress = tuple[str, int]
 T = TypeVar("T")
 
 
-class KeyUse:
+class TsigKeyPolicy:
     """Decides which name servers are queried with the TSIG key, which may select the view that
     responds.
 
@@ -208,7 +208,7 @@ _NO_WAY = frozenset(
 )
 
 
-class Server(NamedTuple):
+class NameServer(NamedTuple):
     """One address of a name server."""
 
     address: str
@@ -228,37 +228,37 @@ class Server(NamedTuple):
         return f"{self.name} ({where})" if self.name else where
 
 
-class Exchange:
+class DnsQueryClient:
     """The DNS client shared by all verification tasks. It limits open sockets, in total and per
     server.
 
     ``key`` is called for every query, and returns the TSIG key to sign with where the server
-    accepts it (see `KeyUse`).
+    accepts it (see `TsigKeyPolicy`).
     """
 
     def __init__(self, key: Callable[[], Signer | None] = lambda: None) -> None:
         self._sockets = trio.CapacityLimiter(SOCKETS_MAX)
         # Weak references, so that a server's limiter only exists while it is in use.
         self._servers = WeakValueDictionary[tuple[str, int], trio.CapacityLimiter]()
-        self._keys = KeyUse(key)
+        self._keys = TsigKeyPolicy(key)
 
     @property
     def has_key(self) -> bool:
         return self._keys.has_key
 
     async def ask(
-        self, server: Server, asked: Question, limit_s: float, *, signed: bool = True
+        self, server: NameServer, asked: Question, limit_s: float, *, signed: bool = True
     ) -> Answer:
         """Query a server for addresses within ``limit_s`` seconds.
 
-        Any failure is returned as `Silence`.
+        Any failure is returned as `QueryFailure`.
         """
         reply = await self.exchange(server, asked, limit_s, signed=signed)
-        return reply if isinstance(reply, Silence) else to_answer(asked, reply)
+        return reply if isinstance(reply, QueryFailure) else to_answer(asked, reply)
 
     async def exchange(
-        self, server: Server, asked: Question, limit_s: float, *, signed: bool = True
-    ) -> Response | Silence:
+        self, server: NameServer, asked: Question, limit_s: float, *, signed: bool = True
+    ) -> DnsResponse | QueryFailure:
         """Send a query and return the full response or the failure.
 
         ``signed=False`` omits the TSIG key.
@@ -278,28 +278,28 @@ class Exchange:
             except trio.TooSlowError:
                 if signed:
                     self._keys.unanswered(place, key)
-                return Silence(f"does not answer within {limit_s:g} s")
+                return QueryFailure(f"does not answer within {limit_s:g} s")
             except (OSError, trio.BrokenResourceError) as e:
                 return _no_answer(e)
 
     async def _ask_with_key(
-        self, server: Server, asked: Question, key: Signer, limit_s: float
-    ) -> Response | Silence:
+        self, server: NameServer, asked: Question, key: Signer, limit_s: float
+    ) -> DnsResponse | QueryFailure:
         """Send a signed query, and retry unsigned if a server other than the primary gives no
         usable response.
         """
         place = server.address, server.port
         try:
             reply = await _exchange(server, asked, key, limit_s)
-        except (NotSigned, PeerRefusal) as e:
+        except (NotSigned, TsigRejected) as e:
             if server.has_key:
-                refuses = isinstance(e, PeerRefusal) and f"refuses the key ({e.code})"
+                refuses = isinstance(e, TsigRejected) and f"refuses the key ({e.code})"
                 why = refuses or "answers without the signature of the key"
-                return Silence(why, rcode=NO_KEY, not_serving=not refuses)
+                return QueryFailure(why, rcode=NO_KEY, not_serving=not refuses)
             self._keys.refused(place, key)
         else:
             self._keys.accepted(place, key)
-            if server.has_key or (isinstance(reply, Response) and counts(reply)):
+            if server.has_key or (isinstance(reply, DnsResponse) and is_authoritative(reply)):
                 return reply
         return await _exchange(server, asked, None, limit_s)
 
@@ -311,31 +311,33 @@ key.
 
 
 async def _exchange(
-    server: Server, asked: Question, key: Signer | None, limit_s: float
-) -> Response | Silence:
-    """Send a query over UDP, and over TCP if truncated. Raises `NotSigned` or `PeerRefusal`."""
+    server: NameServer, asked: Question, key: Signer | None, limit_s: float
+) -> DnsResponse | QueryFailure:
+    """Send a query over UDP, and over TCP if truncated. Raises `NotSigned` or `TsigRejected`."""
     name, rtype, rclass, dnssec = asked
     message_id = secrets.randbits(16)
     wire = query(name, rtype, message_id, rclass, edns=True, dnssec=dnssec)
     request = sign(wire, key, wall_s())
-    reply = await ask_by_udp(server.address, server.port, request)
+    reply = await query_udp(server.address, server.port, request)
     if not reply.flags & TRUNCATED:
         return reply
     why = ""
     # Give up before the caller's deadline, so that the failure can be attributed to TCP.
     with trio.move_on_at(trio.current_effective_deadline() - 0.3 * limit_s):
         try:
-            return await ask_by_tcp(server.address, server.port, request)
-        except (NotSigned, PeerRefusal):
+            return await query_tcp(server.address, server.port, request)
+        except (NotSigned, TsigRejected):
             raise
         except BadMessage:
-            return Silence("returns an invalid response over TCP", not_serving=True)
+            return QueryFailure("returns an invalid response over TCP", not_serving=True)
         except (OSError, trio.BrokenResourceError) as e:
             why = f" ({_no_answer(e)})"
-    return Silence(f"sends a truncated response and does not answer over TCP{why}", rcode=NO_TCP)
+    return QueryFailure(
+        f"sends a truncated response and does not answer over TCP{why}", rcode=NO_TCP
+    )
 
 
-def _no_answer(error: BaseException) -> Silence:
+def _no_answer(error: BaseException) -> QueryFailure:
     while isinstance(error, BaseExceptionGroup):
         error = error.exceptions[0]
     number = error.errno if isinstance(error, OSError) else None
@@ -343,8 +345,8 @@ def _no_answer(error: BaseException) -> Silence:
     if number is None and cause is not None:
         return _no_answer(cause)
     if number is None:
-        return Silence("closes the connection")
+        return QueryFailure("closes the connection")
     why = os.strerror(number).lower()
     if number in _NO_WAY:
-        return Silence(f"cannot be reached from here: {why}", unreachable=True)
-    return Silence(f"does not answer: {why}")
+        return QueryFailure(f"cannot be reached from here: {why}", unreachable=True)
+    return QueryFailure(f"does not answer: {why}")

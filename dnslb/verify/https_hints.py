@@ -12,10 +12,10 @@ from collections.abc import Iterator
 import trio
 
 from dnslb.net.dns.wire import HTTPS, QUESTION, name_end
-from dnslb.ports import Alerts, Standing
+from dnslb.ports import Alerts, PublishedRecords
 from dnslb.verify.delegation import Find
-from dnslb.verify.dns_query import Exchange, Question, Silence
-from dnslb.verify.servers import ASK_S_MAX, NotKnown
+from dnslb.verify.dns_query import DnsQueryClient, QueryFailure, Question
+from dnslb.verify.servers import ASK_S_MAX, NameServersUnknown
 
 EVERY_S = 10.0
 NAME_S = 0.1
@@ -25,13 +25,16 @@ _HINTS = {4: 4, 6: 16}
 """The address size in bytes for the parameter keys of ``ipv4hint`` and ``ipv6hint``."""
 
 
-class Hints:
+class HttpsHintChecker:
     """Periodically checks HTTPS records for hints at withdrawn, unhealthy addresses.
 
-    ``find`` returns the name servers that dnslb verifies for a zone, or raises `NotKnown`.
+    ``find`` returns the name servers that dnslb verifies for a zone, or raises
+    `NameServersUnknown`.
     """
 
-    def __init__(self, find: Find, exchange: Exchange, standing: Standing, alerts: Alerts) -> None:
+    def __init__(
+        self, find: Find, exchange: DnsQueryClient, standing: PublishedRecords, alerts: Alerts
+    ) -> None:
         self._find = find
         self._exchange = exchange
         self._standing = standing
@@ -42,13 +45,13 @@ class Hints:
         """Check the names that have unhealthy addresses, until cancelled."""
         while True:
             await trio.sleep(EVERY_S)
-            dead = self._standing.dead()
+            dead = self._standing.withdrawn_as_down()
             for name in self._told - dead.keys():
-                self._tell(name, set())
+                self._set_alert(name, set())
             for name, addresses in dead.items():
                 found = self._standing.records(name)
                 if found is not None and (hints := await self._ask(found[0], name)) is not None:
-                    self._tell(name, hints & set(addresses))
+                    self._set_alert(name, hints & set(addresses))
                 await trio.sleep(NAME_S)
 
     async def _ask(self, zone: str, name: str) -> set[str] | None:
@@ -57,16 +60,16 @@ class Hints:
         """
         try:
             servers = await self._find(zone)
-        except NotKnown:
+        except NameServersUnknown:
             return None
         for server in servers:
             response = await self._exchange.exchange(server, Question(name, "HTTPS"), ASK_S_MAX)
-            if not isinstance(response, Silence):
+            if not isinstance(response, QueryFailure):
                 rrs = response.find(name, HTTPS)
                 return {one for rdata in (rrs.rdatas if rrs else ()) for one in hints_in(rdata)}
         return None
 
-    def _tell(self, name: str, dead: set[str]) -> None:
+    def _set_alert(self, name: str, dead: set[str]) -> None:
         if not dead:
             self._told.discard(name)
             self._alerts.clear(DEAD_HINT, name)

@@ -11,14 +11,14 @@ from collections.abc import Mapping
 
 import trio
 
-from dnslb.model.records import Expected, RRset, RRsetKey
-from dnslb.net.clock import Clock, Pace
-from dnslb.ports import Alerts, Standing
-from dnslb.verify.delegation import Outside
-from dnslb.verify.dns_query import Exchange, Question, Server, Silence
-from dnslb.verify.https_hints import Hints
-from dnslb.verify.propagation import Tell, Watch
-from dnslb.verify.servers import ASK_S_MAX, NotKnown
+from dnslb.model.records import ExpectedRRset, RRset, RRsetKey
+from dnslb.net.clock import ChangeThrottle, Clock
+from dnslb.ports import Alerts, PublishedRecords
+from dnslb.verify.delegation import DelegationChecker
+from dnslb.verify.dns_query import DnsQueryClient, NameServer, QueryFailure, Question
+from dnslb.verify.https_hints import HttpsHintChecker
+from dnslb.verify.propagation import PropagationWatcher, Tell
+from dnslb.verify.servers import ASK_S_MAX, NameServersUnknown
 
 ROUND_S, QUICK_ROUND_S = 10.0, 3.0
 """The target time for querying every name once, limited to 2 names per second (20 in quick mode).
@@ -35,29 +35,29 @@ LOOK_S = 1.0
 TTL_MAX = 2**31 - 1
 
 
-class Patrol:
+class PeriodicChecker:
     """Cycles through the published names and queries their name servers for mismatches.
 
-    It only finds suspects: `Watch` queries them again before anything is reported.
+    It only finds suspects: `PropagationWatcher` queries them again before anything is reported.
     """
 
     def __init__(
         self,
-        watch: Watch,
-        exchange: Exchange,
-        standing: Standing,
+        watch: PropagationWatcher,
+        exchange: DnsQueryClient,
+        standing: PublishedRecords,
         clock: Clock,
         *,
         is_quick: bool = False,
     ) -> None:
         self._round_s = QUICK_ROUND_S if is_quick else ROUND_S
         self._name_s_min = QUICK_NAME_S_MIN if is_quick else NAME_S_MIN
-        self._paces = defaultdict[str, Pace](lambda: Pace(PAUSE_S, PAUSE_S_MAX))
+        self._paces = defaultdict[str, ChangeThrottle](lambda: ChangeThrottle(PAUSE_S, PAUSE_S_MAX))
         self._watch = watch
         self._exchange = exchange
         self._standing = standing
         self._clock = clock
-        self._doubts: dict[str, dict[RRsetKey, Expected]] = {}
+        self._doubts: dict[str, dict[RRsetKey, ExpectedRRset]] = {}
 
     async def run(self) -> None:
         """Query all published names in repeated rounds until cancelled."""
@@ -70,7 +70,7 @@ class Patrol:
             async with trio.open_nursery() as nursery:
                 for name in names:
                     await self._rest(pause_s)
-                    nursery.start_soon(self._look, name)
+                    nursery.start_soon(self._check_name, name)
 
     async def _rest(self, pause_s: float) -> None:
         end_mono = self._clock.now().mono + pause_s
@@ -79,17 +79,17 @@ class Patrol:
             for zone, doubts in list(self._doubts.items()):
                 self._review(zone, doubts)
 
-    def _review(self, zone: str, doubts: Mapping[RRsetKey, Expected]) -> None:
+    def _review(self, zone: str, doubts: Mapping[RRsetKey, ExpectedRRset]) -> None:
         """Drop the suspected mismatches that have been resolved or whose expected records have
         changed.
         """
-        open_ = self._watch.doubts_in(zone)
+        open_ = self._watch.suspects_in(zone)
         self._doubts[zone] = still = {k: e for k, e in doubts.items() if k in open_}
         gone = {key for key, one in still.items() if self._expected(zone, key) != one.rrset}
         for key in gone:
             del still[key]
         if gone:
-            self._watch.doubt_nowait(zone, still)
+            self._watch.set_suspects_nowait(zone, still)
         if not still:
             del self._doubts[zone]
 
@@ -98,18 +98,18 @@ class Patrol:
         values = found[1].get(key) if found is not None and found[0] == zone else None
         return None if values is None else RRset(key, TTL_MAX, values)
 
-    async def _look(self, name: str) -> None:
+    async def _check_name(self, name: str) -> None:
         found = self._standing.records(name)
         if found is None:
             return
         zone, records = found
         try:
             servers = (await self._watch.find(zone)).servers
-        except NotKnown:
+        except NameServersUnknown:
             return  # this error is reported when a write is verified
         wrong: set[RRsetKey] = set()
 
-        async def ask(server: Server, key: RRsetKey) -> None:
+        async def ask(server: NameServer, key: RRsetKey) -> None:
             if not await self._is_right(zone, server, key, records[key]):
                 wrong.add(key)
 
@@ -121,33 +121,39 @@ class Patrol:
             now, doubts = self._clock.now(), self._doubts.setdefault(zone, {})
             for key in wrong - doubts.keys():
                 rrset = RRset(key, TTL_MAX, records[key])
-                doubts[key] = Expected(key, rrset, None, now.mono, now.wall)
-            self._watch.doubt_nowait(zone, doubts)
+                doubts[key] = ExpectedRRset(key, rrset, None, now.mono, now.wall)
+            self._watch.set_suspects_nowait(zone, doubts)
             self._paces[zone].waits = True
             if self._paces[zone].is_due(now.mono):
-                self._standing.doubt(zone)
+                self._standing.report_mismatch(zone)
 
     async def _is_right(
-        self, zone: str, server: Server, key: RRsetKey, values: tuple[str, ...]
+        self, zone: str, server: NameServer, key: RRsetKey, values: tuple[str, ...]
     ) -> bool:
         """Return whether the server returns ``values``, or is excused as unreachable or not serving
         the zone.
         """
         answer = await self._exchange.ask(server, Question(*key), ASK_S_MAX)
-        if isinstance(answer, Silence):
+        if isinstance(answer, QueryFailure):
             return answer.unreachable or not self._watch.is_of_zone(zone, server)
         return answer.alias is None and frozenset(answer.values) == frozenset(values)
 
 
-class Observer:
+class DnsVerifier:
     """Runs all DNS verification tasks of one provider. Implements `dnslb.ports.Verifier`.
 
-    `Watch` verifies recent writes, `Patrol` rechecks the published records, `Outside` checks
-    delegation and DNSSEC, and `Hints` checks the address hints in HTTPS records.
+    `PropagationWatcher` verifies recent writes, `PeriodicChecker` rechecks the published records,
+    `DelegationChecker` checks delegation and DNSSEC, and `HttpsHintChecker` checks the address
+    hints in HTTPS records.
     """
 
     def __init__(
-        self, watch: Watch, exchange: Exchange, clock: Clock, *, is_quick: bool = False
+        self,
+        watch: PropagationWatcher,
+        exchange: DnsQueryClient,
+        clock: Clock,
+        *,
+        is_quick: bool = False,
     ) -> None:
         self._is_quick = is_quick
         self._watch = watch
@@ -155,15 +161,15 @@ class Observer:
         self._clock = clock
         self.expect_nowait = watch.expect_nowait
 
-    async def run(self, tell: Tell, standing: Standing, alerts: Alerts) -> None:
-        async def find(zone: str) -> tuple[Server, ...]:
+    async def run(self, tell: Tell, standing: PublishedRecords, alerts: Alerts) -> None:
+        async def find(zone: str) -> tuple[NameServer, ...]:
             return (await self._watch.find(zone)).servers
 
-        outside = Outside(find, standing, alerts, self._clock)
+        outside = DelegationChecker(find, standing, alerts, self._clock)
         shared = (self._watch, self._exchange, standing, self._clock)
-        patrol = Patrol(*shared, is_quick=self._is_quick)
+        patrol = PeriodicChecker(*shared, is_quick=self._is_quick)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._watch.run, tell)
             nursery.start_soon(patrol.run)
             nursery.start_soon(outside.run)
-            nursery.start_soon(Hints(find, self._exchange, standing, alerts).run)
+            nursery.start_soon(HttpsHintChecker(find, self._exchange, standing, alerts).run)

@@ -18,27 +18,34 @@ import trio
 
 from dnslb.model.records import (
     ANSWERED_MAX,
-    Expected,
-    Lag,
+    ConfirmedRRset,
+    ExpectedRRset,
     RRsetKey,
-    Seen,
-    Serials,
-    Sighting,
+    SerialComparison,
+    ServerLag,
+    VerificationReport,
     is_newer,
 )
 from dnslb.net.clock import Backoff, Clock
-from dnslb.net.own_address import is_own
+from dnslb.net.own_address import is_local_address
 from dnslb.verify.dns_query import (
     NO_TCP,
     Answer,
-    Exchange,
+    DnsQueryClient,
+    NameServer,
+    QueryFailure,
     Question,
     Records,
-    Server,
-    Silence,
     to_serial,
 )
-from dnslb.verify.servers import ASK_S_MAX, HERE, Found, NotKnown, ServerFinder, Views
+from dnslb.verify.servers import (
+    ASK_S_MAX,
+    HERE,
+    NameServersUnknown,
+    ServerFinder,
+    SplitViewDetector,
+    ZoneServers,
+)
 
 BATCH_MAX = 8
 BATCHES_MAX = 32
@@ -79,7 +86,7 @@ zone.
 _PACE = Backoff(first_s=0.02, max_s=2.0, factor=1.5, jitter=0.2)
 
 
-class Miss(NamedTuple):
+class Mismatch(NamedTuple):
     """What a name server returned instead of the expected records."""
 
     sentence: str
@@ -106,32 +113,32 @@ class ServerWatch:
     def __init__(
         self,
         zone: str,
-        server: Server,
-        exchange: Exchange,
-        serves: dict[Server, bool],
+        server: NameServer,
+        exchange: DnsQueryClient,
+        serves: dict[NameServer, bool],
         *,
         was_read: bool,
     ) -> None:
         self.server = server
-        self.is_own = is_own(server.address)
-        self.missing: dict[RRsetKey, Expected] = {}
-        self._replaced: dict[RRsetKey, list[Expected]] = {}
+        self.is_own = is_local_address(server.address)
+        self.missing: dict[RRsetKey, ExpectedRRset] = {}
+        self._replaced: dict[RRsetKey, list[ExpectedRRset]] = {}
         self.attempt = 0
-        self.unreachable: Silence | None = None
+        self.unreachable: QueryFailure | None = None
         self.news = trio.Event()
         self._zone = zone
         self._exchange = exchange
         self._was_read = was_read
         self._serves = serves
-        self._misses: dict[RRsetKey, Miss] = {}
-        self._last_miss = Miss("was not asked yet")
+        self._misses: dict[RRsetKey, Mismatch] = {}
+        self._last_miss = Mismatch("was not asked yet")
         self._other_view = False
-        self._serials: Serials | None = None
+        self._serials: SerialComparison | None = None
         self._is_older = False
 
     def expect(
         self,
-        new: Mapping[RRsetKey, Expected],
+        new: Mapping[RRsetKey, ExpectedRRset],
         gone: set[RRsetKey],
         doubts: Collection[RRsetKey] = (),
     ) -> None:
@@ -181,7 +188,7 @@ class ServerWatch:
         self.attempt = self.attempt + 1 if missed else 0
         return not missed
 
-    def _apply_answer(self, expected: Expected, answer: Answer) -> bool:
+    def _apply_answer(self, expected: ExpectedRRset, answer: Answer) -> bool:
         """Record a response; return whether it matched, or the expected records have changed since
         the query.
         """
@@ -196,11 +203,13 @@ class ServerWatch:
                 self._forget(key)
                 return True
             self._note_progress(key, answer)
-        elif isinstance(answer, Silence) and (answer.unreachable or self._is_no_server(answer)):
+        elif isinstance(answer, QueryFailure) and (
+            answer.unreachable or self._is_no_server(answer)
+        ):
             self.unreachable = answer
         self.missing[key] = self.missing.pop(key)
-        is_silent = isinstance(answer, Silence)
-        miss = Miss(str(answer) if is_silent else f"{answer} for {key}", answer)
+        is_silent = isinstance(answer, QueryFailure)
+        miss = Mismatch(str(answer) if is_silent else f"{answer} for {key}", answer)
         self._misses[key] = self._last_miss = miss
         return False
 
@@ -213,7 +222,7 @@ class ServerWatch:
             if earlier.is_met_by(answer.values, answer.ttl):
                 self._replaced[key] = replaced[i + 1 :]
 
-    def _is_no_server(self, silence: Silence) -> bool:
+    def _is_no_server(self, silence: QueryFailure) -> bool:
         """Return whether this is an auto-detected server that does not serve the zone to this
         machine.
         """
@@ -227,12 +236,12 @@ class ServerWatch:
             return True
         return False
 
-    async def _ask_all(self, asked: list[Expected]) -> list[Answer]:
+    async def _ask_all(self, asked: list[ExpectedRRset]) -> list[Answer]:
         if len(asked) == 1:
             return [await self._ask(asked[0])]
         answers: dict[RRsetKey, Answer] = {}
 
-        async def ask(expected: Expected) -> None:
+        async def ask(expected: ExpectedRRset) -> None:
             answers[expected.key] = await self._ask(expected)
 
         async with trio.open_nursery() as nursery:
@@ -240,7 +249,7 @@ class ServerWatch:
                 nursery.start_soon(ask, expected)
         return [answers[expected.key] for expected in asked]
 
-    async def _ask(self, expected: Expected) -> Answer:
+    async def _ask(self, expected: ExpectedRRset) -> Answer:
         name, rtype = expected.key
         answer = await self._question(name, rtype)
         if expected.rrset is None and isinstance(answer, Records) and answer.values:
@@ -259,12 +268,12 @@ class ServerWatch:
     async def _question(self, name: str, rtype: str) -> Answer:
         limit_s = ANSWER_S[min(self.attempt, len(ANSWER_S) - 1)]
         answer = await self._exchange.ask(self.server, Question(name, rtype), limit_s)
-        if isinstance(answer, Silence) and answer.rcode == "SERVFAIL" and self.server.guessed:
+        if isinstance(answer, QueryFailure) and answer.rcode == "SERVFAIL" and self.server.guessed:
             # An offline resolver returns SERVFAIL for every name, even this one that never exists
             # (RFC 6761).
             other = await self._exchange.ask(self.server, Question("invalid", "A"), limit_s)
-            if isinstance(other, Silence) and other.rcode == answer.rcode:
-                return Silence(
+            if isinstance(other, QueryFailure) and other.rcode == answer.rcode:
+                return QueryFailure(
                     "answers SERVFAIL to all questions", unreachable=True, not_serving=True
                 )
         return answer
@@ -275,10 +284,10 @@ class ServerWatch:
         """
         asked = Question(self._zone, "SOA")
         response = await self._exchange.exchange(self.server, asked, ASK_S_MAX)
-        serial = response if isinstance(response, Silence) else to_serial(asked, response)
-        return None if isinstance(serial, Silence) else serial
+        serial = response if isinstance(response, QueryFailure) else to_serial(asked, response)
+        return None if isinstance(serial, QueryFailure) else serial
 
-    async def look_closer(self, zone: ZoneWatch, mono: float, timeout_s: float) -> None:
+    async def diagnose_lag(self, zone: ZoneWatch, mono: float, timeout_s: float) -> None:
         """Diagnose an overdue record: check whether the server shows another view, or else compare
         serials.
         """
@@ -293,12 +302,12 @@ class ServerWatch:
         if not self._other_view and (serial := await self.serial()) is not None:
             self._is_older = zone.had_serial(serial)
             if (newest := await zone.newest_serial(self)) is not None:
-                self._serials = Serials(serial, *newest)
+                self._serials = SerialComparison(serial, *newest)
 
     def _is_overdue(self, mono: float, timeout_s: float) -> bool:
         return mono - self._oldest().applied_mono >= timeout_s
 
-    def _oldest(self) -> Expected:
+    def _oldest(self) -> ExpectedRRset:
         """Return the record version that has been missing the longest, even if it has been
         superseded.
         """
@@ -338,7 +347,7 @@ class ServerWatch:
 
     def to_lag(
         self, mono: float, timeout_s: float, reload_s: float, *, is_new_here: bool
-    ) -> Lag | None:
+    ) -> ServerLag | None:
         """Return a report of this server's lag, or None if it is unreachable or not lagging
         noticeably.
 
@@ -356,7 +365,7 @@ class ServerWatch:
         miss = self._misses[min(self._misses)]
         if miss.silent != self._last_miss.silent:
             miss = self._last_miss
-        return Lag(
+        return ServerLag(
             server=str(self.server),
             silent=miss.silent,
             sentence=miss.sentence,
@@ -368,7 +377,7 @@ class ServerWatch:
             serials=None if miss.silent else self._serials,
             is_fault=not self.server.guessed or (oldest_s >= reload_s and self._has_our_zone()),
             is_here=self.is_own and not is_new_here,
-            rcode=miss.answer.rcode if isinstance(miss.answer, Silence) else "",
+            rcode=miss.answer.rcode if isinstance(miss.answer, QueryFailure) else "",
         )
 
 
@@ -376,13 +385,13 @@ SERVERS_S_MAX = 300.0
 """How long a zone's list of name servers is cached."""
 _SEARCH = Backoff(first_s=1.0, max_s=60.0, factor=2.0, jitter=0.2)
 
-Tell = Callable[[Sighting], None]
+Tell = Callable[[VerificationReport], None]
 Jitter = Callable[[], float]
 FileSerials = Callable[[str], tuple[int, int] | None]
 """Returns the oldest known and the latest serial of a zone's file, or None if it has no file."""
 
 
-class Watch:
+class PropagationWatcher:
     """Verifies that written records reach all name servers, with one task per zone and server.
 
     ``timeout_s`` is `--verify-timeout`. ``reload_s`` is how long an auto-detected server may serve
@@ -392,7 +401,7 @@ class Watch:
     def __init__(
         self,
         finder: ServerFinder,
-        exchange: Exchange,
+        exchange: DnsQueryClient,
         clock: Clock,
         timeout_s: float,
         jitter: Jitter = random.random,
@@ -407,33 +416,33 @@ class Watch:
         self.jitter = jitter
         self.file_serials = file_serials
         self.reload_s = max(timeout_s, reload_s)
-        self._serves: dict[str, dict[Server, bool]] = {}
+        self._serves: dict[str, dict[NameServer, bool]] = {}
         self._zones: dict[str, ZoneWatch] = {}
-        self._found: dict[str, tuple[Found, float]] = {}
-        self.views = Views(finder, exchange)
+        self._found: dict[str, tuple[ZoneServers, float]] = {}
+        self.views = SplitViewDetector(finder, exchange)
         self._nursery: trio.Nursery | None = None
         self._tell: Tell | None = None
 
-    def expect_nowait(self, zone: str, expected: Mapping[RRsetKey, Expected]) -> None:
+    def expect_nowait(self, zone: str, expected: Mapping[RRsetKey, ExpectedRRset]) -> None:
         """Replace the records expected in a zone; see `dnslb.ports.Verifier.expect_nowait`."""
         if (watch := self._zone(zone, is_new=bool(expected))) is not None:
             watch.expect(expected)
             if not expected:
-                watch.tell_anew()
+                watch.reset_last_report()
 
-    def doubt_nowait(self, zone: str, doubts: Mapping[RRsetKey, Expected]) -> None:
+    def set_suspects_nowait(self, zone: str, doubts: Mapping[RRsetKey, ExpectedRRset]) -> None:
         """Replace the zone's suspected mismatches: published records that a server may no longer
         serve.
         """
         if (watch := self._zone(zone, is_new=bool(doubts))) is not None:
-            watch.doubt(doubts)
+            watch.set_suspects(doubts)
 
-    def doubts_in(self, zone: str) -> Collection[RRsetKey]:
-        """Return the suspected mismatches from `doubt_nowait` that are still unresolved."""
+    def suspects_in(self, zone: str) -> Collection[RRsetKey]:
+        """Return the suspected mismatches from `set_suspects_nowait` that are still unresolved."""
         watch = self._zones.get(zone)
         return () if watch is None else watch.doubts.keys()
 
-    def is_of_zone(self, zone: str, server: Server) -> bool:
+    def is_of_zone(self, zone: str, server: NameServer) -> bool:
         """Return whether the server is known to be required to serve the zone."""
         return not server.guessed or self._serves.get(zone, {}).get(server, False)
 
@@ -461,34 +470,34 @@ class Watch:
 
     # ------------------------------------------------------------------- for the zones' watches
 
-    def tell(self, sighting: Sighting) -> None:
+    def tell(self, sighting: VerificationReport) -> None:
         assert self._tell is not None
         self._tell(sighting)
 
-    def watch_server(self, zone: str, server: Server, *, was_read: bool) -> ServerWatch:
+    def watch_server(self, zone: str, server: NameServer, *, was_read: bool) -> ServerWatch:
         serves = self._serves.setdefault(zone, {})
         return ServerWatch(zone, server, self._exchange, serves, was_read=was_read)
 
-    async def find_primary(self) -> tuple[Server, ...]:
+    async def find_primary(self) -> tuple[NameServer, ...]:
         try:
             return await self._finder.find_primary()
-        except NotKnown:
+        except NameServersUnknown:
             return ()
 
     def mono(self) -> float:
         return self._clock.now().mono
 
-    async def find(self, zone: str) -> Found:
+    async def find(self, zone: str) -> ZoneServers:
         """Return the zone's name servers, from the cache if it is fresh or the lookup fails.
 
-        Raises `NotKnown` if the lookup fails and nothing is cached.
+        Raises `NameServersUnknown` if the lookup fails and nothing is cached.
         """
         known = self._found.get(zone)
         if known is not None and self.mono() < known[1] + SERVERS_S_MAX:
             return known[0]
         try:
             found = await self._finder.find(zone)
-        except NotKnown:
+        except NameServersUnknown:
             if known is None:
                 raise
             found = known[0]
@@ -503,14 +512,14 @@ class ZoneWatch:
     records remain.
     """
 
-    def __init__(self, zone: str, watch: Watch) -> None:
+    def __init__(self, zone: str, watch: PropagationWatcher) -> None:
         self.zone = zone
         self._watch = watch
-        self._expected: dict[RRsetKey, Expected] = {}
-        self.doubts: dict[RRsetKey, Expected] = {}
-        self._servers: dict[Server, ServerWatch] = {}
+        self._expected: dict[RRsetKey, ExpectedRRset] = {}
+        self.doubts: dict[RRsetKey, ExpectedRRset] = {}
+        self._servers: dict[NameServer, ServerWatch] = {}
         self._left_out: tuple[str, ...] = ()
-        self._told = Sighting(zone)
+        self._told = VerificationReport(zone)
         self._told_mono = float("-inf")
         self._over = trio.Event()
         self.views = watch.views
@@ -540,21 +549,21 @@ class ZoneWatch:
                 return serial, str(one.server)
         return None
 
-    def doubt(self, doubts: Mapping[RRsetKey, Expected]) -> None:
+    def set_suspects(self, doubts: Mapping[RRsetKey, ExpectedRRset]) -> None:
         """Replace the suspected mismatches: published records that a server may no longer serve."""
         expected = {k: e for k, e in self._expected.items() if k not in self.doubts}
         self.doubts = {k: e for k, e in doubts.items() if k not in expected}
         self.expect(expected)
         if not self._expected:
-            self._tell_state(Sighting(self.zone))
+            self._report_state(VerificationReport(self.zone))
 
-    def tell_anew(self) -> None:
+    def reset_last_report(self) -> None:
         """Forget the last report, which the controller has discarded, so that the next one is sent
         in full.
         """
-        self._told = Sighting(self.zone)
+        self._told = VerificationReport(self.zone)
 
-    def expect(self, expected: Mapping[RRsetKey, Expected]) -> None:
+    def expect(self, expected: Mapping[RRsetKey, ExpectedRRset]) -> None:
         """Replace the expected records, keeping the suspected mismatches.
 
         Unchanged records stay watched.
@@ -583,7 +592,7 @@ class ZoneWatch:
             if found is not None:
                 await self._ask(found)
 
-    async def _find(self) -> Found | None:
+    async def _find(self) -> ZoneServers | None:
         """Look up the zone's name servers, retrying on failure; return None once nothing is left to
         verify.
         """
@@ -591,14 +600,14 @@ class ZoneWatch:
         while self._expected:
             try:
                 return await self._watch.find(self.zone)
-            except NotKnown as e:
-                self._tell_state(Sighting(self.zone, unverified=str(e)))
+            except NameServersUnknown as e:
+                self._report_state(VerificationReport(self.zone, unverified=str(e)))
             attempt += 1
             with trio.move_on_after(_SEARCH.delay_s(attempt, self._watch.jitter())):
                 await self._over.wait()
         return None
 
-    async def _ask(self, found: Found) -> None:
+    async def _ask(self, found: ZoneServers) -> None:
         """Poll the servers until all records are verified or the server list is due to be
         refreshed.
         """
@@ -631,7 +640,7 @@ class ZoneWatch:
             watch = self._watch
             if server.missing:
                 await server.round()
-                await server.look_closer(self, watch.mono(), watch.timeout_s)
+                await server.diagnose_lag(self, watch.mono(), watch.timeout_s)
                 self._settle()
             if server.missing:
                 pause_s = server.pause_s(watch.mono(), watch.timeout_s, watch.jitter())
@@ -642,13 +651,13 @@ class ZoneWatch:
         """Stop watching records that all reachable servers have returned, and report changes."""
         mono = self._watch.mono()
         servers = [server for server in self._servers.values() if server.unreachable is None]
-        seen: list[Seen] = []
+        seen: list[ConfirmedRRset] = []
         if servers:
             missing = set().union(*(server.missing for server in servers))
             for key in [key for key in self._expected if key not in missing]:
                 expected = self._expected.pop(key)
                 self.doubts.pop(key, None)
-                seen.append(Seen(expected, mono - expected.applied_mono))
+                seen.append(ConfirmedRRset(expected, mono - expected.applied_mono))
                 for server in self._servers.values():
                     server.expect({}, {key})
         cut_off = [
@@ -664,7 +673,7 @@ class ZoneWatch:
             one: one.to_lag(mono, watch.timeout_s, watch.reload_s, is_new_here=is_new_here)
             for one in servers
         }
-        state = Sighting(
+        state = VerificationReport(
             self.zone,
             lagging=tuple(lag for lag in lags.values() if lag is not None),
             unasked=unasked if servers else (),
@@ -673,7 +682,7 @@ class ZoneWatch:
             answered=self._answered([one for one, lag in lags.items() if lag], servers),
             silent=bool(lags) and all(lag is not None and lag.silent for lag in lags.values()),
         )
-        self._tell_state(state, tuple(seen))
+        self._report_state(state, tuple(seen))
         if not self._expected:
             self._over.set()
 
@@ -692,7 +701,9 @@ class ZoneWatch:
         first = heapq.nsmallest(ANSWERED_MAX, found)
         return tuple((key, tuple(sorted(found[key]))) for key in first)
 
-    def _tell_state(self, state: Sighting, seen: tuple[Seen, ...] = ()) -> None:
+    def _report_state(
+        self, state: VerificationReport, seen: tuple[ConfirmedRRset, ...] = ()
+    ) -> None:
         mono, told = self._watch.mono(), self._told
         is_soon = told.answered and mono < self._told_mono + ANSWERED_S
         if is_soon and set(told.answered) < set(state.answered):

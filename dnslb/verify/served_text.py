@@ -6,8 +6,15 @@ import trio
 
 from dnslb.model.records import ServedText
 from dnslb.net.dns.wire import TXT
-from dnslb.verify.dns_query import Exchange, Question, Server, Silence, counts, to_serial
-from dnslb.verify.servers import ASK_S_MAX, NotKnown, ServerFinder
+from dnslb.verify.dns_query import (
+    DnsQueryClient,
+    NameServer,
+    QueryFailure,
+    Question,
+    is_authoritative,
+    to_serial,
+)
+from dnslb.verify.servers import ASK_S_MAX, NameServersUnknown, ServerFinder
 
 
 class ServedTexts:
@@ -15,7 +22,7 @@ class ServedTexts:
     serves.
     """
 
-    def __init__(self, finder: ServerFinder, exchange: Exchange) -> None:
+    def __init__(self, finder: ServerFinder, exchange: DnsQueryClient) -> None:
         self._finder = finder
         self._exchange = exchange
 
@@ -23,7 +30,7 @@ class ServedTexts:
         """Return the response of each server that is authoritative for ``zone``."""
         try:
             found = await self._finder.find(zone)
-        except NotKnown:
+        except NameServersUnknown:
             return []  # The verifier reports that.
         served: list[ServedText] = []
         async with trio.open_nursery() as nursery:
@@ -31,14 +38,16 @@ class ServedTexts:
                 nursery.start_soon(self._ask, server, zone, name, served)
         return served
 
-    async def _ask(self, server: Server, zone: str, name: str, served: list[ServedText]) -> None:
+    async def _ask(
+        self, server: NameServer, zone: str, name: str, served: list[ServedText]
+    ) -> None:
         soa = Question(zone, "SOA")
         response = await self._exchange.exchange(server, soa, ASK_S_MAX)
-        serial = response if isinstance(response, Silence) else to_serial(soa, response)
-        if isinstance(serial, Silence):
+        serial = response if isinstance(response, QueryFailure) else to_serial(soa, response)
+        if isinstance(serial, QueryFailure):
             return
         response = await self._exchange.exchange(server, Question(name, "TXT"), ASK_S_MAX)
-        if isinstance(response, Silence) or not counts(response):
+        if isinstance(response, QueryFailure) or not is_authoritative(response):
             return
         records = response.find(name, TXT)
         # Only records of one string matter, and its first byte is its length.

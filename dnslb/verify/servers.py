@@ -14,17 +14,17 @@ from dataclasses import dataclass
 import trio
 
 from dnslb.errors import ProviderError
-from dnslb.model.records import Expected, ServerSerial
+from dnslb.model.records import ExpectedRRset, ServerSerial
 from dnslb.net.dns.lookup import LookupFailed
 from dnslb.net.dns.wire import CHAOS
-from dnslb.net.own_address import is_own
+from dnslb.net.own_address import is_local_address
 from dnslb.verify.dns_query import (
-    Exchange,
+    DnsQueryClient,
+    NameServer,
+    QueryFailure,
     Question,
     Records,
-    Server,
-    Silence,
-    counts,
+    is_authoritative,
     to_serial,
     to_targets,
 )
@@ -32,7 +32,7 @@ from dnslb.verify.dns_query import (
 SERVERS_MAX = 32
 LOOKUP_S_MAX = 10.0
 ASK_S_MAX = 2.0
-HERE = Server("127.0.0.1", name="this machine", guessed=True)
+HERE = NameServer("127.0.0.1", name="this machine", guessed=True)
 _EXAMPLES = tuple(
     map(
         ipaddress.ip_network,
@@ -47,15 +47,15 @@ _NOTHING_THERE = frozenset({socket.EAI_NONAME, getattr(socket, "EAI_NODATA", soc
 LookUp = Callable[[str], Awaitable[tuple[str, ...]]]
 
 
-class NotKnown(Exception):
+class NameServersUnknown(Exception):
     """A zone's name servers could not be determined. The message gives the reason."""
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class ZoneServers:
     """The name servers found for a zone."""
 
-    servers: tuple[Server, ...]
+    servers: tuple[NameServer, ...]
     left_out: tuple[str, ...] = ()
     """A description of each server that should be queried but cannot be, with the reason."""
 
@@ -69,7 +69,7 @@ class ServerFinder:
     - ``named``: configured hosts and ports, which replace the zone's own servers.
     - ``primary``: returns the server that is queried first and owns the TSIG key, if any.
     - ``provider``: returns a zone's name servers from the provider; raises `ProviderError`.
-    - ``name_servers``, ``addresses``: system resolver lookups; they raise `NotKnown`.
+    - ``name_servers``, ``addresses``: system resolver lookups; they raise `NameServersUnknown`.
     - ``port``: the port of the servers in the NS records.
     - ``guesses``: it is unknown which servers load the zone, as with zone files, so a server on
       this machine is tried as well.
@@ -77,7 +77,7 @@ class ServerFinder:
 
     def __init__(
         self,
-        exchange: Exchange,
+        exchange: DnsQueryClient,
         *,
         named: tuple[tuple[str, int], ...] = (),
         primary: Callable[[], tuple[str, int] | None] = lambda: None,
@@ -96,12 +96,15 @@ class ServerFinder:
         self._port = port
         self._guesses = guesses
 
-    async def find(self, zone: str) -> Found:
-        """Return the zone's name servers. Raises `NotKnown` if they cannot be determined."""
+    async def find(self, zone: str) -> ZoneServers:
+        """Return the zone's name servers.
+
+        Raises `NameServersUnknown` if they cannot be determined.
+        """
         if self._named:
             try:
                 primary = await self.find_primary()
-            except NotKnown:
+            except NameServersUnknown:
                 primary = ()  # then none of the configured servers is treated as the primary
             return await self._look_up(self._named, primary, asked=None)
         if self._guesses:
@@ -115,20 +118,20 @@ class ServerFinder:
                 break
         hosts = hosts or await self._ask_provider(zone) or await self._name_servers(zone)
         if not hosts:
-            raise NotKnown(f"no name servers are known for {zone}")
+            raise NameServersUnknown(f"no name servers are known for {zone}")
         return await self._look_up([(host, self._port) for host in sorted(hosts)], primary, asked)
 
-    async def _guess(self, zone: str) -> Found:
+    async def _guess(self, zone: str) -> ZoneServers:
         """Auto-detect the servers of a zone file: its NS hosts and this machine.
 
         Failed lookups are skipped.
         """
-        servers: dict[str, Server] = {}
+        servers: dict[str, NameServer] = {}
         left_out: list[str] = []
         for host in sorted(await self._ask_provider(zone)):
             try:
                 addresses = await self._addresses(host)
-            except NotKnown as e:
+            except NameServersUnknown as e:
                 left_out.append(str(e))
                 continue
             if not addresses:
@@ -137,17 +140,17 @@ class ServerFinder:
                 if _is_example(address):
                     left_out.append(f"{host} has {address}, {_FOR_EXAMPLES}")
                 else:
-                    server = Server(address, self._port, host, guessed=True)
+                    server = NameServer(address, self._port, host, guessed=True)
                     servers.setdefault(address, server)
         found = tuple(servers.values())[:SERVERS_MAX]
-        if any(is_own(server.address) for server in found):
-            return Found(found, tuple(left_out))
+        if any(is_local_address(server.address) for server in found):
+            return ZoneServers(found, tuple(left_out))
         if await self._is_dnsmasq(HERE):
             left_out.append(f"{HERE} is a resolver")
-            return Found(found, tuple(left_out))
-        return Found((*found, HERE), tuple(left_out))
+            return ZoneServers(found, tuple(left_out))
+        return ZoneServers((*found, HERE), tuple(left_out))
 
-    async def _is_dnsmasq(self, server: Server) -> bool:
+    async def _is_dnsmasq(self, server: NameServer) -> bool:
         """Return whether the server is dnsmasq.
 
         dnsmasq forwards even non-recursive queries and returns the responses as authoritative.
@@ -155,27 +158,33 @@ class ServerFinder:
         """
         asked = Question("version.bind", "TXT", CHAOS)
         response = await self._exchange.exchange(server, asked, ASK_S_MAX)
-        if isinstance(response, Silence):
+        if isinstance(response, QueryFailure):
             return False
         return any(b"dnsmasq" in rdata for found in response.answer for rdata in found.rdatas)
 
-    async def find_primary(self) -> tuple[Server, ...]:
-        """Return all addresses of the primary name server, if there is one. Raises `NotKnown`."""
+    async def find_primary(self) -> tuple[NameServer, ...]:
+        """Return all addresses of the primary name server, if there is one.
+
+        Raises `NameServersUnknown`.
+        """
         place = self._primary()
         if place is None:
             return ()
         host, port = place
         if _is_address(host):
-            return (Server(host, port, has_key=True),)
+            return (NameServer(host, port, has_key=True),)
         addresses = await self._addresses(host)
-        return tuple(Server(address, port, host, has_key=True) for address in addresses)
+        return tuple(NameServer(address, port, host, has_key=True) for address in addresses)
 
     async def _look_up(
-        self, hosts: Iterable[tuple[str, int]], primary: tuple[Server, ...], asked: Server | None
-    ) -> Found:
+        self,
+        hosts: Iterable[tuple[str, int]],
+        primary: tuple[NameServer, ...],
+        asked: NameServer | None,
+    ) -> ZoneServers:
         """Resolve the hosts to server addresses, trying the primary ``asked`` first if given."""
         has_key = {(server.address, server.port) for server in primary}
-        servers: dict[tuple[str, int], Server] = {}
+        servers: dict[tuple[str, int], NameServer] = {}
         left_out: list[str] = []
         for host, port in hosts:
             name = None if _is_address(host) else host
@@ -187,17 +196,17 @@ class ServerFinder:
                     left_out.append(f"{host} has {address}, {_FOR_EXAMPLES}")
                     continue
                 place = address, port
-                servers.setdefault(place, Server(address, port, name, place in has_key))
+                servers.setdefault(place, NameServer(address, port, name, place in has_key))
         some = tuple(servers.values())[:SERVERS_MAX]
         left_out += [
             f"{s} exceeds the limit of {SERVERS_MAX} servers"
             for s in list(servers.values())[SERVERS_MAX:]
         ]
         if not some:
-            raise NotKnown("; ".join(left_out))
-        return Found(some, tuple(left_out))
+            raise NameServersUnknown("; ".join(left_out))
+        return ZoneServers(some, tuple(left_out))
 
-    async def _addresses_of(self, host: str, primary: Server | None) -> tuple[str, ...]:
+    async def _addresses_of(self, host: str, primary: NameServer | None) -> tuple[str, ...]:
         if primary is not None:
             found = [await self._ask(primary, host, rtype) for rtype in ("A", "AAAA")]
             values = tuple(v for f in found if isinstance(f, Records) for v in f.values)
@@ -205,10 +214,10 @@ class ServerFinder:
                 return values
         return await self._addresses(host)
 
-    async def _ask_primary(self, primary: Server, zone: str) -> tuple[str, ...]:
+    async def _ask_primary(self, primary: NameServer, zone: str) -> tuple[str, ...]:
         asked = Question(zone, "NS")
         response = await self._exchange.exchange(primary, asked, ASK_S_MAX)
-        if isinstance(response, Silence) or not counts(response):
+        if isinstance(response, QueryFailure) or not is_authoritative(response):
             return ()
         return to_targets(asked, response)
 
@@ -220,14 +229,14 @@ class ServerFinder:
         except ProviderError:
             return ()  # the error is reported elsewhere, and the resolver can find the servers too
 
-    async def _ask(self, server: Server, name: str, rtype: str) -> Records | Silence:
+    async def _ask(self, server: NameServer, name: str, rtype: str) -> Records | QueryFailure:
         return await self._exchange.ask(server, Question(name, rtype), ASK_S_MAX)
 
 
 def _is_example(address: str) -> bool:
     """Return whether the address is reserved for documentation and not assigned to this machine."""
     ip = ipaddress.ip_address(address)
-    return any(ip in network for network in _EXAMPLES) and not is_own(address)
+    return any(ip in network for network in _EXAMPLES) and not is_local_address(address)
 
 
 def _is_address(host: str) -> bool:
@@ -249,9 +258,11 @@ async def resolve_name_servers(zone: str) -> tuple[str, ...]:
         with trio.fail_after(LOOKUP_S_MAX):
             return await SystemResolver().find_name_servers(zone)
     except trio.TooSlowError as e:
-        raise NotKnown(f"the name servers of {zone} cannot be looked up: no answer in time") from e
+        raise NameServersUnknown(
+            f"the name servers of {zone} cannot be looked up: no answer in time"
+        ) from e
     except LookupFailed as e:
-        raise NotKnown(f"the name servers of {zone} {e}") from e
+        raise NameServersUnknown(f"the name servers of {zone} {e}") from e
 
 
 async def resolve_addresses(host: str) -> tuple[str, ...]:
@@ -260,13 +271,15 @@ async def resolve_addresses(host: str) -> tuple[str, ...]:
         with trio.fail_after(LOOKUP_S_MAX):
             found = await trio.socket.getaddrinfo(host, None, type=socket.SOCK_DGRAM)
     except trio.TooSlowError as e:
-        raise NotKnown(
+        raise NameServersUnknown(
             f"the address of {host} could not be looked up within {LOOKUP_S_MAX:g} s"
         ) from e
     except socket.gaierror as e:
         if e.errno in _NOTHING_THERE:
             return ()
-        raise NotKnown(f"the address of {host} could not be looked up: {e.strerror}") from e
+        raise NameServersUnknown(
+            f"the address of {host} could not be looked up: {e.strerror}"
+        ) from e
     except UnicodeError:
         return ()  # not a valid host name
     return tuple(dict.fromkeys(str(place[0]) for *_, place in found))
@@ -277,7 +290,7 @@ class ServedSerials:
     version.
     """
 
-    def __init__(self, finder: ServerFinder, exchange: Exchange) -> None:
+    def __init__(self, finder: ServerFinder, exchange: DnsQueryClient) -> None:
         self._finder = finder
         self._exchange = exchange
 
@@ -285,12 +298,12 @@ class ServedSerials:
         """Query all of the zone's name servers concurrently for its serial, with a two-second
         timeout.
 
-        Raises `NotKnown` if the servers cannot be determined.
+        Raises `NameServersUnknown` if the servers cannot be determined.
         """
         found = await self._finder.find(zone)
-        answers: dict[Server, ServerSerial] = {}
+        answers: dict[NameServer, ServerSerial] = {}
 
-        async def ask(server: Server) -> None:
+        async def ask(server: NameServer) -> None:
             answers[server] = await self._ask(server, zone)
 
         async with trio.open_nursery() as nursery:
@@ -298,17 +311,17 @@ class ServedSerials:
                 nursery.start_soon(ask, server)
         return tuple(answers[server] for server in found.servers)
 
-    async def _ask(self, server: Server, zone: str) -> ServerSerial:
+    async def _ask(self, server: NameServer, zone: str) -> ServerSerial:
         asked = Question(zone, "SOA")
         response = await self._exchange.exchange(server, asked, ASK_S_MAX)
-        speaks = not isinstance(response, Silence)
-        serial = response if isinstance(response, Silence) else to_serial(asked, response)
-        if isinstance(serial, Silence):
+        speaks = not isinstance(response, QueryFailure)
+        serial = response if isinstance(response, QueryFailure) else to_serial(asked, response)
+        if isinstance(serial, QueryFailure):
             return ServerSerial(str(server), server.address, None, serial.sentence, speaks)
         return ServerSerial(str(server), server.address, serial, f"answers serial {serial}")
 
 
-class Views:
+class SplitViewDetector:
     """Detects whether a server's unexpected response is explained by split-horizon views.
 
     Views (`match-clients` in named.conf) give different responses to different clients. The TSIG
@@ -316,11 +329,11 @@ class Views:
     source address.
     """
 
-    def __init__(self, finder: ServerFinder, exchange: Exchange) -> None:
+    def __init__(self, finder: ServerFinder, exchange: DnsQueryClient) -> None:
         self._finder = finder
         self._exchange = exchange
 
-    async def explain(self, server: Server, expected: Expected, answer: Records) -> bool:
+    async def explain(self, server: NameServer, expected: ExpectedRRset, answer: Records) -> bool:
         """Return whether a different view can explain the unexpected ``answer`` from ``server``.
 
         It can if the primary returns the expected records to a signed query, and ``answer`` to an
@@ -331,7 +344,7 @@ class Views:
             return False
         try:
             primary = await self._finder.find_primary()
-        except NotKnown:
+        except NameServersUnknown:
             return False
         for one in primary:
             right = await self._exchange.ask(one, Question(*expected.key), ASK_S_MAX)
@@ -341,10 +354,12 @@ class Views:
                 )
         return False
 
-    async def _is_answered(self, server: Server, expected: Expected, answer: Records) -> bool:
+    async def _is_answered(
+        self, server: NameServer, expected: ExpectedRRset, answer: Records
+    ) -> bool:
         """Return whether ``server`` returns ``answer`` to an unsigned query."""
         asked = Question(*expected.key)
         other = await self._exchange.ask(server, asked, ASK_S_MAX, signed=False)
-        if isinstance(other, Silence):
+        if isinstance(other, QueryFailure):
             return False
         return (other.alias, frozenset(other.values)) == (answer.alias, frozenset(answer.values))

@@ -19,28 +19,28 @@ from textual.screen import Screen
 
 from dnslbctl.client import Failed, Unreached, quote
 from dnslbctl.console.forms import active_overrides, approvals, bulk, membership, overrides, submit
-from dnslbctl.console.forms.base import Form, Judgement
-from dnslbctl.console.forms.preview import UNKNOWN, choices, key_of
+from dnslbctl.console.forms.base import Form, FormEvaluation
+from dnslbctl.console.forms.preview import UNKNOWN, commands_per_choice, preview_cache_key
 from dnslbctl.console.multiselect import MARKED_MAX
-from dnslbctl.console.recovery_advice import Remedies
+from dnslbctl.console.recovery_advice import RecoveryAdvisor
 from dnslbctl.console.rows import CLEAR, PROLONG, RELEASE, REPAIR, RESUME, SYNC
 from dnslbctl.console.screens.form import FormScreen, Propose
 from dnslbctl.console.screens.page import Fetch, Page
 from dnslbctl.console.screens.recovery_commands import Repair
-from dnslbctl.output import Terminal, plain
-from dnslbctl.pages.overrides import orders_page
+from dnslbctl.output import Terminal, sanitize
+from dnslbctl.pages.overrides import overrides_page
 from dnslbctl.pages.why import why_page
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from dnslb.api import messages
-    from dnslbctl.console.connection import Connection
-    from dnslbctl.console.multiselect import Marks
-    from dnslbctl.console.rows import Rows
-    from dnslbctl.console.styles import Ink
+    from dnslbctl.console.connection import DaemonConnection
+    from dnslbctl.console.multiselect import MarkedRows
+    from dnslbctl.console.rows import RowFormatter
+    from dnslbctl.console.styles import TextStyler
     from dnslbctl.output import Line
-    from dnslbctl.viewmodel import Key, Picture, Row
+    from dnslbctl.viewmodel import EndpointRow, Key, ViewModel
 
 PALETTE = (
     (
@@ -67,31 +67,31 @@ PALETTE = (
 )
 """The entries of the command palette: action name, title and equivalent shell command."""
 
-FORETOLD_S = 1.0
+PREVIEW_TIMEOUT_S = 1.0
 """Seconds to wait for the daemon's preview of a command before its form opens without one."""
-_OF_SITES = ("site-down", "site-degraded", "site-overridden")
+_SITE_ALERT_KINDS = ("site-down", "site-degraded", "site-overridden")
 READ_ONLY = "this console is read-only; restart it without --read-only to run commands"
 
 
-class Actions(App[None]):
+class CommandActions(App[None]):
     """The base class of the console that implements its commands; subclasses do the display."""
 
-    client: Connection
-    picture: Picture
-    rows: Rows
-    ink: Ink
+    client: DaemonConnection
+    picture: ViewModel
+    rows: RowFormatter
+    ink: TextStyler
     active: str
     """The name of the pane that has the focus."""
     offline: str
     """Why the console is disconnected from the daemon; empty while it is connected."""
-    marks: dict[str, Marks]
+    marks: dict[str, MarkedRows]
     """The marked rows of each pane that supports multiple selection."""
     read_only: bool
     _clock: Callable[[], float]
     _said: tuple[str, float] = ("", 0.0)
     """The last notification shown, and when."""
 
-    def cursor(self) -> Hashable | None:
+    def selected_key(self) -> Hashable | None:
         """Return the key of the selected row in the active pane."""
         return None
 
@@ -100,7 +100,7 @@ class Actions(App[None]):
 
     # ---------------------------------------------------------------------------------- targets
 
-    def _say(self, sentence: str) -> None:
+    def _notify_once(self, sentence: str) -> None:
         """Show a notification, unless the same one is still visible.
 
         Otherwise holding a key down would fill the screen with copies.
@@ -110,38 +110,42 @@ class Actions(App[None]):
         if said == sentence and now - at < self.NOTIFICATION_TIMEOUT:
             return
         self._said = (sentence, now)
-        self.notify(self.ink.words(sentence), severity="warning", markup=False)
+        self.notify(self.ink.displayable(sentence), severity="warning", markup=False)
 
-    def _may_order(self) -> bool:
+    def _check_can_send_commands(self) -> bool:
         """Return whether commands can be sent now; if not, show the reason."""
         if self.read_only:
-            self._say(READ_ONLY)
+            self._notify_once(READ_ONLY)
         elif self.offline:
-            self._say(f"commands are disabled: no connection to the daemon ({self.offline})")
+            self._notify_once(
+                f"commands are disabled: no connection to the daemon ({self.offline})"
+            )
         else:
             return True
         return False
 
-    def _attention(self) -> messages.Attention | None:
+    def _selected_alert(self) -> messages.Attention | None:
         """Return the selected alert, or None if the alerts pane is not active."""
-        key = self.cursor()
-        return self.rows.attention(key) if self.active == "now" and isinstance(key, tuple) else None
+        key = self.selected_key()
+        return (
+            self.rows.find_alert(key) if self.active == "now" and isinstance(key, tuple) else None
+        )
 
-    def _endpoint(self) -> tuple[Key, Row] | None:
+    def _selected_endpoint(self) -> tuple[Key, EndpointRow] | None:
         """Return the selected endpoint, or the endpoint that the selected alert refers to."""
-        key = self.cursor()
+        key = self.selected_key()
         if self.active == "endpoints" and isinstance(key, tuple):
             row = self.picture.find(key)
             return None if row is None else (key, row)
-        if (about := self._attention()) is not None:
+        if (about := self._selected_alert()) is not None:
             for name in self.picture.lbs:
                 if row := self.picture.find((name, about["subject"])):
                     return (name, about["subject"]), row
-            site = self._site()
-            return self._at_site(f"site:{site}" if site else about["subject"])
+            site = self._selected_site()
+            return self._endpoint_under_site_override(f"site:{site}" if site else about["subject"])
         return None
 
-    def _endpoints(self) -> Sequence[Key]:
+    def _target_endpoints(self) -> Sequence[Key]:
         """Return the endpoints that a command applies to.
 
         These are the marked endpoints, or else those of the selected load balancer, or else the
@@ -150,21 +154,21 @@ class Actions(App[None]):
         if self.active == "endpoints":
             if marked := self.marks["endpoints"].keys:
                 return [key for key in marked if isinstance(key, tuple)]
-            if isinstance(name := self.cursor(), str):
-                return self.below(name)
-        found = self._endpoint()
+            if isinstance(name := self.selected_key(), str):
+                return self.endpoints_of(name)
+        found = self._selected_endpoint()
         return [] if found is None else [found[0]]
 
-    def below(self, name: str) -> Sequence[Key]:
+    def endpoints_of(self, name: str) -> Sequence[Key]:
         """Return the listed endpoints of a load balancer, or all of them if it is collapsed."""
         return []
 
-    def _site(self) -> str:
+    def _selected_site(self) -> str:
         """Return the site that the selected alert refers to, or "" if there is none."""
-        about = self._attention()
-        return about["subject"] if about is not None and about["kind"] in _OF_SITES else ""
+        about = self._selected_alert()
+        return about["subject"] if about is not None and about["kind"] in _SITE_ALERT_KINDS else ""
 
-    def _at_site(self, subject: str) -> tuple[Key, Row] | None:
+    def _endpoint_under_site_override(self, subject: str) -> tuple[Key, EndpointRow] | None:
         """Return any one endpoint covered by the site override `subject` ("site:NAME").
 
         Any one will do, because a form opened for it acts on the whole site.
@@ -181,7 +185,7 @@ class Actions(App[None]):
 
     def _balancer_name(self) -> str | None:
         """Return the name of the load balancer that the selected row refers to."""
-        key = self.cursor()
+        key = self.selected_key()
         match self.active:
             case "endpoints":
                 if key is None:
@@ -190,8 +194,8 @@ class Actions(App[None]):
             case "changes":
                 change = self.picture.newest_changes.get(str(key))
                 return None if change is None else change["name"]
-            case "now" if (about := self._attention()) is not None:
-                held = self.picture.held_in(about)
+            case "now" if (about := self._selected_alert()) is not None:
+                held = self.picture.held_changes_of_alert(about)
                 return held[0]["name"] if held else about["about"].get("name")
             case "events":
                 event = self.rows.event_of(key) if isinstance(key, int) else None
@@ -199,51 +203,51 @@ class Actions(App[None]):
                 return next((name for name in said if name in self.picture.lbs), None)
         return None
 
-    def _member(self) -> messages.Member | None:
+    def _selected_member(self) -> messages.Member | None:
         """Return the selected member, or the member that the selected alert refers to."""
-        about = self._attention()
+        about = self._selected_alert()
         if self.active != "members" and about is None:
             return None
-        key = self.cursor() if about is None else about["subject"]
+        key = self.selected_key() if about is None else about["subject"]
         return next((m for m in self.picture.members if m["id"] == key), None)
 
     # ------------------------------------------------------------------------------------ forms
 
-    def judge(self, form: Form, values: dict[str, str]) -> Judgement:
+    def evaluate_form(self, form: Form, values: dict[str, str]) -> FormEvaluation:
         """Evaluate a form, and block it if the console is disconnected or there is no leader."""
-        found, status = form.judge(values, self.picture), self.picture.status
+        found, status = form.evaluate(values, self.picture), self.picture.status
         if self.offline:
             why = f"commands are disabled: no connection to the daemon ({self.offline})"
         elif form.needs_leader and status["leader"] is None and not status["dry_run"]:
-            why = membership.leaderless(self.picture)
+            why = membership.explain_no_leader(self.picture)
         else:
             return found
         return replace(found, forbids=f"{why}. Your input is kept, so you can submit it later")
 
-    async def send(self, judgement: Judgement) -> Sequence[submit.Outcome]:
+    async def send(self, judgement: FormEvaluation) -> Sequence[submit.Outcome]:
         """Send a form's command once, unmark the rows for which it succeeded, and return the
         outcomes.
         """
         outcomes = await submit.send(self.client, judgement)
         done = [one.about for one in outcomes if one.is_good]
         for marks in self.marks.values():
-            marks.forget(done)
+            marks.unmark(done)
         self.paint()
         return outcomes
 
     async def open_form(self, form: Form, propose: Propose | None = None) -> None:
         """Open a form, and return only once it is mounted, so that the next keys go to it."""
         if self.read_only:
-            self._say(READ_ONLY)
+            self._notify_once(READ_ONLY)
             return
         self.picture.foretold.clear()
         with suppress(TimeoutError):  # the open form requests the preview again
-            await asyncio.wait_for(self.foretell(form), FORETOLD_S)
-        await self.push_screen(FormScreen(form, self.ink, self.judge, self.send, propose))
+            await asyncio.wait_for(self.fetch_previews(form), PREVIEW_TIMEOUT_S)
+        await self.push_screen(FormScreen(form, self.ink, self.evaluate_form, self.send, propose))
 
-    async def foretell(self, form: Form) -> None:
+    async def fetch_previews(self, form: Form) -> None:
         """Fetch the daemon's preview for each choice that the form offers, and cache it."""
-        orders = [*choices(form)]
+        orders = [*commands_per_choice(form)]
         if not orders:
             return
         try:
@@ -252,79 +256,83 @@ class Actions(App[None]):
             return  # the banner already reports the lost connection
         except Failed:
             told = [UNKNOWN] * len(orders)
-        self.picture.foretold.update(zip(map(key_of, orders), told, strict=True))
+        self.picture.foretold.update(zip(map(preview_cache_key, orders), told, strict=True))
 
     async def _open_for_endpoints(
-        self, of_one: Callable[[Key, Row], Form | str], of_several: Callable[[Sequence[Key]], Form]
+        self,
+        of_one: Callable[[Key, EndpointRow], Form | str],
+        of_several: Callable[[Sequence[Key]], Form],
     ) -> None:
         """Open the form for one endpoint or for several, depending on the selection.
 
         `of_one` returns either the form or a message that explains why there is none.
         """
-        if not self._may_order():
+        if not self._check_can_send_commands():
             return
-        keys = self._endpoints()
+        keys = self._target_endpoints()
         row = self.picture.find(keys[0]) if len(keys) == 1 else None
         if len(keys) > MARKED_MAX:
-            self._say(f"{len(keys)} endpoints selected; the limit is {MARKED_MAX} per command")
+            self._notify_once(
+                f"{len(keys)} endpoints selected; the limit is {MARKED_MAX} per command"
+            )
         elif len(keys) > 1:
             await self.open_form(of_several(keys))
         elif row is None:
-            self._say("select an endpoint first (press 2 for Endpoints)")
+            self._notify_once("select an endpoint first (press 2 for Endpoints)")
         elif isinstance(form := of_one(keys[0], row), str):
-            self._say(form)
+            self._notify_once(form)
         else:
             await self.open_form(form)
 
     async def action_drain(self) -> None:
-        def of_one(key: Key, row: Row) -> Form:
+        def of_one(key: Key, row: EndpointRow) -> Form:
             if (order := row.override) is not None and order["kind"] == "drain":
-                return active_overrides.drained(key, order, self.picture)
-            return overrides.drain(key, row)
+                return active_overrides.active_drain_form(key, order, self.picture)
+            return overrides.drain_form(key, row)
 
-        if (site := self._site()) and self._endpoint() is None:
-            if self._may_order():
-                await self.open_form(overrides.drain_site(site))
+        if (site := self._selected_site()) and self._selected_endpoint() is None:
+            if self._check_can_send_commands():
+                await self.open_form(overrides.drain_site_form(site))
             return
-        await self._open_for_endpoints(of_one, bulk.drain)
+        await self._open_for_endpoints(of_one, bulk.drain_form)
 
     async def action_force(self) -> None:
-        await self._open_for_endpoints(overrides.force, bulk.force)
+        await self._open_for_endpoints(overrides.force_form, bulk.force_form)
 
     async def action_clear(self) -> None:
-        def of_one(key: Key, row: Row) -> Form | str:
+        def of_one(key: Key, row: EndpointRow) -> Form | str:
             if row.override is None:
                 return "this endpoint has no override to clear"
-            return active_overrides.clear(key, row.override, self.picture.at)
+            return active_overrides.clear_form(key, row.override, self.picture.at)
 
-        await self._open_for_endpoints(of_one, bulk.clear)
+        await self._open_for_endpoints(of_one, bulk.clear_form)
 
     async def action_pause(self) -> None:
-        if not self._may_order():
+        if not self._check_can_send_commands():
             return
         if self.picture.status["pauses"]:
-            await self.open_form(overrides.resume(self.picture))
+            await self.open_form(overrides.resume_form(self.picture))
             return
         name = self._balancer_name()
         scopes = [("", "everything")]
         if name is not None and name in self.picture.lbs:
             zone = self.picture.lbs[name].head["zone"]
-            scopes += [(scope, plain(scope)) for scope in dict.fromkeys((name, zone)) if scope]
-        await self.open_form(overrides.pause(tuple(scopes)))
+            scopes += [(scope, sanitize(scope)) for scope in dict.fromkeys((name, zone)) if scope]
+        await self.open_form(overrides.pause_form(tuple(scopes)))
 
     async def action_resume(self) -> None:
-        if self._may_order():
+        if self._check_can_send_commands():
             if self.picture.status["pauses"]:
-                await self.open_form(overrides.resume(self.picture))
+                await self.open_form(overrides.resume_form(self.picture))
             else:
-                self._say("DNS updates are not paused")
+                self._notify_once("DNS updates are not paused")
 
     async def action_decide(self) -> None:
         """Open the form or page that resolves the selected alert or held change (the `x` key)."""
         if self.offline:
             await self.action_repair()
             return
-        about = self._attention()
+        about = self._selected_alert()
         others = {
             RELEASE: self.action_release,
             RESUME: self.action_resume,
@@ -333,81 +341,81 @@ class Actions(App[None]):
             SYNC: self.action_sync,
             REPAIR: self.action_repair,
         }
-        if about is not None and (other := others.get(self.rows.step_of(about))) is not None:
+        if about is not None and (other := others.get(self.rows.action_label(about))) is not None:
             await other()
             return
         if about is not None and about["kind"] == approvals.RETURN:
-            await self.open_form(approvals.come_back(about))
+            await self.open_form(approvals.republish_form(about))
             return
         if about is not None:
-            asked = self.picture.held_in(about)
+            asked = self.picture.held_changes_of_alert(about)
             if len(asked) > 1:
-                await self.open_form(approvals.decide_together(about["sentence"], asked))
+                await self.open_form(approvals.bulk_approval_form(about["sentence"], asked))
                 return
             wanted = asked[0] if asked else None
         else:
             marked = self.marks["changes"].keys if self.active == "changes" else {}
             asked = [change for id_ in marked if (change := self.picture.held_change(str(id_)))]
             if len(asked) > 1:
-                await self.open_form(approvals.decide_together("", asked))
+                await self.open_form(approvals.bulk_approval_form("", asked))
                 return
-            wanted = asked[0] if asked else self.picture.held_change(str(self.cursor()))
+            wanted = asked[0] if asked else self.picture.held_change(str(self.selected_key()))
         held = [c for c in self.picture.changes if c["state"] == "held"]
         if wanted is None and (self.active in ("now", "changes") or not held):
-            self._say(
+            self._notify_once(
                 "the selected row has no held change" if held else "no change is awaiting approval"
             )
         else:
-            await self.open_form(approvals.decide(wanted or held[0], self.picture))
+            await self.open_form(approvals.approval_form(wanted or held[0], self.picture))
 
     async def action_repair(self) -> None:
         """Show shell commands that help to fix the selected alert, or to restart an unreachable
         daemon.
         """
-        remedies = Remedies(self.picture, in_pods="KUBERNETES_SERVICE_HOST" in os.environ)
+        remedies = RecoveryAdvisor(self.picture, in_pods="KUBERNETES_SERVICE_HOST" in os.environ)
         if self.offline:
             said, steps = [self.offline], remedies.start_daemon(self.client.host)
-        elif (about := self._attention()) is not None:
-            said, steps = [about["sentence"], about["next"]], remedies.of(about)
+        elif (about := self._selected_alert()) is not None:
+            said, steps = [about["sentence"], about["next"]], remedies.steps_for(about)
         else:
-            self._say("select an alert first (press 1 for alerts)")
+            self._notify_once("select an alert first (press 1 for alerts)")
             return
-        lines: list[Line] = [[(plain(sentence), "")] for sentence in said]
+        lines: list[Line] = [[(sanitize(sentence), "")] for sentence in said]
         await self.push_screen(Repair(self.ink, lines, steps, self.copy))
 
     def copy(self, text: str) -> None:
         self.copy_to_clipboard(text)
         # Terminals do not acknowledge a clipboard request, and many ignore it.
-        self._say(f"sent to the clipboard (needs a terminal with OSC 52): {plain(text)}")
+        self._notify_once(f"sent to the clipboard (needs a terminal with OSC 52): {sanitize(text)}")
 
     async def action_release(self) -> None:
-        if not self._may_order():
+        if not self._check_can_send_commands():
             return
-        about = self._attention()
+        about = self._selected_alert()
         released = self.picture.status["released"]
         if about is not None and about["subject"] in released:
-            await self.open_form(approvals.release(about["subject"]))
+            await self.open_form(approvals.release_form(about["subject"]))
         elif released:
-            await self.open_form(approvals.release(released[0]))
+            await self.open_form(approvals.release_form(released[0]))
         else:
-            self._say("there is no removed name to release")
+            self._notify_once("there is no removed name to release")
 
     async def action_sync(self) -> None:
-        if self._may_order():
-            await self.open_form(overrides.sync(self.picture))
+        if self._check_can_send_commands():
+            await self.open_form(overrides.sync_form(self.picture))
 
     # ---------------------------------------------------------------------------------- members
 
-    def _administers(self) -> bool:
+    def _check_can_change_membership(self) -> bool:
         """Return whether membership commands can be sent now; if not, show the reason."""
-        if not self._may_order():
+        if not self._check_can_send_commands():
             return False
         if (election := self.picture.status["election"]) != "raft":
-            self._say(membership.NOT_RAFT.format(election=election))
+            self._notify_once(membership.NOT_RAFT.format(election=election))
             return False
         return True
 
-    async def _index(self) -> tuple[str, str] | None:
+    async def _fetch_configuration_index(self) -> tuple[str, str] | None:
         """Fetch the current Raft configuration index as a default for the form's index field.
 
         The daemon then rejects the command if someone else changes the membership in the meantime.
@@ -420,68 +428,78 @@ class Actions(App[None]):
         return membership.PREVIOUS, index
 
     async def action_add_voter(self) -> None:
-        if self._administers():
-            await self.open_form(membership.add(self.picture, "add_voter"), self._index)
+        if self._check_can_change_membership():
+            await self.open_form(
+                membership.add_member_form(self.picture, "add_voter"),
+                self._fetch_configuration_index,
+            )
 
     async def action_add_nonvoter(self) -> None:
-        if self._administers():
-            await self.open_form(membership.add(self.picture, "add_nonvoter"), self._index)
+        if self._check_can_change_membership():
+            await self.open_form(
+                membership.add_member_form(self.picture, "add_nonvoter"),
+                self._fetch_configuration_index,
+            )
 
     async def action_demote(self) -> None:
-        await self._leave("demote_voter")
+        await self._open_removal_form("demote_voter")
 
     async def action_remove(self) -> None:
-        await self._leave("remove_server")
+        await self._open_removal_form("remove_server")
 
-    async def _leave(self, name: str) -> None:
-        if not self._administers():
+    async def _open_removal_form(self, name: str) -> None:
+        if not self._check_can_change_membership():
             return
-        if (member := self._member()) is None:
-            self._say("select a member first (press 3 for Members)")
+        if (member := self._selected_member()) is None:
+            self._notify_once("select a member first (press 3 for Members)")
         else:
-            await self.open_form(membership.leave(member, name), self._index)
+            await self.open_form(
+                membership.demote_or_remove_form(member, name), self._fetch_configuration_index
+            )
 
     async def action_transfer(self) -> None:
-        if self._administers():
-            member, able = self._member(), membership.able_to_lead(self.picture)
+        if self._check_can_change_membership():
+            member, able = self._selected_member(), membership.leader_candidates(self.picture)
             if not able:
-                self._say(
+                self._notify_once(
                     "cannot transfer leadership: no other voter is reachable (press 3 for Members)"
                 )
                 return
-            await self.open_form(membership.transfer(able, member["id"] if member else ""))
+            await self.open_form(membership.transfer_form(able, member["id"] if member else ""))
 
     async def action_snapshot(self) -> None:
-        if self._administers():
-            await self.open_form(membership.snapshot())
+        if self._check_can_change_membership():
+            await self.open_form(membership.snapshot_form())
 
     # ------------------------------------------------------------------------------ explanations
 
     async def action_why(self) -> None:
         if (name := self._balancer_name()) is None:
-            self._say("select a load balancer, endpoint or change first")
+            self._notify_once("select a load balancer, endpoint or change first")
             return
 
         async def fetch(width: int) -> Text:
             reply = await self.client.get(f"/why/{quote(name)}")
-            return self._printed(lambda terminal: why_page(reply.value, reply.at, terminal), width)
+            return self._render_cli_page(
+                lambda terminal: why_page(reply.value, reply.at, terminal), width
+            )
 
-        await self.open_page(f"$ dnslbctl why {shlex.quote(plain(name))}", fetch)
+        await self.open_page(f"$ dnslbctl why {shlex.quote(sanitize(name))}", fetch)
 
     async def open_page(self, title: str, fetch: Fetch) -> None:
-        await self.push_screen(Page(self.ink.words(title), fetch))
+        await self.push_screen(Page(self.ink.displayable(title), fetch))
 
     async def action_overrides(self) -> None:
         async def fetch(width: int) -> Text:
             reply = await self.client.get("/overrides")
-            return self._printed(lambda t: orders_page(reply.value, reply.at, t), width)
+            return self._render_cli_page(lambda t: overrides_page(reply.value, reply.at, t), width)
 
         await self.open_page("$ dnslbctl overrides", fetch)
 
-    def _printed(self, page: Callable[[Terminal], list[str]], width: int) -> Text:
+    def _render_cli_page(self, page: Callable[[Terminal], list[str]], width: int) -> Text:
         """Render a page exactly as the corresponding `dnslbctl` command prints it."""
         terminal = Terminal(width=width, colour=self.ink.colour, unicode=self.ink.unicode)
-        return Text.from_ansi(self.ink.words("\n".join(page(terminal))))
+        return Text.from_ansi(self.ink.displayable("\n".join(page(terminal))))
 
     def get_system_commands(self, screen: Screen[object]) -> Iterable[SystemCommand]:
         for name, title, verb in PALETTE:

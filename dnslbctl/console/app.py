@@ -31,13 +31,13 @@ from textual.worker import WorkerFailed
 from dnslbctl.client import Broken, Failed, query
 from dnslbctl.console import background, details, row_selection, screen_export
 from dnslbctl.console.actions import READ_ONLY
-from dnslbctl.console.diff_writer import ThriftyDriver
+from dnslbctl.console.diff_writer import DiffingDriver
 from dnslbctl.console.help import help_text
-from dnslbctl.console.pane_layout import PAINT_S, Board
+from dnslbctl.console.pane_layout import PAINT_S, PaneLayout
 from dnslbctl.console.screens.page import Page
 from dnslbctl.console.screens.recovery_commands import Repair
-from dnslbctl.console.widgets.rowlist import Moved, Picked, RowList, Sorted
-from dnslbctl.output import plain
+from dnslbctl.console.widgets.rowlist import CursorMoved, HeadingClicked, RowList, RowOpened
+from dnslbctl.output import sanitize
 from dnslbctl.viewmodel import Key
 
 AGES_S = 1.0
@@ -71,7 +71,7 @@ _KEYS = {
 }
 
 
-def _key(key: str, action: str) -> Binding:
+def _ordered_binding(key: str, action: str) -> Binding:
     """Create a key binding whose action finishes before the next key is handled.
 
     Over a slow link, keys arrive in bursts. Handling them strictly in order ensures that each one
@@ -80,15 +80,18 @@ def _key(key: str, action: str) -> Binding:
     return Binding(key, f"key({action})", priority=True)
 
 
-class Console(Board):
+class Console(PaneLayout):
     """The interactive console, which runs until the user quits."""
 
     ENABLE_COMMAND_PALETTE = True
     BINDINGS: ClassVar[list[BindingType]] = [
-        *(_key(str(i), f"'pane', '{pane}'") for i, pane in enumerate(row_selection.PANES, 1)),
-        *(_key(key, f"'{action}'") for key, action in _KEYS.items()),
-        _key("left", "'fold', True"),
-        _key("right", "'fold', False"),
+        *(
+            _ordered_binding(str(i), f"'pane', '{pane}'")
+            for i, pane in enumerate(row_selection.PANES, 1)
+        ),
+        *(_ordered_binding(key, f"'{action}'") for key, action in _KEYS.items()),
+        _ordered_binding("left", "'fold', True"),
+        _ordered_binding("right", "'fold', False"),
         Binding("ctrl+p", "palette", priority=True),
         Binding("enter", "keep_filter", priority=True),
         Binding("escape", "leave", priority=True),
@@ -104,7 +107,7 @@ class Console(Board):
 
     def get_driver_class(self) -> type[Driver]:
         found = super().get_driver_class()
-        return ThriftyDriver if found is LinuxDriver else found
+        return DiffingDriver if found is LinuxDriver else found
 
     def start(self) -> None:
         if not self.is_headless:
@@ -112,9 +115,9 @@ class Console(Board):
                 asyncio.get_running_loop().add_signal_handler(number, self.exit)
         # After ctrl+z and fg the terminal is blank, but Textual only redraws what changed.
         self.app_resume_signal.subscribe(self, lambda _: self.refresh())
-        background.start(self, self._follow, "follow")
+        background.start(self, self._follow_event_stream, "follow")
         self.set_interval(AGES_S, self.paint)
-        self.set_interval(VOTES_EVERY_S, self._ask_votes)
+        self.set_interval(VOTES_EVERY_S, self._refresh_votes)
 
     def _fatal_error(self) -> None:
         # Textual's handler prints the local variables of every frame, which may contain secrets.
@@ -126,7 +129,7 @@ class Console(Board):
         """Disable the main screen's keys while a form, a page or the filter input is open."""
         if len(self.screen_stack) > 1:
             saves = parameters == ("save",) and isinstance(self.screen, Page | Repair)
-            return saves or action not in _OWN
+            return saves or action not in _MAIN_SCREEN_ACTIONS
         return action != ("key" if isinstance(self.focused, Input) else "keep_filter")
 
     def action_interrupt(self) -> None:
@@ -135,8 +138,8 @@ class Console(Board):
 
     async def action_key(self, action: str, *parameters: object) -> None:
         """Run a key's action, unless the selected row changed just before the key was pressed."""
-        if action in _ON_ROWS and self._panes[self.active].rows.has_jumped():
-            self._say("the selected row just changed; check it and press the key again")
+        if action in _ROW_ACTIONS and self._panes[self.active].rows.has_jumped():
+            self._notify_once("the selected row just changed; check it and press the key again")
             return
         done = getattr(self, f"action_{action}")(*parameters)
         if isawaitable(done):
@@ -144,22 +147,22 @@ class Console(Board):
 
     # --------------------------------------------------------------------------------- following
 
-    async def _follow(self) -> None:
+    async def _follow_event_stream(self) -> None:
         """Apply the daemon's event stream forever, reconnecting with exponential backoff."""
         delay = RETRY_S
         while True:
             try:
                 async with aclosing(self.client.watch()) as events:
                     async for event in events:
-                        self._take(event)
+                        self._apply_event(event)
                         delay = RETRY_S
             except Failed as error:
-                self._lose(str(error))
-                self.client.move_on()
+                self._set_disconnected(str(error))
+                self.client.switch_to_next_daemon()
             await asyncio.sleep(delay)
             delay = min(delay * 2, RETRY_S_MAX)
 
-    def _take(self, event: dict[str, Any]) -> None:
+    def _apply_event(self, event: dict[str, Any]) -> None:
         """Apply one event to the view model, and schedule a repaint."""
         first = not self.picture.known
         try:
@@ -179,18 +182,18 @@ class Console(Board):
             self._paint_due = True
             self.set_timer(PAINT_S, self.paint)
 
-    def _lose(self, why: str) -> None:
+    def _set_disconnected(self, why: str) -> None:
         self.offline = why
         self.paint()
 
     # -------------------------------------------------------------------------------- navigation
 
-    def cursor(self) -> Hashable | None:
+    def selected_key(self) -> Hashable | None:
         return self._panes[self.active].rows.key
 
     def action_pane(self, name: str) -> None:
         self.active = name
-        self._return_cursor(name)
+        self._reset_cursor_if_resolved(name)
         self._arrange()
         self._base.set_focus(self._panes[name].rows)
 
@@ -222,27 +225,27 @@ class Console(Board):
         elif self.active == "endpoints" and isinstance(key, str):
             if key in self.rows.folded:
                 self.action_fold(False)  # expand it, or the marks would be invisible
-            marks.turn([one for one in self.below(key) if marks.can(one)])
+            marks.toggle([one for one in self.endpoints_of(key) if marks.can(one)])
         elif key is not None and marks.can(key):
-            marks.turn([key])
+            marks.toggle([key])
             rows.action_move(1)
         elif key is not None:
-            self._say("only held changes can be marked")
+            self._notify_once("only held changes can be marked")
         self._show_marks()
 
     def action_mark_range(self) -> None:
         """Mark all rows between the last marked row and the selected one."""
         rows, marks = self._panes[self.active].rows, self.marks.get(self.active)
         if marks is not None and rows.key is not None and not self.read_only:
-            marks.extend(rows.keys, rows.key)
+            marks.mark_range(rows.keys, rows.key)
             self._show_marks()
 
     def _show_marks(self) -> None:
-        self._panes[self.active].rows.touch()
-        self._paint_edge(self.active)
+        self._panes[self.active].rows.repaint_changed()
+        self._paint_subtitle(self.active)
         self._paint_keys()
 
-    def below(self, name: str) -> Sequence[Key]:
+    def endpoints_of(self, name: str) -> Sequence[Key]:
         listed = [key for key in self._panes["endpoints"].rows.keys if isinstance(key, tuple)]
         found = [key for key in listed if key[0] == name]
         balancer = self.picture.lbs.get(name)
@@ -253,57 +256,59 @@ class Console(Board):
         if sorts := [*row_selection.SORTS.get(self.active, ())]:
             at = sorts.index(self._sorts[self.active])
             self._sorts[self.active] = sorts[(at + 1) % len(sorts)]
-            self._list_anew(self.active)
+            self._rebuild_list(self.active)
 
-    @on(Sorted)
-    def _sort_by(self, event: Sorted) -> None:
+    @on(HeadingClicked)
+    def _sort_by(self, event: HeadingClicked) -> None:
         pane = str(event.rows.id)
         for sort, column in row_selection.SORTS.get(pane, {}).items():
             if column == event.column:
                 self._sorts[pane] = sort
-                self._list_anew(pane)
+                self._rebuild_list(pane)
 
     def action_fold(self, fold: bool) -> None:
-        key = self.cursor()
+        key = self.selected_key()
         if self.active != "endpoints" or key is None:
             return
         name = key[0] if isinstance(key, tuple) else str(key)
         (self.rows.folded.add if fold else self.rows.folded.discard)(name)
         rows = self._panes["endpoints"].rows
         rows.select(name)
-        self._list_anew("endpoints")
+        self._rebuild_list("endpoints")
 
-    def _list_anew(self, pane: str) -> None:
+    def _rebuild_list(self, pane: str) -> None:
         if self.picture.known:
             self._outdated.discard(pane)
             self._panes[pane].rows.show(self._keys_of(pane), asked=True)
-            self._paint_edge(pane)
+            self._paint_subtitle(pane)
 
     def action_copy(self) -> None:
         """Copy the selected row's address or other identifier to the clipboard."""
-        if (text := self._named()) is not None:
+        if (text := self._text_to_copy()) is not None:
             self.copy(text)
 
     def action_save(self) -> None:
         """Save the screen to a text file, so that it can be shared."""
         if self.read_only or not self.picture.known:
-            self._say(READ_ONLY if self.read_only else "nothing to save: no data received yet")
+            self._notify_once(
+                READ_ONLY if self.read_only else "nothing to save: no data received yet"
+            )
             return
         now_s = self.picture.now_s(self._clock() - self._heard_at)
         try:
             path = screen_export.save(screen_export.text_of(self.screen), now_s)
         except OSError as error:
-            self._say(f"cannot save the screen in {os.getcwd()}: {error.strerror}")
+            self._notify_once(f"cannot save the screen in {os.getcwd()}: {error.strerror}")
         else:
-            self._say(f"saved as {plain(path)}")
+            self._notify_once(f"saved as {sanitize(path)}")
 
-    def _named(self) -> str | None:
+    def _text_to_copy(self) -> str | None:
         """Return the text that the copy key takes from the selected row."""
-        if (found := self._endpoint()) is not None:
+        if (found := self._selected_endpoint()) is not None:
             return found[1].address
-        if (member := self._member()) is not None:
+        if (member := self._selected_member()) is not None:
             return member["address"] or member["id"]
-        key, about = self.cursor(), self._attention()
+        key, about = self.selected_key(), self._selected_alert()
         if self.active == "events" and isinstance(key, int):
             return str((self.rows.event_of(key) or {}).get("message", ""))
         named = key if about is None else about["subject"]
@@ -329,7 +334,7 @@ class Console(Board):
     def _filter_changed(self, event: Input.Changed) -> None:
         if self._base.query_one("#filter").has_class("shown"):
             self._words[self.active] = event.value.strip()
-            self._list_anew(self.active)
+            self._rebuild_list(self.active)
 
     async def action_keep_filter(self) -> None:
         """Apply the filter and close its input, after waiting for keys that are still queued."""
@@ -338,7 +343,7 @@ class Console(Board):
         words.call_later(are_read.set)
         await are_read.wait()
         self._words[self.active] = words.value.strip()
-        self._list_anew(self.active)
+        self._rebuild_list(self.active)
         self._show_filter(False)
         self._base.set_focus(self._panes[self.active].rows)
 
@@ -346,16 +351,16 @@ class Console(Board):
         """Clear the active pane's filter or, if it has none, its marks (the escape key)."""
         self._show_filter(False)
         if self._words.pop(self.active, ""):
-            self._list_anew(self.active)
+            self._rebuild_list(self.active)
         elif marks := self.marks.get(self.active):
-            marks.forget([*marks.keys])
+            marks.unmark([*marks.keys])
             self._show_marks()
         self._base.set_focus(self._panes[self.active].rows)
 
     # ----------------------------------------------------------------------------------- details
 
-    @on(Moved)
-    def _moved(self, event: Moved) -> None:
+    @on(CursorMoved)
+    def _on_cursor_moved(self, event: CursorMoved) -> None:
         if not self.picture.known:
             return
         self._paint_details()
@@ -363,13 +368,13 @@ class Console(Board):
         if event.rows.id == "endpoints":
             if self._votes_timer is not None:
                 self._votes_timer.stop()
-            self._votes_timer = self.set_timer(VOTES_AFTER_S, self._ask_votes)
+            self._votes_timer = self.set_timer(VOTES_AFTER_S, self._refresh_votes)
 
-    def _ask_votes(self) -> None:
+    def _refresh_votes(self) -> None:
         """Fetch the agents' detailed votes on the selected endpoint, if its details are visible."""
         pane = self._panes["endpoints"]
         key = pane.rows.key
-        shown = pane.detail.display and self._in_sight("endpoints")
+        shown = pane.detail.display and self._is_visible("endpoints")
         if shown and isinstance(key, tuple) and not self.offline:
             background.start(self, partial(self._show_votes, key), "votes")
 
@@ -390,12 +395,12 @@ class Console(Board):
                 return one["votes"]  # type: ignore[no-any-return]
         return None
 
-    @on(Picked)
-    async def _picked(self, event: Picked) -> None:
+    @on(RowOpened)
+    async def _on_row_opened(self, event: RowOpened) -> None:
         key: Any = event.key
         match event.rows.id:
             case "now":
-                await self._go_to(key)
+                await self._jump_to_alert_subject(key)
             case "endpoints" if isinstance(key, str):
                 self.action_fold(key not in self.rows.folded)
             case "endpoints":
@@ -406,31 +411,31 @@ class Console(Board):
                     title.capitalize().removesuffix("s"), self._page_of(str(pane), key)
                 )
 
-    async def _go_to(self, key: tuple[str, str]) -> None:
+    async def _jump_to_alert_subject(self, key: tuple[str, str]) -> None:
         """Jump from an alert to the change, endpoint, load balancer or member that it refers to."""
         subject = key[1]
         if self.picture.held_change(subject) is not None:
-            self._lead_to("changes", subject, key)
+            self._jump_to_row("changes", subject, key)
         elif key[0] == "outage":
             # An outage's subject starts with the address that failed first.
-            self._lead_to("endpoints", self.picture.at_address(subject.split()[0]), key)
+            self._jump_to_row("endpoints", self.picture.at_address(subject.split()[0]), key)
         elif self._balancer_name() is not None:
             await self.action_why()
-        elif (found := self._endpoint()) is not None:
-            self._lead_to("endpoints", found[0], key)
-        elif (member := self._member()) is not None:
-            self._lead_to("members", member["id"], key)
+        elif (found := self._selected_endpoint()) is not None:
+            self._jump_to_row("endpoints", found[0], key)
+        elif (member := self._selected_member()) is not None:
+            self._jump_to_row("members", member["id"], key)
         else:
-            await self._open_lines("Alert", details.of_attention(self.rows, key))
+            await self._open_lines("Alert", details.alert_details(self.rows, key))
 
-    def _lead_to(self, pane: str, row: Hashable, need: tuple[str, str]) -> None:
+    def _jump_to_row(self, pane: str, row: Hashable, need: tuple[str, str]) -> None:
         """Select a row in another pane, and remember which alert led there."""
-        about = self.rows.attention(need)
+        about = self.rows.find_alert(need)
         self.action_pane(pane)
         if self._panes[pane].rows.select(row) and about is not None:
             self._led_to[pane] = (row, need, about["since"])
 
-    def _return_cursor(self, pane: str) -> None:
+    def _reset_cursor_if_resolved(self, pane: str) -> None:
         """Move the cursor back to the most urgent row if the alert that led to its row has
         resolved.
 
@@ -441,7 +446,7 @@ class Console(Board):
         rows = self._panes[pane].rows
         if row is None or rows.key != row:
             return
-        about = self.rows.attention(need)
+        about = self.rows.find_alert(need)
         if about is None or about["since"] != since:
             rows.action_edge(last=False)
         else:
@@ -458,7 +463,9 @@ class Console(Board):
     async def _open_endpoint(self, key: tuple[str, str]) -> None:
         async def fetch(_: int) -> Text:
             votes = await self._fetch_votes(key)
-            return self.ink.text(details.of_endpoint(self.rows, key, votes or details.UNASKED))
+            return self.ink.text(
+                details.endpoint_details(self.rows, key, votes or details.NO_VOTES)
+            )
 
         await self.open_page("Endpoint", fetch)
 
@@ -482,7 +489,7 @@ class Console(Board):
         yield SystemCommand("Quit", "", self.action_quit)
 
 
-_ON_ROWS = frozenset(
+_ROW_ACTIONS = frozenset(
     {"drain", "force", "clear", "demote", "remove", "transfer", "mark", "mark_range"}
 )
 """Actions that are refused if the selected row has just changed by itself.
@@ -490,7 +497,7 @@ _ON_ROWS = frozenset(
 `x` is not among them: it only opens advice or a form, and is needed exactly when alerts change
 quickly.
 """
-_OWN = frozenset(
+_MAIN_SCREEN_ACTIONS = frozenset(
     {"key", "command_palette", "leave", "keep_filter", "next_pane", *_KEYS.values(), "pane", "fold"}
 )
 """Actions of the main screen, which are disabled while a form or page is open."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from dnslbctl.console.rows import Rows
+from dnslbctl.console.rows import RowFormatter
 
 AGENT_COLUMNS_MAX = 8
 _ENDPOINT_MIN = 26
@@ -39,7 +39,7 @@ class Column:
     """
 
 
-def columns(pane: str, rows: Rows, width: int) -> Sequence[Column]:
+def columns(pane: str, rows: RowFormatter, width: int) -> Sequence[Column]:
     """Return the columns of a pane that is `width` cells wide.
 
     For the endpoints pane, this also sets `rows.minutes` and `rows.per_agent`.
@@ -75,10 +75,10 @@ _MEMBERS = (
 )
 
 
-def _endpoint_columns(rows: Rows, width: int) -> Sequence[Column]:
+def _endpoint_columns(rows: RowFormatter, width: int) -> Sequence[Column]:
     agents = [agent["name"] for agent in rows.picture.agents]
     rows.minutes = next(count for count, least in _MINUTES if width >= least)
-    heads = [_head(name, agents) for name in agents]
+    heads = [_agent_heading(name, agents) for name in agents]
     votes = [Column(head, max(len(head), 6)) for head in heads]
     room = width - _WITHOUT_VOTES - sum([column.width + 2 for column in votes])
     rows.per_agent = len(agents) <= AGENT_COLUMNS_MAX and room >= 0
@@ -97,7 +97,7 @@ def _endpoint_columns(rows: Rows, width: int) -> Sequence[Column]:
     )
 
 
-def _head(name: str, agents: Sequence[str]) -> str:
+def _agent_heading(name: str, agents: Sequence[str]) -> str:
     """Shorten an agent's name to nine characters, using its end if the start is ambiguous."""
     alike = sum(other[:9] == name[:9] for other in agents) > 1
     return name[-9:] if alike else name[:9]

@@ -15,11 +15,11 @@ from dnslbctl.client import PROBE_S, Client, Refused, Reply
 T = TypeVar("T")
 
 
-class Connection:
+class DaemonConnection:
     """An asynchronous client that talks to one of several daemons at a time.
 
-    It starts with the first of `clients`, and `move_on` switches to the next. With `read_only`,
-    every POST is refused.
+    It starts with the first of `clients`, and `switch_to_next_daemon` switches to the next. With
+    `read_only`, every POST is refused.
     """
 
     def __init__(self, clients: Sequence[Client], *, read_only: bool = False) -> None:
@@ -40,7 +40,7 @@ class Connection:
         """The host of the current daemon; see `Client.host`."""
         return self._client.host
 
-    def move_on(self) -> None:
+    def switch_to_next_daemon(self) -> None:
         """Switch to the next daemon in the list."""
         self._clients.rotate(-1)
 

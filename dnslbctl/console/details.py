@@ -10,10 +10,10 @@ from collections.abc import Iterator, Mapping
 from types import MappingProxyType
 
 from dnslb.api import messages
-from dnslbctl.console.forms.base import verb_line
-from dnslbctl.console.rows import CHANGES, REPAIR, Rows
-from dnslbctl.output import Line, count, plain
-from dnslbctl.pages.alerts import OUTAGE, attention_lines
+from dnslbctl.console.forms.base import format_command_line
+from dnslbctl.console.rows import CHANGES, REPAIR, RowFormatter
+from dnslbctl.output import Line, count, sanitize
+from dnslbctl.pages.alerts import OUTAGE, alert_lines
 from dnslbctl.pages.changes import change_lines
 from dnslbctl.pages.endpoints import endpoint_lines
 from dnslbctl.pages.events import event_lines
@@ -22,25 +22,27 @@ from dnslbctl.pages.why import balancer_lines
 from dnslbctl.viewmodel import Key
 
 Votes = Mapping[str, messages.AgentVote]
-UNASKED: Votes = MappingProxyType({})
+NO_VOTES: Votes = MappingProxyType({})
 """The placeholder for detailed votes that have not been fetched yet."""
 
 
-def of_attention(rows: Rows, key: tuple[str, str], *, with_message: bool = True) -> list[Line]:
-    if (row := rows.attention(key)) is None:
+def alert_details(
+    rows: RowFormatter, key: tuple[str, str], *, with_message: bool = True
+) -> list[Line]:
+    if (row := rows.find_alert(key)) is None:
         return []
     helps = ("enter", "shows the failed endpoints") if row["kind"] == OUTAGE else None
-    if step := rows.step_of(row):
+    if step := rows.action_label(row):
         helps = ("x", f"opens the form to {step.lower()} it")
         if step == REPAIR:
             helps = ("x", "shows troubleshooting commands")
-    message: list[Line] = [[(plain(row["sentence"]), "")]] if with_message else []
-    return attention_lines(
-        row, rows.subject_of(row), rows, helps, [*message, *_kept_out(rows, row)]
+    message: list[Line] = [[(sanitize(row["sentence"]), "")]] if with_message else []
+    return alert_lines(
+        row, rows.subject_of(row), rows, helps, [*message, *_override_hints(rows, row)]
     )
 
 
-def _kept_out(rows: Rows, row: messages.Attention) -> Iterator[Line]:
+def _override_hints(rows: RowFormatter, row: messages.Attention) -> Iterator[Line]:
     """Yield a hint for each down load balancer whose healthy endpoints are overridden."""
     if row["kind"] != OUTAGE or not rows.picture.status["loadbalancers"]["down"]:
         return
@@ -52,13 +54,16 @@ def _kept_out(rows: Rows, row: messages.Attention) -> Iterator[Line]:
             subject = f"site:{order['site']}" if order and order.get("site") else out[0].id
             text = (
                 f"healthy, but withdrawn by an override: {count(len(out), 'endpoint')} of "
-                f"{plain(name)}"
+                f"{sanitize(name)}"
             )
             yield [("note  ", "dim"), (text, "warn")]
-            yield [("next  ", "dim"), (plain(verb_line("clear", subject, lb=name)), "key")]
+            yield [
+                ("next  ", "dim"),
+                (sanitize(format_command_line("clear", subject, lb=name)), "key"),
+            ]
 
 
-def of_endpoint(rows: Rows, key: Key | str, votes: Votes) -> list[Line]:
+def endpoint_details(rows: RowFormatter, key: Key | str, votes: Votes) -> list[Line]:
     """Return the details of an endpoint, or of a load balancer if `key` is a name.
 
     `votes` holds each agent's detailed vote, and is empty until those have been fetched.
@@ -67,27 +72,27 @@ def of_endpoint(rows: Rows, key: Key | str, votes: Votes) -> list[Line]:
     if isinstance(key, str):
         if (balancer := picture.lbs.get(key)) is None:
             return []
-        return balancer_lines(balancer, picture.delays_s(key), rows)
+        return balancer_lines(balancer, picture.recent_failover_times_s(key), rows)
     row = picture.find(key)
     if row is None:
         return []
     return endpoint_lines(key[0], row, picture.agents, votes, rows, picture.dns_state(key[0], row))
 
 
-def of_change(rows: Rows, key: str) -> list[Line]:
+def change_details(rows: RowFormatter, key: str) -> list[Line]:
     change = rows.picture.newest_changes.get(key)
     return [] if change is None else change_lines(change, *CHANGES[change["state"]], rows)
 
 
-def of_members(rows: Rows) -> list[Line]:
+def cluster_summary(rows: RowFormatter) -> list[Line]:
     return [cluster_line(rows.picture.members, rows.picture.status)]
 
 
-def of_member(rows: Rows, key: str) -> list[Line]:
+def member_details(rows: RowFormatter, key: str) -> list[Line]:
     member = next((m for m in rows.picture.members if m["id"] == key), None)
     return [] if member is None else [*member_lines(member), []]
 
 
-def of_event(rows: Rows, key: int) -> list[Line]:
+def event_details(rows: RowFormatter, key: int) -> list[Line]:
     event = rows.event_of(key)
     return [] if event is None else event_lines(event)

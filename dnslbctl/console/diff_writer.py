@@ -16,7 +16,7 @@ from textual.drivers.linux_driver import LinuxDriver
 from textual.events import Resize
 from textual.message import Message
 
-from dnslbctl.console.escape_sequences import Pieces
+from dnslbctl.console.escape_sequences import EscapeSequenceBuffer
 
 _TOKEN = re.compile(
     r"\x1b\[(?P<style>[\d;]*)m|\x1b\[(?P<row>\d+);(?P<column>\d+)H|(?P<line>\r?\n)"
@@ -36,7 +36,7 @@ _Cell = tuple[str, str]
 """One screen cell: its style and its character."""
 
 
-class Painted:
+class ShadowScreen:
     """A shadow copy of the terminal's screen, used to drop redundant output.
 
     `size` is the terminal's (columns, lines). Output that cannot be parsed is passed through
@@ -50,7 +50,7 @@ class Painted:
         self._rows: dict[int, list[_Cell | None]] = {}
         self._cursor = 0, 0
 
-    def reduced(self, data: str) -> str:
+    def filter_unchanged(self, data: str) -> str:
         """Return only the parts of `data` that change the screen.
 
         If `data` cannot be fully parsed, return it unchanged and invalidate the copy.
@@ -79,7 +79,7 @@ class Painted:
                     row, column = row + 1, 1
                 case "text":
                     text = token["text"]
-                    for first, end in self._differing(row, column, style, text):
+                    for first, end in self._changed_ranges(row, column, style, text):
                         if self._cursor != (row, column + first):
                             yield f"\x1b[{row};{column + first}H"
                         if style != sent_style:
@@ -100,7 +100,9 @@ class Painted:
             yield f"\x1b[{row};{column}H"
             self._cursor = row, column
 
-    def _differing(self, row: int, column: int, style: str, text: str) -> Iterator[tuple[int, int]]:
+    def _changed_ranges(
+        self, row: int, column: int, style: str, text: str
+    ) -> Iterator[tuple[int, int]]:
         """Record `text` in the shadow copy, and yield the (start, end) of each changed part."""
         known = self._rows.setdefault(row, [])
         known += [None] * (column + cell_len(text) - len(known))
@@ -123,16 +125,16 @@ class Painted:
         yield first, last + 1
 
 
-class ThriftyDriver(LinuxDriver):
+class DiffingDriver(LinuxDriver):
     """A Textual terminal driver that writes only changed cells and reassembles split arrow keys."""
 
     def write(self, data: str) -> None:
-        if less := self._painted.reduced(data):
+        if less := self._painted.filter_unchanged(data):
             super().write(less)
 
     def start_application_mode(self) -> None:
-        self._painted = Painted(self._get_terminal_size())
-        self._pieces = Pieces(super().process_message)
+        self._painted = ShadowScreen(self._get_terminal_size())
+        self._pieces = EscapeSequenceBuffer(super().process_message)
         super().start_application_mode()  # type: ignore[no-untyped-call]
         told = signal.getsignal(signal.SIGWINCH)
 
@@ -148,4 +150,4 @@ class ThriftyDriver(LinuxDriver):
         """Forward an input message, and invalidate the screen copy if it reports a resize."""
         if isinstance(message, Resize):
             self._painted.is_known = False
-        self._pieces.take(message)
+        self._pieces.feed(message)

@@ -18,7 +18,7 @@ _KEYS = {"A": "up", "B": "down", "C": "right", "D": "left", "H": "home", "F": "e
 _BEGINNINGS = ("\x1b", "\x1b[", "\x1bO")
 
 
-class Pieces:
+class EscapeSequenceBuffer:
     """Buffers keys that may start an escape sequence until it completes or times out.
 
     All messages are passed to `send` in order, possibly from a timer thread.
@@ -30,7 +30,7 @@ class Pieces:
         self._lock = threading.Lock()
         self._timer: threading.Timer | None = None
 
-    def take(self, message: Message) -> None:
+    def feed(self, message: Message) -> None:
         with self._lock:
             if isinstance(message, Key) and message.character:
                 text = "".join([str(key.character) for key in (*self._held, message)])
@@ -40,24 +40,24 @@ class Pieces:
                 elif text in _BEGINNINGS or message.character == _BEGINNINGS[0]:
                     if text not in _BEGINNINGS:
                         # the buffered key was a real esc; this one may start a sequence
-                        self._release()
+                        self._flush()
                     self._held.append(message)
-                    self._wait()
+                    self._start_timer()
                     return
-            self._release()
+            self._flush()
             self._send(message)
 
-    def _wait(self) -> None:
+    def _start_timer(self) -> None:
         if self._timer is None:
-            self._timer = threading.Timer(LATE_S, self._give_up)
+            self._timer = threading.Timer(LATE_S, self._on_timeout)
             self._timer.daemon = True
             self._timer.start()
 
-    def _give_up(self) -> None:
+    def _on_timeout(self) -> None:
         with self._lock:
-            self._release()
+            self._flush()
 
-    def _release(self) -> None:
+    def _flush(self) -> None:
         """Forward the buffered keys unchanged, because they did not form an arrow key."""
         if self._timer is not None:
             self._timer.cancel()

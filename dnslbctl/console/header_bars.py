@@ -10,18 +10,18 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from dnslb.api.codec import from_time, to_time
-from dnslbctl.console.rows import Rows
-from dnslbctl.output import Span, brief, cells_wide, plain, until
-from dnslbctl.pages.alerts import incidents
+from dnslbctl.console.rows import RowFormatter
+from dnslbctl.output import Span, display_width, format_expiry, sanitize, short_duration
+from dnslbctl.pages.alerts import root_cause_alerts
 from dnslbctl.pages.headline import DRY_RUN, headline, is_health_unknown
-from dnslbctl.pages.overview import hurt
-from dnslbctl.quorum import is_lost, is_unseen
+from dnslbctl.pages.overview import client_impact_banner
+from dnslbctl.quorum import is_reachability_unknown, is_unreachable
 
 _MEANWHILE = "Reconnecting; press x to troubleshoot."
 
 
 @dataclass(frozen=True, slots=True)
-class Trouble:
+class Disconnection:
     """The reason why the console is disconnected, and the age of its data."""
 
     why: str
@@ -29,7 +29,7 @@ class Trouble:
     """Seconds since the last update, or None if the console has never been connected."""
 
 
-def word(rows: Rows, trouble: Trouble | None) -> Span:
+def status_label(rows: RowFormatter, trouble: Disconnection | None) -> Span:
     """Return the overall status label, such as HEALTHY or STALE, and its tone."""
     if trouble is not None:
         return ("STALE" if rows.picture.known else "CONNECTING"), "bad"
@@ -37,7 +37,7 @@ def word(rows: Rows, trouble: Trouble | None) -> Span:
     return said, "bad" if said == DRY_RUN else tone
 
 
-def header(rows: Rows, width: int) -> list[Span]:
+def header_fields(rows: RowFormatter, width: int) -> list[Span]:
     """Return the header fields after the status label: leader, voters, warnings and version.
 
     The least important fields are dropped until the rest fit into `width`.
@@ -52,7 +52,7 @@ def header(rows: Rows, width: int) -> list[Span]:
     elif leader is None:
         parts.append((0, [("no leader", "bad")]))
     else:
-        parts.append((0, [("leader ", "dim"), (plain(leader["id"]), "bold")]))
+        parts.append((0, [("leader ", "dim"), (sanitize(leader["id"]), "bold")]))
         if leader["id"] == status["instance_id"]:
             parts.append((1, [(" (here)", "dim")]))
     if status["election"] == "raft" and rows.picture.voters():
@@ -66,9 +66,9 @@ def header(rows: Rows, width: int) -> list[Span]:
     elif not status["fenced"]:
         parts.append((1, [("unfenced", "warn")]))
     if status["provider"] is not None:
-        parts.append((5, [(f"provider {plain(status['provider'])}", "dim")]))
-    parts.append((5, [(f"version {plain(status['version'])}", "dim")]))
-    parts.append((6, [(f"uptime {brief(_uptime_s(rows))}", "dim")]))
+        parts.append((5, [(f"provider {sanitize(status['provider'])}", "dim")]))
+    parts.append((5, [(f"version {sanitize(status['version'])}", "dim")]))
+    parts.append((6, [(f"uptime {short_duration(_uptime_s(rows))}", "dim")]))
     while parts and _width(parts) > width:
         parts.remove(max(parts, key=lambda part: part[0]))
     spans: list[Span] = []
@@ -77,7 +77,7 @@ def header(rows: Rows, width: int) -> list[Span]:
     return spans
 
 
-def _uptime_s(rows: Rows) -> float:
+def _uptime_s(rows: RowFormatter) -> float:
     """Return the daemon's uptime, extrapolated because no update is sent just for passing time."""
     status = rows.picture.status
     return float(status["uptime_seconds"] + max(rows.now_s - from_time(status["at"]), 0.0))
@@ -90,15 +90,16 @@ def _continues(part: Sequence[Span]) -> bool:
 
 def _width(parts: Sequence[tuple[int, list[Span]]]) -> int:
     return sum(
-        2 * (not _continues(part)) + sum(cells_wide(text) for text, _ in part) for _, part in parts
+        2 * (not _continues(part)) + sum(display_width(text) for text, _ in part)
+        for _, part in parts
     )
 
 
-def _voters(rows: Rows) -> list[tuple[int, list[Span]]]:
+def _voters(rows: RowFormatter) -> list[tuple[int, list[Span]]]:
     voters = rows.picture.voters()
-    lost = sum(map(is_lost, voters))
-    unseen = sum(map(is_unseen, voters))
-    spare = rows.picture.spare(len(voters) - lost - unseen)
+    lost = sum(map(is_unreachable, voters))
+    unseen = sum(map(is_reachability_unknown, voters))
+    spare = rows.picture.failure_tolerance(len(voters) - lost - unseen)
     tone = "bad" if spare + unseen < 0 else "warn" if spare <= 0 else ""
     reached = f"{len(voters) - lost - unseen}/{len(voters)}"
     bears = f", failure tolerance {spare}"
@@ -111,29 +112,29 @@ def _voters(rows: Rows) -> list[tuple[int, list[Span]]]:
     ]
 
 
-def name(rows: Rows) -> str:
+def installation_name(rows: RowFormatter) -> str:
     """Return the installation's name for the header: the owner id, or else the instance id."""
     if not rows.picture.known:
         return ""
     status = rows.picture.status
-    return plain(status["owner_id"] or status["instance_id"])
+    return sanitize(status["owner_id"] or status["instance_id"])
 
 
-def clock(rows: Rows) -> str:
+def clock(rows: RowFormatter) -> str:
     return f"{to_time(rows.now_s)[11:19]}Z" if rows.picture.known else ""
 
 
-def counts(rows: Rows) -> dict[str, tuple[str, Span]]:
+def tab_counts(rows: RowFormatter) -> dict[str, tuple[str, Span]]:
     """Return, for each tab, its row count and a short problem indicator."""
     if not rows.picture.known:
         return {}
     picture, status = rows.picture, rows.picture.status
-    urgent = sum(row["severity"] != "info" for row in incidents(status))
+    urgent = sum(row["severity"] != "info" for row in root_cause_alerts(status))
     worst = "bad" if any(r["severity"] == "critical" for r in status["attention"]) else "warn"
     endpoints = status["endpoints"]
     living, total = endpoints["living"], endpoints["total"]
     up = "unknown" if is_health_unknown(status) else f"{living:,}/{total:,}"
-    lost = sum(map(is_lost, picture.members))
+    lost = sum(map(is_unreachable, picture.members))
     held = status["held_changes"]
     failed = sum(change["state"] == "failed" for change in picture.changes)
     stuck = f"{held} held" if held else f"{failed} failed" if failed else ""
@@ -146,21 +147,21 @@ def counts(rows: Rows) -> dict[str, tuple[str, Span]]:
     }
 
 
-def banner(rows: Rows, trouble: Trouble | None) -> Span | None:
+def banner(rows: RowFormatter, trouble: Disconnection | None) -> Span | None:
     """Return the banner for conditions that must not be missed, with client impact first."""
-    known = _banner(rows, trouble)
-    if trouble is not None or not (said := hurt(rows.picture.status, rows)):
+    known = _condition_banner(rows, trouble)
+    if trouble is not None or not (said := client_impact_banner(rows.picture.status, rows)):
         return known
     return f"{said} {known[0]}" if known else said, "bad"
 
 
-def _banner(rows: Rows, trouble: Trouble | None) -> Span | None:
+def _condition_banner(rows: RowFormatter, trouble: Disconnection | None) -> Span | None:
     if trouble is not None:
-        why = plain(trouble.why)
+        why = sanitize(trouble.why)
         why += "" if why.endswith(("?", ".")) else "."
         if trouble.age_s is None:
             return f"NO CONNECTION: {why} {_MEANWHILE}", "bad"
-        age = brief(trouble.age_s)
+        age = short_duration(trouble.age_s)
         text = f"NO CONNECTION: {why} Showing data from {age} ago;"
         return f"{text} commands are disabled. {_MEANWHILE}", "bad"
     status = rows.picture.status
@@ -177,7 +178,10 @@ def _banner(rows: Rows, trouble: Trouble | None) -> Span | None:
         info = next((a for a in status["attention"] if a["kind"] == "raft-waiting"), None)
         step = f" {info['next'][:1].upper()}{info['next'][1:]}" if info is not None else ""
         return (
-            f"{plain(status['instance_id'])} is waiting to be added to a cluster.{plain(step)}",
+            (
+                f"{sanitize(status['instance_id'])} is waiting to be added to a "
+                f"cluster.{sanitize(step)}"
+            ),
             "warn",
         )
     if status["leader"] is None:
@@ -187,11 +191,14 @@ def _banner(rows: Rows, trouble: Trouble | None) -> Span | None:
         )
     if status["pauses"]:
         pause = status["pauses"][0]
-        scope = plain(pause["scope"]) or "ALL DNS UPDATES"
-        ends = until(pause["expires_at"], rows.picture.at)
+        scope = sanitize(pause["scope"]) or "ALL DNS UPDATES"
+        ends = format_expiry(pause["expires_at"], rows.picture.at)
         more = f" (and {len(status['pauses']) - 1} more)" if len(status["pauses"]) > 1 else ""
-        text = f"PAUSED: {scope} by {plain(pause['by'])}, {ends}: {plain(pause['reason'])}{more}."
+        text = (
+            f"PAUSED: {scope} by {sanitize(pause['by'])}, {ends}: "
+            f"{sanitize(pause['reason'])}{more}."
+        )
         return f"{text} Failed endpoints stay in DNS. Press p to resume.", "held"
     if status["gate"] and status["role"] == "leader":
-        return f"DNS updates have not started: {plain(status['gate'])}", "warn"
+        return f"DNS updates have not started: {sanitize(status['gate'])}", "warn"
     return None

@@ -9,10 +9,10 @@ from rich.style import Style
 from rich.text import Text
 
 from dnslbctl.console import header_bars
-from dnslbctl.console.header_bars import Trouble
+from dnslbctl.console.header_bars import Disconnection
 from dnslbctl.console.row_selection import PANES
-from dnslbctl.console.rows import DECIDE, Rows
-from dnslbctl.console.styles import Ink
+from dnslbctl.console.rows import DECIDE, RowFormatter
+from dnslbctl.console.styles import TextStyler
 from dnslbctl.console.widgets.styled_text import GO
 
 Hint = tuple[str, str, str]
@@ -53,32 +53,32 @@ _OF_MARKED = ("drain", "force", "clear", "decide")
 _CHANGE_NOTHING = ("why",)
 
 
-class Frame:
+class BarRenderer:
     """Renders the header, tab bar and key bar. With `read_only`, command keys are omitted."""
 
-    def __init__(self, rows: Rows, ink: Ink, *, read_only: bool = False) -> None:
+    def __init__(self, rows: RowFormatter, ink: TextStyler, *, read_only: bool = False) -> None:
         self._rows = rows
         self._ink = ink
         self._read_only = read_only
 
-    def _click(self, text: Text, words: str, tone: str, action: str) -> None:
+    def _append_clickable(self, text: Text, words: str, tone: str, action: str) -> None:
         style = Style.from_meta({GO: action})
-        text.append(self._ink.words(words), self._ink.style(tone) + style)
+        text.append(self._ink.displayable(words), self._ink.style(tone) + style)
 
-    def header(self, width: int, trouble: Trouble | None) -> Text:
+    def header(self, width: int, trouble: Disconnection | None) -> Text:
         ink, rows = self._ink, self._rows
         text = Text(no_wrap=True, overflow="crop")
         text.append(" dnslb ", ink.style("bold"))
-        text.append(ink.words(f"{header_bars.name(rows)} "), ink.style("bold"))
-        word, tone = header_bars.word(rows, trouble)
+        text.append(ink.displayable(f"{header_bars.installation_name(rows)} "), ink.style("bold"))
+        word, tone = header_bars.status_label(rows, trouble)
         text.append(f" {word} " if ink.colour else f"[{word}]", ink.label(tone))
         if self._read_only:
             text.append(" ")
             text.append("READ-ONLY", ink.style("held"))
         clock = header_bars.clock(rows)
         left = width - text.cell_len - len(clock) - 3
-        for words, span_tone in header_bars.header(rows, left):
-            text.append(ink.words(words), ink.style(span_tone))
+        for words, span_tone in header_bars.header_fields(rows, left):
+            text.append(ink.displayable(words), ink.style(span_tone))
         text.append(" " * max(width - text.cell_len - len(clock) - 1, 1))
         text.append(clock, ink.style("dim"))
         return text
@@ -95,7 +95,7 @@ class Frame:
 
     def _tabs(self, active: str, gap: int, *, numbers: bool, wrong: bool) -> Text:
         ink = self._ink
-        counts = header_bars.counts(self._rows)
+        counts = header_bars.tab_counts(self._rows)
         text = Text(no_wrap=True, overflow="crop")
         for i, pane in enumerate(PANES, 1):
             number, (trouble, tone) = counts.get(pane, ("", ("", "")))
@@ -113,7 +113,7 @@ class Frame:
         text.rstrip()
         return text
 
-    def keys(
+    def key_bar(
         self, width: int, pane: str, *, on: bool, raft: bool, step: str, marked: int = 0
     ) -> Text:
         """Render the key bar for a pane.
@@ -137,8 +137,8 @@ class Frame:
             off = not on and (key, word, action) not in _MORE and action not in ("why", "decide")
             before = text.copy()
             text.append(" ")
-            self._click(text, key, "off" if off else "key", action)
-            self._click(text, f" {word} ", "off" if off else "", action)
+            self._append_clickable(text, key, "off" if off else "key", action)
+            self._append_clickable(text, f" {word} ", "off" if off else "", action)
             if text.cell_len > width:
                 return before
         return text

@@ -5,7 +5,7 @@ from __future__ import annotations
 from rich.text import Text
 
 from dnslbctl import sparkline
-from dnslbctl.console.styles import Ink
+from dnslbctl.console.styles import TextStyler
 
 _SEE = (
     ("1 2 3 4 5", "Now, Endpoints, Members, Changes, Events"),
@@ -45,7 +45,7 @@ _SIGNS = {
 }
 
 
-def help_text(ink: Ink) -> Text:
+def help_text(ink: TextStyler) -> Text:
     text = Text()
     _section(text, ink, "Navigation", _SEE)
     _section(text, ink, "Commands (each shows a preview and its dnslbctl equivalent first)", _ACT)
@@ -60,7 +60,7 @@ def help_text(ink: Ink) -> Text:
     return text
 
 
-def _section(text: Text, ink: Ink, title: str, rows: tuple[tuple[str, str], ...]) -> None:
+def _section(text: Text, ink: TextStyler, title: str, rows: tuple[tuple[str, str], ...]) -> None:
     text.append(f"{title}\n", ink.style("bold"))
     for keys, meaning in rows:
         text.append(f"  {keys:12}", ink.style("key"))

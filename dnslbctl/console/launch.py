@@ -16,7 +16,7 @@ from collections.abc import Sequence
 
 from dnslbctl.client import Client
 from dnslbctl.console.app import Console
-from dnslbctl.console.connection import Connection
+from dnslbctl.console.connection import DaemonConnection
 from dnslbctl.output import Terminal
 
 GARBAGE_CHECK_OBJECTS = 100_000
@@ -25,8 +25,8 @@ HUNG_UP = 128 + signal.SIGHUP
 
 def run(clients: Sequence[Client], terminal: Terminal, *, read_only: bool = False) -> int:
     """Run the console until the user quits, and return the exit code."""
-    _end_with_the_terminal()
-    console = Console(Connection(clients, read_only=read_only), terminal, read_only=read_only)
+    _exit_on_hangup()
+    console = Console(DaemonConnection(clients, read_only=read_only), terminal, read_only=read_only)
     # Make garbage collection rare. Imported objects live forever, and scanning thousands of
     # long-lived rows would cost more than updating them.
     gc.freeze()
@@ -43,7 +43,7 @@ def run(clients: Sequence[Client], terminal: Terminal, *, read_only: bool = Fals
     return 1
 
 
-def _end_with_the_terminal() -> None:
+def _exit_on_hangup() -> None:
     """Start a thread that exits the process when the terminal hangs up.
 
     After a dropped SSH connection Textual would never exit: its reader spins, and its writer waits

@@ -11,7 +11,7 @@ MARKED_MAX = 100
 """The maximum number of marked rows in one command; more could not be reviewed in its form."""
 
 
-class Marks:
+class MarkedRows:
     """The marked row keys of one pane, in the order of marking.
 
     `can` tests if a key is markable.
@@ -26,14 +26,14 @@ class Marks:
     def __len__(self) -> int:
         return len(self.keys)
 
-    def turn(self, keys: Sequence[Hashable]) -> None:
+    def toggle(self, keys: Sequence[Hashable]) -> None:
         """Mark all of `keys`, or unmark them if all are already marked."""
         if all(key in self.keys for key in keys):
-            self.forget(keys)
+            self.unmark(keys)
         else:
             self._add(keys)
 
-    def extend(self, listed: Sequence[Hashable], key: Hashable) -> None:
+    def mark_range(self, listed: Sequence[Hashable], key: Hashable) -> None:
         """Mark the rows of `listed` from the most recently marked one to `key`."""
         first = last = listed.index(key)
         if self._last in self.keys and self._last in listed:
@@ -46,10 +46,10 @@ class Marks:
             self.keys |= dict.fromkeys(keys)
             self._last = keys[-1]
 
-    def forget(self, keys: Iterable[Hashable]) -> None:
+    def unmark(self, keys: Iterable[Hashable]) -> None:
         for key in keys:
             self.keys.pop(key, None)
 
-    def keep(self) -> None:
+    def prune(self) -> None:
         """Unmark rows that are no longer markable, so a row that disappears comes back unmarked."""
-        self.forget([key for key in self.keys if not self.can(key)])
+        self.unmark([key for key in self.keys if not self.can(key)])

@@ -16,24 +16,24 @@ from textual.screen import Screen
 from textual.widgets import Label
 
 from dnslbctl.console import background, details, header_bars, row_selection, theme
-from dnslbctl.console.actions import Actions
+from dnslbctl.console.actions import CommandActions
 from dnslbctl.console.columns import AGENT_COLUMNS_MAX, columns
-from dnslbctl.console.connection import Connection
-from dnslbctl.console.header_text import Frame
-from dnslbctl.console.multiselect import Marks
+from dnslbctl.console.connection import DaemonConnection
+from dnslbctl.console.header_text import BarRenderer
+from dnslbctl.console.multiselect import MarkedRows
 from dnslbctl.console.pane_heights import Demand, allocate
-from dnslbctl.console.rows import REPAIR, Rows
+from dnslbctl.console.rows import REPAIR, RowFormatter
 from dnslbctl.console.screens.base import BaseScreen
 from dnslbctl.console.screens.form import FormScreen
-from dnslbctl.console.styles import DARK, Ink
+from dnslbctl.console.styles import DARK, TextStyler
 from dnslbctl.console.widgets.pane import DETAIL_LINES, Pane
 from dnslbctl.console.widgets.rowlist import RowList
-from dnslbctl.console.widgets.styled_text import Prose
-from dnslbctl.console.widgets.text_input import Entry
-from dnslbctl.output import Line, Terminal, plain
+from dnslbctl.console.widgets.styled_text import StyledText
+from dnslbctl.console.widgets.text_input import TextInput
+from dnslbctl.output import Line, Terminal, sanitize
 from dnslbctl.pages.headline import headline
-from dnslbctl.pages.overview import overview, users
-from dnslbctl.viewmodel import Picture
+from dnslbctl.pages.overview import client_impact_lines, overview
+from dnslbctl.viewmodel import ViewModel
 
 PAINT_S = 0.2
 """The minimum number of seconds between repaints caused by events."""
@@ -67,7 +67,7 @@ def _is_endpoint(key: Hashable) -> bool:
     return isinstance(key, tuple)
 
 
-class Board(Actions):
+class PaneLayout(CommandActions):
     """The console's main screen: the panes, the bars, and their repainting.
 
     `clock` returns monotonic seconds. With `read_only`, all commands are disabled.
@@ -78,7 +78,7 @@ class Board(Actions):
 
     def __init__(
         self,
-        client: Connection,
+        client: DaemonConnection,
         terminal: Terminal,
         clock: Callable[[], float] = time.monotonic,
         *,
@@ -87,16 +87,21 @@ class Board(Actions):
         # Without colours, also use the terminal's own background.
         super().__init__(ansi_color=None if terminal.colour else True)
         self.client = client
-        self.picture = Picture()
-        self.rows = Rows(self.picture, terminal)
-        self.ink = Ink(colour=terminal.colour, unicode=terminal.unicode, light=terminal.light)
+        self.picture = ViewModel()
+        self.rows = RowFormatter(self.picture, terminal)
+        self.ink = TextStyler(
+            colour=terminal.colour, unicode=terminal.unicode, light=terminal.light
+        )
         self.active = row_selection.PANES[0]
         self.offline = "not connected yet"
         self.read_only = read_only
-        self.marks = {"endpoints": Marks(self._is_there), "changes": Marks(self._is_held)}
+        self.marks = {
+            "endpoints": MarkedRows(self._endpoint_exists),
+            "changes": MarkedRows(self._is_held),
+        }
         self._clock = clock
         self._heard_at = clock()
-        self._frame = Frame(self.rows, self.ink, read_only=read_only)
+        self._frame = BarRenderer(self.rows, self.ink, read_only=read_only)
         self._changed: set[str] = set()
         self._outdated: set[str] = set()
         """The panes whose row lists must be rebuilt."""
@@ -117,11 +122,11 @@ class Board(Actions):
         self._arrangement: tuple[bool, str, bool] | None = None
         self._base: Screen[object]
         bars = ("header", "tabs", "banner", "keys")
-        self._bars = {name: Prose(self.ink, name=name, classes="bar") for name in bars}
-        self._summary = Prose(self.ink, name="summary")
+        self._bars = {name: StyledText(self.ink, name=name, classes="bar") for name in bars}
+        self._summary = StyledText(self.ink, name="summary")
         self._summary.border_title = "Summary"
         row_of: dict[str, Callable[[Any], Any]] = {
-            "now": self.rows.now,
+            "now": self.rows.alert_cells,
             "endpoints": self.rows.endpoint,
             "members": self.rows.member,
             "changes": self.rows.change,
@@ -167,7 +172,7 @@ class Board(Actions):
             yield self._panes["events"]
         with Horizontal(id="filter"):
             yield Label(" / ")
-            yield Entry(
+            yield TextInput(
                 placeholder="words that must all match; enter applies, esc clears",
                 compact=True,
                 id="words",
@@ -181,7 +186,7 @@ class Board(Actions):
         """Apply the theme that the user chose in the command palette."""
         palette = theme.PALETTES.get(name)
         if palette is not None and palette is not self.ink.palette:
-            self.ink.use(palette)
+            self.ink.set_palette(palette)
             self.lay_out()
 
     def on_mount(self) -> None:
@@ -263,7 +268,7 @@ class Board(Actions):
             return False
         return pane != "endpoints" or self._wide or self._base.size.height >= ROOMY
 
-    def _in_sight(self, pane: str) -> bool:
+    def _is_visible(self, pane: str) -> bool:
         return self._wide or pane == self.active
 
     def lay_out(self) -> None:
@@ -276,18 +281,18 @@ class Board(Actions):
     # ---------------------------------------------------------------------------------- painting
 
     @property
-    def trouble(self) -> header_bars.Trouble | None:
+    def disconnection(self) -> header_bars.Disconnection | None:
         """The details of the lost connection, or None while connected."""
         if not self.offline:
             return None
         age_s = self._clock() - self._heard_at if self.picture.known else None
-        return header_bars.Trouble(self.offline, age_s)
+        return header_bars.Disconnection(self.offline, age_s)
 
     def paint(self) -> None:
         """Repaint everything visible that has changed."""
         self._paint_due = False
         self._painted_at = self._clock()
-        trouble = self.trouble
+        trouble = self.disconnection
         self._base.set_class(trouble is not None, "stale")
         if self.picture.known and trouble is None:
             self.rows.now_s = self.picture.now_s(self._clock() - self._heard_at)
@@ -295,24 +300,24 @@ class Board(Actions):
         if not self.picture.known:
             return
         for marks in self.marks.values():
-            marks.keep()
+            marks.prune()
         changed, self._changed = self._changed, set()
         self._outdated |= {name for name in self._panes if changed & _DEPENDS[name]}
         for name, pane in self._panes.items():
-            if name in self._outdated and not self._is_used(name):
+            if name in self._outdated and not self._is_order_frozen(name):
                 self._outdated.discard(name)
                 pane.rows.show(self._keys_of(name))
-            elif self._in_sight(name):
-                pane.rows.touch()
-            self._paint_edge(name)
+            elif self._is_visible(name):
+                pane.rows.repaint_changed()
+            self._paint_subtitle(name)
         self._paint_details()
         for screen in self.screen_stack[-1:]:  # the stack is empty during shutdown
             if isinstance(screen, FormScreen):
-                screen.consider()
+                screen.reevaluate()
                 if changed or not self.picture.foretold:
-                    self._foretell_again(screen)
+                    self._refresh_preview(screen)
 
-    def _foretell_again(self, screen: FormScreen) -> None:
+    def _refresh_preview(self, screen: FormScreen) -> None:
         """Refresh the open form's preview after a state change.
 
         At most one request is in flight; a change that arrives meanwhile triggers another
@@ -322,8 +327,8 @@ class Board(Actions):
         async def ask() -> None:
             while self._changed_since_asked:
                 self._changed_since_asked = False
-                await self.foretell(screen.form)
-                screen.consider()
+                await self.fetch_previews(screen.form)
+                screen.reevaluate()
             self._asks = False
 
         self._changed_since_asked = True
@@ -331,14 +336,14 @@ class Board(Actions):
             self._asks = True
             background.start(self, ask)
 
-    def _is_there(self, key: Hashable) -> bool:
+    def _endpoint_exists(self, key: Hashable) -> bool:
         return isinstance(key, tuple) and self.picture.find(key) is not None
 
     def _is_held(self, key: Hashable) -> bool:
         change = self.picture.newest_changes.get(str(key))
         return change is not None and change["state"] == "held"
 
-    def _is_used(self, pane: str) -> bool:
+    def _is_order_frozen(self, pane: str) -> bool:
         """Return whether a pane must keep its row order, because the user is selecting or has a
         form open.
         """
@@ -346,27 +351,27 @@ class Board(Actions):
             return False
         rows = self._panes[pane].rows
         if len(self.screen_stack) > 1:
-            rows.use()
-        return rows.is_used
+            rows.freeze_order()
+        return rows.is_order_frozen
 
     def _keys_of(self, pane: str) -> list[Hashable]:
         text = self._words.get(pane, "")
-        words = row_selection.words_of(text)
+        words = row_selection.parse_filter(text)
         frame, sort = self._panes[pane], self._sorts.get(pane, "")
         frame.rows.sorted_by = row_selection.SORTS[pane][sort] if sort else ""
         if pane == "endpoints":
             return row_selection.endpoint_keys(self.picture, words, sort, self.rows.folded)
         return row_selection.KEYS[pane](self.picture, words, sort)
 
-    def _paint_edge(self, pane: str) -> None:
+    def _paint_subtitle(self, pane: str) -> None:
         """Show the pane's sort order or filter, and its number of marks, in its bottom border."""
         text, marks = self._words.get(pane, ""), self.marks.get(pane)
         said = f"filter: {text}" if text else self._sorts.get(pane, "")
         if marks:
             said = f"{len(marks)} marked (esc unmarks){'; ' if said else ''}{said}"
-        self._panes[pane].say(said)
+        self._panes[pane].set_subtitle(said)
 
-    def _paint_bars(self, trouble: header_bars.Trouble | None) -> None:
+    def _paint_bars(self, trouble: header_bars.Disconnection | None) -> None:
         width = self._base.size.width
         self._bars["header"].show_text(self._frame.header(width, trouble))
         self._bars["tabs"].show_text(self._frame.tabs(width, self.active))
@@ -384,12 +389,14 @@ class Board(Actions):
     def _paint_keys(self) -> None:
         width = self._base.size.width
         raft = self.picture.known and self.picture.status["election"] == "raft"
-        about = self._attention()
-        step = REPAIR if self.offline else self.rows.step_of(about) if about is not None else ""
+        about = self._selected_alert()
+        step = (
+            REPAIR if self.offline else self.rows.action_label(about) if about is not None else ""
+        )
         if self.read_only and step != REPAIR:
             step = ""
         marks = self.marks.get(self.active)
-        keys = self._frame.keys(
+        keys = self._frame.key_bar(
             width,
             self.active,
             on=not self.offline,
@@ -401,7 +408,7 @@ class Board(Actions):
 
     def _paint_details(self) -> None:
         for name, pane in self._panes.items():
-            if pane.detail.display and self._in_sight(name):
+            if pane.detail.display and self._is_visible(name):
                 pane.detail.show(self._detail_of(name, pane.rows.key))
         if self._wide:
             self._summary.show_table(self._summary_lines())
@@ -411,33 +418,40 @@ class Board(Actions):
     def _summary_lines(self) -> list[Line]:
         """Return the overview that a large terminal shows in a box of its own."""
         picture, rows = self.picture, self.rows
-        detail = plain(headline(picture.status, picture.members).detail)
+        detail = sanitize(headline(picture.status, picture.members).detail)
         status: list[Line] = []
         if detail and not self._panes["now"].rows.keys:  # otherwise the alerts explain the status
             status = [[(f"{'status':12}", "dim"), (detail, "")]]
-        return [*status, *users(picture, rows), *overview(picture, rows)]
+        return [*status, *client_impact_lines(picture, rows), *overview(picture, rows)]
 
     def _page_of(self, pane: str, key: Any) -> list[Line]:
         """Return the full-page details of a row, which for a member include its hidden columns."""
-        about = details.of_member(self.rows, key) if pane == "members" else []
+        about = details.member_details(self.rows, key) if pane == "members" else []
         return [*about, *self._detail_of(pane, key)]
 
     def _detail_of(self, pane: str, key: Any) -> list[Line]:
         match pane:
             case "members":
-                return details.of_members(self.rows)
+                return details.cluster_summary(self.rows)
             case "now" if self._wide:
-                return details.of_attention(self.rows, key, with_message=False) if key else []
+                return details.alert_details(self.rows, key, with_message=False) if key else []
             case "now":
-                about = details.of_attention(self.rows, key) if key else []
+                about = details.alert_details(self.rows, key) if key else []
                 between: list[Line] = [[]] if about else []
                 picture, rows = self.picture, self.rows
-                return [*users(picture, rows), *about, *between, *overview(picture, rows)]
+                return [
+                    *client_impact_lines(picture, rows),
+                    *about,
+                    *between,
+                    *overview(picture, rows),
+                ]
             case _ if key is None:
                 return []
             case "endpoints":
-                votes = self._votes[1] if self._votes and self._votes[0] == key else details.UNASKED
-                return details.of_endpoint(self.rows, key, votes)
+                votes = (
+                    self._votes[1] if self._votes and self._votes[0] == key else details.NO_VOTES
+                )
+                return details.endpoint_details(self.rows, key, votes)
             case "changes":
-                return details.of_change(self.rows, key)
-        return details.of_event(self.rows, key)
+                return details.change_details(self.rows, key)
+        return details.event_details(self.rows, key)

@@ -12,58 +12,58 @@ from itertools import islice
 from typing import NamedTuple
 
 from dnslb.api import messages
-from dnslbctl.output import plain
-from dnslbctl.quorum import is_lost, is_unseen
-from dnslbctl.viewmodel import Picture, Row
+from dnslbctl.output import sanitize
+from dnslbctl.quorum import is_reachability_unknown, is_unreachable
+from dnslbctl.viewmodel import EndpointRow, ViewModel
 
 _AGENTS_MAX = 5
 _ENDPOINTS_MAX = 3
 _CONFIG = "/etc/dnslb/dnslb.toml"
 
 
-class Step(NamedTuple):
+class RecoveryStep(NamedTuple):
     """One suggested shell command. `what` says where to run it and why."""
 
     what: str
     command: str
 
 
-def _step(what: str, *words: str) -> Step:
+def _step(what: str, *words: str) -> RecoveryStep:
     """Build a step with shell-quoted arguments, since names and URLs are untrusted input."""
-    return Step(plain(what), shlex.join(map(plain, words)))
+    return RecoveryStep(sanitize(what), shlex.join(map(sanitize, words)))
 
 
 @dataclass(frozen=True)
-class Remedies:
+class RecoveryAdvisor:
     """Builds troubleshooting steps for alerts from the current cluster state."""
 
-    picture: Picture
+    picture: ViewModel
     in_pods: bool = False
     """Whether dnslb runs in Kubernetes; otherwise systemd is assumed."""
 
-    def of(self, row: messages.Attention) -> Sequence[Step]:
+    def steps_for(self, row: messages.Attention) -> Sequence[RecoveryStep]:
         """Return the troubleshooting steps for an alert, the most promising first."""
-        return self._known(row) or self._see_more(row)
+        return self._specific_steps(row) or self._diagnostic_steps(row)
 
-    def _known(self, row: messages.Attention) -> Sequence[Step]:
+    def _specific_steps(self, row: messages.Attention) -> Sequence[RecoveryStep]:
         match row["kind"]:
             case "raft-refused" if row["severity"] != "info":
                 return ()  # the member is running, and the alert already says what to fix
             case "raft-silent" | "raft-refused" | "raft-no-reserve" | "raft-no-leader":
-                return self._return_members(row["subject"])
+                return self._restart_members(row["subject"])
             case "agent-silent":
-                return self._return_agents([row["subject"]])
+                return self._restart_agents([row["subject"]])
             case "no-quorum-of-agents":
                 silent = [agent["name"] for agent in self.picture.agents if not agent["fresh"]]
-                return self._return_agents(silent[:_AGENTS_MAX])
+                return self._restart_agents(silent[:_AGENTS_MAX])
             case "agent-suspect":
-                return self._free_agent(row["subject"])
+                return self._diagnose_agent(row["subject"])
             case "server-silent" | "zone-error" | "zone-errors":
                 return self._start_server(row["about"].get("server"))
             case "certificate-ends":
                 member = row["subject"]
                 made = "in the directory where the cluster's certificates were created"
-                there = f"on {self._place(member)}, with the file from the previous step"
+                there = f"on {self._name_with_host(member)}, with the file from the previous step"
                 return [
                     _step(made, "dnslb", "cluster", "renew", member),
                     _step(there, "dnslb", "cluster", "join", f"{member}.dnslb"),
@@ -71,13 +71,13 @@ class Remedies:
             case "config-differs" if not self.in_pods:
                 return self._compare_files(row["subject"])
             case "not-published":
-                return self._correct_server(*row["subject"].partition(" at ")[::2])
+                return self._diagnose_name_server(*row["subject"].partition(" at ")[::2])
             case _ if command := row["about"].get("command"):
                 where = row["next"].removesuffix(command).rstrip(" :")
-                return [Step(plain(where) or "here", plain(command))]
+                return [RecoveryStep(sanitize(where) or "here", sanitize(command))]
         return ()
 
-    def _see_more(self, row: messages.Attention) -> list[Step]:
+    def _diagnostic_steps(self, row: messages.Attention) -> list[RecoveryStep]:
         """Return general diagnostic steps for an alert that has no specific remedy."""
         subject, status = row["subject"], self.picture.status
         about = [
@@ -87,8 +87,8 @@ class Remedies:
             if subject in (name, one.site) or subject.partition(" ")[0] == one.address
         ]
         here = status["leader"]["id"] if status["leader"] else status["instance_id"]
-        dead = dict.fromkeys(_attempt(one) for _, one in about if one.state == "down")
-        ask = f"on {self._place(here)}: test a failed endpoint"
+        dead = dict.fromkeys(_manual_check_command(one) for _, one in about if one.state == "down")
+        ask = f"on {self._name_with_host(here)}: test a failed endpoint"
         names = dict.fromkeys(name for name, _ in about)
         return [
             *(_step(ask, *attempt) for attempt in islice(dead, _ENDPOINTS_MAX)),
@@ -96,41 +96,48 @@ class Remedies:
                 _step("show each agent's vote", "dnslbctl", "why", name)
                 for name in islice(names, 1)
             ),
-            self._look(here, "check the logs"),
+            self._logs_step(here, "check the logs"),
         ]
 
-    def start_daemon(self, host: str) -> Sequence[Step]:
+    def start_daemon(self, host: str) -> Sequence[RecoveryStep]:
         """Return the steps to restart the daemon that the console cannot reach.
 
         `host` is where it runs, or "" for this machine.
         """
         name = self.picture.status["instance_id"] if self.picture.known else "dnslb"
         where = f"on {host}" if host else "here"
-        others = [one for one in self.picture.members if one["id"] != name and not is_lost(one)]
+        others = [
+            one for one in self.picture.members if one["id"] != name and not is_unreachable(one)
+        ]
         if self._is_pod(name):
-            steps = [self._start(name), self._look(name, "check the logs for why it stopped")]
+            steps = [self._start(name), self._logs_step(name, "check the logs for why it stopped")]
         else:
             steps = [
                 _step(f"{where}: start it", "systemctl", "start", "dnslb"),
-                _step(f"{where}: check the logs for why it stopped", *_journal("dnslb")),
+                _step(f"{where}: check the logs for why it stopped", *_journalctl_command("dnslb")),
             ]
         there = (
-            _step(f"on {self._place(one['id'])}: open a console", "dnslbctl") for one in others
+            _step(f"on {self._name_with_host(one['id'])}: open a console", "dnslbctl")
+            for one in others
         )
         return [*steps, *there]
 
-    def _return_members(self, subject: str) -> list[Step]:
+    def _restart_members(self, subject: str) -> list[RecoveryStep]:
         leader = self.picture.status["leader"]
         if leader is not None and self._address(subject) is not None:
             absent = [subject]
         else:
-            absent = [m["id"] for m in self.picture.members if is_lost(m) or is_unseen(m)]
+            absent = [
+                m["id"]
+                for m in self.picture.members
+                if is_unreachable(m) or is_reachability_unknown(m)
+            ]
         if not absent:
             here = self.picture.status["instance_id"]
-            return [self._look(here, "check the logs for errors between the members")]
+            return [self._logs_step(here, "check the logs for errors between the members")]
         steps = [
             *(self._start(one) for one in absent),
-            self._look(absent[0], "check the logs for a crash or connection errors"),
+            self._logs_step(absent[0], "check the logs for a crash or connection errors"),
         ]
         if leader is not None:
             gone = (
@@ -142,10 +149,10 @@ class Remedies:
             steps += self._recover(absent)
         return steps
 
-    def _recover(self, absent: Sequence[str]) -> list[Step]:
+    def _recover(self, absent: Sequence[str]) -> list[RecoveryStep]:
         """Return the step that recovers from a lost quorum, or nothing if a quorum remains."""
         voters = [m["id"] for m in self.picture.voters()]
-        if self.picture.spare(sum(one not in absent for one in voters)) >= 0:
+        if self.picture.failure_tolerance(sum(one not in absent for one in voters)) >= 0:
             return []
         here = self.picture.status["instance_id"]
         dead = [word for one in voters if one != here for word in ("--dead", one)]
@@ -155,7 +162,7 @@ class Remedies:
         )
         return [_step(what, "dnslb", "raft", "recover", "-cfg", _CONFIG, *dead)]
 
-    def _compare_files(self, member: str) -> list[Step]:
+    def _compare_files(self, member: str) -> list[RecoveryStep]:
         """Return the steps to compare a member's configuration file with the leader's, and reload
         it.
         """
@@ -163,48 +170,56 @@ class Remedies:
         host = (self._address(member) or "").rpartition(":")[0].strip("[]")
         if leader is None or not host:
             return []
-        here = f"on {self._place(leader['id'])}: compare the configuration files"
-        command = f"ssh {shlex.quote(plain(host))} cat {_CONFIG} | diff {_CONFIG} -"
-        there = f"on {self._place(member)}, after fixing its file: reload it"
-        return [Step(plain(here), command), _step(there, "dnslbctl", "reload")]
+        here = f"on {self._name_with_host(leader['id'])}: compare the configuration files"
+        command = f"ssh {shlex.quote(sanitize(host))} cat {_CONFIG} | diff {_CONFIG} -"
+        there = f"on {self._name_with_host(member)}, after fixing its file: reload it"
+        return [RecoveryStep(sanitize(here), command), _step(there, "dnslbctl", "reload")]
 
-    def _return_agents(self, names: Sequence[str]) -> list[Step]:
+    def _restart_agents(self, names: Sequence[str]) -> list[RecoveryStep]:
         steps = [self._start(name) for name in names]
         return [
             *steps,
-            *(self._look(name, "check the logs for why it is not reporting") for name in names[:1]),
+            *(
+                self._logs_step(name, "check the logs for why it is not reporting")
+                for name in names[:1]
+            ),
         ]
 
-    def _free_agent(self, name: str) -> list[Step]:
+    def _diagnose_agent(self, name: str) -> list[RecoveryStep]:
         """Return the steps to diagnose an agent that disagrees, probably because of its own
         network.
         """
-        row = self._seen_by_others(name)
-        where = f"on {self._place(name)}"
+        row = self._disputed_endpoint(name)
+        where = f"on {self._name_with_host(name)}"
         return [
             *(
-                [_step(f"{where}: test an endpoint that other agents report as up", *_attempt(row))]
+                [
+                    _step(
+                        f"{where}: test an endpoint that other agents report as up",
+                        *_manual_check_command(row),
+                    )
+                ]
                 if row
                 else ()
             ),
             _step(f"{where}: check its routes", "ip", "route"),
-            self._look(name, "check the agent's logs"),
+            self._logs_step(name, "check the agent's logs"),
         ]
 
-    def _seen_by_others(self, name: str) -> Row | None:
+    def _disputed_endpoint(self, name: str) -> EndpointRow | None:
         """Return an endpoint that this agent reports as down and another agent as up."""
         place = next((i for i, a in enumerate(self.picture.agents) if a["name"] == name), None)
         rows = (row for lb in self.picture.lbs.values() for row in lb.rows if "u" in row.votes)
         return next((row for row in rows if place is not None and row.votes[place] == "d"), None)
 
-    def _start_server(self, server: str | None) -> list[Step]:
+    def _start_server(self, server: str | None) -> list[RecoveryStep]:
         if server is None:
-            return _of_named("the DNS server")
+            return _bind_steps("the DNS server")
         host, port = _address_of(server)
-        steps, zones = _of_named(host), self.picture.status["zones"]
-        return steps + self._ask(host, port, zones[0]["name"], "SOA") if zones else steps
+        steps, zones = _bind_steps(host), self.picture.status["zones"]
+        return steps + self._dig_step(host, port, zones[0]["name"], "SOA") if zones else steps
 
-    def _correct_server(self, zone: str, server: str) -> list[Step]:
+    def _diagnose_name_server(self, zone: str, server: str) -> list[RecoveryStep]:
         """Return the steps to diagnose a name server that returns outdated records or does not
         respond.
         """
@@ -213,34 +228,40 @@ class Remedies:
         lag = next((lag for lag in lags if lag["server"] == server), None)
         host, port = _address_of(server)
         missing = lag["names"][0].split() if lag and lag["names"] else [zone, "SOA"]
-        steps = self._ask(host, port, *missing)
+        steps = self._dig_step(host, port, *missing)
         if lag is None or lag["silent"]:
-            return [*_of_named(host, "start the name server (for BIND)"), *steps]
+            return [*_bind_steps(host, "start the name server (for BIND)"), *steps]
         return [
             *steps,
-            _step(f"on {host}: check the logs for zone transfer errors", *_journal("named")),
+            _step(
+                f"on {host}: check the logs for zone transfer errors", *_journalctl_command("named")
+            ),
         ]
 
-    def _ask(self, host: str, port: str, name: str, rtype: str) -> list[Step]:
+    def _dig_step(self, host: str, port: str, name: str, rtype: str) -> list[RecoveryStep]:
         """Return a step that queries a name server from the leader, which is the member that
         verifies DNS.
         """
         if (leader := self.picture.status["leader"]) is None:
             return []
         words = ("dig", "+tcp", "+norecurse", f"@{host}", "-p", port, name, rtype)
-        return [_step(f"on {self._place(leader['id'])}: query the name server", *words)]
+        return [_step(f"on {self._name_with_host(leader['id'])}: query the name server", *words)]
 
     # ------------------------------------------------------------------------- members and agents
 
-    def _start(self, name: str) -> Step:
+    def _start(self, name: str) -> RecoveryStep:
         if self._is_pod(name):
             return _step(f"restart {name}", "kubectl", "-n", "dns", "delete", "pod", name)
-        return _step(f"on {self._place(name)}: start it", "systemctl", "start", self._unit(name))
+        return _step(
+            f"on {self._name_with_host(name)}: start it", "systemctl", "start", self._unit(name)
+        )
 
-    def _look(self, name: str, what: str) -> Step:
+    def _logs_step(self, name: str, what: str) -> RecoveryStep:
         if self._is_pod(name):
             return _step(what, "kubectl", "-n", "dns", "logs", "--tail", "50", name)
-        return _step(f"on {self._place(name)}: {what}", *_journal(self._unit(name)))
+        return _step(
+            f"on {self._name_with_host(name)}: {what}", *_journalctl_command(self._unit(name))
+        )
 
     def _is_pod(self, name: str) -> bool:
         return self.in_pods and self._address(name) is not None
@@ -249,7 +270,7 @@ class Remedies:
         """Return the systemd unit that runs an agent; a member has its agent built in."""
         return "dnslb-agent" if self._address(name) is None else "dnslb"
 
-    def _place(self, name: str) -> str:
+    def _name_with_host(self, name: str) -> str:
         host = (self._address(name) or "").rpartition(":")[0].strip("[]")
         return f"{name} ({host})" if host else name
 
@@ -270,18 +291,18 @@ def _address_of(server: str) -> tuple[str, str]:
     return where, "53"
 
 
-def _of_named(host: str, what: str = "start BIND") -> list[Step]:
+def _bind_steps(host: str, what: str = "start BIND") -> list[RecoveryStep]:
     return [
         _step(f"on {host}: {what}", "systemctl", "start", "named"),
-        _step(f"on {host}: check the logs for why it stopped", *_journal("named")),
+        _step(f"on {host}: check the logs for why it stopped", *_journalctl_command("named")),
     ]
 
 
-def _journal(unit: str) -> tuple[str, ...]:
+def _journalctl_command(unit: str) -> tuple[str, ...]:
     return "journalctl", "-u", unit, "-n", "50", "--no-pager"
 
 
-def _attempt(row: Row) -> tuple[str, ...]:
+def _manual_check_command(row: EndpointRow) -> tuple[str, ...]:
     """Return a shell command that checks an endpoint manually."""
     protocol, _, rest = row.endpoint.partition("://")
     if protocol in ("http", "https"):

@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Hashable, Iterable, Sequence
 
 from dnslbctl.console.rows import is_lagging
-from dnslbctl.pages.alerts import incidents
-from dnslbctl.quorum import is_lost
-from dnslbctl.viewmodel import OPEN, Balancer, Key, Picture
+from dnslbctl.pages.alerts import root_cause_alerts
+from dnslbctl.quorum import is_unreachable
+from dnslbctl.viewmodel import OPEN, BalancerModel, Key, ViewModel
 
 PANES = ("now", "endpoints", "members", "changes", "events")
 PROBLEMS, NAMES, NEWEST = "problems first", "by name", "newest first"
@@ -28,31 +28,31 @@ def matches(words: Sequence[str], text: str) -> bool:
     return all(word in folded for word in words)
 
 
-def words_of(text: str) -> tuple[str, ...]:
+def parse_filter(text: str) -> tuple[str, ...]:
     return tuple(text.casefold().split())
 
 
-def now_keys(picture: Picture, words: Sequence[str], _: str) -> list[Hashable]:
+def alert_keys(picture: ViewModel, words: Sequence[str], _: str) -> list[Hashable]:
     """Return the keys of the matching alerts, in the daemon's order (most severe first)."""
     return [
         (row["kind"], row["subject"])
-        for row in incidents(picture.status)
+        for row in root_cause_alerts(picture.status)
         if not words
         or matches(words, f"{row['severity']} {row['kind']} {row['subject']} {row['sentence']}")
     ]
 
 
 def endpoint_keys(
-    picture: Picture, words: Sequence[str], sort: str, folded: Collection[str]
+    picture: ViewModel, words: Sequence[str], sort: str, folded: Collection[str]
 ) -> list[Hashable]:
     """Return the names of the matching load balancers, each followed by its endpoints' keys."""
     keys: list[Hashable] = []
-    balancers: Iterable[Balancer] = picture.balancers(by_name=sort == NAMES)
+    balancers: Iterable[BalancerModel] = picture.balancers(by_name=sort == NAMES)
     if sort == NEWEST:
         balancers = sorted(balancers, key=_newest, reverse=True)
     for balancer in balancers:
         if words:
-            if found := balancer.found(_ordered(balancer, sort), words):
+            if found := balancer.filter_keys(_ordered(balancer, sort), words):
                 keys += (balancer.name, *found)
             continue
         keys.append(balancer.name)
@@ -61,7 +61,7 @@ def endpoint_keys(
     return keys
 
 
-def _ordered(balancer: Balancer, sort: str) -> Sequence[Key]:
+def _ordered(balancer: BalancerModel, sort: str) -> Sequence[Key]:
     """Return a load balancer's endpoint keys in sort order.
 
     Sorting by name compares lengths first, so that 10.0.0.9 precedes 10.0.0.10.
@@ -76,11 +76,11 @@ def _ordered(balancer: Balancer, sort: str) -> Sequence[Key]:
     return [key for key, _ in pairs]
 
 
-def _newest(balancer: Balancer) -> str:
+def _newest(balancer: BalancerModel) -> str:
     return max((row.since for row in balancer.rows), default="")
 
 
-def member_keys(picture: Picture, words: Sequence[str], sort: str) -> list[Hashable]:
+def member_keys(picture: ViewModel, words: Sequence[str], sort: str) -> list[Hashable]:
     """Return the ids of the matching members: by name, or unreachable first and then lagging."""
     found = [
         m
@@ -90,11 +90,11 @@ def member_keys(picture: Picture, words: Sequence[str], sort: str) -> list[Hasha
     if sort == NAMES:
         found.sort(key=lambda m: m["id"])
     else:
-        found.sort(key=lambda m: (not is_lost(m), not is_lagging(m)))
+        found.sort(key=lambda m: (not is_unreachable(m), not is_lagging(m)))
     return [m["id"] for m in found]
 
 
-def change_keys(picture: Picture, words: Sequence[str], sort: str) -> list[Hashable]:
+def change_keys(picture: ViewModel, words: Sequence[str], sort: str) -> list[Hashable]:
     """Return the ids of the matching changes, with one row per id.
 
     By default, held and failed changes come first, then those in progress, then finished ones,
@@ -118,7 +118,7 @@ def change_keys(picture: Picture, words: Sequence[str], sort: str) -> list[Hasha
     ]
 
 
-def event_keys(picture: Picture, words: Sequence[str], _: str) -> list[Hashable]:
+def event_keys(picture: ViewModel, words: Sequence[str], _: str) -> list[Hashable]:
     """Return the sequence numbers of the matching events, newest first."""
     return [
         event["seq"]
@@ -127,8 +127,8 @@ def event_keys(picture: Picture, words: Sequence[str], _: str) -> list[Hashable]
     ]
 
 
-KEYS: dict[str, Callable[[Picture, Sequence[str], str], list[Hashable]]] = {
-    "now": now_keys,
+KEYS: dict[str, Callable[[ViewModel, Sequence[str], str], list[Hashable]]] = {
+    "now": alert_keys,
     "members": member_keys,
     "changes": change_keys,
     "events": event_keys,

@@ -11,11 +11,11 @@ from typing import Any
 from dnslb.api import messages
 from dnslb.api.codec import from_time
 from dnslbctl import display_terms as words, sparkline
-from dnslbctl.display_terms import FORCED, SEVERITIES, STATES, Sight
-from dnslbctl.output import Span, Terminal, brief, plain, time_left
+from dnslbctl.display_terms import OVERRIDE_LABELS, SEVERITIES, STATES, RenderContext
+from dnslbctl.output import Span, Terminal, sanitize, short_duration, time_left
 from dnslbctl.pages.changes import difference
-from dnslbctl.pages.endpoints import is_odd, strip
-from dnslbctl.viewmodel import Balancer, Key, Picture, Row
+from dnslbctl.pages.endpoints import dns_differs_from_health, health_sparkline
+from dnslbctl.viewmodel import BalancerModel, EndpointRow, Key, ViewModel
 
 BEHIND_ENTRIES = 100
 """The replication lag, in log entries, at which a member is shown as catching up."""
@@ -41,10 +41,10 @@ _BAD_EVENTS = frozenset({"frozen", "write-failed", "zone-error", "state-store", 
 _WARNING_EVENTS = frozenset({"held", "notice", "stall", "config-refused", "config-problem"})
 
 
-class Rows(Sight):
+class RowFormatter(RenderContext):
     """Formats table rows from the view model."""
 
-    def __init__(self, picture: Picture, terminal: Terminal) -> None:
+    def __init__(self, picture: ViewModel, terminal: Terminal) -> None:
         super().__init__(terminal)
         self.picture = picture
         # Whether each agent's vote has its own column.
@@ -59,23 +59,23 @@ class Rows(Sight):
 
     # ---------------------------------------------------------------------------------------- now
 
-    def attention(self, key: tuple[str, str]) -> messages.Attention | None:
+    def find_alert(self, key: tuple[str, str]) -> messages.Attention | None:
         """Return the alert with this (kind, subject), or None if it has resolved."""
         rows = self.picture.status["attention"]
         return next((row for row in rows if (row["kind"], row["subject"]) == key), None)
 
-    def now(self, key: tuple[str, str]) -> Sequence[Span]:
-        row = self.attention(key)
+    def alert_cells(self, key: tuple[str, str]) -> Sequence[Span]:
+        row = self.find_alert(key)
         if row is None:  # the alert resolved since the list was built
             return ()
         mark, word, tone = SEVERITIES[row["severity"]]
         return (
             (f"{self.mark(mark)} {word}", tone),
-            (plain(self._told(row)), "bold" if row["severity"] == "critical" else ""),
+            (sanitize(self._alert_text(row)), "bold" if row["severity"] == "critical" else ""),
             (self.since(row["since"]), "dim"),
         )
 
-    def _told(self, row: messages.Attention) -> str:
+    def _alert_text(self, row: messages.Attention) -> str:
         """Return an alert's message, prefixed with its subject unless it already names it."""
         subject, sentence = self.subject_of(row), row["sentence"]
         is_named = row["kind"] in _UNNAMED or subject in sentence.partition(": ")[0]
@@ -92,10 +92,10 @@ class Rows(Sight):
         held = self.picture.held_change(row["subject"])
         return row["subject"] if held is None else f"{held['name']} {held['type']}"
 
-    def step_of(self, row: messages.Attention) -> str:
+    def action_label(self, row: messages.Attention) -> str:
         """Return the label of what `x` does for an alert, or "" if it does nothing."""
         kind = row["kind"]
-        if self.picture.held_in(row):
+        if self.picture.held_changes_of_alert(row):
             return DECIDE
         if kind.startswith("endless-"):
             return CLEAR
@@ -118,11 +118,11 @@ class Rows(Sight):
         row = self.picture.find(key)
         return () if row is None else self._endpoint(key[0], row)
 
-    def _heading(self, balancer: Balancer) -> Sequence[Span]:
+    def _heading(self, balancer: BalancerModel) -> Sequence[Span]:
         head = balancer.head
         mark, tone = STATES[head["state"]]
-        word = f"{balancer.living_count}/{len(balancer.rows)} up"
-        if head["state"] == "unknown" and not balancer.living_count:
+        word = f"{balancer.up_count}/{len(balancer.rows)} up"
+        if head["state"] == "unknown" and not balancer.up_count:
             word = "unknown"
         if head["frozen"]:
             mark, tone, word = "bad", "bad", "frozen"
@@ -132,34 +132,34 @@ class Rows(Sight):
         in_dns = "in DNS ?" if published is None else f"{len(published)} in DNS"
         health = balancer.health(int(self.now_s // 60), self.minutes)
         return (
-            (f"{self.mark(fold)} {plain(balancer.name)}", "bold"),
+            (f"{self.mark(fold)} {sanitize(balancer.name)}", "bold"),
             (f"{self.mark(mark)} {word}", tone),
             *((("", ""),) * votes),
-            *self._strip(health),
+            *self._history_cell(health),
             (in_dns, "dim"),
             ("", ""),
         )
 
-    def _endpoint(self, lb: str, row: Row) -> Sequence[Span]:
+    def _endpoint(self, lb: str, row: EndpointRow) -> Sequence[Span]:
         mark, tone = STATES[row.state]
         word: str = row.state
         if row.override is not None:
-            mark, tone, word = "held", "held", FORCED[row.override["kind"]]
+            mark, tone, word = "held", "held", OVERRIDE_LABELS[row.override["kind"]]
         elif row.settles_at is not None and row.state != "unknown":
             word = f"{word} in {time_left(from_time(row.settles_at) - self.now_s)}"
-        levels = row.levels(int(self.now_s // 60), self.minutes)
+        levels = row.recent_history(int(self.now_s // 60), self.minutes)
         return (
-            (f"  {plain(row.named)}", ""),
+            (f"  {sanitize(row.display_name)}", ""),
             (f"{self.mark(mark)} {word}", tone),
             *self._votes(row),
-            *self._strip(sparkline.shares(levels)),
+            *self._history_cell(sparkline.parse_history(levels)),
             self.in_dns(lb, row),
             # Hide the age under an override: it belongs to the health state, which may be much
             # older.
             (self.since(None if row.override else row.since), "dim"),
         )
 
-    def _votes(self, row: Row) -> Sequence[Span]:
+    def _votes(self, row: EndpointRow) -> Sequence[Span]:
         if not self.per_agent:
             tone = "bad" if "d" in row.votes else "dim"
             return (("".join(self.mark(VOTES[vote][0]) for vote in row.votes), tone),)
@@ -169,13 +169,13 @@ class Rows(Sight):
             for v in row.votes
         ]
 
-    def _strip(self, health: Sequence[float | None]) -> Sequence[Span]:
+    def _history_cell(self, health: Sequence[float | None]) -> Sequence[Span]:
         """Return the health history cell, or no cell if the daemon does not send history."""
         if not self.picture.tells_history:
             return ()
-        return (strip(health, self.terminal),)
+        return (health_sparkline(health, self.terminal),)
 
-    def in_dns(self, lb: str, row: Row) -> Span:
+    def in_dns(self, lb: str, row: EndpointRow) -> Span:
         """Return the cell that shows whether an endpoint is in DNS, and any unfinished change to
         that.
         """
@@ -191,7 +191,9 @@ class Rows(Sight):
                 state = {"pending": "soon", "applying": "now"}.get(change["state"])
                 to = self.mark("to")
                 return f"{word} {to} {state or change['state']}", CHANGES[change["state"]][1]
-        return word, "warn" if is_odd(row.counts_as, published=row.published) else "dim"
+        return word, "warn" if dns_differs_from_health(
+            row.counts_as, published=row.published
+        ) else "dim"
 
     # ----------------------------------------------------------------------------------- members
 
@@ -202,10 +204,10 @@ class Rows(Sight):
         own = next((m for m in self.picture.members if m["self"]), member)
         leads = member["role"] == "leader"
         heard = member["last_contact_seconds"]
-        mark, word, tone = condition(member)
+        mark, word, tone = member_state(member)
         behind = member["lag"]
         return (
-            (plain(member["id"]), "bold" if leads else ""),
+            (sanitize(member["id"]), "bold" if leads else ""),
             (member["role"], "key" if leads else ""),
             (member["suffrage"], "" if member["suffrage"] == "voter" else "held"),
             (f"{self.mark(mark)} {word}", tone),
@@ -213,13 +215,13 @@ class Rows(Sight):
                 "-" if behind is None else f"{behind:,}",
                 "warn" if (behind or 0) >= BEHIND_ENTRIES else "dim",
             ),
-            ("-" if heard is None else "now" if heard < 1 else brief(heard), "dim"),
-            (plain(member["version"]), "dim" if member["version"] == own["version"] else "warn"),
+            ("-" if heard is None else "now" if heard < 1 else short_duration(heard), "dim"),
+            (sanitize(member["version"]), "dim" if member["version"] == own["version"] else "warn"),
             (
-                plain(member["config_digest"][:8]),
+                sanitize(member["config_digest"][:8]),
                 "dim" if member["config_digest"] == own["config_digest"] else "warn",
             ),
-            (plain(member["address"]) or "-", "dim"),
+            (sanitize(member["address"]) or "-", "dim"),
         )
 
     # ----------------------------------------------------------------------------------- changes
@@ -231,12 +233,12 @@ class Rows(Sight):
         mark, tone = CHANGES[change["state"]]
         return (
             (f"{self.mark(mark)} {change['state']}", tone),
-            (f"{plain(change['name'])} {change['type']}", ""),
-            (plain(difference(change)), tone if tone != "ok" else ""),
-            self.when(change),
+            (f"{sanitize(change['name'])} {change['type']}", ""),
+            (sanitize(difference(change)), tone if tone != "ok" else ""),
+            self.timing_cell(change),
         )
 
-    def when(self, change: messages.Change) -> Span:
+    def timing_cell(self, change: messages.Change) -> Span:
         """Return a change's timing cell: its remaining wait, its age, or how long it took to
         publish.
         """
@@ -267,9 +269,9 @@ class Rows(Sight):
         kind = str(event.get("kind", ""))
         tone = "bad" if kind in _BAD_EVENTS else "warn" if kind in _WARNING_EVENTS else ""
         return (
-            (plain(str(event.get("at", ""))[11:19]), "dim"),
-            (plain(kind), tone or "dim"),
-            (plain(event.get("message", "")), tone),
+            (sanitize(str(event.get("at", ""))[11:19]), "dim"),
+            (sanitize(kind), tone or "dim"),
+            (sanitize(event.get("message", "")), tone),
         )
 
     def forget_events(self) -> None:
@@ -283,7 +285,7 @@ def is_lagging(member: messages.Member) -> bool:
     return is_reached and (member["lag"] or 0) >= BEHIND_ENTRIES
 
 
-def condition(member: messages.Member) -> tuple[str, str, str]:
+def member_state(member: messages.Member) -> tuple[str, str, str]:
     """Return the symbol, label and tone of a member's connection state."""
     if member["self"]:
         return "good", "this member", "ok"

@@ -100,15 +100,15 @@ _GREY = {
 TONES = frozenset(_coloured(DARK))
 
 
-class Ink:
+class TextStyler:
     """Styles text for the terminal's capabilities: colour or monochrome, Unicode or ASCII."""
 
     def __init__(self, *, colour: bool, unicode: bool, light: bool = False) -> None:
         self.colour = colour
         self.unicode = unicode
-        self.use(LIGHT if light else DARK)
+        self.set_palette(LIGHT if light else DARK)
 
-    def use(self, palette: Palette) -> None:
+    def set_palette(self, palette: Palette) -> None:
         self.palette = palette
         tones = _coloured(palette) if self.colour else _GREY
         self._styles = {tone: Style.parse(text) for tone, text in tones.items()}
@@ -122,7 +122,7 @@ class Ink:
     def style(self, tone: str) -> Style:
         return self._styles[tone]
 
-    def words(self, text: str) -> str:
+    def displayable(self, text: str) -> str:
         """Return `text`, converted to ASCII if the terminal does not support Unicode."""
         if self.unicode or text.isascii():
             return text
@@ -135,7 +135,7 @@ class Ink:
             if number:
                 text.append("\n")
             for words, tone in line:
-                text.append(self.words(words), self._styles[tone])
+                text.append(self.displayable(words), self._styles[tone])
         return text
 
     def label(self, tone: str) -> Style:

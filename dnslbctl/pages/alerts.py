@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from dnslbctl.display_terms import SEVERITIES, Sight
-from dnslbctl.output import Line, Terminal, paragraph, plain, since
+from dnslbctl.display_terms import SEVERITIES, RenderContext
+from dnslbctl.output import Line, Terminal, paragraph, sanitize, since
 
 if TYPE_CHECKING:
     from dnslb.api import messages
@@ -15,19 +15,19 @@ OUTAGE = "outage"
 """The kind of alert for many simultaneous failures; its subject names only one of them."""
 
 
-def incidents(status: messages.Status) -> list[messages.Attention]:
+def root_cause_alerts(status: messages.Status) -> list[messages.Attention]:
     """Return the root-cause alerts, omitting those that are only an effect of another."""
     return [row for row in status["attention"] if not row.get("part_of")]
 
 
-def attention_page(rows: Sequence[messages.Attention], at: str, terminal: Terminal) -> list[str]:
+def alerts_page(rows: Sequence[messages.Attention], at: str, terminal: Terminal) -> list[str]:
     """Render each alert as a heading with its age, its description, and the next step."""
     lines: list[str] = []
     for row in rows:
         mark, word, tone = SEVERITIES[row["severity"]]
         head = terminal.paint(f"{terminal.mark(mark)} {word.upper()}", tone)
         subject = OUTAGE if row["kind"] == OUTAGE else row["subject"]
-        what = terminal.paint(plain(subject), "bold") + _kind(row, subject)
+        what = terminal.paint(sanitize(subject), "bold") + _kind(row, subject)
         lines.append(f"{head}  {what}, for {since(row['since'], at)}")
         lines += paragraph(row["sentence"], terminal, 4)
         if row["next"]:
@@ -35,10 +35,10 @@ def attention_page(rows: Sequence[messages.Attention], at: str, terminal: Termin
     return lines
 
 
-def attention_lines(
+def alert_lines(
     row: messages.Attention,
     subject: str,
-    sight: Sight,
+    sight: RenderContext,
     step: tuple[str, str] | None = None,
     body: Sequence[Line] = (),
 ) -> list[Line]:
@@ -51,7 +51,7 @@ def attention_lines(
     lines: list[Line] = [
         [
             (f"{sight.mark(mark)} {word}  ", tone),
-            (plain(subject), "bold"),
+            (sanitize(subject), "bold"),
             (f"{_kind(row, subject)}, for {sight.since(row['since'])}", "dim"),
         ],
         *body,
@@ -61,9 +61,9 @@ def attention_lines(
         lines.append([("next  ", "dim"), (key, "key"), (f" {does}", "")])
     if row["next"]:
         lead, tone = ("next  ", "key") if step is None else ("or    ", "")
-        lines.append([(lead, "dim"), (plain(row["next"]), tone)])
+        lines.append([(lead, "dim"), (sanitize(row["next"]), tone)])
     return lines
 
 
 def _kind(row: messages.Attention, subject: str) -> str:
-    return "" if row["kind"] == subject else f"  {plain(row['kind'])}"
+    return "" if row["kind"] == subject else f"  {sanitize(row['kind'])}"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from dnslbctl.output import Cell, Terminal, duration, plain, table
+from dnslbctl.output import Cell, Terminal, duration, sanitize, table
 
 if TYPE_CHECKING:
     from dnslb.api import messages
@@ -22,11 +22,11 @@ def availability_page(rows: Sequence[messages.Availability], terminal: Terminal)
 
 def _row(row: messages.Availability) -> Sequence[Cell]:
     endpoint, withdrawal_s = row["endpoint"], row["withdrawal_seconds"]
-    name: Cell = (plain(row["lb"]), "bold") if endpoint is None else f"  {plain(endpoint)}"
+    name: Cell = (sanitize(row["lb"]), "bold") if endpoint is None else f"  {sanitize(endpoint)}"
     outages = str(row["outages"])
     return (
         name,
-        share(row["available"]),
+        format_percentage(row["available"]),
         (outages, "warn") if row["outages"] else outages,
         _seconds(row["longest_outage_seconds"]),
         _seconds(row["down_seconds"]),
@@ -39,7 +39,7 @@ def _seconds(seconds: float) -> str:
     return duration(seconds) if seconds else "-"
 
 
-def share(available: float | None) -> str:
+def format_percentage(available: float | None) -> str:
     """Format an availability such as `99.953 %`, rounded down so that 100 % means no downtime."""
     if available is None:
         return "unknown"

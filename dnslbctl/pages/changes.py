@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from dnslb.api.codec import from_time
-from dnslbctl.display_terms import CHANGES, Sight
+from dnslbctl.display_terms import CHANGES, RenderContext
 from dnslbctl.output import (
     Line,
     Terminal,
@@ -15,7 +15,7 @@ from dnslbctl.output import (
     count,
     duration,
     paragraph,
-    plain,
+    sanitize,
     since,
     table,
     time_left,
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 SHOWN_MAX = 6
 
 
-def moved(change: messages.Change) -> tuple[list[str], list[str], list[str]]:
+def diff_addresses(change: messages.Change) -> tuple[list[str], list[str], list[str]]:
     """Return the addresses that a change removes, adds and keeps."""
     before, after = set(change["before"]), set(change["after"])
     return (
@@ -39,10 +39,10 @@ def moved(change: messages.Change) -> tuple[list[str], list[str], list[str]]:
 
 def difference(change: messages.Change, shown_max: int | None = 4) -> str:
     """Summarize a change as `-192.0.2.2 +192.0.2.3`, or as counts above `shown_max` addresses."""
-    gone, come, _ = moved(change)
+    gone, come, _ = diff_addresses(change)
     if not gone and not come:
         return "serial only" if change.get("serial_only") else f"ttl {change['ttl']}"
-    parts = [f"-{plain(v)}" for v in gone] + [f"+{plain(v)}" for v in come]
+    parts = [f"-{sanitize(v)}" for v in gone] + [f"+{sanitize(v)}" for v in come]
     if shown_max is not None and len(parts) > shown_max:
         parts = [f"-{len(gone)}"] * bool(gone) + [f"+{len(come)}"] * bool(come)
         parts.append("addresses")
@@ -88,7 +88,7 @@ def _failure(change: messages.Change) -> str:
     return f"failed {count(change['attempts'], 'time')}: {change['error']}"
 
 
-def waiting_lines(
+def propagation_lines(
     changes: Sequence[messages.Change],
     zones: Sequence[messages.Zone],
     at: str,
@@ -100,22 +100,25 @@ def waiting_lines(
     """
     applied = {change["zone"] for change in changes if change["state"] == "applied"}
     sentences = [
-        sentence for zone in zones if zone["name"] in applied for sentence in _waiting_in(zone, at)
+        sentence
+        for zone in zones
+        if zone["name"] in applied
+        for sentence in _zone_propagation(zone, at)
     ]
     lines = [line for sentence in sentences for line in paragraph(sentence, terminal)]
     return ["", *lines] if lines else []
 
 
-def _waiting_in(zone: messages.Zone, at: str) -> list[str]:
+def _zone_propagation(zone: messages.Zone, at: str) -> list[str]:
     name = zone["name"]
     if zone["unverified"]:
         return [f"{name}: applied but not verified: {zone['unverified']}"]
-    return [f"{name}: {_waiting_for(lag, at)}" for lag in zone["lagging"]] + [
+    return [f"{name}: {_describe_lagging_server(lag, at)}" for lag in zone["lagging"]] + [
         f"{name}: not queried: {server}" for server in zone["unasked"] if zone["lagging"]
     ]
 
 
-def _waiting_for(lag: messages.LaggingServer, at: str) -> str:
+def _describe_lagging_server(lag: messages.LaggingServer, at: str) -> str:
     names = ", ".join(lag["names"])
     if (more := lag["count"] - len(lag["names"])) > 0:
         names += f" and {more:,} more"
@@ -138,12 +141,12 @@ def last_write(changes: Iterable[messages.Change], age: Callable[[str | None], s
     answered = f", published after {_took_s(newest):.1f} s" if newest["published_at"] else ""
     return [
         (f"{age(newest['applied_at'])} ago: ", ""),
-        (f"{plain(newest['name'])} {newest['type']}", "bold"),
+        (f"{sanitize(newest['name'])} {newest['type']}", "bold"),
         (answered, ""),
     ]
 
 
-def follows(times_s: Sequence[float]) -> str:
+def summarize_failover_times(times_s: Sequence[float]) -> str:
     """Summarize failover times as their median and maximum."""
     median_s = sorted(times_s)[len(times_s) // 2]
     return f"median {median_s:.1f} s, max {max(times_s):.1f} s"
@@ -161,15 +164,15 @@ def _took_s(change: messages.Change) -> float:
 # ---------------------------------------------------------------------------- for the console
 
 
-def change_lines(change: messages.Change, mark: str, tone: str, sight: Sight) -> list[Line]:
+def change_lines(change: messages.Change, mark: str, tone: str, sight: RenderContext) -> list[Line]:
     """Render one change for the console's details pane, with its state's `mark` and `tone`."""
     lines: list[Line] = [
-        [(f"{sight.mark(mark)} {change['state']}  ", tone), *record(change)],
+        [(f"{sight.mark(mark)} {change['state']}  ", tone), *record_heading(change)],
         *difference_lines(change),
-        [("why   ", "dim"), (plain(change["reason"]), "")],
+        [("why   ", "dim"), (sanitize(change["reason"]), "")],
     ]
     if change["error"]:
-        lines.append([("error ", "dim"), (plain(_failure(change)), "bad")])
+        lines.append([("error ", "dim"), (sanitize(_failure(change)), "bad")])
     match change["state"]:
         case "held":
             decides: Line = [
@@ -186,19 +189,19 @@ def change_lines(change: messages.Change, mark: str, tone: str, sight: Sight) ->
     return lines
 
 
-def record(change: messages.Change) -> Line:
+def record_heading(change: messages.Change) -> Line:
     """Render the record that a change affects: name, type, TTL and change id."""
     return [
-        (f"{plain(change['name'])} {change['type']}", "bold"),
-        (f"  ttl {change['ttl']}  {plain(change['id'])}", "dim"),
+        (f"{sanitize(change['name'])} {change['type']}", "bold"),
+        (f"  ttl {change['ttl']}  {sanitize(change['id'])}", "dim"),
     ]
 
 
 def difference_lines(change: messages.Change) -> list[Line]:
     """Render a change as a diff: a line per removed or added address, then the unchanged ones."""
-    gone, come, stay = moved(change)
-    lines: list[Line] = [[(f"  - {plain(v)}", "bad")] for v in gone[:SHOWN_MAX]]
-    lines += [[(f"  + {plain(v)}", "ok")] for v in come[:SHOWN_MAX]]
+    gone, come, stay = diff_addresses(change)
+    lines: list[Line] = [[(f"  - {sanitize(v)}", "bad")] for v in gone[:SHOWN_MAX]]
+    lines += [[(f"  + {sanitize(v)}", "ok")] for v in come[:SHOWN_MAX]]
     if (more := max(len(gone) - SHOWN_MAX, 0) + max(len(come) - SHOWN_MAX, 0)) > 0:
         lines.append([(f"    and {more} more", "")])
     if stay:

@@ -7,12 +7,28 @@ from typing import TYPE_CHECKING
 
 from dnslb.api.codec import from_time
 from dnslbctl import sparkline
-from dnslbctl.display_terms import FORCED, STATES, TREATED_AS, Sight, said_of
-from dnslbctl.output import Cell, Line, Span, Terminal, duration, milliseconds, plain, since, table
+from dnslbctl.display_terms import (
+    OVERRIDE_LABELS,
+    STATES,
+    TREATED_AS,
+    RenderContext,
+    describe_override,
+)
+from dnslbctl.output import (
+    Cell,
+    Line,
+    Span,
+    Terminal,
+    duration,
+    milliseconds,
+    sanitize,
+    since,
+    table,
+)
 
 if TYPE_CHECKING:
     from dnslb.api import messages
-    from dnslbctl.viewmodel import Row
+    from dnslbctl.viewmodel import EndpointRow
 
     Votes = Mapping[str, messages.AgentVote]
 
@@ -66,22 +82,26 @@ def _row(endpoint: messages.Endpoint, at: str, terminal: Terminal, minutes: int)
     mark, tone = STATES[endpoint["state"]]
     word: str = endpoint["state"]
     if endpoint["override"]:
-        word = FORCED[endpoint["override"]["kind"]]
+        word = OVERRIDE_LABELS[endpoint["override"]["kind"]]
         mark, tone = "info", "held"
-    odd = is_odd(endpoint["counts_as"], published=endpoint["published"])
-    trips = [trip_of(vote) for vote in endpoint["votes"].values()]
+    odd = dns_differs_from_health(endpoint["counts_as"], published=endpoint["published"])
+    trips = [format_round_trip(vote) for vote in endpoint["votes"].values()]
     return (
-        named(endpoint, terminal),
+        display_name(endpoint, terminal),
         (f"{terminal.mark(mark)} {word}", tone),
         (
             "?" if endpoint.get("unread") else "yes" if endpoint["published"] else "no",
             "warn" if odd else "",
         ),
-        votes_of(endpoint),
+        summarize_votes(endpoint),
         "".join(trips),  # only the local agent has a round-trip time
         # Omit the age of the health state: it would be mistaken for the age of the override.
         "-" if endpoint["override"] else since(endpoint["since"], at),
-        *((strip(sparkline.shares(endpoint["history"][-minutes:]), terminal),) if minutes else ()),
+        *(
+            (health_sparkline(sparkline.parse_history(endpoint["history"][-minutes:]), terminal),)
+            if minutes
+            else ()
+        ),
     )
 
 
@@ -112,24 +132,24 @@ def _reason(endpoint: messages.Endpoint, active: Mapping[str, int]) -> str:
     return f"up but not published; see dnslbctl why {lb}"
 
 
-def is_odd(counts_as: str, *, published: bool) -> bool:
+def dns_differs_from_health(counts_as: str, *, published: bool) -> bool:
     """Return whether an endpoint is in DNS although down, or out of DNS although up."""
     return published != (counts_as == "living") and counts_as != "unknown"
 
 
-def strip(health: Sequence[float | None], terminal: Terminal) -> Span:
-    return sparkline.health(health, terminal.unicode), "dim" if sparkline.is_quiet(
+def health_sparkline(health: Sequence[float | None], terminal: Terminal) -> Span:
+    return sparkline.health(health, terminal.unicode), "dim" if sparkline.has_no_failures(
         health
     ) else "warn"
 
 
-def trip_of(vote: messages.AgentVote) -> str:
+def format_round_trip(vote: messages.AgentVote) -> str:
     """Format a check's HTTP status and round-trip time (`200 in 12 ms`), or "" if unmeasured."""
     trip, status = milliseconds(vote.get("round_trip_seconds")), vote.get("status")
     return f"{status} in {trip}" if status and trip else trip
 
 
-def named(endpoint: messages.Endpoint, terminal: Terminal) -> str:
+def display_name(endpoint: messages.Endpoint, terminal: Terminal) -> str:
     """Return an endpoint's display name: its check, its address if different, and its site."""
     url, address = endpoint["endpoint"], endpoint["address"]
     site = f" ({endpoint['site']})" if endpoint.get("site") else ""
@@ -140,7 +160,7 @@ def named(endpoint: messages.Endpoint, terminal: Terminal) -> str:
     return f"{url} {terminal.mark('to')} {address}{site}"
 
 
-def votes_of(endpoint: messages.Endpoint) -> str:
+def summarize_votes(endpoint: messages.Endpoint) -> str:
     """Summarize the agents' votes, such as `3 up`, `2 up 1 down` or `1 down 2 ?`."""
     votes = [vote["vote"] for vote in endpoint["votes"].values()]
     parts = [
@@ -155,7 +175,12 @@ def votes_of(endpoint: messages.Endpoint) -> str:
 
 
 def endpoint_lines(
-    lb: str, row: Row, agents: Sequence[messages.Agent], votes: Votes, sight: Sight, where: str
+    lb: str,
+    row: EndpointRow,
+    agents: Sequence[messages.Agent],
+    votes: Votes,
+    sight: RenderContext,
+    where: str,
 ) -> list[Line]:
     """Render one endpoint for the console's details pane.
 
@@ -165,44 +190,46 @@ def endpoint_lines(
     mark, tone = STATES[row.state]
     lines: list[Line] = [
         [
-            (plain(row.named), "bold"),
-            (f" of {plain(lb)}  ", ""),
+            (sanitize(row.display_name), "bold"),
+            (f" of {sanitize(lb)}  ", ""),
             (f"{sight.mark(mark)} {row.state}", tone),
             (f" for {sight.since(row.since)}, {TREATED_AS[row.counts_as]}, {where}", ""),
         ],
-        [(plain(row.reason), "")],
+        [(sanitize(row.reason), "")],
     ]
     if row.override is not None:
-        reason = f"  {plain(row.override['reason'])}"
-        lines.append([(plain(said_of(row.override, sight.at)), "held"), (reason, "")])
-    width = max((len(plain(agent["name"])) for agent in agents), default=0)
+        reason = f"  {sanitize(row.override['reason'])}"
+        lines.append([(sanitize(describe_override(row.override, sight.at)), "held"), (reason, "")])
+    width = max((len(sanitize(agent["name"])) for agent in agents), default=0)
     timed = any("round_trip_seconds" in said for said in votes.values())
     for agent, letter in zip(agents, row.votes, strict=False):
         said = votes.get(agent["name"])
         trip = ""
         if timed:
             trip = f"{milliseconds(said.get('round_trip_seconds')) if said else '':>7}  "
-        name = f"  {plain(agent['name']):{width}}  "
-        lines.append([(name, ""), *_vote(letter, sight), *_heard(agent, said, trip, sight)])
+        name = f"  {sanitize(agent['name']):{width}}  "
+        lines.append([(name, ""), *_vote(letter, sight), *_agent_report(agent, said, trip, sight)])
     return lines
 
 
-def _vote(letter: str, sight: Sight) -> Line:
+def _vote(letter: str, sight: RenderContext) -> Line:
     word = _VOTES[letter]
     mark, _ = STATES[word]
     return [(f"{sight.mark(mark)} {word:8}", "bad" if word == "down" else "dim")]
 
 
-def _heard(agent: messages.Agent, said: messages.AgentVote | None, trip: str, sight: Sight) -> Line:
+def _agent_report(
+    agent: messages.Agent, said: messages.AgentVote | None, trip: str, sight: RenderContext
+) -> Line:
     """Render an agent's report: its age, round-trip time, recent history and message."""
     seen = agent["seen_at"]
     age_s = said["age_seconds"] if said else seen and max(sight.now_s - from_time(seen), 0.0)
     heard = "no report" if not isinstance(age_s, float | int) else f"{duration(age_s)} ago"
     levels = said.get("history", "")[-sight.minutes :] if said else ""
-    history = sparkline.health(sparkline.shares(levels), sight.terminal.unicode)
+    history = sparkline.health(sparkline.parse_history(levels), sight.terminal.unicode)
     return [
         (f"{heard:>12}  ", "dim"),
         (trip, "dim"),
         (f"{history}  " if history else "", "off"),
-        (plain(said["message"]) if said else "", ""),
+        (sanitize(said["message"]) if said else "", ""),
     ]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from dnslbctl.output import Line, Terminal, clock, plain
+from dnslbctl.output import Line, Terminal, clock, sanitize
 
 _SHOWN = ("seq", "at", "kind", "message")
 
@@ -15,17 +15,17 @@ def event_line(event: Mapping[str, object], at: str, terminal: Terminal) -> str:
     An event from another member has that member's id before the message.
     """
     when = terminal.paint(clock(str(event.get("at", "")), at), "dim")
-    message = plain(event.get("message", ""))
+    message = sanitize(event.get("message", ""))
     if member := event.get("member"):
-        message = f"{plain(member)}: {message}"
-    return f"{when}  {plain(event.get('kind', '')):<12}  {message}"
+        message = f"{sanitize(member)}: {message}"
+    return f"{when}  {sanitize(event.get('kind', '')):<12}  {message}"
 
 
 def event_lines(event: Mapping[str, object]) -> list[Line]:
     """Render one event with all its fields, for the console's details pane."""
     lines: list[Line] = [
-        [(plain(event.get("at", "")), "dim"), (f"  {plain(event.get('kind', ''))}", "bold")],
-        [(plain(event.get("message", "")), "")],
+        [(sanitize(event.get("at", "")), "dim"), (f"  {sanitize(event.get('kind', ''))}", "bold")],
+        [(sanitize(event.get("message", "")), "")],
     ]
-    more = "  ".join(f"{name}={plain(v)}" for name, v in event.items() if name not in _SHOWN)
+    more = "  ".join(f"{name}={sanitize(v)}" for name, v in event.items() if name not in _SHOWN)
     return [*lines, [(more, "dim")]] if more else lines

@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 from dnslbctl.output import count
-from dnslbctl.pages.alerts import incidents
-from dnslbctl.quorum import is_lost, voters_of
+from dnslbctl.pages.alerts import root_cause_alerts
+from dnslbctl.quorum import is_unreachable, voters_of
 
 if TYPE_CHECKING:
     from dnslb.api import messages
@@ -33,7 +33,7 @@ def headline(status: messages.Status, members: Sequence[messages.Member] = ()) -
     """
     found = _blocking_state(status) or _endpoint_state(status) or _dns_state(status)
     # The alert about an unreachable voter only fires after some seconds.
-    lost = [member["id"] for member in voters_of(members) if is_lost(member)]
+    lost = [member["id"] for member in voters_of(members) if is_unreachable(member)]
     if found.word == HEALTHY and lost:
         return Headline("DEGRADED", "warn", f"Unreachable voters: {', '.join(lost)}.")
     return found
@@ -66,7 +66,7 @@ def _blocking_state(status: messages.Status) -> Headline | None:
 
 
 def _count_alerts(status: messages.Status) -> str:
-    listed = [alert["severity"] for alert in incidents(status)]
+    listed = [alert["severity"] for alert in root_cause_alerts(status)]
     nouns = {"critical": "critical alert", "warning": "warning"}
     counts = [count(listed.count(key), noun) for key, noun in nouns.items() if key in listed]
     return f"{' and '.join(counts)}; see below." if counts else "See the alerts below."

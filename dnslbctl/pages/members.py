@@ -5,20 +5,26 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from dnslbctl.output import Cell, Line, Terminal, count, duration, plain, table
-from dnslbctl.quorum import is_lost, is_unseen, quorum, spare_of, voters_of
+from dnslbctl.output import Cell, Line, Terminal, count, duration, sanitize, table
+from dnslbctl.quorum import (
+    failure_tolerance,
+    is_reachability_unknown,
+    is_unreachable,
+    quorum,
+    voters_of,
+)
 
 if TYPE_CHECKING:
     from dnslb.api import messages
 
 
-def borne(members: Sequence[messages.Member], status: messages.Status) -> Line:
+def quorum_summary(members: Sequence[messages.Member], status: messages.Status) -> Line:
     """Summarize how many voters are up, the quorum, and the resulting failure tolerance."""
     voters = voters_of(members)
     if not voters:
         return [("no known voters", "warn")]
-    lost, unseen = sum(map(is_lost, voters)), sum(map(is_unseen, voters))
-    spare = spare_of(len(voters), len(voters) - lost - unseen, status)
+    lost, unseen = sum(map(is_unreachable, voters)), sum(map(is_reachability_unknown, voters))
+    spare = failure_tolerance(len(voters), len(voters) - lost - unseen, status)
     text = f"{len(voters) - lost - unseen} of {count(len(voters), 'voter')} up"
     text += f", {unseen} unknown" if unseen else ""
     tolerance, tone = f"failure tolerance {spare}", "" if spare else "warn"
@@ -36,7 +42,7 @@ def members_page(members: Sequence[messages.Member], terminal: Terminal) -> list
             f"{member['id']} (here)" if member["self"] else member["id"],
             member["role"],
             member["suffrage"],
-            "-" if member["self"] else _heard(member),
+            "-" if member["self"] else _last_seen(member),
             "-" if member["lag"] is None else f"{member['lag']:,}",
             member["version"],
             member["config_digest"][:8],
@@ -48,7 +54,7 @@ def members_page(members: Sequence[messages.Member], terminal: Terminal) -> list
     return table(header, rows, terminal, right=(3, 4))
 
 
-def _heard(member: messages.Member) -> Cell:
+def _last_seen(member: messages.Member) -> Cell:
     reached = member.get("reached", True)  # older daemons omit this field
     # `reached` is None if there is no leader, or no contact since it was elected.
     age_s = member["last_contact_seconds"]
@@ -61,12 +67,12 @@ def _heard(member: messages.Member) -> Cell:
 def cluster_line(members: Sequence[messages.Member], status: messages.Status) -> Line:
     """Summarize the cluster's redundancy in one line, for any kind of election."""
     if status["election"] == "raft":
-        return borne(members, status)
+        return quorum_summary(members, status)
     if status["election"] != "k8s":
         return [("single instance, no redundancy: if it stops, DNS is no longer updated", "dim")]
     if status["leader"] is None:
         return [("no instance is known to hold the Lease", "bad")]
-    return [("the Lease is held by ", "dim"), (plain(status["leader"]["id"]), "bold")]
+    return [("the Lease is held by ", "dim"), (sanitize(status["leader"]["id"]), "bold")]
 
 
 def member_lines(member: messages.Member) -> list[Line]:
@@ -76,8 +82,8 @@ def member_lines(member: messages.Member) -> list[Line]:
         ("version", member["version"]),
         ("config", member["config_digest"]),
     )
-    lines: list[Line] = [[(plain(member["id"]), "bold"), (f"  {member['role']}", "dim")]]
+    lines: list[Line] = [[(sanitize(member["id"]), "bold"), (f"  {member['role']}", "dim")]]
     return [
         *lines,
-        *([(f"{what}  ", "dim"), (plain(said) or "unknown", "")] for what, said in shown),
+        *([(f"{what}  ", "dim"), (sanitize(said) or "unknown", "")] for what, said in shown),
     ]

@@ -5,13 +5,15 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from dnslbctl.output import Terminal, table, until
+from dnslbctl.output import Terminal, format_expiry, table
 
 if TYPE_CHECKING:
     from dnslb.api import messages
 
 
-def orders_page(orders: Sequence[messages.StandingOrder], at: str, terminal: Terminal) -> list[str]:
+def overrides_page(
+    orders: Sequence[messages.StandingOrder], at: str, terminal: Terminal
+) -> list[str]:
     if not orders:
         return ["no active overrides, pauses or approvals"]
     rows = [
@@ -20,7 +22,7 @@ def orders_page(orders: Sequence[messages.StandingOrder], at: str, terminal: Ter
             order["subject"],
             order["lb"] or "",
             order["by"],
-            until(order["expires_at"], at),
+            format_expiry(order["expires_at"], at),
             order["reason"],
         )
         for order in orders

@@ -6,20 +6,20 @@ from typing import TYPE_CHECKING
 
 from dnslb.api.codec import from_time
 from dnslbctl import sparkline
-from dnslbctl.display_terms import FORCED, STATES
+from dnslbctl.display_terms import OVERRIDE_LABELS, STATES
 from dnslbctl.failovers import still_cached
-from dnslbctl.output import addresses, brief, count, plain, time_left
-from dnslbctl.pages.changes import follows, last_write
+from dnslbctl.output import addresses, count, sanitize, short_duration, time_left
+from dnslbctl.pages.changes import last_write, summarize_failover_times
 from dnslbctl.pages.members import cluster_line
-from dnslbctl.pages.status import addresses_in_dns, dead_in_dns
+from dnslbctl.pages.status import addresses_in_dns, describe_failed_addresses
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from dnslb.api import messages
-    from dnslbctl.display_terms import Sight
+    from dnslbctl.display_terms import RenderContext
     from dnslbctl.output import Line
-    from dnslbctl.viewmodel import Picture
+    from dnslbctl.viewmodel import ViewModel
 
 SHOWN_MAX = 3
 DEAD_S_MIN = 3.0
@@ -29,7 +29,7 @@ A normal failover is faster.
 """
 
 
-def overview(picture: Picture, sight: Sight) -> list[Line]:
+def overview(picture: ViewModel, sight: RenderContext) -> list[Line]:
     """Render the overview, with one labelled line per topic."""
     nothing: Line = [("none known to this instance", "dim")]
     said: tuple[tuple[str, Line], ...] = (
@@ -39,14 +39,14 @@ def overview(picture: Picture, sight: Sight) -> list[Line]:
         ("agents", _agents(picture.agents)),
         ("members", cluster_line(picture.members, picture.status)),
         ("last write", last_write(picture.changes, sight.since) or nothing),
-        ("failover", _follows(picture, sight)),
-        ("last read", _compared(picture.status, sight)),
+        ("failover", _failover_times(picture, sight)),
+        ("last read", _last_zone_read(picture.status, sight)),
         ("overrides", _overrides(picture.orders, sight)),
     )
     return [[(f"{title:12}", "dim"), *line] for title, line in said if line]
 
 
-def hurt(status: messages.Status, sight: Sight) -> str:
+def client_impact_banner(status: messages.Status, sight: RenderContext) -> str:
     """Describe the impact on clients for the banner, or return "" if none is known.
 
     It lists the names that return failed addresses, and those whose endpoints are all down.
@@ -54,9 +54,13 @@ def hurt(status: messages.Status, sight: Sight) -> str:
     dead, said = status.get("dead_in_dns"), ""
     if dead and dead["since"] is not None:
         age_s = sight.now_s - from_time(dead["since"])
-        said = f"{plain(dead_in_dns(dead, brief(age_s)))}." if age_s >= DEAD_S_MIN else ""
+        said = (
+            f"{sanitize(describe_failed_addresses(dead, short_duration(age_s)))}."
+            if age_s >= DEAD_S_MIN
+            else ""
+        )
     if number := status["loadbalancers"]["down"]:
-        down = [plain(lb["name"]) for lb in status["troubled"] if lb["state"] == "down"]
+        down = [sanitize(lb["name"]) for lb in status["troubled"] if lb["state"] == "down"]
         more = f" and {number - 1:,} more" if number > 1 else ""
         said += (
             f"{' ' if said else ''}All endpoints are down for "
@@ -65,13 +69,13 @@ def hurt(status: messages.Status, sight: Sight) -> str:
     return said
 
 
-def users(picture: Picture, sight: Sight) -> list[Line]:
+def client_impact_lines(picture: ViewModel, sight: RenderContext) -> list[Line]:
     """Render the line that states whether clients get failed addresses.
 
     It is shown above the alerts, and is omitted when the banner already reports an impact.
     """
     status = picture.status
-    if hurt(status, sight) or not status["loadbalancers"]["total"]:
+    if client_impact_banner(status, sight) or not status["loadbalancers"]["total"]:
         return []
     unknown = picture.counts()["unknown"]
     dead = status.get("dead_in_dns")
@@ -91,7 +95,7 @@ def users(picture: Picture, sight: Sight) -> list[Line]:
     return [[(f"{'clients':12}", "dim"), (said, tone)]]
 
 
-def _names(picture: Picture) -> Line:
+def _names(picture: ViewModel) -> Line:
     counts = picture.status["loadbalancers"]
     odd = [
         (f", {number:,} {state}", STATES[state][1])
@@ -105,7 +109,7 @@ def _names(picture: Picture) -> Line:
     return [(f"{counts['total']:,}", "bold"), *(odd or [(", all healthy", "")])]
 
 
-def _endpoints(picture: Picture) -> Line:
+def _endpoints(picture: ViewModel) -> Line:
     living, total = (picture.status["endpoints"][key] for key in ("living", "total"))
     counts = picture.counts()
     words = {"living": "up", "dead": "down", "unknown": "unknown", "drained": "drained"}
@@ -118,7 +122,7 @@ def _endpoints(picture: Picture) -> Line:
     ]
 
 
-def _flapping(picture: Picture) -> Line:
+def _flapping(picture: ViewModel) -> Line:
     """Describe the endpoint that flapped most often, and count the other flapping ones."""
     if not (number := picture.counts()["flapping"]):
         return []
@@ -127,13 +131,13 @@ def _flapping(picture: Picture) -> Line:
     _, name, address = max(flaps)
     more = f" and {number - 1:,} more" if number > 1 else ""
     return [
-        (f"{plain(address)} of {plain(name)}{more}", "warn"),
+        (f"{sanitize(address)} of {sanitize(name)}{more}", "warn"),
         (" failed again soon after recovery", ""),
     ]
 
 
 def _agents(agents: Sequence[messages.Agent]) -> Line:
-    silent = [plain(agent["name"]) for agent in agents if not agent["fresh"]]
+    silent = [sanitize(agent["name"]) for agent in agents if not agent["fresh"]]
     if silent:
         return [
             (f"{len(agents) - len(silent)} of {len(agents)}", "bold"),
@@ -144,16 +148,19 @@ def _agents(agents: Sequence[messages.Agent]) -> Line:
     return [(str(len(agents)), "bold"), (f" reporting: {names}" if agents else "", "")]
 
 
-def _follows(picture: Picture, sight: Sight) -> Line:
-    if not (times_s := picture.delays_s()):
+def _failover_times(picture: ViewModel, sight: RenderContext) -> Line:
+    if not (times_s := picture.recent_failover_times_s()):
         return []
-    return [(sparkline.times(times_s, sight.terminal.unicode), "ok"), (f"  {follows(times_s)}", "")]
+    return [
+        (sparkline.times(times_s, sight.terminal.unicode), "ok"),
+        (f"  {summarize_failover_times(times_s)}", ""),
+    ]
 
 
-def _compared(status: messages.Status, sight: Sight) -> Line:
+def _last_zone_read(status: messages.Status, sight: RenderContext) -> Line:
     zones, leader = status["zones"], status["leader"]
     if leader is not None and status["role"] != "leader":
-        return [("by ", ""), (plain(leader["id"]), "bold"), (" (the leader)", "")]
+        return [("by ", ""), (sanitize(leader["id"]), "bold"), (" (the leader)", "")]
     read = [zone["last_read_at"] for zone in zones if zone["last_read_at"]]
     if not read:
         return [("no zone has been read yet", "warn")] if zones else []
@@ -162,8 +169,8 @@ def _compared(status: messages.Status, sight: Sight) -> Line:
     return [*spans, (f"; {more} not read yet", "warn")] if more else spans
 
 
-def _overrides(orders: Sequence[messages.StandingOrder], sight: Sight) -> Line:
-    orders = [order for order in orders if order["kind"] in {*FORCED, "pause"}]
+def _overrides(orders: Sequence[messages.StandingOrder], sight: RenderContext) -> Line:
+    orders = [order for order in orders if order["kind"] in {*OVERRIDE_LABELS, "pause"}]
     if not orders:
         return [("none", "dim")]
     spans = [(str(len(orders)), "bold")]
@@ -177,6 +184,6 @@ def _overrides(orders: Sequence[messages.StandingOrder], sight: Sight) -> Line:
     left = time_left(from_time(first["expires_at"] or "") - sight.now_s)
     return [
         *spans,
-        (f"; {first['kind']} of {plain(first['subject']) or 'all updates'} expires", ""),
+        (f"; {first['kind']} of {sanitize(first['subject']) or 'all updates'} expires", ""),
         (f" in {left}", "bold"),
     ]

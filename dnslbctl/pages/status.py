@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from dnslb.api.codec import from_time
 from dnslb.api.legacy_text import not_serving
-from dnslbctl.display_terms import FORCED, STATES, at_provider, up_count
+from dnslbctl.display_terms import OVERRIDE_LABELS, STATES, up_count, zone_label
 from dnslbctl.failovers import failover_times_s, still_cached
 from dnslbctl.output import (
     Cell,
@@ -15,17 +15,17 @@ from dnslbctl.output import (
     clock,
     count,
     duration,
+    format_expiry,
     paragraph,
-    plain,
+    sanitize,
     since,
     table,
     text_of,
-    until,
 )
-from dnslbctl.pages.alerts import OUTAGE, attention_page, incidents
-from dnslbctl.pages.changes import follows, last_write
+from dnslbctl.pages.alerts import OUTAGE, alerts_page, root_cause_alerts
+from dnslbctl.pages.changes import last_write, summarize_failover_times
 from dnslbctl.pages.headline import headline, is_health_unknown
-from dnslbctl.pages.members import borne
+from dnslbctl.pages.members import quorum_summary
 
 if TYPE_CHECKING:
     from dnslb.api import messages
@@ -52,33 +52,33 @@ def status_page(
     """
     at = status["at"]
     lines = [*_status_head(status, members, terminal), ""]
-    rows_told = incidents(status)
+    rows_told = root_cause_alerts(status)
     urgent = [row for row in rows_told if row["severity"] != "info" or row["kind"] in _WITH_STEP]
     if urgent:
-        lines += [*attention_page(urgent, at, terminal), ""]
+        lines += [*alerts_page(urgent, at, terminal), ""]
     rows: list[Sequence[Cell]] = [_loadbalancer_counts(status)]
     if status["endpoints"]["total"]:
         rows.append(("endpoints", f"{_endpoint_counts(status)}; {addresses_in_dns(status)}"))
-    rows += _orders(status)
+    rows += _override_rows(status)
     rows += [("site", _site(site, status)) for site in status.get("sites", ())[:20]]
     rows.append(("agents", *_agents(status["agents"])))
     if members and status["election"] == "raft":
-        voters = borne(members, status)
+        voters = quorum_summary(members, status)
         rows.append(("members", (text_of(voters), voters[-1][1])))
     rows.append(("changes", *_changes_summary(status)))
     if newest := last_write(changes, lambda then: since(then, at)):
         rows.append(("last write", text_of(newest)))
     if times_s := failover_times_s(changes):
-        rows.append(("failover time", follows(times_s)))
+        rows.append(("failover time", summarize_failover_times(times_s)))
     if cached := still_cached(changes, from_time(at)):
         rows.append(("caches", (cached, "warn")))
     rows += [("zone", _zone(zone, status)) for zone in status["zones"][:20]]
     if status["gate"] and status["role"] == "leader":
         rows.append(("startup", (status["gate"], "warn")))
-    rows += [("notice", text) for text in _news(rows_told)]
+    rows += [("notice", text) for text in _other_notices(rows_told)]
     lines += table(("", ""), rows, terminal)
     if status["troubled"]:
-        lines += ["", *_troubled(status, terminal)]
+        lines += ["", *_unhealthy_names_table(status, terminal)]
     return lines
 
 
@@ -91,22 +91,22 @@ def _endpoint_counts(status: messages.Status) -> str:
     return f"{up:,} of {total:,} up{note}"
 
 
-def _orders(status: messages.Status) -> list[Sequence[Cell]]:
+def _override_rows(status: messages.Status) -> list[Sequence[Cell]]:
     """Return the summary rows for active drains and forces, so that none is forgotten."""
     orders, at = status.get("overrides", []), status["at"]
     rows: list[Sequence[Cell]] = []
     for order in orders:
         where = f" of {order['lb']}" if order["lb"] else ""
-        ends = until(order["expires_at"], at)
+        ends = format_expiry(order["expires_at"], at)
         age = since(order["created_at"], at)
         text = f"{order['subject']}{where} by {order['by']} {age} ago, {ends}: {order['reason']}"
-        rows.append((FORCED[order["kind"]], (text, "" if order["expires_at"] else "warn")))
+        rows.append((OVERRIDE_LABELS[order["kind"]], (text, "" if order["expires_at"] else "warn")))
     if (more := status.get("overrides_total", 0) - len(orders)) > 0:
         rows.append(("", f"and {more:,} more; see dnslbctl overrides"))
     return rows
 
 
-def dead_in_dns(dead: messages.DeadInDns, age: str) -> str:
+def describe_failed_addresses(dead: messages.DeadInDns, age: str) -> str:
     """Describe how many failed addresses DNS returns, and for which names.
 
     `age` is the formatted time since the first of them failed.
@@ -123,11 +123,11 @@ def dead_in_dns(dead: messages.DeadInDns, age: str) -> str:
 
 def _site(site: messages.Site, status: messages.Status) -> Cell:
     living, total = site["addresses"]["living"], site["addresses"]["total"]
-    there = f"{site['published_addresses']:,} {_where(status)}"
+    there = f"{site['published_addresses']:,} {_in_dns_or_written(status)}"
     health = "health unknown" if is_health_unknown(status) else f"{living:,} of {total:,} up"
     text = f"{site['name']}: {health}, {there}"
     if override := site["override"]:
-        said = f"{FORCED[override['kind']]} by {override['by']}: {override['reason']}"
+        said = f"{OVERRIDE_LABELS[override['kind']]} by {override['by']}: {override['reason']}"
         return f"{text}; {said}", "warn"
     return text, "warn" if living < total else ""
 
@@ -139,22 +139,25 @@ def addresses_in_dns(status: messages.Status) -> str:
         return "nothing is published (no provider)"
     if unread == names:
         return "DNS records not read yet"
-    text = published(status)
+    text = format_published_count(status)
     return f"{text}; {count(unread, 'name')} not read yet" if unread else text
 
 
-def published(status: messages.Status) -> str:
+def format_published_count(status: messages.Status) -> str:
     """Format the number of published addresses: `2 addresses in DNS` or `2 addresses written`."""
-    return f"{count(status['published_addresses'], 'address', 'addresses')} {_where(status)}"
+    return (
+        f"{count(status['published_addresses'], 'address', 'addresses')} "
+        f"{_in_dns_or_written(status)}"
+    )
 
 
-def _where(status: messages.Status) -> str:
+def _in_dns_or_written(status: messages.Status) -> str:
     """Return "in DNS", or "written" if the name servers disagree or could not be checked."""
     is_seen = status.get("dns") not in ("unanswered", "unasked", "unknown")
     return "in DNS" if is_seen and not any(z["error"] for z in status["zones"]) else "written"
 
 
-def _news(rows: Sequence[messages.Attention]) -> list[str]:
+def _other_notices(rows: Sequence[messages.Attention]) -> list[str]:
     """Return the informational alerts not shown elsewhere on the page, a few of each kind."""
     alike: dict[str, list[str]] = {}
     for row in rows:
@@ -170,13 +173,13 @@ def _news(rows: Sequence[messages.Attention]) -> list[str]:
 
 def check_page(status: messages.Status, terminal: Terminal) -> list[str]:
     """Render `status --check`, which lists only the warnings and critical alerts."""
-    rows = [row for row in incidents(status) if row["severity"] != "info"]
+    rows = [row for row in root_cause_alerts(status) if row["severity"] != "info"]
     if not rows and status["leader"] is None:
         why = "this is a dry run" if status["dry_run"] else "there is no leader"
         return [f"{terminal.mark('warn')} DNS is not being updated: {why}"]
     if not rows:
         return [f"{terminal.mark('good')} no action required"]
-    return attention_page(rows, status["at"], terminal)
+    return alerts_page(rows, status["at"], terminal)
 
 
 def _status_head(
@@ -184,7 +187,7 @@ def _status_head(
 ) -> list[str]:
     word, tone, detail = headline(status, members)
     dot = f" {terminal.mark('dot')} "
-    name = f"dnslb {plain(status['instance_id'])}"
+    name = f"dnslb {sanitize(status['instance_id'])}"
     first = f"{terminal.paint(name, 'bold')}  {terminal.paint(f'[{word}]', tone)}"
     parts = [f"{status['election']} {status['role']}"]
     leader = status["leader"]
@@ -206,13 +209,13 @@ def _status_head(
     ]
     lines = [first, *paragraph(detail, terminal), *paragraph(dot.join(parts), terminal)]
     if (dead := status.get("dead_in_dns")) and dead["since"] is not None:
-        text = plain(dead_in_dns(dead, since(dead["since"], status["at"])))
+        text = sanitize(describe_failed_addresses(dead, since(dead["since"], status["at"])))
         lines += [terminal.paint(line, "bad") for line in paragraph(text, terminal)]
     for pause in status["pauses"]:
-        what = plain(pause["scope"]) or "all DNS updates"
-        ends = until(pause["expires_at"], status["at"])
+        what = sanitize(pause["scope"]) or "all DNS updates"
+        ends = format_expiry(pause["expires_at"], status["at"])
         age = since(pause["created_at"], status["at"])
-        who = f"by {plain(pause['by'])} {age} ago, {ends}: {plain(pause['reason'])}"
+        who = f"by {sanitize(pause['by'])} {age} ago, {ends}: {sanitize(pause['reason'])}"
         lines += paragraph(f"PAUSED: {what}, {who}", terminal)
     return lines
 
@@ -259,7 +262,7 @@ def _zone(zone: messages.Zone, status: messages.Status) -> Cell:
     writer = None if status["role"] == "leader" else status["leader"]
     # Report why writes are blocked only if there is something to write, or an error.
     waits = status["pending_changes"] > 0
-    text = at_provider(zone["name"], zone)
+    text = zone_label(zone["name"], zone)
     if writer is not None:
         text += f", managed by the leader {writer['id']}"
     elif zone["last_read_at"]:
@@ -287,7 +290,7 @@ def _zone(zone: messages.Zone, status: messages.Status) -> Cell:
     return text, "warn" if zone["error"] or overdue else ""
 
 
-def _troubled(status: messages.Status, terminal: Terminal) -> list[str]:
+def _unhealthy_names_table(status: messages.Status, terminal: Terminal) -> list[str]:
     rows: list[Sequence[Cell]] = []
     for lb in status["troubled"]:
         mark, tone = STATES[lb["state"]]

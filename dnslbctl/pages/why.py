@@ -6,7 +6,14 @@ from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from dnslbctl import sparkline
-from dnslbctl.display_terms import FORCED, STATES, TREATED_AS, Sight, at_provider, up_count
+from dnslbctl.display_terms import (
+    OVERRIDE_LABELS,
+    STATES,
+    TREATED_AS,
+    RenderContext,
+    up_count,
+    zone_label,
+)
 from dnslbctl.output import (
     Cell,
     Line,
@@ -14,19 +21,19 @@ from dnslbctl.output import (
     addresses,
     clock,
     duration,
+    format_expiry,
     paragraph,
-    plain,
+    sanitize,
     since,
     table,
-    until,
 )
 from dnslbctl.pages.changes import SHOWN_MAX, changes_page
-from dnslbctl.pages.endpoints import named, trip_of, votes_of
-from dnslbctl.selection import WELL, ordered, urgency
+from dnslbctl.pages.endpoints import display_name, format_round_trip, summarize_votes
+from dnslbctl.selection import RANK_HEALTHY, sort_endpoints, urgency
 
 if TYPE_CHECKING:
     from dnslb.api import messages
-    from dnslbctl.viewmodel import Balancer
+    from dnslbctl.viewmodel import BalancerModel
 
 _OPEN = ("held", "failed", "applying", "pending")
 _EARLIER_MAX = 8
@@ -41,7 +48,7 @@ def why_page(
     every vote is then listed, and no change is shown as in progress.
     """
     past = not (why["endpoints"] or why.get("sources") or (why["frozen"] and not in_past))
-    name = terminal.paint(plain(why["name"]), "bold")
+    name = terminal.paint(sanitize(why["name"]), "bold")
     if past:
         lines = [f"{name}  as of {clock(why['at'], now)}"]
     else:
@@ -51,25 +58,25 @@ def why_page(
     if why["sentence"] != why["frozen"]:
         lines += paragraph(_capital(why["sentence"]), terminal)
     if why["frozen"]:
-        frozen = f"FROZEN (records are not being updated): {plain(why['frozen'])}"
+        frozen = f"FROZEN (records are not being updated): {sanitize(why['frozen'])}"
         lines += [terminal.paint(line, "bad") for line in paragraph(frozen, terminal)]
     for blocker in why.get("blockers", ()):
-        text = f"CANNOT FAIL OVER: {plain(blocker)}"
+        text = f"CANNOT FAIL OVER: {sanitize(blocker)}"
         lines += [terminal.paint(line, "bad") for line in paragraph(text, terminal)]
     lines.append("")
-    lines += table(("", ""), _facts(why, now, in_past=in_past), terminal)
+    lines += table(("", ""), _summary_rows(why, now, in_past=in_past), terminal)
     under_way = [change for change in why["changes"] if change["state"] in _OPEN and not in_past]
     if under_way:
         lines += ["", terminal.paint("changes in progress", "bold")]
         lines += changes_page(under_way, now, terminal)
     well = []
-    for endpoint in ordered(why["endpoints"], ["state"]):
-        if urgency(endpoint) == WELL and not in_past:
+    for endpoint in sort_endpoints(why["endpoints"], ["state"]):
+        if urgency(endpoint) == RANK_HEALTHY and not in_past:
             well.append(endpoint)
         else:
             lines += ["", *_endpoint(endpoint, why, terminal, in_past=in_past)]
     if well:
-        lines += ["", *table(("",) * 6, _well_rows(well, why, terminal), terminal)]
+        lines += ["", *table(("",) * 6, _healthy_rows(well, why, terminal), terminal)]
     if past:
         lines += ["", "No votes are stored for that time; see dnslbctl events."]
     if done := [change for change in why["changes"] if change not in under_way]:
@@ -87,7 +94,7 @@ def why_page(
     return lines
 
 
-def _facts(why: messages.Why, now: str, *, in_past: bool) -> list[Sequence[Cell]]:
+def _summary_rows(why: messages.Why, now: str, *, in_past: bool) -> list[Sequence[Cell]]:
     """Return the table rows for the current and desired records, and what blocks a write."""
     published, desired = why["published"], why["desired"]
     if published is not None:  # use the same order as `desired`, so that differences stand out
@@ -98,14 +105,14 @@ def _facts(why: messages.Why, now: str, *, in_past: bool) -> list[Sequence[Cell]
             "in DNS" if answered is None else "written",
             "no records" if published == [] else addresses(published),
         ),
-        ("desired", _wanted(published, desired)),
+        ("desired", _desired_cell(published, desired)),
         ("rule", why["rule"]),
-        ("zone", at_provider(why["zone"], why) if why["zone"] else ("not found yet", "warn")),
+        ("zone", zone_label(why["zone"], why) if why["zone"] else ("not found yet", "warn")),
     ]
     if answered is not None:
         rows.insert(1, ("returned", (f"{addresses(answered)} (across all name servers)", "warn")))
     if sources:
-        rows.append(("discovery", ", ".join(map(plain, sources))))
+        rows.append(("discovery", ", ".join(map(sanitize, sources))))
     if why["plan_id"]:
         term = "" if why["term"] is None else f" in term {why['term']}"
         rows.append(("plan", f"{why['plan_id']}{term}"))
@@ -115,12 +122,12 @@ def _facts(why: messages.Why, now: str, *, in_past: bool) -> list[Sequence[Cell]
         rows.append(("startup", (why["gate"], "warn")))
     for pause in why["pauses"]:
         scope = pause["scope"] or "all DNS updates"
-        ends = until(pause["expires_at"], now)
+        ends = format_expiry(pause["expires_at"], now)
         rows.append(("paused", (f"{scope} by {pause['by']}, {ends}: {pause['reason']}", "warn")))
     return rows
 
 
-def _wanted(published: list[str] | None, desired: list[str]) -> Cell:
+def _desired_cell(published: list[str] | None, desired: list[str]) -> Cell:
     text = addresses(desired)
     if published is None:
         return text
@@ -131,7 +138,7 @@ def _wanted(published: list[str] | None, desired: list[str]) -> Cell:
     return f"{text} ({' '.join([*gone, *come])})", "warn"
 
 
-def _where(endpoint: messages.Endpoint, answered: list[str] | None) -> str:
+def _dns_presence(endpoint: messages.Endpoint, answered: list[str] | None) -> str:
     """Describe how an endpoint appears in DNS, or return "" if it does not appear.
 
     `answered` is the field of that name in `messages.Why`.
@@ -142,7 +149,7 @@ def _where(endpoint: messages.Endpoint, answered: list[str] | None) -> str:
     return "still returned by a name server" if is_answered else ""
 
 
-def _well_rows(
+def _healthy_rows(
     endpoints: Sequence[messages.Endpoint],
     why: messages.Why,
     terminal: Terminal,
@@ -153,15 +160,15 @@ def _well_rows(
         mark, tone = STATES["up"]
         absent = "not in DNS yet" if endpoint["address"] in why["desired"] else "standby"
         votes = endpoint["votes"]
-        trips = [trip_of(vote) for vote in votes.values()]
+        trips = [format_round_trip(vote) for vote in votes.values()]
         said = [f"{agent}: {v['message']}" for agent, v in votes.items() if v["message"]]
         yield (
-            (named(endpoint, terminal), "bold"),
+            (display_name(endpoint, terminal), "bold"),
             (f"{terminal.mark(mark)} up for {since(endpoint['since'], at)}", tone),
-            _where(endpoint, answered) or absent,
-            votes_of(endpoint),
+            _dns_presence(endpoint, answered) or absent,
+            summarize_votes(endpoint),
             ("".join(trips), "dim"),
-            "; ".join(map(plain, said[:3])),
+            "; ".join(map(sanitize, said[:3])),
         )
 
 
@@ -174,10 +181,10 @@ def _endpoint(
 ) -> list[str]:
     at, answered = why["at"], why.get("answered")
     mark, tone = STATES[endpoint["state"]]
-    name = plain(named(endpoint, terminal))
+    name = sanitize(display_name(endpoint, terminal))
     verdict = terminal.paint(f"{terminal.mark(mark)} {endpoint['state']}", tone)
     absent = "DNS state unknown" if why["published"] is None else "not in DNS"
-    where = _where(endpoint, answered) or absent
+    where = _dns_presence(endpoint, answered) or absent
     held = f"{since(endpoint['since'], at)}, {TREATED_AS[endpoint['counts_as']]}, {where}"
     lines = [f"{terminal.paint(name, 'bold')}  {verdict} for {held}"]
     lines += paragraph(_capital(endpoint["reason"]), terminal, 2)
@@ -186,8 +193,8 @@ def _endpoint(
         if site := override.get("site"):
             ends = f"clear site:{site}"
         said = (
-            f"{_capital(FORCED[override['kind']])}, {until(override['expires_at'], at)}; to "
-            f"undo: dnslbctl {ends}"
+            f"{_capital(OVERRIDE_LABELS[override['kind']])}, "
+            f"{format_expiry(override['expires_at'], at)}; to undo: dnslbctl {ends}"
         )
         lines += [terminal.paint(line, "warn") for line in paragraph(said, terminal, 2)]
     opinions = {(vote["vote"], vote["message"]) for vote in endpoint["votes"].values()}
@@ -203,7 +210,7 @@ def _endpoint(
                 agent,
                 (f"{terminal.mark(vote_mark)} {vote['vote']}", vote_tone),
                 (heard, "dim"),
-                (trip_of(vote), "dim"),
+                (format_round_trip(vote), "dim"),
                 vote["message"],
             )
         )
@@ -212,21 +219,23 @@ def _endpoint(
     return lines
 
 
-def balancer_lines(balancer: Balancer, delays_s: Sequence[float], sight: Sight) -> list[Line]:
+def balancer_lines(
+    balancer: BalancerModel, delays_s: Sequence[float], sight: RenderContext
+) -> list[Line]:
     """Render one load balancer for the console's details pane.
 
     `delays_s` are its latest failover times.
     """
     head = balancer.head
-    living = f"  {up_count(head['state'], balancer.living_count)} of {len(balancer.rows)} up"
-    zone = plain(head["zone"] or "none")
+    living = f"  {up_count(head['state'], balancer.up_count)} of {len(balancer.rows)} up"
+    zone = sanitize(head["zone"] or "none")
     lines: list[Line] = [
         [
-            (plain(balancer.name), "bold"),
+            (sanitize(balancer.name), "bold"),
             (living, ""),
             (f", min-published {head['min_published']}, ttl {head['ttl']} s, zone {zone}", "dim"),
         ],
-        [(plain(head["frozen"] or head["sentence"]), "bad" if head["frozen"] else "")],
+        [(sanitize(head["frozen"] or head["sentence"]), "bad" if head["frozen"] else "")],
     ]
     published, desired = head["published"], head["desired"]
     in_dns = (addresses(published, SHOWN_MAX), "")

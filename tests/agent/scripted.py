@@ -10,8 +10,8 @@ from typing import Any
 import trio
 from trio.testing import wait_all_tasks_blocked
 
-from dnslb.agent.agent import Agent, Link, NotResolved, ResolvedUpstream
-from dnslb.agent.upstream import Answer, Upstream, UpstreamError
+from dnslb.agent.agent import HealthAgent, NotResolved, ResolvedUpstream, UpstreamSession
+from dnslb.agent.upstream import MonitorListResponse, Upstream, UpstreamError
 from dnslb.model.health import DOWN, UNKNOWN, UP, Report
 from dnslb.model.loadbalancer import Monitor, MonitorList
 from dnslb.net.clock import FakeClock
@@ -47,11 +47,11 @@ class ScriptedUpstream(Upstream):
         wire = WireMonitors(MonitorList(monitors, tuple(range(len(monitors)))))
         self.body = wire.rich_body if self.rich else wire.legacy_body
 
-    async def fetch(self) -> Answer:
+    async def fetch(self) -> MonitorListResponse:
         await trio.lowlevel.checkpoint()
         self.fetched_at.append(trio.current_time())
         self._fail(self.failing)
-        return Answer(self.body, self.rich)
+        return MonitorListResponse(self.body, self.rich)
 
     async def post(self, body: bytes, *, rich: bool) -> None:
         await trio.sleep(self.slow_s)
@@ -133,14 +133,14 @@ class Stage:
     def __init__(self, *upstreams: ScriptedUpstream, mode: str = "first", **options: Any) -> None:
         self.clock = FakeClock()
         self.source = ScriptedSource(self.clock)
-        links = [Link(upstream, interval_s=1.0) for upstream in upstreams]
+        links = [UpstreamSession(upstream, interval_s=1.0) for upstream in upstreams]
         if mode == "all":
             options["fans"] = [fan_of(link) for link in links]
             links = []
-        self.agent = Agent(links, self.source, self.clock, jitter=lambda: 1.0, **options)
+        self.agent = HealthAgent(links, self.source, self.clock, jitter=lambda: 1.0, **options)
 
 
-def fan_of(link: Link) -> ResolvedUpstream:
+def fan_of(link: UpstreamSession) -> ResolvedUpstream:
     return ResolvedUpstream(
         link.name, lambda _: link, resolve=ScriptedResolver("192.0.2.1"), jitter=lambda: 1.0
     )

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 import trio
 
-from dnslb.agent.agent import Agent, Link, Resolve, ResolvedUpstream, addresses_of
+from dnslb.agent.agent import HealthAgent, Resolve, ResolvedUpstream, UpstreamSession, addresses_of
 from dnslb.agent.upstream import Upstream
 from dnslb.daemon.alerts import ActiveAlerts
 from dnslb.model.health import DOWN, UNKNOWN, UP, Report
@@ -66,21 +66,23 @@ class Stage:
             alerts=self.alerts,
         )
 
-    def link(self, url: str, address: str | None = None) -> Link:
+    def link(self, url: str, address: str | None = None) -> UpstreamSession:
         context = client_context(self.authority.issue(common_name="fra-1"))
-        return Link(Upstream(url, "fra-1", lambda: context, address=address), interval_s=0.1)
-
-    def agent(self, *urls: str, **options: Any) -> Agent:
-        links = [self.link(url) for url in urls]
-        prober = Prober("fra-1", clock=self.clock)
-        return Agent(
-            links, prober, self.clock, doubt=prober.doubt, recheck=prober.recheck, **options
+        return UpstreamSession(
+            Upstream(url, "fra-1", lambda: context, address=address), interval_s=0.1
         )
 
-    def agent_to_all(self, *urls: str, resolve: Resolve = addresses_of) -> Agent:
+    def agent(self, *urls: str, **options: Any) -> HealthAgent:
+        links = [self.link(url) for url in urls]
+        prober = Prober("fra-1", clock=self.clock)
+        return HealthAgent(
+            links, prober, self.clock, doubt=prober.recheck_if_up, recheck=prober.recheck, **options
+        )
+
+    def agent_to_all(self, *urls: str, resolve: Resolve = addresses_of) -> HealthAgent:
         fans = [ResolvedUpstream(url, partial(self.link, url), resolve=resolve) for url in urls]
         prober = Prober("fra-1", clock=self.clock)
-        return Agent([], prober, self.clock, fans=fans, doubt=prober.doubt)
+        return HealthAgent([], prober, self.clock, fans=fans, doubt=prober.recheck_if_up)
 
     async def deliver(self, report: Report) -> None:
         self.reports.append(report)
@@ -162,7 +164,7 @@ async def test_what_another_agent_sees_fail_is_checked_at_once(
             await stage.wait_votes(UP)
             await dying.close()
             while stage.reports[-1].votes != bytes([DOWN]):
-                receiver.doubt([monitor], "ams-1")
+                receiver.recheck_if_up([monitor], "ams-1")
                 await trio.sleep(0.05)
     assert stage.reports[-1].reasons[0].kind == "refused", "long before the next turn"
     nursery.cancel_scope.cancel()

@@ -15,9 +15,9 @@ from dnslb.agent.agent import (
     ADDRESSES_MAX,
     RESOLVE_GAP_S,
     RESOLVE_S,
-    Link,
     NotResolved,
     ResolvedUpstream,
+    UpstreamSession,
     addresses_of,
 )
 from tests.agent.scripted import ONE, TWO, ScriptedResolver, ScriptedUpstream, Stage, Start
@@ -36,12 +36,12 @@ class Replicas:
             "https://lb/", self._open, resolve=self.resolver, jitter=lambda: 1.0
         )
 
-    def _open(self, address: str) -> Link:
+    def _open(self, address: str) -> UpstreamSession:
         upstream = ScriptedUpstream("lb", ONE)
         upstream.name = f"https://lb/ at {address}"
         upstream.failing = "connection refused" if address in self.failing else None
         self.opened[address].append(upstream)
-        return Link(upstream, interval_s=1.0)
+        return UpstreamSession(upstream, interval_s=1.0)
 
     def at(self, address: str) -> ScriptedUpstream:
         return self.opened[address][-1]

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from dnslb.agent.options import Options, read_options
-from dnslb.config.errors import Findings
+from dnslb.config.errors import ProblemCollector
 
 FILES = ["-ca", "ca.crt", "-crt", "client.crt", "-key", "client.key"]
 UPSTREAM = ["-upstream", "https://192.0.2.1:8443"]
@@ -18,7 +18,7 @@ def read(*arguments: str) -> Options:
 
 
 def read_all(*arguments: str) -> Options:
-    findings = Findings()
+    findings = ProblemCollector()
     options = read_options(arguments, "host-1", findings)
     findings.raise_if_fatal()
     return options
@@ -94,7 +94,7 @@ def test_empty_flag_value_is_treated_as_unset() -> None:
 
 def test_invalid_flag_does_not_stop_parsing_of_other_flags() -> None:
     """What each one is told stands in tests/cli/approved/agent.txt."""
-    findings = Findings()
+    findings = ProblemCollector()
     options = read_options(["-interval", "x", "-colour=red", "-key", "k"], "host-1", findings)
     assert [problem.place for problem in findings.problems] == ["command line", "--interval"]
     assert (options.interval_s, options.tls.key) == (1.0, Path("k"))

@@ -10,8 +10,8 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.agent.upstream import ANSWER_BYTES_MAX, Answer, Upstream, UpstreamError
-from dnslb.net.http.messages import Request, Response
+from dnslb.agent.upstream import ANSWER_BYTES_MAX, MonitorListResponse, Upstream, UpstreamError
+from dnslb.net.http.messages import Response, ServerRequest
 from dnslb.net.http.server import HttpServer
 from dnslb.net.listeners import bound_port, open_tcp
 from dnslb.net.tls import ReloadingContext, TlsListener, client_context, server_context
@@ -37,7 +37,7 @@ async def healthd(authorities: Stage, nursery: trio.Nursery) -> GoHealthd:
 
 async def test_list_and_post_with_a_go_healthd(authorities: Stage, healthd: GoHealthd) -> None:
     upstream = authorities.upstream(healthd.url)
-    assert await upstream.fetch() == Answer(b'["tcp://10.0.0.1:80"]', rich=False)
+    assert await upstream.fetch() == MonitorListResponse(b'["tcp://10.0.0.1:80"]', rich=False)
     body = b'[{"IP":"10.0.0.1","Port":80,"Healthy":true,"Message":"success","DidChange":false}]'
     await upstream.post(body, rich=False)
     assert healthd.stored == {"fra-1": [json.loads(body)]}
@@ -48,9 +48,9 @@ async def test_list_and_post_with_a_go_healthd(authorities: Stage, healthd: GoHe
 async def test_requests_carry_agent_name_and_format(
     authorities: Stage, nursery: trio.Nursery
 ) -> None:
-    requests: list[Request] = []
+    requests: list[ServerRequest] = []
 
-    async def handle(request: Request) -> Response:
+    async def handle(request: ServerRequest) -> Response:
         requests.append(request)
         return Response(body=b"[]", content_type=f"{MONITORS_TYPE}; charset=utf-8")
 
@@ -60,7 +60,7 @@ async def test_requests_carry_agent_name_and_format(
     (listener,) = await open_tcp(0)
     nursery.start_soon(server.serve, [TlsListener(listener, lambda: context)])
     upstream = authorities.upstream(f"https://127.0.0.1:{bound_port(listener)}/a/b")
-    assert await upstream.fetch() == Answer(b"[]", rich=True)
+    assert await upstream.fetch() == MonitorListResponse(b"[]", rich=True)
     await upstream.post(b"[]", rich=True)
     await upstream.post(b"[]", rich=False)
     assert [request.headers["x-agent-name"] for request in requests] == ["fra-1"] * 3
@@ -81,7 +81,7 @@ async def test_pinned_address_does_not_affect_sni_or_host_header(
     hosts: list[str] = []
     names: list[str | None] = []
 
-    async def handle(request: Request) -> Response:
+    async def handle(request: ServerRequest) -> Response:
         hosts.append(request.headers["host"])
         return Response(body=b"[]")
 

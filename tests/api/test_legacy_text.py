@@ -6,7 +6,7 @@ import pytest
 
 from dnslb.api import legacy_text
 from dnslb.api.about import about
-from dnslb.providers.bind.server import Server, cut_off, unreachable
+from dnslb.providers.bind.server import PrimaryServer, no_response_error, unreachable_error
 
 NAMES = {"www.example.org", "api.example.org"}
 
@@ -47,8 +47,8 @@ def test_facts_are_derived_from_the_text_of_an_older_daemon(
 
 @pytest.mark.parametrize("host", ["192.0.2.53", "2001:db8::53"])
 def test_older_releases_recognize_a_silent_server_in_the_error(host: str) -> None:
-    server = Server(host, 5353, None)
-    for error in (unreachable(server, "refused"), cut_off(server, "2 s")):
+    server = PrimaryServer(host, 5353, None)
+    for error in (unreachable_error(server, "refused"), no_response_error(server, "2 s")):
         found = about("server-silent", "the DNS server", f"nothing changes: {error}", "", ())
         assert found == {"server": error.silent_server} == {"server": str(server)}
 

@@ -38,7 +38,7 @@ from dnslb.net.clock import Clock
 from dnslb.net.dns.wire import query
 from dnslb.ports import Deliver, Watched
 from dnslb.providers.bind.provider import BATCH_MAX, Rfc2136Provider
-from dnslb.providers.bind.update_messages import Update, address_rdata
+from dnslb.providers.bind.update_messages import DynamicUpdate, address_rdata
 from tests.providers.rfc2136_stage import TOKEN, WWW, ZONE, a, provider_on
 from tests.system.named import HOST, KEY, Named, NamedZone, dns_key, key_statement
 
@@ -93,7 +93,7 @@ async def write(provider: Rfc2136Provider, *changes: Change) -> None:
 
 
 def bare_update(names: tuple[str, ...], octet: int) -> Callable[[int], bytes]:
-    update = Update(ZONE)
+    update = DynamicUpdate(ZONE)
     for name in names:
         update.replace(name, "A", 60, [address_rdata(f"192.0.2.{octet}")])
     return update.to_wire
@@ -116,7 +116,7 @@ async def one_change(server: Named) -> float:
             octet = 10 + 4 * (i % 60)
             async with link.checkout() as checkout:
                 request = link.sign(bare_update((WWW,), octet))
-                bare.append(await timed(checkout.send(request)))
+                bare.append(await timed(checkout.send_update(request)))
 
             async def by_dnspython(octet: int = octet + 1) -> None:
                 update = dns.update.UpdateMessage(ZONE, keyring=dns_key(KEY))
@@ -165,7 +165,7 @@ async def thousand_names(server: Named) -> None:
         async def floor(octet: int) -> None:
             async with link.checkout() as checkout:
                 for batch in batches:
-                    await checkout.send(link.sign(bare_update(batch, octet)))
+                    await checkout.send_update(link.sign(bare_update(batch, octet)))
 
         async def all_of_them(octet: int) -> None:
             for batch in batches:

@@ -17,8 +17,8 @@ from pathlib import Path
 from dnslb.model.instant import Now
 from dnslb.model.loadbalancer import Monitor, MonitorList
 from dnslb.model.reason import Reason
-from dnslb.sources.etcd.codec import Held
-from dnslb.sources.etcd.source import AgentKey, Seen
+from dnslb.sources.etcd.codec import KeyVersion
+from dnslb.sources.etcd.source import AgentKey, ReceivedValue
 from dnslb.sources.receiver.codec import WireMonitors, read_monitors, write_statuses
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
@@ -52,7 +52,9 @@ def etcd_values(wire: WireMonitors, legacy: bytes) -> tuple[Callable[[], object]
             turn = next(turns)
             value = values[turn % len(values)]
             with contextlib.suppress(StopIteration):  # it waits for nothing
-                key.take(deliver, Seen(Held("a", value, turn), at, stored=False)).send(None)
+                key.take(
+                    deliver, ReceivedValue(KeyVersion("a", value, turn), at, stored=False)
+                ).send(None)
             return turn
 
         read()

@@ -85,7 +85,9 @@ def crowd() -> Status:
     status = picture(*lbs)
     votes = bytes(status.agents[0].report.votes)  # type: ignore[union-attr]
     agents = (*AGENTS, "a4", "a5")
-    recent = RecentVotes().after(dict.fromkeys(agents, votes), status.monitors, time.time() - 1000)
+    recent = RecentVotes().with_votes(
+        dict.fromkeys(agents, votes), status.monitors, time.time() - 1000
+    )
     seen = tuple(agent(name, status.monitors, votes) for name in agents)
     return replace(status, agents=seen, recent=recent)
 

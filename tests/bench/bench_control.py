@@ -15,13 +15,13 @@ from functools import partial
 from pathlib import Path
 
 from dnslb.control.serializers import (
-    Votes,
+    VoteLookup,
+    endpoint_chunks,
     endpoint_message,
-    endpoint_pieces,
     status_message,
     to_json,
 )
-from dnslb.control.watch import EndpointIndex, Moment, delta_between, snapshot_pieces
+from dnslb.control.watch import EndpointIndex, WatchState, delta_between, snapshot_chunks
 from dnslb.metrics.families import BuildInfo, Counters, families
 from tests.decide.world import World, balancer, settings
 from tests.doubles.operations import ALONE, INFO
@@ -45,9 +45,9 @@ def world(loadbalancers: int, each: int) -> World:
     return found
 
 
-def sight(of: World) -> Moment:
+def sight(of: World) -> WatchState:
     message = status_message(INFO, of.status, ALONE, of.now)
-    return Moment(of.status, 1, ALONE, (), 0, message, of.now)
+    return WatchState(of.status, 1, ALONE, (), 0, message, of.now)
 
 
 def turns_ms(parts: Iterator[object]) -> list[float]:
@@ -73,16 +73,16 @@ def once(call: Callable[[], object]) -> list[float]:
     return [(time.perf_counter() - began) * 1e3]
 
 
-def delta_turns_ms(before: Moment, after: Moment, places: EndpointIndex) -> list[float]:
+def delta_turns_ms(before: WatchState, after: WatchState, places: EndpointIndex) -> list[float]:
     began = time.perf_counter()
     delta = delta_between(before, after, places)
     found_ms = (time.perf_counter() - began) * 1e3
     assert delta is not None
-    return [found_ms, *turns_ms(delta.pieces(1))]
+    return [found_ms, *turns_ms(delta.chunks(1))]
 
 
 def naive(of: World) -> str:
-    votes = Votes(of.status, of.now)
+    votes = VoteLookup(of.status, of.now)
     rows = [
         endpoint_message(view.name, endpoint, votes)
         for view in of.status.loadbalancers.values()
@@ -100,12 +100,12 @@ def measure_shape(of: World) -> None:
             yield family.text()
 
     show("baseline: json.dumps at once", lambda: once(lambda: naive(of)))
-    show("endpoints", lambda: turns_ms(endpoint_pieces(of.status, of.now)))
+    show("endpoints", lambda: turns_ms(endpoint_chunks(of.status, of.now)))
     show("status", lambda: once(lambda: to_json(sight(of).message)))
-    show("watch: snapshot", lambda: turns_ms(snapshot_pieces(1, before)))
+    show("watch: snapshot", lambda: turns_ms(snapshot_chunks(1, before)))
     show("metrics", lambda: turns_ms(metrics()))
     places = EndpointIndex()
-    list(places.learn(of.status))
+    list(places.rebuild(of.status))
     monitors = of.status.monitors.monitors
     for count in (1, 200):
         of.vote("agent-0", {m.host: "down" for m in monitors[: count * 2 : 2]})

@@ -14,7 +14,7 @@ from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
 
-from dnslb.decide.events import ReportArrived, Woke
+from dnslb.decide.events import DeadlineReached, ReportArrived
 from dnslb.model.health import DOWN, UP, Report
 from tests.decide.world import World, balancer, settings
 
@@ -70,7 +70,7 @@ class Bench:
             self.world.feed(ReportArrived(self.report(agent, votes)))
         taken = timed(lambda: self.step(AGENTS[2], votes))
         while self.world.controller.deadline() == self.world.now.mono:
-            taken += timed(lambda: self.world.controller.step(Woke(), self.world.now))
+            taken += timed(lambda: self.world.controller.step(DeadlineReached(), self.world.now))
         return taken
 
 

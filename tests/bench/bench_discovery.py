@@ -32,7 +32,7 @@ from dnslb.cli import main as command_line
 from dnslb.daemon.alerts import ActiveAlerts
 from dnslb.daemon.discovery import Discovery
 from dnslb.model.decision_settings import Settings
-from dnslb.model.discovery import Found
+from dnslb.model.discovery import DiscoveredTargets
 from dnslb.model.loadbalancer import ANY_ADDRESS, EndpointSource, LoadBalancer
 from dnslb.net.clock import Clock
 from dnslb.net.dns.resolv_conf import ResolvConf
@@ -125,7 +125,7 @@ async def bare(port: int, shape: Shape, seconds: float) -> None:
 
 
 async def discover(port: int, alerts: ActiveAlerts, seconds: float) -> None:
-    def tell(found: Found) -> None:
+    def tell(found: DiscoveredTargets) -> None:
         raise SystemExit("the addresses were accepted")
 
     discovery = Discovery(Clock(), alerts, tell, lambda: SystemResolver(ResolvConf((HOST,)), port))
@@ -165,7 +165,7 @@ def main() -> None:
         finally:
             server.kill()
             server.join()
-        rows = alerts.added_to(World(settings()).start().status).attention
+        rows = alerts.merge_into(World(settings()).start().status).attention
         if not any("100000 endpoints" in row.sentence for row in rows):
             raise SystemExit(f"not all addresses were found: {[row.sentence for row in rows]}")
 

@@ -83,7 +83,7 @@ def changes(times: Times, policy: Policy | None = None) -> int:
     policy, luck = policy or default_policy(), random.Random(1)
     monitor = Monitor("http", "192.0.2.1", 80)
     schedule, damper = Schedule(10), FlapDamper()
-    schedule.adopt(MonitorList((monitor,), ()), 0.0)
+    schedule.set_monitors(MonitorList((monitor,), ()), 0.0)
     start_s = 2 * HOUR_S
     turns = _turns(times(luck), start_s)
     turn_at, lives = next(turns)
@@ -95,14 +95,14 @@ def changes(times: Times, policy: Policy | None = None) -> int:
             if not lives and last is not None:
                 schedule.suspect(last, now_s)
             turn_at, lives = next(turns)
-        _, starting = schedule.turn(now_s)
+        _, starting = schedule.process_due(now_s)
         for last in starting:
             last.asked_at = now_s
-            schedule.ended(last, SUCCESS if server_lives else REFUSED, now_s)
+            schedule.record_result(last, SUCCESS if server_lives else REFUSED, now_s)
         now = Now(now_s, now_s, now_s)
-        damper.turn(VOTE_WORDS[schedule.votes[0]], now)
+        damper.set_state(VOTE_WORDS[schedule.votes[0]], now)
         due_s = damper.settle(policy, is_published, now)
-        if damper.standing != "unknown" and is_published != (damper.standing == "living"):
+        if damper.damped_state != "unknown" and is_published != (damper.damped_state == "living"):
             is_published = not is_published
             count += 1
         now_s = max(now_s + 0.001, min(schedule.next_at(), turn_at, due_s or turn_at))

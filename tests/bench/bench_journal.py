@@ -13,10 +13,10 @@ from collections.abc import Callable
 from pathlib import Path
 
 from dnslb.decide.events import Event, ReportArrived
-from dnslb.journal.files import JournalFiles
+from dnslb.journal.files import JournalFileWriter
 from dnslb.journal.line_format import to_bytes
 from dnslb.journal.recorder import SYNC_EVERY_S, WRITE_EVERY_S
-from dnslb.journal.transcript import Transcript
+from dnslb.journal.transcript import StepEncoder
 from dnslb.model.health import DOWN, UP, Report
 from dnslb.model.reason import Reason
 from tests.decide.world import World, balancer, settings
@@ -33,7 +33,7 @@ class Bench:
             for i in range(ENDPOINTS // 4)
         ]
         self.world = World(settings(*lbs, agents=AGENTS)).start()
-        self.transcript = Transcript()
+        self.transcript = StepEncoder()
         self.step(ReportArrived(self.report("a1", bytes([UP]) * ENDPOINTS)))
         self.deciding_s = self.recording_s = 0.0
         self.written: list[bytes] = []
@@ -64,12 +64,13 @@ class Bench:
 
 
 def writing_s(written: list[bytes]) -> float:
-    """CPU seconds for the files: as often as `Recorder` writes and syncs them, and compressed at
-    the end."""
+    """CPU seconds for the files: as often as `JournalRecorder` writes and syncs them, and
+    compressed at the end.
+    """
     turns = round(SECONDS / WRITE_EVERY_S)
     with tempfile.TemporaryDirectory() as directory:
-        files = JournalFiles(Path(directory), 1 << 30, 1e9)
-        files.begin(time.time())
+        files = JournalFileWriter(Path(directory), 1 << 30, 1e9)
+        files.rotate(time.time())
         began = time.process_time()
         for turn in range(turns):
             lines = written[len(written) * turn // turns : len(written) * (turn + 1) // turns]
@@ -77,7 +78,7 @@ def writing_s(written: list[bytes]) -> float:
             files.flush()
             if turn % round(SYNC_EVERY_S / WRITE_EVERY_S) == 0:
                 files.sync()
-        files.begin(time.time())
+        files.rotate(time.time())
         return time.process_time() - began
 
 

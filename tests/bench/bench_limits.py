@@ -35,19 +35,19 @@ from pathlib import Path
 
 from dnslb.decide.events import (
     Action,
+    DeadlineReached,
     Event,
     FindZones,
     PublishStatus,
     ReportArrived,
-    Woke,
-    ZoneAnswer,
-    ZoneFound,
-    ZonesAnswered,
+    ZoneLookupEnded,
+    ZoneResult,
+    ZoneResultBatch,
 )
 from dnslb.journal import recorder
-from dnslb.journal.files import JournalFiles, files_in
-from dnslb.journal.line_format import FORMAT, Began, to_bytes
-from dnslb.journal.transcript import Transcript
+from dnslb.journal.files import JournalFileWriter, list_journal_files
+from dnslb.journal.line_format import FORMAT, HeaderLine, to_bytes
+from dnslb.journal.transcript import StepEncoder
 from dnslb.model.health import DOWN, UP, Report
 from dnslb.model.reason import Reason
 from dnslb.model.records import RRset, RRsetKey, ZoneReading
@@ -216,14 +216,14 @@ class Recorded(World):
     """Writes a journal as the daemon does. Finds and reads a zone without a look at the others."""
 
     def record(self, directory: Path) -> None:
-        self.files = JournalFiles(directory, 1 << 30, 1e9)
-        self.transcript = Transcript()
+        self.files = JournalFileWriter(directory, 1 << 30, 1e9)
+        self.transcript = StepEncoder()
         self.begin_file(first=True)
 
     def begin_file(self, *, first: bool) -> None:
-        self.files.begin(self.now.wall)
-        began = Began(FORMAT, "run", "here", "bench", self.now.wall, first)
-        size = self.put([began] if first else [began, *self.transcript.repeat()])
+        self.files.rotate(self.now.wall)
+        began = HeaderLine(FORMAT, "run", "here", "bench", self.now.wall, first)
+        size = self.put([began] if first else [began, *self.transcript.snapshot_lines()])
         self.room = max(recorder.FILE_BYTES_MIN, recorder.FILE_BYTES_FACTOR * size) - size
 
     def put(self, lines: Iterable[object]) -> int:
@@ -235,17 +235,19 @@ class Recorded(World):
         waiting = deque([event])
         while waiting or (self.controller.deadline() or math.inf) <= self.now.mono:
             answers = []
-            while waiting and len(answers) < 50 and isinstance(waiting[0], ZoneAnswer):
+            while waiting and len(answers) < 50 and isinstance(waiting[0], ZoneResult):
                 answers.append(waiting.popleft())
             if answers:
-                event = ZonesAnswered(tuple(answers))
+                event = ZoneResultBatch(tuple(answers))
             else:
-                event = waiting.popleft() if waiting else Woke()
+                event = waiting.popleft() if waiting else DeadlineReached()
             actions = self.controller.step(event, self.now)
             self.room -= self.put(self.transcript.lines(event, self.now, actions))
             for action in actions:
                 if isinstance(action, FindZones):
-                    waiting += [ZoneFound(name, name.partition(".")[2]) for name in action.names]
+                    waiting += [
+                        ZoneLookupEnded(name, name.partition(".")[2]) for name in action.names
+                    ]
                 elif not isinstance(action, PublishStatus):
                     waiting += self._carry_out(action)
         if self.room <= 0:
@@ -275,7 +277,7 @@ def record_a_day(directory: Path) -> None:
         ends_mono = now.mono + 10
         while (due_mono := world.controller.deadline() or math.inf) < ends_mono:
             world.now = world.now.later(due_mono - world.now.mono + 1e-6)
-            world.feed(Woke())
+            world.feed(DeadlineReached())
         world.now = world.now.later(ends_mono - world.now.mono)
     assert len(world.applied) == 2 * 24 * 6
     world.files.flush()
@@ -287,7 +289,7 @@ def replay(directory: Path) -> None:
     used_s, _ = verb_cpu_s(directory, "replay", "--journal", journal, code=0)
 
     def read() -> None:
-        for path in files_in(journal):
+        for path in list_journal_files(journal):
             with (gzip.open if path.suffix == ".gz" else open)(path, "rb") as file:
                 for line in file:
                     json.loads(line)

@@ -40,7 +40,7 @@ SIZES = (10, 10_000)
 def server(records: int) -> Iterator[dict[str, Any]]:
     """Settings for a server with so many records beside ours."""
     text = "".join(f"h{n} A 198.51.{n // 250 % 250}.{n % 250}\n" for n in range(records))
-    text += f'www 60 A 192.0.2.1\n_dnslb 300 TXT "{marker.to_text(TOKEN)}"\n'
+    text += f'www 60 A 192.0.2.1\n_dnslb 300 TXT "{marker.format_marker(TOKEN)}"\n'
     with tempfile.TemporaryDirectory() as directory:
         named = Named(Path(directory), NamedZone(ZONE, text))
         try:

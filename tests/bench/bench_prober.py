@@ -36,9 +36,9 @@ from dnslb.model.health import Report
 from dnslb.model.loadbalancer import Monitor, MonitorList
 from dnslb.net.resource_limits import raise_descriptor_limit
 from dnslb.net.watchable import Watchable
-from dnslb.sources.prober.check_runner import Checker
-from dnslb.sources.prober.checks.http import Trust
-from dnslb.sources.prober.idle_connections import HeldConnections
+from dnslb.sources.prober.check_runner import CheckRunner
+from dnslb.sources.prober.checks.http import TrustStore
+from dnslb.sources.prober.idle_connections import IdleConnections
 from dnslb.sources.prober.monitor_state import Probe
 from dnslb.sources.prober.prober import Prober
 from dnslb.sources.prober.result import CheckResult, RunningCheck
@@ -194,7 +194,7 @@ def bare_epoll(port: int, protocol: str, rate: int, seconds: float) -> Cost:
     return Cost(count, time.process_time() - cpu_s, time.monotonic() - start_at)
 
 
-class Noting(Checker[Probe]):
+class Noting(CheckRunner[Probe]):
     """Checks that note when each starts."""
 
     started: dict[Probe, float]
@@ -227,7 +227,7 @@ def endpoints(
 async def probed(monitors: MonitorList, seconds: float) -> tuple[Cost, str]:
     gaps: list[float] = []
 
-    def noting(nursery: trio.Nursery, trust: Trust, wake: Callable[[], None]) -> Noting:
+    def noting(nursery: trio.Nursery, trust: TrustStore, wake: Callable[[], None]) -> Noting:
         checks = Noting(nursery, trust, wake)
         checks.started, checks.gaps = {}, gaps
         return checks
@@ -270,11 +270,11 @@ def adoption_ms(count: int) -> dict[str, float]:
     schedule = Schedule(concurrency=1000)
     wanted, same = endpoints(1, count, 30.0), endpoints(1, count, 30.0)
     works: dict[str, Callable[[], object]] = {
-        "expect 500 of them": lambda: schedule.expect(wanted.monitors[:500], 0.0),
-        "expect the rest": lambda: schedule.expect(wanted.monitors[500:], 0.0),
-        "adopt": lambda: schedule.adopt(wanted, 0.0),
-        "adopt again": lambda: schedule.adopt(same, 1.0),
-        "void": lambda: schedule.void(2.0),
+        "expect 500 of them": lambda: schedule.prepare_probes(wanted.monitors[:500], 0.0),
+        "expect the rest": lambda: schedule.prepare_probes(wanted.monitors[500:], 0.0),
+        "adopt": lambda: schedule.set_monitors(wanted, 0.0),
+        "adopt again": lambda: schedule.set_monitors(same, 1.0),
+        "void": lambda: schedule.discard_in_flight(2.0),
     }
     found = {}
     for name, work in works.items():
@@ -293,9 +293,9 @@ def memory_kb() -> int:
 async def held_costs(count: int) -> str:
     """``count`` connections are held, then their server dies."""
     with target("keep") as (port, server), select.epoll() as epoll:
-        # Another port each time, as far as `HeldConnections` knows.
+        # Another port each time, as far as `IdleConnections` knows.
         monitors = [Monitor("https", "127.0.0.1", number + 1) for number in range(count)]
-        held = HeldConnections[Monitor](epoll, count)
+        held = IdleConnections[Monitor](epoll, count)
         before_kb = memory_kb()
         for monitor in monitors:
             visit = held.begin(monitor, monitor, monitor.port)
@@ -308,7 +308,7 @@ async def held_costs(count: int) -> str:
         server.wait()
         lost, cpu_s = 0, time.process_time()
         while lost < count:
-            lost += sum(held.look(fd) is not None for fd, _ in epoll.poll(1, 128))
+            lost += sum(held.handle_readable(fd) is not None for fd, _ in epoll.poll(1, 128))
         cpu_s = time.process_time() - cpu_s
         return f"{count} held connections: {used_kb / 1024:.1f} MB; all lost: {cpu_s:.2f} s of CPU"
 

@@ -15,11 +15,11 @@ from pathlib import Path
 
 import trio
 
-from dnslb.model.records import Expected, RRset, RRsetKey, Sighting
-from dnslb.net.clock import Clock, StallWatch
+from dnslb.model.records import ExpectedRRset, RRset, RRsetKey, VerificationReport
+from dnslb.net.clock import Clock, StallDetector
 from dnslb.net.dns.wire import query
-from dnslb.verify.dns_query import Exchange
-from dnslb.verify.propagation import Watch
+from dnslb.verify.dns_query import DnsQueryClient
+from dnslb.verify.propagation import PropagationWatcher
 from dnslb.verify.servers import ServerFinder
 from tests.system.named import Named, NamedZone
 
@@ -28,10 +28,10 @@ NAMES = 1000
 CHANGES = 200
 
 
-def expected(names: int) -> dict[RRsetKey, Expected]:
+def expected(names: int) -> dict[RRsetKey, ExpectedRRset]:
     now = Clock().now()
     keys = [RRsetKey(f"n{i}.{ZONE}", "A") for i in range(names)]
-    return {k: Expected(k, RRset(k, 60, VALUES), "plan", now.mono, now.wall) for k in keys}
+    return {k: ExpectedRRset(k, RRset(k, 60, VALUES), "plan", now.mono, now.wall) for k in keys}
 
 
 def bare_s(server: Named, times: int) -> list[float]:
@@ -52,13 +52,13 @@ class Run:
     """A watch over these servers, which have everything already."""
 
     def __init__(self, *servers: Named) -> None:
-        finder = ServerFinder(Exchange(), named=tuple(server.address for server in servers))
-        self._watch = Watch(finder, Exchange(), Clock(), 60.0)
+        finder = ServerFinder(DnsQueryClient(), named=tuple(server.address for server in servers))
+        self._watch = PropagationWatcher(finder, DnsQueryClient(), Clock(), 60.0)
         self._missing = 0
         self._done = trio.Event()
         self.stalls: list[float] = []
 
-    def _take(self, sighting: Sighting) -> None:
+    def _take(self, sighting: VerificationReport) -> None:
         self._missing -= len(sighting.seen)
         if not self._missing:
             self._done.set()
@@ -67,7 +67,7 @@ class Run:
         took = []
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._watch.run, self._take)
-            nursery.start_soon(StallWatch(self.stalls.append, limit_s=0.005).run)
+            nursery.start_soon(StallDetector(self.stalls.append, limit_s=0.005).run)
             for _ in range(times):
                 self._missing, self._done = names, trio.Event()
                 began = time.perf_counter()

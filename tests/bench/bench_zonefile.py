@@ -61,7 +61,7 @@ class Judged:
     def zones(self) -> list[str]:
         return self._zones
 
-    def touched(self, zones: object) -> None:
+    def report_changed(self, zones: object) -> None:
         pass
 
     def put(self, severity: str, kind: str, subject: str, sentence: str, next_step: str) -> None:

@@ -20,6 +20,7 @@ from pathlib import Path
 from dnslb.cli import main as command_line
 from dnslb.decide.events import (
     Action,
+    DeadlineReached,
     Event,
     FindZones,
     LeaseChanged,
@@ -27,10 +28,9 @@ from dnslb.decide.events import (
     ReportArrived,
     SettingsChanged,
     StateLoaded,
-    Woke,
-    ZoneAnswer,
-    ZoneFound,
-    ZonesAnswered,
+    ZoneLookupEnded,
+    ZoneResult,
+    ZoneResultBatch,
 )
 from dnslb.model.decision_settings import GuardSettings
 from dnslb.model.health import DOWN, UP, Report
@@ -54,7 +54,7 @@ class OneNameEach(World):
 
     def _carry_out(self, intent: Action) -> Iterable[Event]:
         if isinstance(intent, FindZones):
-            return [ZoneFound(name, name.removeprefix("www.")) for name in intent.names]
+            return [ZoneLookupEnded(name, name.removeprefix("www.")) for name in intent.names]
         return super()._carry_out(intent)
 
     def _read(self, zone: str, names: frozenset[str]) -> ZoneReading | Failure:
@@ -90,7 +90,7 @@ class Bench:
 
     def step(self, event: Event) -> tuple[list[Action], list[float]]:
         """Also the seconds of all its steps but the longest, and of the longest."""
-        work, turns_s = self.world.controller.work(event, self.world.now), [0.0, 0.0]
+        work, turns_s = self.world.controller.handle_event(event, self.world.now), [0.0, 0.0]
         while True:
             began = time.thread_time()
             try:
@@ -110,12 +110,12 @@ class Bench:
         while waiting or (world.controller.deadline() or math.inf) <= world.now.mono + 0.2:
             if not waiting:
                 world.now = world.now.later(max(0.0, world.controller.deadline() - world.now.mono))
-            event = waiting.popleft() if waiting else Woke()
-            if isinstance(event, ZoneAnswer):
+            event = waiting.popleft() if waiting else DeadlineReached()
+            if isinstance(event, ZoneResult):
                 answers = [event]
-                while waiting and len(answers) < TOGETHER and isinstance(waiting[0], ZoneAnswer):
+                while waiting and len(answers) < TOGETHER and isinstance(waiting[0], ZoneResult):
                     answers.append(waiting.popleft())  # type: ignore[arg-type]
-                event = ZonesAnswered(tuple(answers))
+                event = ZoneResultBatch(tuple(answers))
             intents, turns_s = self.step(event)
             taken.append(turns_s)
             world.now = world.now.later(sum(turns_s))

@@ -13,7 +13,14 @@ import pytest
 import trio
 
 from dnslb.cli import plan, plan_apply
-from dnslb.cli.plan_apply import advise, carry_out, check_id, net_changes, plan_id, why_different
+from dnslb.cli.plan_apply import (
+    apply_advice,
+    apply_plan,
+    explain_plan_difference,
+    net_changes,
+    plan_id,
+    validate_plan_id,
+)
 from dnslb.config.config import Config
 from dnslb.config.load import load_config
 from dnslb.control.serializers import change_message
@@ -86,7 +93,7 @@ async def test_held_changes_are_approved_in_batches(tmp_path: Path) -> None:
     names = [f"w{number:03}.example.org" for number in range(150)]
     held = [replace(HELD, id=f"{i:08x}", key=RRsetKey(n, "A")) for i, n in enumerate(names)]
     async with running(tmp_path, picture(WWW, changes=tuple(held))) as daemon:
-        assert await carry_out(configured(tmp_path / "s"), id_of(*held)) is None
+        assert await apply_plan(configured(tmp_path / "s"), id_of(*held)) is None
     assert [command.kind for command, _ in daemon.commands] == ["approve", "approve"]
     assert [id_ for command, _ in daemon.commands for id_ in command.subjects] == [
         view.id for view in held
@@ -96,7 +103,7 @@ async def test_held_changes_are_approved_in_batches(tmp_path: Path) -> None:
 async def test_mismatched_plan_id_changes_nothing(tmp_path: Path) -> None:
     other = replace(HELD, after=("192.0.2.3",))
     async with running(tmp_path, picture(WWW, changes=(HELD,))) as daemon:
-        theirs = await carry_out(configured(tmp_path / "s"), id_of(other))
+        theirs = await apply_plan(configured(tmp_path / "s"), id_of(other))
         assert theirs == net_changes([change_message(HELD)])
     assert daemon.commands == []
 
@@ -151,7 +158,7 @@ async def test_apply_is_refused_when_the_leader_cannot_write(
     given = {} if cluster is None else {"members": cluster}
     async with running(tmp_path, picture(WWW, changes=(HELD,), **status), **given) as daemon:
         with pytest.raises(CommandRefused) as refused:
-            await carry_out(configured(tmp_path / "s"), id_of(HELD))
+            await apply_plan(configured(tmp_path / "s"), id_of(HELD))
     assert sentence in str(refused.value)
     assert daemon.commands == []
 
@@ -159,27 +166,27 @@ async def test_apply_is_refused_when_the_leader_cannot_write(
 async def test_pause_of_another_zone_does_not_block_apply(tmp_path: Path) -> None:
     status = picture(WWW, changes=(HELD,), operator=paused("example.net"))
     async with running(tmp_path, status):
-        assert await carry_out(configured(tmp_path / "s"), id_of(HELD)) is None
+        assert await apply_plan(configured(tmp_path / "s"), id_of(HELD)) is None
 
 
 async def test_failing_change_is_reported(tmp_path: Path) -> None:
     failing = change(error="the server refused it")
     async with running(tmp_path, picture(WWW, changes=(failing,))):
         with pytest.raises(CommandRefused, match=r"www\.example\.org A: the server refused it"):
-            await carry_out(configured(tmp_path / "s"), id_of(failing))
+            await apply_plan(configured(tmp_path / "s"), id_of(failing))
 
 
 async def test_apply_without_a_running_daemon_is_an_error(tmp_path: Path) -> None:
     config = configured(tmp_path / "s")
     with pytest.raises(LocalError, match=r"dnslb is not running at .*; start it"):
-        await carry_out(config, id_of(HELD))
-    assert await advise(config, net_changes([change_message(HELD)])) is None
+        await apply_plan(config, id_of(HELD))
+    assert await apply_advice(config, net_changes([change_message(HELD)])) is None
 
 
 @pytest.mark.parametrize("text", ["", "c0ffee01", "C0FFEE01C0FF", "c0ffee01c0ff0"])
 def test_invalid_plan_id_is_refused(text: str) -> None:
     with pytest.raises(CommandRefused, match="the ID that dnslb plan prints") as refused:
-        check_id(text)
+        validate_plan_id(text)
     assert ("dnslbctl approve c0ffee01" in str(refused.value)) == (text == "c0ffee01")
 
 
@@ -187,17 +194,17 @@ async def test_advice_depends_on_the_state_of_the_daemon(tmp_path: Path) -> None
     ours = net_changes([change_message(HELD)])
     same, other = (configured(tmp_path / "s", f"tcp://192.0.2.{i}:80") for i in (1, 2))
     async with running(tmp_path, picture(WWW, changes=(HELD,))) as daemon:
-        assert f"add --apply {plan_id(ours)}" in (await advise(same, ours) or "")
+        assert f"add --apply {plan_id(ours)}" in (await apply_advice(same, ours) or "")
         daemon.show(replace(daemon.status.value, operator=paused("")))
-        assert "dnslbctl resume ends that" in (await advise(same, ours) or "")
+        assert "dnslbctl resume ends that" in (await apply_advice(same, ours) or "")
         pending = replace(HELD, state="pending")
         daemon.show(picture(WWW, changes=(pending,)))
-        assert "applies these changes automatically" in (await advise(same, ours) or "")
+        assert "applies these changes automatically" in (await apply_advice(same, ours) or "")
         daemon.show(replace(daemon.status.value, changes=()))
-        assert "dnslbctl reload" in (await advise(other, ours) or "")
-        assert "dnslbctl why www.example.org" in await why_different(same, ours, ())
+        assert "dnslbctl reload" in (await apply_advice(other, ours) or "")
+        assert "dnslbctl why www.example.org" in await explain_plan_difference(same, ours, ())
         daemon.show(replace(daemon.status.value, gate="2 agents have not reported"))
-        assert "2 agents have not reported" in await why_different(same, ours, ())
+        assert "2 agents have not reported" in await explain_plan_difference(same, ours, ())
 
 
 def test_plan_comes_from_the_running_daemon_when_agents_are_remote(

@@ -12,11 +12,11 @@ import pytest
 import trustme
 
 from dnslb.cli.cluster import host_file, join, manage_hosts
-from dnslb.cli.cluster.host_config import compose
+from dnslb.cli.cluster.host_config import override_settings
 from dnslb.cli.main import run
 from dnslb.config.load import load_config
 from dnslb.election.raft.core import bootstrap_cluster
-from dnslb.election.raft.log import Journal
+from dnslb.election.raft.log import RaftLog
 from dnslb.election.raft.sqlite_store import SqliteStore
 from dnslb.election.singleton import STATE_NAME
 from dnslb.election.state_directory import StateDirectory
@@ -248,7 +248,7 @@ def test_invalid_configuration_is_rejected_before_host_files_are_written(
 
 def test_compose_overrides_top_level_keys_but_not_keys_in_tables() -> None:
     text = 'a = 1\nelection = "k8s"\n[octodns]\nelection = "theirs"\n'
-    assert tomllib.loads(compose(text, {"election": "raft", "b": ["x"]})) == {
+    assert tomllib.loads(override_settings(text, {"election": "raft", "b": ["x"]})) == {
         "a": 1,
         "election": "raft",
         "b": ["x"],
@@ -344,7 +344,7 @@ def member(folder: Path) -> Path:
     cluster("join", "a.dnslb", "-dir", "there")
     directory = folder / "there/state/a"
     directory.mkdir(parents=True)
-    journal = Journal(SqliteStore(directory))
+    journal = RaftLog(SqliteStore(directory))
     bootstrap_cluster(
         journal, member_id="a", address="127.0.0.1:3648", cluster_id="c1", epoch=int(wall_s())
     )

@@ -14,8 +14,8 @@ import trio
 
 from dnslb import __version__
 from dnslb.cli import main
-from dnslb.cli.async_runner import run_verb
-from dnslb.cli.main import VERBS, run
+from dnslb.cli.async_runner import run_async
+from dnslb.cli.main import COMMAND_MODULES, run
 from dnslb.config.config import Config
 from dnslb.daemon import process
 from dnslb.errors import LocalError
@@ -70,10 +70,10 @@ def test_no_arguments_suggests_the_demo(capsys: Captured) -> None:
 
 def test_all_publicly_promised_commands_exist() -> None:
     contract = {"check", "plan", "demo", "agent", "adopt", "fence", "config", "pki", "raft"}
-    assert contract <= set(VERBS)
+    assert contract <= set(COMMAND_MODULES)
 
 
-@pytest.mark.parametrize("verb", sorted(VERBS.keys() - {"run"}))
+@pytest.mark.parametrize("verb", sorted(COMMAND_MODULES.keys() - {"run"}))
 def test_command_receives_the_remaining_arguments(
     verb: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -89,7 +89,7 @@ def test_command_receives_the_remaining_arguments(
 
     monkeypatch.setattr(importlib, "import_module", import_module)
     assert run([verb, "-a", "b"]) == 7
-    assert got == [VERBS[verb], ["-a", "b"]]
+    assert got == [COMMAND_MODULES[verb], ["-a", "b"]]
 
 
 def test_keyboard_interrupt_prints_no_traceback(
@@ -99,7 +99,7 @@ def test_keyboard_interrupt_prints_no_traceback(
         async with trio.open_nursery():
             raise KeyboardInterrupt
 
-    monkeypatch.setattr(main, "_load", lambda *target: lambda argv: run_verb(wait))
+    monkeypatch.setattr(main, "_load", lambda *target: lambda argv: run_async(wait))
     assert run(["demo"]) == 1
     assert capsys.readouterr().err == "dnslb: interrupted\n"
 
@@ -110,7 +110,7 @@ def test_broken_pipe_is_unwrapped_from_the_exception_group() -> None:
             raise BrokenPipeError
 
     with pytest.raises(BrokenPipeError):
-        run_verb(tell)
+        run_async(tell)
 
 
 def test_command_error_prints_one_line_and_exits_with_1(

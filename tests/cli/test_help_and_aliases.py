@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from dnslb.cli.help_index import PAGES, find_page
-from dnslb.cli.main import VERBS, run
-from dnslb.config.arguments import scan, spelling
+from dnslb.cli.main import COMMAND_MODULES, run
+from dnslb.config.arguments import format_flag, scan_arguments
 from dnslb.config.config import FLAGS, Config
-from dnslb.config.errors import similar
+from dnslb.config.errors import typo_hint
 from dnslb.daemon import process
 
 Captured = pytest.CaptureFixture[str]
@@ -29,7 +29,7 @@ def test_overview_fits_one_screen_and_lists_every_command(capsys: Captured) -> N
     lines = capsys.readouterr().out.splitlines()
     assert len(lines) <= 23  # the prompt needs a line, too
     assert max(map(len, lines)) <= 80
-    assert {line.split()[0] for line in lines if line.startswith("  ")} == set(VERBS)
+    assert {line.split()[0] for line in lines if line.startswith("  ")} == set(COMMAND_MODULES)
 
 
 @pytest.mark.parametrize("name", PAGES)
@@ -42,7 +42,7 @@ def test_command_help_has_description_options_and_example(name: str, capsys: Cap
     assert PAGES[name].description.split(". ")[0] in " ".join(text.split()) + "."
     assert f"dnslb {name}" in text.partition("\nExample")[2]
     for option in PAGES[name].options:
-        assert spelling(option.name) in text
+        assert format_flag(option.name) in text
     assert max(map(len, text.splitlines())) <= 80
 
 
@@ -52,13 +52,15 @@ def test_examples_use_only_flags_that_the_command_accepts(name: str) -> None:
         words = shlex.split(example.partition("dnslb ")[2])
         page, rest = find_page(words)
         assert page is not None
-        assert [one.written for one in scan(rest, page.flags) if one.name and not one.flag] == []
+        assert [
+            one.written for one in scan_arguments(rest, page.flags) if one.name and not one.flag
+        ] == []
 
 
 def test_run_help_lists_every_flag_with_two_dashes(capsys: Captured) -> None:
     assert run(["run", "--help"]) == 0
     words = capsys.readouterr().out.split()
-    assert [flag.name for flag in FLAGS if spelling(flag.name) not in words] == []
+    assert [flag.name for flag in FLAGS if format_flag(flag.name) not in words] == []
 
 
 @pytest.mark.parametrize(
@@ -154,5 +156,5 @@ def test_check_suggests_its_own_options(capsys: Captured) -> None:
     ],
 )
 def test_an_opposite_is_never_suggested(typed: str, known: str) -> None:
-    assert similar(typed, [known]) == ""
-    assert similar(known[:-2] + known[-1], [known]) == f"; did you mean {known}?"
+    assert typo_hint(typed, [known]) == ""
+    assert typo_hint(known[:-2] + known[-1], [known]) == f"; did you mean {known}?"

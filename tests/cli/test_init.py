@@ -14,22 +14,22 @@ import pytest
 import trio
 
 from dnslb.cli.init import prompts, survey
-from dnslb.cli.init.dns_queries import Standing
-from dnslb.cli.init.hosted_services import SERVICES, service_of
-from dnslb.cli.init.local_servers import Machine
+from dnslb.cli.init.dns_queries import ExistingRecords
+from dnslb.cli.init.hosted_services import SERVICES, detect_hosted_service
+from dnslb.cli.init.local_servers import LocalNameServers
 from dnslb.cli.init.main import run
-from dnslb.cli.init.render import compose
-from dnslb.cli.init.survey import Site
-from dnslb.cli.init.web_probe import Visit
-from dnslb.cli.init.zone_location import Place, at_service
+from dnslb.cli.init.render import render_config
+from dnslb.cli.init.survey import SurveyedName
+from dnslb.cli.init.web_probe import WebProbeResult
+from dnslb.cli.init.zone_location import ZoneLocation, hosted_service_location
 from dnslb.errors import DnslbError
-from dnslb.model.auto_checks import Seen, learn
+from dnslb.model.auto_checks import DetectionResult, detect_check
 from dnslb.model.reason import Reason
-from dnslb.verify.dns_query import Server
+from dnslb.verify.dns_query import NameServer
 
 A, B = "192.0.2.1", "192.0.2.2"
 BIND = {"provider": "bind", "bind-server": "127.0.0.1", "bind-key-file": "/etc/bind/k"}
-PLACE = Place("example.org", "named on this machine", (Server("127.0.0.1"),), BIND)
+PLACE = ZoneLocation("example.org", "named on this machine", (NameServer("127.0.0.1"),), BIND)
 
 
 @pytest.mark.parametrize(
@@ -64,14 +64,14 @@ def test_invalid_input_gives_a_clear_error(argv: list[str], told: str) -> None:
 # ------------------------------------------------------------------------------- what it writes
 
 
-def visited(name: str, *seen: Seen, lost: tuple[str, ...] = ()) -> Site:
+def visited(name: str, *seen: DetectionResult, lost: tuple[str, ...] = ()) -> SurveyedName:
     addresses = tuple(dict.fromkeys(one.host for one in seen))
-    visit = Visit(seen, learn(seen), lost)
-    return Site(name, PLACE, Standing(addresses), visit=visit)
+    visit = WebProbeResult(seen, detect_check(seen), lost)
+    return SurveyedName(name, PLACE, ExistingRecords(addresses), visit=visit)
 
 
-def text_of(*sites: Site) -> str:
-    text = compose(sites)
+def text_of(*sites: SurveyedName) -> str:
+    text = render_config(sites)
     tomllib.loads(text)
     assert max(map(len, text.splitlines())) <= 100
     return " ".join(line.removeprefix("# ") for line in text.splitlines())
@@ -79,7 +79,9 @@ def text_of(*sites: Site) -> str:
 
 def test_generated_file_reports_server_health_for_each_name() -> None:
     site = visited(
-        "www.example.org", Seen("http", A, 200), Seen("http", B, problem=Reason("timeout"))
+        "www.example.org",
+        DetectionResult("http", A, 200),
+        DetectionResult("http", B, problem=Reason("timeout")),
     )
     text = text_of(site)
     assert f"http://www.example.org/: 1 of 2 servers healthy; {B} failed" in text
@@ -88,41 +90,41 @@ def test_generated_file_reports_server_health_for_each_name() -> None:
 
 def test_names_that_need_manual_input_get_an_explanation() -> None:
     text = text_of(
-        Site("old.example.org", PLACE, Standing(alias="www.example.org")),
-        Site("new.example.org", PLACE, Standing()),
-        visited("gone.example.org", Seen("http", A, problem=Reason("refused"))),
+        SurveyedName("old.example.org", PLACE, ExistingRecords(alias="www.example.org")),
+        SurveyedName("new.example.org", PLACE, ExistingRecords()),
+        visited("gone.example.org", DetectionResult("http", A, problem=Reason("refused"))),
     )
     assert "old.example.org is a CNAME for www.example.org, so it cannot have address" in text
     assert "new.example.org is not in DNS yet: enter the addresses of its servers" in text
     assert "no server returns a working page for gone.example.org" in text
-    text = text_of(Site("www.example.org", PLACE, Standing(proxy="Cloudflare")))
+    text = text_of(SurveyedName("www.example.org", PLACE, ExistingRecords(proxy="Cloudflare")))
     assert "is proxied by Cloudflare, so DNS shows only the proxy's addresses: enter" in text
 
 
 def test_non_http_service_gets_tcp_endpoints_with_its_port() -> None:
-    site = Site("db.example.org", PLACE, Standing((A, "2001:db8::1")), 5432)
+    site = SurveyedName("db.example.org", PLACE, ExistingRecords((A, "2001:db8::1")), 5432)
     assert f'["tcp://{A}:5432", "tcp://[2001:db8::1]:5432"]' in text_of(site)
 
 
 def test_zone_managed_by_another_dnslb_keeps_its_owner_id() -> None:
-    site = replace(visited("www.example.org", Seen("http", A, 200)), owner_id="Others")
+    site = replace(visited("www.example.org", DetectionResult("http", A, 200)), owner_id="Others")
     text = text_of(site)
     assert "another dnslb already manages example.org with owner id Others" in text
     assert 'owner-id = "Others"' in text
-    assert 'owner-id = "mine"' in compose([site], "mine")
+    assert 'owner-id = "mine"' in render_config([site], "mine")
 
 
 def test_zones_that_need_different_providers_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def find(name: str, *arguments: object) -> Place:
+    async def find(name: str, *arguments: object) -> ZoneLocation:
         zone = name.partition(".")[2]
         settings = {**BIND, "bind-key-file": f"/{zone}"}
         keeper = PLACE.keeper if zone == "a.example" else "Cloudflare"
-        return Place(zone, keeper, settings=settings)
+        return ZoneLocation(zone, keeper, settings=settings)
 
     monkeypatch.setattr(survey, "find_place", find)
-    wanted = [survey.Wanted("www.a.example"), survey.Wanted("www.b.example")]
+    wanted = [survey.RequestedName("www.a.example"), survey.RequestedName("www.b.example")]
     with pytest.raises(DnslbError) as raised:
-        trio.run(survey.find_sites, wanted, Machine(), None)
+        trio.run(survey.look_up_names, wanted, LocalNameServers(), None)
     told = (
         "a.example is hosted by named on this machine, and b.example by Cloudflare: run dnslb init"
     )
@@ -130,18 +132,22 @@ def test_zones_that_need_different_providers_are_refused(monkeypatch: pytest.Mon
 
 
 def test_autodns_needs_a_user() -> None:
-    place = at_service("example.org", (), service_of(["a.ns14.net"]) or SERVICES[0])
-    text = text_of(Site("www.example.org", place, Standing((A,)), 443))
+    place = hosted_service_location(
+        "example.org", (), detect_hosted_service(["a.ns14.net"]) or SERVICES[0]
+    )
+    text = text_of(SurveyedName("www.example.org", place, ExistingRecords((A,)), 443))
     assert "enter your user name below, and put the password in the environment" in text
     assert 'autodns-password = "env:AUTODNS_PASSWORD"' in text
 
 
 def test_zone_file_in_another_directory_is_listed_in_file_zones(tmp_path: Path) -> None:
-    def kept(zone: str, file: str) -> Site:
+    def kept(zone: str, file: str) -> SurveyedName:
         place = replace(PLACE, zone=zone, settings={"provider": "file"}, file=tmp_path / file)
-        return Site(f"www.{zone}", place, Standing((A,)), 443)
+        return SurveyedName(f"www.{zone}", place, ExistingRecords((A,)), 443)
 
-    text = compose([kept("a.example", "db.a.example"), kept("b.example", "more/b.example.zone")])
+    text = render_config(
+        [kept("a.example", "db.a.example"), kept("b.example", "more/b.example.zone")]
+    )
     given = tomllib.loads(text)
     assert given["file-dir"] == str(tmp_path)
     assert given["file-zones"] == {"b.example": str(tmp_path / "more/b.example.zone")}
@@ -162,12 +168,12 @@ def test_zone_file_in_another_directory_is_listed_in_file_zones(tmp_path: Path) 
 def test_dns_service_is_identified_by_its_name_servers(
     hosts: tuple[str, ...], title: str | None
 ) -> None:
-    found = service_of(hosts)
+    found = detect_hosted_service(hosts)
     assert (found and found.title) == title
 
 
 def test_cloudflare_proxy_addresses_are_recognized() -> None:
-    service = service_of(["ada.ns.cloudflare.com"])
+    service = detect_hosted_service(["ada.ns.cloudflare.com"])
     assert service is not None
     assert service.is_proxy("104.21.0.1")
     assert service.is_proxy("2606:4700::1")
@@ -176,17 +182,17 @@ def test_cloudflare_proxy_addresses_are_recognized() -> None:
 
 def test_risky_write_behaviour_is_left_for_the_operator_to_accept() -> None:
     by_title = {service.title: service for service in SERVICES}
-    assert by_title["DigitalOcean"].wants_acceptance == "gap"
-    assert by_title["Hetzner"].wants_acceptance is None
+    assert by_title["DigitalOcean"].unsafe_write_behaviour == "gap"
+    assert by_title["Hetzner"].unsafe_write_behaviour is None
     place = replace(
         PLACE,
         octodns={"token": "env:T"},
         service=by_title["DigitalOcean"],
         settings={"provider": "octodns"},
     )
-    site = replace(visited("www.example.org", Seen("http", A, 200)), place=place)
+    site = replace(visited("www.example.org", DetectionResult("http", A, 200)), place=place)
     assert 'dnslb-accept-writes = "gap"' in text_of(site)
-    assert "dnslb-accept-writes" not in tomllib.loads(compose([site]))["octodns"]
+    assert "dnslb-accept-writes" not in tomllib.loads(render_config([site]))["octodns"]
 
 
 # --------------------------------------------------------------------------------- what it asks
@@ -207,7 +213,7 @@ def test_prompt_for_addresses_repeats_after_invalid_input(
     types: Types, capsys: pytest.CaptureFixture[str]
 ) -> None:
     types("192.0.2.300", f"{A}, {B}")
-    site = prompts.with_addresses(Site("new.example.org", PLACE, Standing()))
+    site = prompts.prompt_for_addresses(SurveyedName("new.example.org", PLACE, ExistingRecords()))
     assert site.standing.addresses == (A, B)
     shown = capsys.readouterr()
     assert shown.out == ""
@@ -215,26 +221,26 @@ def test_prompt_for_addresses_repeats_after_invalid_input(
 
 
 def test_server_that_no_longer_hosts_the_site_is_dropped_on_confirmation(types: Types) -> None:
-    seen = (Seen("http", A, 200), Seen("http", B, 200))
+    seen = (DetectionResult("http", A, 200), DetectionResult("http", B, 200))
     site = visited("www.example.org", *seen, lost=(B,))
     assert "this site may no longer be hosted there" in text_of(site)
     types("")
-    assert prompts.with_answers(site) == site
+    assert prompts.confirm_probe_findings(site) == site
     types("y")
-    text = text_of(prompts.with_answers(site))
+    text = text_of(prompts.confirm_probe_findings(site))
     assert f'"www.example.org" = ["{A}"]' in text
     assert "1 of 1 server healthy" in text
 
 
 def test_port_prompt_validates_input_and_has_a_default(types: Types) -> None:
-    site: Any = Site("db.example.org", PLACE, Standing((A,)), 22, "open")
+    site: Any = SurveyedName("db.example.org", PLACE, ExistingRecords((A,)), 22, "open")
     types("http", "5432")
-    assert prompts.with_answers(site).port == 5432
+    assert prompts.confirm_probe_findings(site).port == 5432
     types("")
-    assert prompts.with_answers(site).port == 22
+    assert prompts.confirm_probe_findings(site).port == 22
 
 
 def test_eof_at_a_prompt_writes_no_configuration(types: Types, tmp_path: Path) -> None:
     types()
     with pytest.raises(DnslbError, match="no configuration was written"):
-        prompts.with_addresses(Site("new.example.org", PLACE, Standing()))
+        prompts.prompt_for_addresses(SurveyedName("new.example.org", PLACE, ExistingRecords()))

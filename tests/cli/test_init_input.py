@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, given, settings, strategies as st
 
-from dnslb.cli.init.local_servers import look_around
-from dnslb.cli.init.local_zone import KeptZone
+from dnslb.cli.init.local_servers import discover_local_servers
+from dnslb.cli.init.local_zone import LocalZone
 from dnslb.cli.init.named_conf import named_zones
 from dnslb.cli.init.nsd_knot_conf import knot_zones, nsd_zones
 from dnslb.cli.init.powerdns_conf import read_powerdns
@@ -21,7 +21,7 @@ from tests.cli.test_init_zone_location import KEY, SECRET, Write, proc, process,
 
 __all__ = ["proc", "write"]
 
-READERS: dict[str, Callable[[Path], Iterable[KeptZone]]] = {
+READERS: dict[str, Callable[[Path], Iterable[LocalZone]]] = {
     "named": named_zones,
     "nsd": nsd_zones,
     "knot": knot_zones,
@@ -203,7 +203,7 @@ def test_paths_of_a_chrooted_named_are_below_its_root(
     )
     (jail / "etc/keys").symlink_to("/keys")
     process(proc, 7, "named", *words.replace("JAIL", str(jail)).split())
-    a, b = look_around(proc, tmp_path).zones
+    a, b = discover_local_servers(proc, tmp_path).zones
     assert (a.file, a.keys) == (jail / "var/named/a", (key,))
     assert (b.file, b.keys) == (jail / "b", (jail / "run/named/session.key",))
 
@@ -213,6 +213,6 @@ def test_no_zone_of_a_malformed_configuration_is_used(
 ) -> None:
     path = write(f"{ZONE}zone b {{ type; }};")
     process(proc, 7, "named", "-c", str(path))
-    machine = look_around(proc, tmp_path)
+    machine = discover_local_servers(proc, tmp_path)
     assert machine.zones == []
     assert machine.troubles == [f"{path}:2: expected one value and ';' after type"]

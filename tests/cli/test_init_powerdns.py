@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.cli.init.local_servers import Machine
+from dnslb.cli.init.local_servers import LocalNameServers
 from dnslb.cli.init.powerdns_conf import read_powerdns
 from dnslb.cli.init.zone_location import find_place
 from tests.system.pdns import Pdns, pdns, pdns_server
@@ -36,7 +36,9 @@ async def test_init_names_the_flags_for_the_enabled_interface(
     path.write_text(
         f"launch=gsqlite3\nlocal-address=127.0.0.1:{pdns.port}\napi-key=hunter2\n{settings}\n"
     )
-    place = await find_place("www.example.org", Machine(databases=[read_powerdns(path)]), None)
+    place = await find_place(
+        "www.example.org", LocalNameServers(databases=[read_powerdns(path)]), None
+    )
     assert place.missing.endswith(ending)
     assert ("set api=yes" in place.missing) is (settings == "")
     assert "hunter2" not in place.missing

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from dnslb.cli.init import local_zone as kept_module
-from dnslb.cli.init.local_servers import look_around
-from dnslb.cli.init.local_zone import KeptZone, NotReadable
+from dnslb.cli.init.local_servers import discover_local_servers
+from dnslb.cli.init.local_zone import ConfigPermissionError, LocalZone
 from dnslb.cli.init.named_conf import named_zones
 from dnslb.cli.init.nsd_knot_conf import knot_zones, nsd_zones
 from dnslb.cli.init.powerdns_conf import read_powerdns
@@ -33,7 +33,7 @@ def write(tmp_path: Path) -> Write:
     return write
 
 
-def zone_of(path: Path) -> KeptZone:
+def zone_of(path: Path) -> LocalZone:
     (zone,) = named_zones(path)
     assert SECRET not in repr(zone)
     return zone
@@ -205,17 +205,17 @@ def test_configuration_path_is_taken_from_running_server_processes(
     process(proc, 7, "/usr/sbin/named", "-f", "-c", str(first))
     process(proc, 8, "/usr/sbin/named", "-c", str(other), network="that of a container")
     process(proc, 9, "bash", "-c", "named")
-    machine = look_around(proc, tmp_path)
+    machine = discover_local_servers(proc, tmp_path)
     assert [zone.zone for zone in machine.zones] == ["a.example"]
-    assert machine.keepers("www.a.example") == machine.zones
-    assert machine.keepers("www.b.example") == []
+    assert machine.zones_for("www.a.example") == machine.zones
+    assert machine.zones_for("www.b.example") == []
 
 
 def test_installed_configuration_is_used_if_no_server_is_running(
     write: Write, proc: Path, tmp_path: Path
 ) -> None:
     write("zone:\n  name: a.example\n  zonefile: a\n", "etc/nsd/nsd.conf")
-    assert [zone.zone for zone in look_around(proc, tmp_path).zones] == ["a.example"]
+    assert [zone.zone for zone in discover_local_servers(proc, tmp_path).zones] == ["a.example"]
 
 
 def test_unreadable_configuration_is_reported_with_sudo_advice(
@@ -228,7 +228,7 @@ def test_unreadable_configuration_is_reported_with_sudo_advice(
 
     process(proc, 7, "named", "-c", str(path))
     monkeypatch.setattr(kept_module, "read_file", refuse)
-    with pytest.raises(NotReadable):
+    with pytest.raises(ConfigPermissionError):
         list(named_zones(path))
-    (told,) = look_around(proc, tmp_path).troubles
+    (told,) = discover_local_servers(proc, tmp_path).troubles
     assert told == f"permission denied for {path}: run sudo {sys.argv[0]} init"

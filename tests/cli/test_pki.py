@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.cli.ca import Authority, CertificateRequest, Files, make_authority
+from dnslb.cli.ca import CertificateAuthority, CertificateFiles, CertificateRequest, create_ca
 from dnslb.cli.main import run
 from dnslb.errors import DnslbError
 from dnslb.net.clock import wall_s
@@ -130,15 +130,17 @@ async def test_other_roles_are_identified_and_cannot_act_as_members(pki: Path, r
 
 
 def made_at(directory: Path, name: str, wall: float) -> TlsFiles:
-    Authority(directory, wall).issue(CertificateRequest(name, "member", (HOST,), 1))
+    CertificateAuthority(directory, wall).issue_to_files(
+        CertificateRequest(name, "member", (HOST,), 1)
+    )
     return tls_files(directory, name)
 
 
 async def test_a_wrong_ca_and_a_wrong_time_are_refused(tmp_path: Path) -> None:
     now = wall_s()
     ours, foreign = tmp_path / "ours", tmp_path / "foreign"
-    make_authority(ours, 30, now - 9 * DAY_S)
-    make_authority(foreign, 30, now)
+    create_ca(ours, 30, now - 9 * DAY_S)
+    create_ca(foreign, 30, now)
     server = made_at(ours, "server", now)
     good = made_at(ours, "good", now)
     assert (await meet(server_context(server), client_context(good)))[1:] == ("", "")
@@ -229,23 +231,31 @@ def test_full_disk_leaves_neither_key_nor_certificate(
 # ------------------------------------------------------------------------------------ lifetimes
 
 
-def days_of(files: Files, wall: float) -> float:
+def days_of(files: CertificateFiles, wall: float) -> float:
     return round((files.ends.timestamp() - wall) / DAY_S, 3)
 
 
 def test_certificate_lifetime_has_a_default_and_is_capped_by_the_ca(tmp_path: Path) -> None:
     now = float(int(wall_s()))
-    assert days_of(make_authority(tmp_path, 1000, now), now) == 1000
-    authority = Authority(tmp_path, now)
-    assert days_of(authority.issue(CertificateRequest("a", "agent")), now) == 825
-    assert days_of(authority.issue(CertificateRequest("b", "agent", days=7)), now) == 7
+    assert days_of(create_ca(tmp_path, 1000, now), now) == 1000
+    authority = CertificateAuthority(tmp_path, now)
+    assert days_of(authority.issue_to_files(CertificateRequest("a", "agent")), now) == 825
+    assert days_of(authority.issue_to_files(CertificateRequest("b", "agent", days=7)), now) == 7
     # None outlives its CA.
     later = now + 900 * DAY_S
-    assert days_of(Authority(tmp_path, later).issue(CertificateRequest("c", "agent")), later) == 100
+    assert (
+        days_of(
+            CertificateAuthority(tmp_path, later).issue_to_files(CertificateRequest("c", "agent")),
+            later,
+        )
+        == 100
+    )
     with pytest.raises(
         DnslbError, match="--days 101 exceeds the lifetime of the CA, which expires on 20"
     ):
-        Authority(tmp_path, later).issue(CertificateRequest("d", "agent", days=101))
+        CertificateAuthority(tmp_path, later).issue_to_files(
+            CertificateRequest("d", "agent", days=101)
+        )
 
 
 # ---------------------------------------------------------------------------------- wrong input
@@ -298,7 +308,7 @@ def damage(pki: Path, how: str) -> None:
         case "no key":
             (pki / "ca.key").unlink()
         case "a key of another CA":
-            make_authority(pki / "other", 1, wall_s())
+            create_ca(pki / "other", 1, wall_s())
             shutil.copy(pki / "other" / "ca.key", pki / "ca.key")
         case "a key with a passphrase":
             encrypt_key(pki / "ca.key")
@@ -339,7 +349,7 @@ def test_issue_refuses_a_corrupt_ca(pki: Path, how: str, told: str, capsys: Capt
 
 
 def test_issue_refuses_an_expired_ca(tmp_path: Path, capsys: Captured) -> None:
-    make_authority(tmp_path, 1, wall_s() - 2 * DAY_S)
+    create_ca(tmp_path, 1, wall_s() - 2 * DAY_S)
     assert run(["pki", "issue", "a", "-role", "agent", "-dir", str(tmp_path)]) == 1
     assert "ca.crt expired on 20" in capsys.readouterr().err
 

@@ -16,10 +16,10 @@ import pytest
 
 from dnslb.cli.main import run
 from dnslb.election.raft.log import (
-    Configuration,
-    Entry,
-    Journal,
-    Member,
+    RaftConfiguration,
+    RaftEntry,
+    RaftLog,
+    RaftServer,
     StoredMember,
     WriteBatch,
     bootstrap_entry,
@@ -55,14 +55,16 @@ def raft_dir(tmp_path: Path) -> Path:
     """With the directory of ``a``, of three: up to 5 committed, 6 and 7 logged."""
     (tmp_path / "raft" / "a").mkdir(parents=True)
     store = SqliteStore(tmp_path / "raft" / "a")
-    journal = Journal(store)
+    journal = RaftLog(store)
     members = [
-        Member(one, f"127.0.0.1:{port}", "voter", incarnation)
+        RaftServer(one, f"127.0.0.1:{port}", "voter", incarnation)
         for one, port, incarnation in (("b", 3650, "bb"), ("c", 3652, "cc"))
     ]
-    us = Member("a", "127.0.0.1:3648", "voter", journal.incarnation)
-    journal.append(bootstrap_entry(Configuration("c1", 1_700_000_000, (us, *members))))
-    journal.append(*(Entry(regular_command(b"%d" % index, 1), index, 4) for index in range(3, 8)))
+    us = RaftServer("a", "127.0.0.1:3648", "voter", journal.incarnation)
+    journal.append(bootstrap_entry(RaftConfiguration("c1", 1_700_000_000, (us, *members))))
+    journal.append(
+        *(RaftEntry(regular_command(b"%d" % index, 1), index, 4) for index in range(3, 8))
+    )
     journal.set_term(6, "b")
     journal.set_commit(5)
     journal.sync()
@@ -102,7 +104,7 @@ def test_recover_creates_a_new_cluster_from_the_surviving_member(verb: Verb) -> 
     before, began = read(verb.raft_dir), int(wall_s())
     assert verb.run(*BOTH) == 0
     assert verb.err == ""
-    journal = Journal(SqliteStore(verb.raft_dir / "a"))
+    journal = RaftLog(SqliteStore(verb.raft_dir / "a"))
     made = journal.configuration
     journal.close()
     assert made.cluster_id not in ("", "c1")
@@ -119,7 +121,7 @@ def test_recover_creates_a_new_cluster_from_the_surviving_member(verb: Verb) -> 
     assert "dnslbctl raft add_voter c 127.0.0.1:3652 0" in verb.out
     assert verb.run(*BOTH) == 1
     assert f"a is the only voter of cluster {made.cluster_id}" in verb.err
-    assert Journal(SqliteStore(verb.raft_dir / "a")).configuration == made
+    assert RaftLog(SqliteStore(verb.raft_dir / "a")).configuration == made
 
 
 def test_dry_run_shows_the_plan_and_changes_nothing(verb: Verb) -> None:
@@ -160,7 +162,7 @@ def test_lost_members_must_be_confirmed_by_name_at_a_terminal(
 def test_changed_address_is_reported_and_applied(verb: Verb) -> None:
     assert verb.run(*BOTH, port=4000) == 0
     assert "Its address changes from 127.0.0.1:3648 to 127.0.0.1:4000" in verb.out
-    journal = Journal(SqliteStore(verb.raft_dir / "a"))
+    journal = RaftLog(SqliteStore(verb.raft_dir / "a"))
     assert journal.configuration.members[0].address == "127.0.0.1:4000"
     journal.close()
 
@@ -188,14 +190,14 @@ def test_the_guide_shows_what_is_printed(tmp_path: Path, capsys: Captured) -> No
     [block] = re.findall(r"-dry-run\n +```\n +```\n(.+?)\n +```\n", guide, re.DOTALL)
     shown = textwrap.dedent(block).replace("/var/lib/dnslb", str(tmp_path))
     (tmp_path / "fra-1").mkdir()
-    journal = Journal(SqliteStore(tmp_path / "fra-1"))
+    journal = RaftLog(SqliteStore(tmp_path / "fra-1"))
     members = [
-        Member(f"fra-{i}", f"10.0.0.{i}:3648", "voter", journal.incarnation) for i in (1, 2, 3)
+        RaftServer(f"fra-{i}", f"10.0.0.{i}:3648", "voter", journal.incarnation) for i in (1, 2, 3)
     ]
     journal.append(
-        bootstrap_entry(Configuration("9836ed468481e2c0", 1_795_629_323, tuple(members)))
+        bootstrap_entry(RaftConfiguration("9836ed468481e2c0", 1_795_629_323, tuple(members)))
     )
-    journal.append(*(Entry(regular_command(b"x", 1), index, 3) for index in range(3, 13)))
+    journal.append(*(RaftEntry(regular_command(b"x", 1), index, 3) for index in range(3, 13)))
     journal.set_term(3, "fra-1")
     journal.set_commit(11)
     journal.sync()
@@ -283,8 +285,8 @@ def test_a_damaged_store_is_refused_with_advice(verb: Verb) -> None:
 def test_a_log_of_two_clusters_is_refused(verb: Verb) -> None:
     store = SqliteStore(verb.raft_dir / "a")
     stored = store.load()
-    other = Configuration("c2", 9, (Member("a", "127.0.0.1:3648", "voter", "aa"),))
-    second = Entry(bootstrap_entry(other).command, 8, 4)
+    other = RaftConfiguration("c2", 9, (RaftServer("a", "127.0.0.1:3648", "voter", "aa"),))
+    second = RaftEntry(bootstrap_entry(other).command, 8, 4)
     store.commit(
         WriteBatch(first=1, rewrite_from=8, entries=(second,), hard_state=stored.hard_state)
     )
@@ -324,7 +326,7 @@ def test_full_disk_leaves_the_old_state_intact(raft_dir: Path) -> None:
 def state_of(raft_dir: Path, old: StoredMember) -> str:
     """ "old" or "new"; anything else fails. A start finds a journal in both."""
     stored = read(raft_dir)
-    Journal(SqliteStore(raft_dir / "a")).close()
+    RaftLog(SqliteStore(raft_dir / "a")).close()
     if stored == old:
         return "old"
     assert stored.hard_state.cluster_id not in ("", "c1")

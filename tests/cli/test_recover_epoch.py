@@ -8,8 +8,8 @@ import pytest
 import trio
 
 from dnslb.daemon import factory
-from dnslb.daemon.publish.provider_bundle import Publication
-from dnslb.election.raft.log import Journal
+from dnslb.daemon.publish.provider_bundle import ProviderBundle
+from dnslb.election.raft.log import RaftLog
 from dnslb.election.raft.sqlite_store import SqliteStore
 from dnslb.errors import ProviderError, ProviderTemporary
 from dnslb.model.lease import FencingToken, Takeover
@@ -29,8 +29,8 @@ class Zones:
         self.markers, self.error = markers, error
         self.reads: list[str] = []
 
-    def make(self, *_: object, **__: object) -> Publication:
-        return Publication(self.provider, self)
+    def make(self, *_: object, **__: object) -> ProviderBundle:
+        return ProviderBundle(self.provider, self)
 
     async def read(self, zone: str) -> FencingToken | None:
         await trio.lowlevel.checkpoint()
@@ -63,13 +63,13 @@ def test_the_epoch_is_above_every_marker_that_can_be_read(
         "example.net": FencingToken("them", AHEAD + 7, 3, "n1"),
     }
     zones = Zones(markers, error)
-    monkeypatch.setattr(factory, "make_publication", zones.make)
+    monkeypatch.setattr(factory, "make_provider_bundle", zones.make)
     cfg = ("-cfg", str(tmp_path / "c.toml"), "-owner-id", "a", "-file-shared")
     assert verb.run("-dry-run", *cfg) == 0
     assert ("markers cannot be read: the server is away" in verb.out) is (error is not None)
     assert ("restart dnslb with --raft-new-epoch" in verb.out) is (error is not None)
     assert zones.reads == ["example.org", "example.net"]
     assert verb.run(*BOTH, *cfg) == 0
-    journal = Journal(SqliteStore(verb.raft_dir / "a"))
+    journal = RaftLog(SqliteStore(verb.raft_dir / "a"))
     assert journal.configuration.epoch == AHEAD + 1
     journal.close()

@@ -7,7 +7,7 @@ import json
 import msgspec
 import pytest
 
-from dnslb.control.serializers import override_order
+from dnslb.control.serializers import override_list_entry
 from dnslb.decide.events import SettingsChanged
 from dnslb.election import state_codec
 from dnslb.election.raft.state_machine import from_bytes, to_bytes
@@ -31,7 +31,7 @@ def drain(subject: str) -> Override:
 @pytest.mark.parametrize(("subject", "stored"), [*SUBJECTS, ("site:fra", "site:fra")])
 def test_state_file_and_raft_commands_have_an_endpoint_id(subject: str, stored: str) -> None:
     changes = SetOverrides((drain(subject),)), ClearOverrides(((WWW, subject),))
-    saved = state_codec.Saved(StoredState().apply(changes[0]))
+    saved = state_codec.SavedState(StoredState().apply(changes[0]))
     data = state_codec.to_bytes(saved)
     assert json.loads(data)["content"]["overrides"][0]["endpoint"] == stored
     assert state_codec.from_bytes(data, "it") == saved
@@ -44,7 +44,7 @@ def test_state_file_and_raft_commands_have_an_endpoint_id(subject: str, stored: 
 
 @pytest.mark.parametrize(("subject", "stored"), SUBJECTS)
 def test_control_api_shows_the_subject_and_the_endpoint_id(subject: str, stored: str) -> None:
-    shown = override_order(drain(subject))
+    shown = override_list_entry(drain(subject))
     assert (shown["subject"], shown["endpoint"]) == (subject, stored)
 
 
@@ -58,7 +58,7 @@ def test_endpoint_with_the_reserved_id_can_be_drained_stored_and_cleared(is_remo
     world.wait(30)
     assert world.command("drain", reserved.id).ok
     assert world.dns(WWW) == (other.address,)
-    stored = state_codec.to_bytes(state_codec.Saved(StoredState(world.state.operator)))
+    stored = state_codec.to_bytes(state_codec.SavedState(StoredState(world.state.operator)))
     assert state_codec.from_bytes(stored, "it").state.operator == world.state.operator
     if is_removed:
         world.feed(SettingsChanged(settings(LoadBalancer(WWW, (other,)))))

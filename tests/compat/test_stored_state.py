@@ -7,25 +7,38 @@ import json
 import msgspec
 
 from dnslb.election import state_codec
-from dnslb.election.raft.state_machine import DELTA_SINCE, DecisionMachine, to_bytes, version_needed
-from dnslb.model.auto_checks import Known, Way
-from dnslb.model.stored_state import Flaps, GuardMemory, RecordDecisions, RecordWays, StoredState
-from dnslb.model.zone_holder import Holder
+from dnslb.election.raft.state_machine import (
+    DELTA_SINCE,
+    ReplicatedStateMachine,
+    to_bytes,
+    version_needed,
+)
+from dnslb.model.auto_checks import AutoCheck, StoredAutoCheck
+from dnslb.model.stored_state import (
+    Flaps,
+    GuardMemory,
+    RecordAutoChecks,
+    RecordDecisions,
+    StoredState,
+)
+from dnslb.model.zone_holder import ZoneHolder
 
 MEMBER = ("www.example.org", "192.0.2.1")
 RECORD = RecordDecisions(
     {},
     GuardMemory(flaps={MEMBER: Flaps(0, None, 5.0, failures=3)}),
     {"": "p1"},
-    {"": Holder("in"), "example.org": Holder("out", is_final=True)},
+    {"": ZoneHolder("in"), "example.org": ZoneHolder("out", is_final=True)},
 )
 STORED_FLAPS = {"count": -3, "returned_age_s": None, "changed_age_s": 5.0}
 STORED_PLACES = {"": "p1", "@": "in", "@example.org": "out+"}
-WAYS = RecordWays({"www.example.org": Known(Way("https", 443, 404, "https://a"), ("192.0.2.1",))})
+WAYS = RecordAutoChecks(
+    {"www.example.org": StoredAutoCheck(AutoCheck("https", 443, 404, "https://a"), ("192.0.2.1",))}
+)
 
 
 def test_state_file_keeps_the_spelling_of_older_releases() -> None:
-    saved = state_codec.Saved(StoredState().apply(RECORD).apply(WAYS))
+    saved = state_codec.SavedState(StoredState().apply(RECORD).apply(WAYS))
     data = state_codec.to_bytes(saved)
     content = json.loads(data)["content"]
     assert content["flaps"] == [[*MEMBER, STORED_FLAPS]]
@@ -40,10 +53,10 @@ def test_state_file_keeps_the_spelling_of_older_releases() -> None:
 
 
 def test_format_1_part_of_a_split_state_has_no_holders() -> None:
-    saved = state_codec.Saved(StoredState().apply(RECORD))
-    plain, rest = state_codec.split(saved)
+    saved = state_codec.SavedState(StoredState().apply(RECORD))
+    plain, rest = state_codec.split_by_format(saved)
     assert json.loads(state_codec.to_bytes(plain))["format"] == 1
-    assert state_codec.join(plain, rest) == saved
+    assert state_codec.join_formats(plain, rest) == saved
 
 
 def test_raft_command_keeps_the_spelling_of_older_releases() -> None:
@@ -60,11 +73,11 @@ def test_holders_alone_need_the_command_version_of_places() -> None:
 
 def test_raft_steps_carry_a_new_failure_count_and_a_removed_holder() -> None:
     guard = GuardMemory(flaps={MEMBER: Flaps(0, None, 5.0, failures=4)})
-    machine = DecisionMachine()
+    machine = ReplicatedStateMachine()
     for record in (RECORD, RecordDecisions({}, guard, naming={"example.org": None})):
-        step = machine.by_changes(record)
+        step = machine.as_diff(record)
         machine.apply(1, to_bytes((step,), by="a", wall=1.0))
     assert (step.flaps, step.places) == ({MEMBER: (-4, None, 5.0)}, {"@example.org": ""})
     checkpoint = machine.state.checkpoint
     assert (checkpoint.guard, checkpoint.places) == (guard, {"": "p1"})
-    assert checkpoint.naming == {"": Holder("in")}
+    assert checkpoint.naming == {"": ZoneHolder("in")}

@@ -7,18 +7,18 @@ from pathlib import Path
 import pytest
 
 from dnslb.config.config import FLAGS, FLAGS_BY_KEY, FLAGS_BY_NAME, Config
-from dnslb.config.errors import ConfigProblems, Findings
+from dnslb.config.errors import ConfigProblems, ProblemCollector
 from dnslb.config.flag_types import Address
-from dnslb.config.load import IN_A_POD, load_config
-from dnslb.config.precedence import gather
-from dnslb.config.setting_values import Values
+from dnslb.config.load import POD_MARKER_VARIABLE, load_config
+from dnslb.config.precedence import gather_values
+from dnslb.config.setting_values import SettingValues
 from tests.config.loading import MINIMAL, Loader
 from tests.tidy import ROOT
 
 
-def read(*argv: str) -> tuple[Values, list[str], tuple[str, ...]]:
-    findings = Findings()
-    values = gather(argv, {}, findings)
+def read(*argv: str) -> tuple[SettingValues, list[str], tuple[str, ...]]:
+    findings = ProblemCollector()
+    values = gather_values(argv, {}, findings)
     return values, [str(problem) for problem in findings.problems], findings.warnings
 
 
@@ -187,7 +187,7 @@ def test_bad_values_say_what_was_expected_and_found(name: str, text: str) -> Non
     (problem,) = told
     assert problem.startswith(f"--{name}: expected ")
     assert ", found " in problem
-    assert not values.is_known(FLAGS_BY_NAME[name])
+    assert not values.is_valid(FLAGS_BY_NAME[name])
     assert values[FLAGS_BY_NAME[name]] == FLAGS_BY_NAME[name].default
 
 
@@ -249,7 +249,7 @@ def test_go_helm_chart_arguments_load_with_the_migration_guide_flags() -> None:
 
 
 def test_error_in_a_pod_warns_that_kubectl_exec_does_not_inherit_arguments() -> None:
-    for environ, warned in (({}, False), ({IN_A_POD: "10.0.0.1"}, True)):
+    for environ, warned in (({}, False), ({POD_MARKER_VARIABLE: "10.0.0.1"}, True)):
         with pytest.raises(ConfigProblems) as raised:
             load_config(["-lb=x.example=http://192.0.2.1:80"], environ)
         assert any("kubectl exec" in warning for warning in raised.value.warnings) is warned

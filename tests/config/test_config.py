@@ -10,7 +10,7 @@ import pytest
 from dnslb.config.errors import PROBLEMS_MAX, ConfigProblems
 from dnslb.config.flag_types import Address
 from dnslb.config.load import load_config
-from dnslb.config.octodns_guard_tables import OctodnsTable, revealed
+from dnslb.config.octodns_guard_tables import OctodnsTable, reveal_secrets
 from dnslb.config.value_parsing import Secret
 from dnslb.errors import ConfigError
 from dnslb.model.decision_settings import GuardSettings
@@ -176,7 +176,7 @@ def test_config_converts_to_controller_settings(loader: Loader) -> None:
     """
     capabilities = Capabilities(batch_max=7)
     config = loader.load(toml)
-    settings = config.to_settings((config.to_provider(capabilities),))
+    settings = config.to_settings((config.to_provider_settings(capabilities),))
     assert [lb.name for lb in settings.loadbalancers] == ["www.example.org"]
     assert settings.agents == ("one", "two", "three")
     assert settings.local_agent == "one"
@@ -235,14 +235,14 @@ def test_write_destination_changes_only_with_relevant_settings(
     def place(text: str) -> str:
         for file, path in paths.items():
             text = text.replace(f"{{{file}}}", str(path))
-        return loader.load(text, environ={"T": "one", "U": "two"}).place
+        return loader.load(text, environ={"T": "one", "U": "two"}).destination_digest
 
     assert place(toml) != ""
     assert (place(toml) == place(changed)) == same
 
 
 def test_write_destination_is_empty_without_a_provider(loader: Loader) -> None:
-    assert loader.load("").place == ""
+    assert loader.load("").destination_digest == ""
 
 
 def test_no_local_agent_if_the_instance_is_not_in_agents(loader: Loader) -> None:
@@ -339,7 +339,7 @@ def test_octodns_settings_are_loaded_and_hidden_from_repr(loader: Loader) -> Non
         "host": "192.0.2.53",
         "keys": [{"secret": Secret("geheim-3"), "n": 5}],
     }
-    assert revealed(config.octodns.table.settings)["keys"] == [{"secret": "geheim-3", "n": 5}]
+    assert reveal_secrets(config.octodns.table.settings)["keys"] == [{"secret": "geheim-3", "n": 5}]
     assert config.secrets == (Secret("geheim-3"),)
     assert "192.0.2.53" not in repr(config)
 
@@ -418,7 +418,7 @@ def test_file_zones_maps_zones_to_paths(loader: Loader) -> None:
 def test_verification_can_be_switched_off(loader: Loader) -> None:
     config = loader.load('verify-servers = "off"')
     assert not config.verify.enabled
-    assert config.unverified(Capabilities(verifiable=True)) == "--verify-servers is off"
+    assert config.unverified_reason(Capabilities(verifiable=True)) == "--verify-servers is off"
     assert loader.problems('verify-servers = ["off", "192.0.2.53"]') == [
         "dnslb.toml:1: verify-servers: expected either a list of servers or off, found both"
     ]
@@ -426,10 +426,10 @@ def test_verification_can_be_switched_off(loader: Loader) -> None:
 
 def test_verification_needs_a_verifiable_provider_or_explicit_servers(loader: Loader) -> None:
     config = loader.load("")
-    assert config.unverified(Capabilities(verifiable=True)) is None
-    assert "set --verify-servers" in str(config.unverified(Capabilities()))
+    assert config.unverified_reason(Capabilities(verifiable=True)) is None
+    assert "set --verify-servers" in str(config.unverified_reason(Capabilities()))
     named = loader.load('verify-servers = "192.0.2.53"')
-    assert named.unverified(Capabilities()) is None
+    assert named.unverified_reason(Capabilities()) is None
 
 
 class TestFile:

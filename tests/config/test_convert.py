@@ -139,7 +139,7 @@ def test_converted_file_passes_dnslb_check(
     general: str,
 ) -> None:
     # The addresses and the kubeconfig are those of other machines.
-    monkeypatch.setattr(main, "try_start", lambda config: ())
+    monkeypatch.setattr(main, "find_startup_problems", lambda config: ())
     (tmp_path / "kubeconfig").touch(0o600)
     text = GENERAL[general] + ELECTIONS[election] + LISTS[lists] + PROVIDERS[provider]
     (tmp_path / "f.yaml").write_text(text.replace("KUBECONFIG", str(tmp_path / "kubeconfig")))

@@ -9,7 +9,7 @@ from pathlib import Path
 from hypothesis import given, strategies as st
 
 from dnslb.config.config import FLAGS, FLAGS_BY_KEY, FLAGS_BY_NAME, TABLES, Config
-from dnslb.config.errors import ConfigProblems, key_text
+from dnslb.config.errors import ConfigProblems, format_key_path
 from dnslb.config.flag_types import Flag
 from dnslb.config.load import load_config
 from dnslb.config.table_keys import KEYS
@@ -155,4 +155,4 @@ def test_errors_never_show_secrets(hiding: tuple[Flag[object], str], value: str)
 
 @given(st.lists(st.one_of(st.text(), st.integers(0, 99)), min_size=1))
 def test_keys_are_shown_printable(path: list[str | int]) -> None:
-    assert key_text(path).isprintable()
+    assert format_key_path(path).isprintable()

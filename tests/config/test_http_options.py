@@ -8,7 +8,7 @@ import pytest
 import trustme
 
 from dnslb.config.http_options import HEADERS
-from dnslb.model.http_options import HttpOptions, Sourced
+from dnslb.model.http_options import HttpOptions, SourcedValue
 from tests.config.loading import Loader
 from tests.tidy import ROOT
 
@@ -26,12 +26,12 @@ def test_example_in_the_health_check_guide_loads(loader: Loader) -> None:
     (loader.directory / "health-token").write_text("1234\n")
     config = loader.load(example.replace("/etc/dnslb", str(loader.directory)))
     monitor = config.loadbalancers[0].endpoints[0].monitor
-    token = Sourced(f"file:{loader.directory}/health-token", "Bearer 1234")
+    token = SourcedValue(f"file:{loader.directory}/health-token", "Bearer 1234")
     assert monitor.expect == (200, 299, 429, 429)
     assert monitor.http == HttpOptions(
-        headers=(("X-Probe", Sourced("dnslb", "dnslb")), ("Authorization", token)),
+        headers=(("X-Probe", SourcedValue("dnslb", "dnslb")), ("Authorization", token)),
         body='regex:"database": *"(ok|slow)"',
-        ca=Sourced(f"{loader.directory}/backend-ca.pem", pem.strip()),
+        ca=SourcedValue(f"{loader.directory}/backend-ca.pem", pem.strip()),
         server_name="backend.example.org",
     )
     assert {secret.reveal() for secret in config.secrets} == {"Bearer 1234", "1234"}
@@ -186,6 +186,6 @@ def test_truncated_ca_certificate_is_skipped_with_a_warning(loader: Loader) -> N
     toml = f'{LB}ca = "{file}"'
     monitor = loader.load(toml).loadbalancers[0].endpoints[0].monitor
     assert monitor.http is not None
-    assert monitor.http.ca == Sourced(str(file), pem.strip())
+    assert monitor.http.ca == SourcedValue(str(file), pem.strip())
     [told] = [text for text in loader.warnings(toml) if "ca.pem" in text]
     assert f"line {pem.count(chr(10)) + 1}: the certificate" in told

@@ -144,4 +144,4 @@ def test_a_new_key_needs_no_restart(loader: Loader, key_file: KeyFile) -> None:
     key_file(KEY.replace("dnslb-key", "other-key"))
     new = loader.load(toml)
     assert differences_needing_restart(old, new) == {}
-    assert old.place_after(new) == new.place != old.place
+    assert old.destination_after_reload(new) == new.destination_digest != old.destination_digest

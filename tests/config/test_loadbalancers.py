@@ -7,12 +7,12 @@ from typing import Any
 import pytest
 
 from dnslb.config import loadbalancers
-from dnslb.config.errors import ConfigProblems, found
+from dnslb.config.errors import ConfigProblems, describe_found
 from dnslb.config.load import load_config
 from dnslb.config.table_keys import LB_KEYS, CheckKeys, HttpCheckKeys, RequestKeys
 from dnslb.errors import InvalidValue
-from dnslb.model.auto_checks import questions, to_visit, unlearned
-from dnslb.model.discovery import Target, with_found
+from dnslb.model.auto_checks import checks_before_detection, detection_checks, template_endpoint
+from dnslb.model.discovery import Target, with_discovered_endpoints
 from dnslb.model.loadbalancer import Endpoint, LoadBalancer, Monitor, Policy
 from tests.config.loading import MINIMAL, Loader
 
@@ -45,12 +45,12 @@ def test_flag_list_and_table_forms_are_equivalent(loader: Loader) -> None:
 
 
 def test_plain_address_gets_an_auto_detected_check(loader: Loader) -> None:
-    servers = [to_visit("www.example.org", one) for one in ("192.0.2.1", "2001:db8::1")]
+    servers = [template_endpoint("www.example.org", one) for one in ("192.0.2.1", "2001:db8::1")]
     wanted = LoadBalancer(
         "www.example.org",
-        questions(servers),
+        detection_checks(servers),
         Policy(returns_at_once=True, keeps_ttl=True),
-        visits=unlearned(servers),
+        visits=checks_before_detection(servers),
     )
     plain = '["192.0.2.1", "[2001:DB8::1]"]'
     tables = '[{ address = "192.0.2.1" }, "2001:db8::1"]'
@@ -109,7 +109,7 @@ def test_host_names_files_and_srv_records_become_discovery_sources(loader: Loade
         "/etc/web.json": (Target("192.0.2.2", 82, "http", "/x"), Target("192.0.2.3", 83, "tcp")),
         "srv://_https._tcp.a.example": (Target("192.0.2.4", 84, name="b.example"),),
     }
-    (whole,) = with_found((lb,), found)
+    (whole,) = with_discovered_endpoints((lb,), found)
     assert {(one.label, one.monitor.host_header, one.site) for one in whole.found} == {
         ("https://192.0.2.1:443", "lb.example", "fra"),
         ("http://192.0.2.1:81", "lb.example:81", "fra"),
@@ -281,7 +281,7 @@ def test_a_login_in_an_endpoint_is_refused_without_repeating_it(loader: Loader, 
     (problem,) = loader.problems(f'{LB}endpoints = ["{url}"]')
     assert 'user = "NAME" and password = "file:PATH"' in problem
     assert "geheim" not in problem
-    assert "geheim" not in found(url)
+    assert "geheim" not in describe_found(url)
 
 
 def test_a_path_may_have_an_at_sign(loader: Loader) -> None:

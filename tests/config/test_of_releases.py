@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.decide.state.active_config import prints_of
+from dnslb.decide.state.active_config import load_balancer_digests
 from tests.config.loading import Loader
 
 GENERAL = """
@@ -186,7 +186,7 @@ def test_digests_match_those_of_earlier_releases(
     raft = ("-election", "raft", "-raft-address", "127.0.0.1:1", "-raft-dir", "/")
     config = loader.load(text, raft)
     (lb,) = config.loadbalancers
-    assert (config.digest, prints_of(lb).hex()) == (digest, prints)
+    assert (config.digest, load_balancer_digests(lb).hex()) == (digest, prints)
 
 
 @pytest.mark.parametrize(
@@ -217,7 +217,9 @@ def test_write_destination_matches_release_0_2_0(
     key = tmp_path / "key"
     key.write_text('key "k" { algorithm hmac-sha256; secret "YQ=="; };')
     key.chmod(0o600)
-    assert loader.load(f"provider = {provider.replace('KEY', str(key))}\n").place == place
+    assert (
+        loader.load(f"provider = {provider.replace('KEY', str(key))}\n").destination_digest == place
+    )
 
 
 @pytest.mark.parametrize("source", SOURCES)

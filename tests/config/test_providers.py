@@ -25,7 +25,7 @@ def test_each_provider_gets_its_own_settings_and_names(loader: Loader, tmp_path:
     toml = f'owner-id = "o"\n{LBS}{INTERNAL.format(tmp_path)}{PUBLIC}'
     config = loader.load(toml, environ=ENVIRON)
     assert config.provider_text == "internal (file), public (autodns)"
-    internal, public = config.by_provider
+    internal, public = config.provider_configs
     assert (internal.file is not None, internal.autodns, internal.verify.servers) == (
         True,
         None,
@@ -39,7 +39,7 @@ def test_each_provider_gets_its_own_settings_and_names(loader: Loader, tmp_path:
     assert "geheim" in [secret.reveal() for secret in config.secrets]
     assert not any("provider" in warning for warning in config.warnings)
     settings = config.to_settings(
-        tuple(one.to_provider(Capabilities()) for one in (internal, public))
+        tuple(one.to_provider_settings(Capabilities()) for one in (internal, public))
     )
     found = {n: settings.provider_of(n).name for n in ("corp.example", "a.b.corp.example", "org")}
     assert found == {"corp.example": "internal", "a.b.corp.example": "internal", "org": "public"}

@@ -10,9 +10,9 @@ import tomllib
 from pathlib import Path
 
 from dnslb.config.config import FLAGS, FLAGS_BY_NAME
-from dnslb.config.errors import Findings
-from dnslb.config.help_page import option_head
-from dnslb.config.loadbalancers import Reading
+from dnslb.config.errors import ProblemCollector
+from dnslb.config.help_page import format_option
+from dnslb.config.loadbalancers import LoadBalancerReader
 from dnslb.config.reference import flag_tables, help_lines, loadbalancer_table, sections
 from dnslb.config.table_keys import GUARD_KEYS, LB_KEYS
 from dnslb.config.toml import Document, FromFile
@@ -52,7 +52,7 @@ def test_the_help_fits_a_terminal_and_names_every_flag() -> None:
     lines = help_lines()
     assert max(map(len, lines)) <= 80
     for flag in FLAGS:
-        assert f"  {option_head(flag)}" in lines
+        assert f"  {format_option(flag)}" in lines
 
 
 def test_all_publicly_promised_flags_exist() -> None:
@@ -86,8 +86,8 @@ def test_the_example_shows_the_defaults() -> None:
     shown = {"endpoints", *LB_KEYS} - without_default
     assert set(example["lb"]["www.example.org"]) == shown
     assert set(example["guard"]) == set(GUARD_KEYS)
-    findings = Findings()
-    reading = Reading(findings)
+    findings = ProblemCollector()
+    reading = LoadBalancerReader(findings)
     reading.add_table(example["lb"], FromFile(Document("", "", example), ("lb",)))
     findings.raise_if_fatal()
     host = "www.example.org"

@@ -7,7 +7,7 @@ import tomllib
 from hypothesis import given, strategies as st
 
 from dnslb.config.errors import KeyPath
-from dnslb.config.toml import locate
+from dnslb.config.toml import locate_keys
 
 DOCUMENT = '''\
 # a = 0 is a comment
@@ -76,13 +76,13 @@ def paths(value: object, path: KeyPath = ()) -> list[KeyPath]:
 
 
 def test_keys_are_located_at_their_lines() -> None:
-    located = locate(DOCUMENT)
+    located = locate_keys(DOCUMENT)
     assert {path: located.get(path) for path in LINES} == LINES
     assert set(paths(tomllib.loads(DOCUMENT))) - set(located) == {()}
 
 
 def test_keys_are_located_with_crlf_line_endings() -> None:
-    located = locate(DOCUMENT.replace("\n", "\r\n"))
+    located = locate_keys(DOCUMENT.replace("\n", "\r\n"))
     assert {path: located.get(path) for path in LINES} == LINES
 
 
@@ -139,7 +139,7 @@ def test_every_key_has_the_line_of_its_statement(statements: list[str]) -> None:
             continue
         accepted.append(statement)
     text = "\n".join(accepted)
-    located = locate(text)
+    located = locate_keys(text)
     known: set[KeyPath] = {()}
     above = 0
     for i, statement in enumerate(accepted):
@@ -153,9 +153,9 @@ def test_every_key_has_the_line_of_its_statement(statements: list[str]) -> None:
 
 @given(st.text("[]{}=\"'.,# \nab\\", max_size=60))
 def test_any_text_yields_line_numbers_within_range(text: str) -> None:
-    assert all(1 <= line <= text.count("\n") + 1 for line in locate(text).values())
+    assert all(1 <= line <= text.count("\n") + 1 for line in locate_keys(text).values())
 
 
 def test_pathological_quoting_is_scanned_without_hanging() -> None:
     for text in ('"' * 100_000, "a = " + '"""' + '"x' * 100_000, "'''" + "''x" * 100_000):
-        assert set(locate(text).values()) <= {1}
+        assert set(locate_keys(text).values()) <= {1}

@@ -26,7 +26,7 @@ def tables(tmp_path: Path) -> str:
 def published(config: Config) -> dict[str, dict[str, tuple[str, ...]]]:
     return {
         one.provider_name: {lb.name: lb.addresses for lb in one.loadbalancers}
-        for one in config.by_provider
+        for one in config.provider_configs
     }
 
 
@@ -47,7 +47,9 @@ def test_views_publish_different_addresses_but_share_health_checks(
         "outside": {"www.example.org@outside": ("::9", "192.0.2.3")},
         "inside": {"www.example.org@inside": ("10.0.0.1", "10.0.0.2", "192.0.2.3")},
     }
-    settings = config.to_settings([one.to_provider(Capabilities()) for one in config.by_provider])
+    settings = config.to_settings(
+        [one.to_provider_settings(Capabilities()) for one in config.provider_configs]
+    )
     assert len(settings.monitors) == 3
     places = {n: settings.provider_of(n).name for n in ("example.org", "a.example.org@inside")}
     assert places == {"example.org": "", "a.example.org@inside": "inside"}
@@ -166,7 +168,7 @@ def test_each_view_may_have_a_file_of_its_own(loader: Loader, tables: str) -> No
         file: tuple(one.target for one in parse_targets(file, group % address))
         for file, address in (("/in.json", "10.0.0.1"), ("/out.json", "192.0.2.1"))
     }
-    settings = config.to_settings().with_found(found, {})
+    settings = config.to_settings().with_discovered(found, {})
     assert {lb.name: lb.addresses for lb in settings.loadbalancers} == {
         "www.example.org@inside": ("10.0.0.1",),
         "www.example.org@outside": ("192.0.2.1",),

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from dnslb.decide.events import Event, SettingsChanged, WriteEnded, ZoneRead, ZonesTouched
+from dnslb.decide.events import Event, SettingsChanged, WriteEnded, ZoneRead, ZonesPossiblyChanged
 from dnslb.model.loadbalancer import LoadBalancer
 from dnslb.model.rate_limit import CallLimits, RateLimit
 from dnslb.model.records import Capabilities, ReadOutcome, RRset, RRsetKey, WriteOutcome
@@ -108,7 +108,7 @@ async def stored(provider: Provider, name: str = WWW) -> RRset | None:
 async def edit(bench: ProviderBench, driven: Driven, *values: str) -> None:
     """Replace the addresses at WWW behind the controller's back, and let it notice."""
     await bench.edit(KEY, rrset(WWW, *values) if values else None)
-    await driven.feed(ZonesTouched((ZONE,)))
+    await driven.feed(ZonesPossiblyChanged((ZONE,)))
 
 
 class ConvergenceSuite:

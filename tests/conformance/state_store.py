@@ -13,7 +13,7 @@ import pytest
 import trio
 
 from dnslb.errors import StoreError, StoreUncertain
-from dnslb.model.auto_checks import Known, Way
+from dnslb.model.auto_checks import AutoCheck, StoredAutoCheck
 from dnslb.model.discovery import Target
 from dnslb.model.incident import Incident
 from dnslb.model.operator_commands import Approval, Approve, Override, Pause, SetOverrides, SetPause
@@ -21,36 +21,40 @@ from dnslb.model.records import RRsetKey
 from dnslb.model.stored_state import (
     Flaps,
     GuardMemory,
-    Held,
-    Owned,
+    HeldWithdrawals,
+    OwnedRRset,
+    RecordAutoChecks,
     RecordDecisions,
-    RecordFound,
+    RecordDiscovered,
     RecordIncidents,
-    RecordWays,
     StateChange,
     StoredState,
-    Window,
+    WithdrawalWindow,
 )
 from dnslb.ports import StateStore
 
 KEY = RRsetKey("www.example.org", "A")
 GUARD = GuardMemory(
-    Window(1.0, {"www.example.org": 2}, frozenset({("www.example.org", "192.0.2.2")})),
-    {KEY: Held(3, 2.0, frozenset({"192.0.2.3"}))},
+    WithdrawalWindow(1.0, {"www.example.org": 2}, frozenset({("www.example.org", "192.0.2.2")})),
+    {KEY: HeldWithdrawals(3, 2.0, frozenset({"192.0.2.3"}))},
     {("www.example.org", "192.0.2.1"): Flaps(1, 5.0, 6.0)},
     3,
 )
 DRAIN = SetOverrides((Override("www.example.org", "tcp://192.0.2.1:80", "drain", "r", "kim", 1.0),))
 PAUSE = SetPause(Pause("", "ein Grund: ü", "kim", 1.0, 9.0))
-DECISIONS = RecordDecisions({KEY: Owned("example.org", 60, ("192.0.2.1",))}, GUARD)
+DECISIONS = RecordDecisions({KEY: OwnedRRset("example.org", 60, ("192.0.2.1",))}, GUARD)
 APPROVAL = Approve((Approval("abcd", "kim", 1.0),))
 TOLD = RecordIncidents(
     (Incident("i1", "critical", 1.0, "www is down", (("all-down", "www", "critical"),)),)
 )
-FOUND = RecordFound({"web.example": (Target("192.0.2.1", 80, name="web.example"),), "gone": None})
-LEARNED = RecordWays(
+FOUND = RecordDiscovered(
+    {"web.example": (Target("192.0.2.1", 80, name="web.example"),), "gone": None}
+)
+LEARNED = RecordAutoChecks(
     {
-        "www.example.org": Known(Way("https", 443, 404, "https://a.example"), ("192.0.2.1",)),
+        "www.example.org": StoredAutoCheck(
+            AutoCheck("https", 443, 404, "https://a.example"), ("192.0.2.1",)
+        ),
         "gone.example.org": None,
     }
 )

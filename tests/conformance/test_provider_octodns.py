@@ -100,7 +100,7 @@ class YamlBench:
 class TestOctodnsProviderWithYaml(ProviderSuite, FenceSuite):
     async def mark(self, bench: FenceBench, token: FencingToken) -> None:
         assert isinstance(bench, YamlBench)
-        bench.mark(marker.to_text(token))
+        bench.mark(marker.format_marker(token))
 
     @pytest.fixture
     def bench(self, tmp_path: Path) -> YamlBench:

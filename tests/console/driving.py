@@ -25,7 +25,7 @@ from textual.widgets import Input
 from dnslbctl.client import Client
 from dnslbctl.console import app
 from dnslbctl.console.app import Console
-from dnslbctl.console.connection import Connection
+from dnslbctl.console.connection import DaemonConnection
 from dnslbctl.console.screens.form import FormScreen
 from dnslbctl.console.widgets import rowlist
 from dnslbctl.output import Terminal
@@ -177,7 +177,7 @@ def drive(
 
 
 async def driven(
-    where: Path | Connection,
+    where: Path | DaemonConnection,
     hand: Hand,
     *,
     size: tuple[int, int] = (80, 24),
@@ -191,7 +191,7 @@ async def driven(
     after a key, by the test's clock."""
     clock_s = [100.0]
     terminal = Terminal(width=None, colour=colour, unicode=unicode)
-    client = Connection([Client(str(where), 10.0)]) if isinstance(where, Path) else where
+    client = DaemonConnection([Client(str(where), 10.0)]) if isinstance(where, Path) else where
     console = Console(client, terminal, clock=lambda: clock_s[0], read_only=read_only)
     # A terminal that nobody sees need not be drawn: a third of the time. `screen_rows` draws anew.
     messages = Messages()

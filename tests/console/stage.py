@@ -14,7 +14,7 @@ from dnslb.model.loadbalancer import Endpoint, Monitor
 from dnslb.model.operator_commands import Approval, OperatorState, Override, Pause
 from dnslb.model.recent_votes import RecentVotes
 from dnslb.model.records import RRsetKey
-from dnslb.model.status import AlertFacts, Attention, EndpointView, LogEntry, Status
+from dnslb.model.status import AlertFacts, EndpointView, LogEntry, Status, StatusAlert
 from tests.doubles.operations import ALONE, INFO, WALL, agent, change, ep, lb, picture
 
 AGENTS = ("fra-1", "fra-2", "ams-3")
@@ -139,7 +139,7 @@ CROWD: Status = picture(
     ),
     operator=OperatorState(overrides={DRAINED.key: DRAINED}),
     attention=(
-        Attention(
+        StatusAlert(
             "critical",
             "held-withdrawal",
             "5f1c9a02",
@@ -149,7 +149,7 @@ CROWD: Status = picture(
             "dnslbctl approve 5f1c9a02, or dnslbctl drop 5f1c9a02 to leave it",
             facts=AlertFacts(held=("5f1c9a02",)),
         ),
-        Attention(
+        StatusAlert(
             "warning",
             "agent-silent",
             "ams-3",
@@ -157,7 +157,7 @@ CROWD: Status = picture(
             "ams-3 has been silent for 94 s, and its votes do not count",
             "look at the agent ams-3: its process, network, certificate and clock",
         ),
-        Attention(
+        StatusAlert(
             "warning",
             "released",
             "old.example.org",
@@ -165,7 +165,7 @@ CROWD: Status = picture(
             "old.example.org left the configuration; its records stay in DNS as they are",
             "dnslbctl release old.example.org to forget it, or with --delete to remove its records",
         ),
-        Attention(
+        StatusAlert(
             "info",
             "degraded",
             "api.example.org",
@@ -209,7 +209,7 @@ def _recent(status: Status) -> RecentVotes:
             votes[index] = DOWN if wall >= down_wall else UP
         votes[flapping] = DOWN if ago_s in (430, 440, 200) else UP
         told = {name: bytes(votes) for name in AGENTS[:2]}
-        recent = recent.after({**told, AGENTS[2]: b""}, status.monitors, wall)
+        recent = recent.with_votes({**told, AGENTS[2]: b""}, status.monitors, wall)
     return recent
 
 

@@ -16,7 +16,7 @@ from textual.widgets import Button, Input
 
 from dnslbctl import client as control_api
 from dnslbctl.client import Client, RemoteClient
-from dnslbctl.console.connection import Connection
+from dnslbctl.console.connection import DaemonConnection
 from dnslbctl.tls import Credentials
 from tests.console.driving import Hands, driven
 from tests.console.test_orders import back, order, to_endpoint
@@ -141,7 +141,7 @@ def test_members_are_added_removed_and_leadership_is_transferred(cluster: Cluste
     async def hand(hands: Hands) -> None:
         await change_members(hands, cluster)
 
-    asyncio.run(driven(Connection([Client(str(cluster["m1"].socket), 10.0)]), hand))
+    asyncio.run(driven(DaemonConnection([Client(str(cluster["m1"].socket), 10.0)]), hand))
 
 
 async def decide_at_a_follower(hands: Hands, cluster: Cluster) -> None:
@@ -241,7 +241,7 @@ def test_console_on_follower_runs_commands_and_survives_leader_loss(
         await hang(hands, cluster)
         await lose_members(hands, cluster)
 
-    client = Connection([Client(str(cluster["m2"].socket), 10.0)])
+    client = DaemonConnection([Client(str(cluster["m2"].socket), 10.0)])
     asyncio.run(driven(client, hand, size=(100, 30)))
 
 
@@ -254,7 +254,7 @@ def test_remote_console_fails_over_to_next_member(tmp_path: Path, cluster: Clust
     cluster.form()
     cluster.leader()
     clients = [RemoteClient(s.address, 5.0, credentials) for s in cluster.seats.values()]
-    client = Connection(clients)
+    client = DaemonConnection(clients)
 
     async def hand(hands: Hands) -> None:
         await hands.until_shown("leader m1 (here)")

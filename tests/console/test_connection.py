@@ -14,7 +14,7 @@ from dnslb.errors import CommandRefused
 from dnslb.model.cluster import ClusterView
 from dnslbctl import client as control_api
 from dnslbctl.client import Broken, Client, NoLeader, Refused, Unreached
-from dnslbctl.console.connection import Connection
+from dnslbctl.console.connection import DaemonConnection
 from tests.console.wire import wire
 from tests.dnslbctl.daemon import running
 from tests.doubles.operations import entry, ep, lb, picture
@@ -29,7 +29,7 @@ async def drain(events: AsyncGenerator[object, None]) -> None:
 
 def test_requests_return_replies_or_raise_typed_errors(tmp_path: Path) -> None:
     with running(tmp_path / "s", STATUS) as daemon:
-        client = Connection([Client(str(daemon.path), 10.0)])
+        client = DaemonConnection([Client(str(daemon.path), 10.0)])
 
         async def ask() -> None:
             reply = await client.get("/status")
@@ -54,7 +54,7 @@ def test_watch_yields_snapshot_then_events_until_shutdown(tmp_path: Path) -> Non
     with running(tmp_path / "s", STATUS) as daemon:
 
         async def watch() -> None:
-            client = Connection([Client(str(daemon.path), 10.0)])
+            client = DaemonConnection([Client(str(daemon.path), 10.0)])
             async with aclosing(client.watch()) as events:
                 first = await anext(events)
                 assert first["lbs"]["www.example.org"]["rows"]
@@ -77,7 +77,7 @@ def test_interrupted_connection_is_reported(
 
         async def watch() -> None:
             async with wire(tmp_path / "w", daemon.path) as between:
-                client = Connection([Client(str(between.path), 10.0)])
+                client = DaemonConnection([Client(str(between.path), 10.0)])
                 async with aclosing(client.watch()) as events:
                     await anext(events)
                     between.hold()
@@ -126,7 +126,7 @@ def test_malformed_response_raises_error(tmp_path: Path, said: bytes, told: str)
         path = tmp_path / "s"
         async with await asyncio.start_unix_server(saying(said), path):
             with pytest.raises(Broken, match=told):
-                await Connection([Client(str(path), 10.0)]).get("/status")
+                await DaemonConnection([Client(str(path), 10.0)]).get("/status")
 
     asyncio.run(ask())
 
@@ -147,7 +147,7 @@ def test_malformed_event_stream_raises_error(tmp_path: Path, said: bytes, told: 
         path = tmp_path / "s"
         async with await asyncio.start_unix_server(saying(HEAD + b"\r\n" + said), path):
             with pytest.raises(Broken, match=told):
-                async for _ in Connection([Client(str(path), 10.0)]).watch():
+                async for _ in DaemonConnection([Client(str(path), 10.0)]).watch():
                     pass
 
     asyncio.run(watch())
@@ -164,7 +164,7 @@ def test_request_to_unresponsive_daemon_times_out(tmp_path: Path) -> None:
         path = tmp_path / "s"
         async with await asyncio.start_unix_server(serve, path):
             with pytest.raises(Broken, match=r"did not respond within 0\.2 s"):
-                await Connection([Client(str(path), 0.2)]).get("/status")
+                await DaemonConnection([Client(str(path), 0.2)]).get("/status")
             gone.set()
 
     asyncio.run(ask())

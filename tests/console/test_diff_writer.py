@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from dnslbctl.console.diff_writer import Painted
+from dnslbctl.console.diff_writer import ShadowScreen
 from tests.console.tmux import Tmux
 
 WIDTH, HEIGHT = 80, 24
@@ -45,40 +45,41 @@ def cat(directory: Path, name: str, said: str) -> tuple[str, str]:
 def test_diffed_output_renders_same_screen_as_full_output(tmp_path: Path, seed: int) -> None:
     if shutil.which("tmux") is None:
         pytest.skip("there is no tmux here")
-    luck, painted = random.Random(seed), Painted((WIDTH, HEIGHT))
+    luck, painted = random.Random(seed), ShadowScreen((WIDTH, HEIGHT))
     frames = [frame(luck) for _ in range(150)]
-    reduced = "".join(map(painted.reduced, frames))
+    reduced = "".join(map(painted.filter_unchanged, frames))
     assert len(reduced) < len("".join(frames))
     assert cat(tmp_path, "less", reduced) == cat(tmp_path, "all", "".join(frames))
 
 
 def test_unchanged_content_is_resent_only_after_terminal_change() -> None:
-    painted = Painted((WIDTH, HEIGHT))
+    painted = ShadowScreen((WIDTH, HEIGHT))
     said = "\x1b[3;5H\x1b[1;38;5;9mfor 12s\x1b[0m\x1b[1;1H"
-    everything = painted.reduced(said)
+    everything = painted.filter_unchanged(said)
     assert "for 12s" in everything
-    assert painted.reduced(said) == ""
+    assert painted.filter_unchanged(said) == ""
     assert (
-        painted.reduced(said.replace("12s", "13s")) == "\x1b[3;10H\x1b[0;1;38;5;9m3\x1b[m\x1b[1;1H"
+        painted.filter_unchanged(said.replace("12s", "13s"))
+        == "\x1b[3;10H\x1b[0;1;38;5;9m3\x1b[m\x1b[1;1H"
     )
     painted.is_known = False
-    assert painted.reduced(said) == everything
-    assert "for 12s" in painted.reduced(f"\x1b[?1049h{said}")
+    assert painted.filter_unchanged(said) == everything
+    assert "for 12s" in painted.filter_unchanged(f"\x1b[?1049h{said}")
 
 
 def test_drawing_beyond_terminal_size_forces_resend() -> None:
     """It went to the last line or the last column."""
-    painted, said = Painted((WIDTH, HEIGHT)), f"\x1b[{HEIGHT};1H  keys\x1b[1;1H"
-    everything = painted.reduced(said)
-    assert painted.reduced(said) == ""
+    painted, said = ShadowScreen((WIDTH, HEIGHT)), f"\x1b[{HEIGHT};1H  keys\x1b[1;1H"
+    everything = painted.filter_unchanged(said)
+    assert painted.filter_unchanged(said) == ""
     for beyond in (f"\x1b[{HEIGHT + 9};1H--", f"\x1b[3;1H{'-' * (WIDTH + 1)}"):
-        painted.reduced(beyond)
-        assert painted.reduced(said) == everything
+        painted.filter_unchanged(beyond)
+        assert painted.filter_unchanged(said) == everything
 
 
 @pytest.mark.parametrize("odd", ["\x1b]8;;https://example.org\x07", "\x1bP1$r\x1b\\", "\t"])
 def test_output_with_unknown_sequence_is_passed_through(odd: str) -> None:
-    painted, said = Painted((WIDTH, HEIGHT)), "\x1b[1;1Hup\x1b[1;1H"
-    painted.reduced(said)
-    assert painted.reduced(said + odd) == said + odd
-    assert "up" in painted.reduced(said)
+    painted, said = ShadowScreen((WIDTH, HEIGHT)), "\x1b[1;1Hup\x1b[1;1H"
+    painted.filter_unchanged(said)
+    assert painted.filter_unchanged(said + odd) == said + odd
+    assert "up" in painted.filter_unchanged(said)

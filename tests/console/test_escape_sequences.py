@@ -6,7 +6,7 @@ import pytest
 from textual.events import Key
 from textual.message import Message
 
-from dnslbctl.console.escape_sequences import Pieces
+from dnslbctl.console.escape_sequences import EscapeSequenceBuffer
 from tests.patience import looks
 
 
@@ -24,8 +24,8 @@ from tests.patience import looks
 )
 def test_split_escape_sequence_is_reassembled_into_one_key(typed: str, expected: list[str]) -> None:
     sent: list[Message] = []
-    pieces = Pieces(sent.append)
+    pieces = EscapeSequenceBuffer(sent.append)
     for character in typed:
-        pieces.take(Key("escape" if character == "\x1b" else character, character))
+        pieces.feed(Key("escape" if character == "\x1b" else character, character))
     assert any(len(sent) == len(expected) for _ in looks())
     assert [key.key for key in sent if isinstance(key, Key)] == expected

@@ -11,10 +11,10 @@ from textual.widgets import Button, Input
 
 from dnslb.model.operator_commands import Command
 from dnslbctl.client import Client, Reply
-from dnslbctl.console.connection import Connection
-from dnslbctl.console.forms.base import length_of
-from dnslbctl.console.forms.membership import PREVIOUS, add
-from dnslbctl.viewmodel import Picture
+from dnslbctl.console.connection import DaemonConnection
+from dnslbctl.console.forms.base import parse_duration
+from dnslbctl.console.forms.membership import PREVIOUS, add_member_form
+from dnslbctl.viewmodel import ViewModel
 from tests.console.driving import Hands, drive, driven
 from tests.console.stage import RAFT
 from tests.console.test_orders import order, to_endpoint
@@ -44,7 +44,7 @@ def test_form_keeps_its_state_after_failover_to_another_member(
                 assert hands.form_value() == "yes"
 
             clients = [Client(str(path), 10.0) for path in (first.path, second.path)]
-            await driven(Connection(clients), hand)
+            await driven(DaemonConnection(clients), hand)
             await second.cut()
 
     asyncio.run(main())
@@ -122,7 +122,7 @@ def test_a_form_is_usable_in_any_size(daemon: Daemon) -> None:
 
 @pytest.mark.parametrize("text", ["", "0", "2x", "h", "-1h", "99999999999d", "\u0663h", "1h 2m"])
 def test_invalid_duration_is_flagged(text: str) -> None:
-    assert length_of(text).wrong
+    assert parse_duration(text).wrong
 
 
 @pytest.mark.parametrize(
@@ -138,21 +138,23 @@ def test_invalid_duration_is_flagged(text: str) -> None:
 )
 def test_invalid_member_field_is_flagged(field: str, text: str) -> None:
     values = {"id": "fra-4", "address": "fra-4:3648", PREVIOUS: "0"}
-    form = add(Picture(), "add_nonvoter")
-    assert not form.judge(values, Picture()).lacks
-    assert form.judge({**values, field: text}, Picture()).lacks
+    form = add_member_form(ViewModel(), "add_nonvoter")
+    assert not form.evaluate(values, ViewModel()).lacks
+    assert form.evaluate({**values, field: text}, ViewModel()).lacks
 
 
 def test_commands_work_with_older_daemon_without_preview(
     daemon: Daemon, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Every order goes on to work, and has to be confirmed."""
-    ask = Connection.post
+    ask = DaemonConnection.post
 
-    async def post(client: Connection, target: str, value: object, wait_s: float = 0.0) -> Reply:
+    async def post(
+        client: DaemonConnection, target: str, value: object, wait_s: float = 0.0
+    ) -> Reply:
         return await ask(client, target.replace("/preview", "/unknown"), value, wait_s)
 
-    monkeypatch.setattr(Connection, "post", post)
+    monkeypatch.setattr(DaemonConnection, "post", post)
 
     async def hand(hands: Hands) -> None:
         await to_endpoint(hands, "www", "192.0.2.11")

@@ -7,12 +7,12 @@ from dataclasses import replace
 import pytest
 
 from dnslb.api.messages import Attention
-from dnslb.control.watch import snapshot_pieces
+from dnslb.control.watch import snapshot_chunks
 from dnslbctl.console import details, header_bars
-from dnslbctl.console.rows import Rows
+from dnslbctl.console.rows import RowFormatter
 from dnslbctl.output import Terminal
 from dnslbctl.pages.overview import overview
-from dnslbctl.viewmodel import Picture
+from dnslbctl.viewmodel import ViewModel
 from tests.console.stage import RAFT
 from tests.console.test_viewmodel import parsed
 from tests.control.test_watch import sight
@@ -24,18 +24,18 @@ def counted(*others: bool | None, needs: tuple[Attention, ...] = ()) -> tuple[st
     here, *rest = RAFT.members[:3]
     voters = (here, *(replace(m, reached=r, lag=0) for m, r in zip(rest, others, strict=True)))
     cluster = replace(RAFT, members=voters)
-    found = Picture()
+    found = ViewModel()
     seen = replace(sight(picture()), cluster=cluster)
-    found.apply(parsed(b"".join(snapshot_pieces(1, seen))))
+    found.apply(parsed(b"".join(snapshot_chunks(1, seen))))
     found.status["election"] = "raft"
     found.status["attention"] += needs
     return words(found)
 
 
-def words(found: Picture) -> tuple[str, str]:
-    rows = Rows(found, Terminal(width=120, colour=True, unicode=True))
-    head = "".join(text for text, _ in header_bars.header(rows, 200))
-    [line] = details.of_members(rows)
+def words(found: ViewModel) -> tuple[str, str]:
+    rows = RowFormatter(found, Terminal(width=120, colour=True, unicode=True))
+    head = "".join(text for text, _ in header_bars.header_fields(rows, 200))
+    [line] = details.cluster_summary(rows)
     return head, "".join(text for text, _ in line)
 
 
@@ -74,9 +74,9 @@ def test_unobserved_member_is_not_counted_as_up(
 
 
 def test_follower_shows_that_leader_reads_the_zones() -> None:
-    found = Picture()
-    found.apply(parsed(b"".join(snapshot_pieces(1, sight(picture())))))
-    rows = Rows(found, Terminal(width=120, colour=True, unicode=True))
+    found = ViewModel()
+    found.apply(parsed(b"".join(snapshot_chunks(1, sight(picture())))))
+    rows = RowFormatter(found, Terminal(width=120, colour=True, unicode=True))
     for role, words in (("leader", "ago, 1 zone"), ("follower", "by fra-2 (the leader)")):
         found.status["role"] = role
         found.status["leader"] = {"id": "fra-2", "address": ""}

@@ -98,7 +98,7 @@ def test_every_text_colour_has_enough_contrast_on_every_background(palette: Pale
 def test_light_background_is_detected_from_environment(
     environ: dict[str, str], light: bool
 ) -> None:
-    assert Terminal.of(environ, columns=80, encoding="utf-8").light is light
+    assert Terminal.detect(environ, columns=80, encoding="utf-8").light is light
 
 
 def test_a_theme_is_changed_while_it_runs(daemon: Daemon) -> None:

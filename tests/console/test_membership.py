@@ -252,7 +252,7 @@ def test_member_alert_navigates_to_that_member(daemon: Daemon) -> None:
         await hands.until_shown("Remove a member", "to confirm")
         await hands.press("escape", "enter")
         assert hands.console.active == "members"
-        assert hands.console.cursor() == "ams-3"
+        assert hands.console.selected_key() == "ams-3"
 
     drive(daemon.path, hand)
 

@@ -121,7 +121,7 @@ def test_a_site_is_drained_from_its_row(daemon: Daemon) -> None:
     daemon.shown.show(replace(CROWD, attention=(about,), loadbalancers={"a": lb("a", *there)}))
 
     async def hand(hands: Hands) -> None:
-        await hands.until(lambda: hands.console.cursor() == ("site-degraded", "fra"))
+        await hands.until(lambda: hands.console.selected_key() == ("site-degraded", "fra"))
         await hands.press("d")
         await hands.write("power")
         await hands.until_shown("site fra", "withdraws 1 endpoint of 1 name")

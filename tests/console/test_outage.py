@@ -6,8 +6,8 @@ from dataclasses import replace
 
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.model.records import RRsetKey
-from dnslbctl.console.forms.approvals import decide_together
-from dnslbctl.viewmodel import Picture
+from dnslbctl.console.forms.approvals import bulk_approval_form
+from dnslbctl.viewmodel import ViewModel
 from tests.console.driving import Hands, drive
 from tests.console.test_viewmodel import foretell, snapshot
 from tests.dnslbctl.daemon import Daemon
@@ -38,12 +38,12 @@ STATUS = picture(
 
 
 def test_every_address_is_listed_and_only_these_are_approved() -> None:
-    found = Picture()
+    found = ViewModel()
     found.apply(snapshot(STATUS))
     about = found.status["attention"][0]
-    form = decide_together(about["sentence"], found.held_in(about))
+    form = bulk_approval_form(about["sentence"], found.held_changes_of_alert(about))
     foretell(form, found, STATUS)
-    judgement = form.judge({"act": "approve"}, found)
+    judgement = form.evaluate({"act": "approve"}, found)
     assert judgement.request.body["subjects"] == [*IDS]
     assert judgement.needs_confirmation
     said = ["".join(text for text, _ in line) for line in judgement.so]
@@ -53,11 +53,11 @@ def test_every_address_is_listed_and_only_these_are_approved() -> None:
     # One lives again meanwhile, and another change is held instead: that was not shown.
     other = replace(HELD[0], id="ffffffff")
     foretell(form, found, replace(STATUS, changes=(other, *HELD[1:])))
-    judgement = form.judge({"act": "approve"}, found)
+    judgement = form.evaluate({"act": "approve"}, found)
     assert judgement.request.body["subjects"] == [*IDS[1:]]
     assert judgement.needs_confirmation
     foretell(form, found, replace(STATUS, changes=(other,)))
-    assert form.judge({"act": "approve"}, found).forbids
+    assert form.evaluate({"act": "approve"}, found).forbids
 
 
 def test_held_changes_of_outage_are_found_with_older_daemon() -> None:
@@ -65,9 +65,11 @@ def test_held_changes_of_outage_are_found_with_older_daemon() -> None:
     event = snapshot(STATUS)
     for one in event["status"]["attention"]:
         del one["about"]
-    found = Picture()
+    found = ViewModel()
     found.apply(event)
-    assert [change["id"] for change in found.held_in(found.status["attention"][0])] == [*IDS]
+    assert [
+        change["id"] for change in found.held_changes_of_alert(found.status["attention"][0])
+    ] == [*IDS]
 
 
 def test_one_form_approves_all_held_changes_of_an_outage(daemon: Daemon) -> None:
@@ -93,6 +95,6 @@ def test_enter_on_outage_navigates_to_failed_endpoint(daemon: Daemon) -> None:
         await hands.until_shown("26 of 40")
         await hands.press("enter")
         assert hands.console.active == "endpoints"
-        assert hands.console.cursor() == ("api", "tcp://192.0.0.1:80")
+        assert hands.console.selected_key() == ("api", "tcp://192.0.0.1:80")
 
     drive(daemon.path, hand)

@@ -14,8 +14,8 @@ from dnslb.cli.ca import CertificateRequest
 from dnslb.net.tls import TlsFiles
 from dnslbctl import cli
 from dnslbctl.client import Failed, RemoteClient, Unreached
-from dnslbctl.console.connection import Connection
-from dnslbctl.session import Session
+from dnslbctl.console.connection import DaemonConnection
+from dnslbctl.session import CommandSession
 from dnslbctl.tls import Credentials
 from tests.console.driving import Hands, driven
 from tests.console.stage import CROWD, ENTRIES, RAFT
@@ -45,7 +45,7 @@ def alice(pki: Pki) -> Credentials:
 
 
 def test_console_watches_and_sends_commands_over_tls(member: Member, pki: Pki) -> None:
-    client = Connection([RemoteClient(member.address, 10.0, alice(pki))])
+    client = DaemonConnection([RemoteClient(member.address, 10.0, alice(pki))])
 
     async def hand(hands: Hands) -> None:
         await drain(hands)
@@ -62,7 +62,7 @@ def test_console_watches_and_sends_commands_over_tls(member: Member, pki: Pki) -
 def test_without_tls_command_is_sent_through_control_socket(tmp_path: Path) -> None:
     member = Member(tmp_path / "s", shown=Shown(CROWD, ENTRIES, RAFT))
     with running(member):
-        client = Connection([RemoteClient(member.address, 10.0)])
+        client = DaemonConnection([RemoteClient(member.address, 10.0)])
 
         async def hand(hands: Hands) -> None:
             await drain(hands)
@@ -76,7 +76,7 @@ def test_without_tls_command_is_sent_through_control_socket(tmp_path: Path) -> N
 def test_connection_errors_match_those_of_the_cli(member: Member, pki: Pki) -> None:
     async def why(client: RemoteClient) -> str:
         with pytest.raises(Unreached) as raised:
-            async with aclosing(Connection([client]).watch()) as events:
+            async with aclosing(DaemonConnection([client]).watch()) as events:
                 await anext(events)
         return str(raised.value)
 
@@ -89,7 +89,7 @@ def test_connection_errors_match_those_of_the_cli(member: Member, pki: Pki) -> N
 
 
 def test_a_thread_s_failure_is_raised_where_it_is_awaited(member: Member, pki: Pki) -> None:
-    client = Connection([RemoteClient(member.address, 10.0, alice(pki))])
+    client = DaemonConnection([RemoteClient(member.address, 10.0, alice(pki))])
     with pytest.raises(Failed, match="unknown load balancer nobody"):
         asyncio.run(client.get("/why/nobody"))
 
@@ -102,7 +102,7 @@ def test_console_fails_over_to_next_member_and_sends_commands_there(tmp_path: Pa
     with running(second), ExitStack() as stack:
         stack.enter_context(running(first))
         here, there = (RemoteClient(member.address, 10.0) for member in (first, second))
-        client = Connection([here, there])
+        client = DaemonConnection([here, there])
 
         async def hand(hands: Hands) -> None:
             assert hands.console.client.path == first.address
@@ -124,7 +124,7 @@ def test_console_connects_to_any_reachable_member_without_leader(tmp_path: Path)
     member = Member(tmp_path / "s", shown=Shown(CROWD, ENTRIES, leaderless))
     with running(member):
         call = cli.parse(["--leader", f"multi:///127.0.0.1:1,{member.address}"])
-        found = Connection(Session(call).watched())
+        found = DaemonConnection(CommandSession(call).console_clients())
         assert found.path == member.address
 
         async def hand(hands: Hands) -> None:
@@ -135,9 +135,11 @@ def test_console_connects_to_any_reachable_member_without_leader(tmp_path: Path)
 
 def test_error_lists_each_unreachable_member_with_reason() -> None:
     with pytest.raises(Unreached) as raised:
-        Session(cli.parse(["--leader", "multi:///127.0.0.1:1,127.0.0.1:2"])).watched()
+        CommandSession(
+            cli.parse(["--leader", "multi:///127.0.0.1:1,127.0.0.1:2"])
+        ).console_clients()
     text = str(raised.value)
     assert text.startswith("cannot reach any cluster member:\n  127.0.0.1:1: connection refused")
     assert "\n  127.0.0.1:2: connection refused" in text
     with pytest.raises(Unreached, match=r"connection refused at 127\.0\.0\.1:1"):
-        Session(cli.parse(["--address", "127.0.0.1:1"])).watched()
+        CommandSession(cli.parse(["--address", "127.0.0.1:1"])).console_clients()

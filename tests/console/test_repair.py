@@ -10,15 +10,15 @@ from typing import Any
 import pytest
 
 from dnslb.control.serializers import status_message
-from dnslb.control.watch import snapshot_pieces
+from dnslb.control.watch import snapshot_chunks
 from dnslb.model.cluster import ClusterView
 from dnslb.model.operator_commands import Override
-from dnslb.model.status import Attention
+from dnslb.model.status import StatusAlert
 from dnslbctl.console import details
-from dnslbctl.console.recovery_advice import Remedies
-from dnslbctl.console.rows import REPAIR, Rows
+from dnslbctl.console.recovery_advice import RecoveryAdvisor
+from dnslbctl.console.rows import REPAIR, RowFormatter
 from dnslbctl.output import Terminal
-from dnslbctl.viewmodel import Picture
+from dnslbctl.viewmodel import ViewModel
 from tests.console.driving import Hands, drive, driven
 from tests.console.stage import CROWD, DRAINED, RAFT, info
 from tests.console.test_viewmodel import parsed
@@ -37,12 +37,12 @@ SILENT = row("critical", "server-silent", "the DNS server")._replace(
 )
 
 
-def seen(about: Attention, cluster: ClusterView = RAFT) -> Picture:
+def seen(about: StatusAlert, cluster: ClusterView = RAFT) -> ViewModel:
     status = replace(CROWD, attention=(about,))
     message = status_message(info("raft"), status, cluster, NOW)
-    found = Picture()
+    found = ViewModel()
     moment = replace(sight(status), cluster=cluster, message=message)
-    found.apply(parsed(b"".join(snapshot_pieces(1, moment))))
+    found.apply(parsed(b"".join(snapshot_chunks(1, moment))))
     return found
 
 
@@ -127,12 +127,15 @@ def seen(about: Attention, cluster: ClusterView = RAFT) -> Picture:
     ],
 )
 def test_repair_steps_name_the_host_to_run_on(
-    about: Attention, cluster: ClusterView, expected: dict[str, str]
+    about: StatusAlert, cluster: ClusterView, expected: dict[str, str]
 ) -> None:
     picture = seen(about, cluster)
     [shown] = picture.status["attention"]
-    assert Rows(picture, Terminal(width=80, colour=True, unicode=True)).step_of(shown) == REPAIR
-    steps = Remedies(picture).of(shown)
+    assert (
+        RowFormatter(picture, Terminal(width=80, colour=True, unicode=True)).action_label(shown)
+        == REPAIR
+    )
+    steps = RecoveryAdvisor(picture).steps_for(shown)
     for what, command in expected.items():
         assert any(s.what.startswith(what) and s.command.startswith(command) for s in steps), steps
 
@@ -147,7 +150,7 @@ def test_suspect_agent_step_tests_endpoint_that_others_see_up() -> None:
         "exec:check": "ping 192.0.2.10",
     }.items():
         balancer.rows[0] = balancer.rows[0]._replace(endpoint=url, votes="ud?")
-        first = Remedies(picture).of(picture.status["attention"][0])[0]
+        first = RecoveryAdvisor(picture).steps_for(picture.status["attention"][0])[0]
         assert first.what.startswith(
             "on fra-2 (10.20.2.5): test an endpoint that other agents report as up"
         )
@@ -165,7 +168,9 @@ def test_suspect_agent_step_tests_endpoint_that_others_see_up() -> None:
 def test_command_for_another_member_becomes_copyable_step(said: str, what: str) -> None:
     command = "dnslbctl raft add_voter ams-3 10.20.3.5:3648 0"
     picture = seen(row("info", "raft-waiting", "ams-3")._replace(next=f"{said}{command}"))
-    assert [*Remedies(picture).of(picture.status["attention"][0])] == [(what, command)]
+    assert [*RecoveryAdvisor(picture).steps_for(picture.status["attention"][0])] == [
+        (what, command)
+    ]
 
 
 def test_recovery_is_not_suggested_while_quorum_is_reachable() -> None:
@@ -174,14 +179,14 @@ def test_recovery_is_not_suggested_while_quorum_is_reachable() -> None:
     electing = replace(LEADERLESS, members=(here, replace(there, reached=True), lost))
     for cluster, proposed in ((electing, False), (LEADERLESS, True)):
         picture = seen(row("info", "raft-refused", "ams-3"), cluster)
-        steps = Remedies(picture).of(picture.status["attention"][0])
+        steps = RecoveryAdvisor(picture).steps_for(picture.status["attention"][0])
         assert steps[0].command == "systemctl start dnslb"
         assert any("recover" in step.command for step in steps) == proposed
 
 
 def test_repair_step_in_kubernetes_restarts_pod() -> None:
     picture = seen(row("warning", "raft-silent", "ams-3"))
-    [first, *_] = Remedies(picture, in_pods=True).of(picture.status["attention"][0])
+    [first, *_] = RecoveryAdvisor(picture, in_pods=True).steps_for(picture.status["attention"][0])
     assert first.command == "kubectl -n dns delete pod ams-3"
 
 
@@ -217,7 +222,7 @@ def test_repair_steps_for_lagging_name_server_include_dig(
     picture = seen(row("warning", "not-published", f"example.org at {server}"))
     lag: Any = {"server": server, "silent": silent, "names": ["api.example.org A"]}
     picture.status["zones"][0]["lagging"] = [lag]
-    steps = Remedies(picture).of(picture.status["attention"][0])
+    steps = RecoveryAdvisor(picture).steps_for(picture.status["attention"][0])
     commands = [step.command for step in steps]
     assert f"dig +tcp +norecurse {asked} api.example.org A" in commands
     assert ("systemctl start named" in commands) == silent
@@ -282,11 +287,11 @@ def test_outage_suggests_clearing_drains_of_healthy_endpoints() -> None:
     for site, order in (("", DRAINED), ("fra", replace(DRAINED, endpoint="site:fra"))):
         drained = ep(url, override=order, counts_as="drained", published=False)
         view = lb(name, dead, drained, state="down")
-        found = Picture()
+        found = ViewModel()
         status = picture(view, attention=(outage,))
-        found.apply(parsed(b"".join(snapshot_pieces(1, sight(status)))))
-        rows = Rows(found, Terminal(width=80, colour=True, unicode=True))
-        lines = details.of_attention(rows, ("outage", "203.0.113.12"))
+        found.apply(parsed(b"".join(snapshot_chunks(1, sight(status)))))
+        rows = RowFormatter(found, Terminal(width=80, colour=True, unicode=True))
+        lines = details.alert_details(rows, ("outage", "203.0.113.12"))
         said = "".join(text for line in lines for text, _ in line)
         assert "withdrawn by an override: 1 endpoint of img.example.org" in said
         assert f"dnslbctl --lb {name} clear {'site:fra' if site else url}" in said

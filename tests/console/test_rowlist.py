@@ -67,7 +67,7 @@ def test_cursor_returns_to_worst_row_after_followed_alert_resolves(daemon: Daemo
     daemon.shown.show(replace(CROWD, attention=(need,)))
 
     async def hand(hands: Hands) -> None:
-        await hands.until(lambda: hands.console.cursor() == ("outage", "192.0.2.12"))
+        await hands.until(lambda: hands.console.selected_key() == ("outage", "192.0.2.12"))
         await hands.press("enter")
         await hands.press("1", "2")
         assert "192.0.2.12" in marked(hands)
@@ -206,9 +206,9 @@ def test_enter_on_alert_navigates_to_its_subject(daemon: Daemon) -> None:
         await hands.press("y")
         assert hands.console.clipboard == "198.51.100.10 198.51.100.11"
         await hands.press("enter")
-        assert (hands.console.active, hands.console.cursor()) == ("changes", "5f1c9a02")
+        assert (hands.console.active, hands.console.selected_key()) == ("changes", "5f1c9a02")
         await hands.press("1", "down", "enter")
-        assert (hands.console.active, hands.console.cursor()) == ("members", "ams-3")
+        assert (hands.console.active, hands.console.selected_key()) == ("members", "ams-3")
         await hands.press("1", "down", "down", "enter")
         await hands.until_shown("dnslbctl why api.example.org", "in DNS   192.0.2.10")
 

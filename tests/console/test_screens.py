@@ -18,12 +18,12 @@ from textual.message import Message
 from textual.message_pump import MessagePump
 
 from dnslb.model.cluster import ClusterView, MemberView
-from dnslb.model.status import Attention
+from dnslb.model.status import StatusAlert
 from dnslbctl.console import header_bars
 from dnslbctl.console.columns import columns
-from dnslbctl.console.rows import Rows
+from dnslbctl.console.rows import RowFormatter
 from dnslbctl.output import Terminal
-from dnslbctl.viewmodel import Picture, Row
+from dnslbctl.viewmodel import EndpointRow, ViewModel
 from tests.console.driving import Hands, drive, driven
 from tests.console.stage import CROWD, LONG_IDS, PAUSED, RAFT
 from tests.console.wire import wire
@@ -286,23 +286,23 @@ def test_closed_write_gate_is_shown_only_on_leader(daemon: Daemon) -> None:
 
 
 def test_banner_adds_no_full_stop_after_question_mark() -> None:
-    rows = Rows(Picture(), Terminal(width=80, colour=True, unicode=True))
+    rows = RowFormatter(ViewModel(), Terminal(width=80, colour=True, unicode=True))
     for why, said in (
         ("is dnslb running?", "is dnslb running? R"),
         ("it is gone", "it is gone. R"),
     ):
-        banner = header_bars.banner(rows, header_bars.Trouble(why, None))
+        banner = header_bars.banner(rows, header_bars.Disconnection(why, None))
         assert banner is not None
         assert said in banner[0]
 
 
 def test_an_endpoint_is_shown_as_it_is_written() -> None:
-    row = Row(
+    row = EndpointRow(
         "http://192.0.2.1:80/up?a=b", "192.0.2.1", "up", "living", True, "", "u", None, 0, 0, ""
     )
-    assert row.named == "http://192.0.2.1:80/up?a=b"
+    assert row.display_name == "http://192.0.2.1:80/up?a=b"
     behind = row._replace(address="203.0.113.1")
-    assert behind.named == "203.0.113.1 http://192.0.2.1:80/up?a=b"
+    assert behind.display_name == "203.0.113.1 http://192.0.2.1:80/up?a=b"
 
 
 def test_uptime_advances_without_status_updates(daemon: Daemon) -> None:
@@ -327,21 +327,21 @@ def test_uptime_advances_without_status_updates(daemon: Daemon) -> None:
     ],
 )
 def test_agent_column_titles_are_distinct(names: tuple[str, ...], heads: list[str]) -> None:
-    seen = Picture()
+    seen = ViewModel()
     seen.agents = [{"name": name} for name in names]  # type: ignore[typeddict-item]
     found = [
         column.title
         for column in columns(
-            "endpoints", Rows(seen, Terminal(width=120, colour=True, unicode=True)), 120
+            "endpoints", RowFormatter(seen, Terminal(width=120, colour=True, unicode=True)), 120
         )
     ]
     assert found[2 : 2 + len(names)] == heads
 
 
 def test_the_column_of_one_agent_s_votes_is_called_vote() -> None:
-    seen = Picture()
+    seen = ViewModel()
     seen.agents = [{"name": "solo"}]  # type: ignore[typeddict-item]
-    rows = Rows(seen, Terminal(width=80, colour=True, unicode=True))
+    rows = RowFormatter(seen, Terminal(width=80, colour=True, unicode=True))
     found = columns("endpoints", rows, 76)
     assert [column.title for column in found] == ["endpoint", "state", "vote", "dns", "age"]
 
@@ -350,7 +350,7 @@ def test_a_member_that_waits_says_what_to_do(daemon: Daemon) -> None:
     us = MemberView("fra-1", "10.20.1.5:3648", "nonvoter", "waiting", True, "0.1.0")
     daemon.shown.members = ClusterView("waiting", None, None, (us,))
     step = "at a member: dnslbctl raft add_voter fra-1 10.20.1.5:3648 0"
-    waits = Attention("info", "raft-waiting", "fra-1", WALL, "fra-1 waits to be added", step)
+    waits = StatusAlert("info", "raft-waiting", "fra-1", WALL, "fra-1 waits to be added", step)
     daemon.shown.show(replace(CROWD, attention=(waits,)))
 
     async def hand(hands: Hands) -> None:

@@ -6,15 +6,15 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.control.watch import snapshot_pieces
+from dnslb.control.watch import snapshot_chunks
 from dnslb.model.health import DOWN, UP
 from dnslb.model.recent_votes import MINUTES, RecentVotes
 from dnslb.model.status import Status
 from dnslbctl import sparkline
 from dnslbctl.console.columns import columns
-from dnslbctl.console.rows import Rows
+from dnslbctl.console.rows import RowFormatter
 from dnslbctl.output import Terminal
-from dnslbctl.viewmodel import Picture
+from dnslbctl.viewmodel import ViewModel
 from tests.console.test_viewmodel import parsed
 from tests.control.test_watch import sight
 from tests.doubles.operations import WALL, change, ep, lb, picture
@@ -29,7 +29,7 @@ MINUTE = int(WALL // 60)
         ([], "", ""),
         ([None, 1, 1, 0, 0, 1], "·▁▁██▁", "?__DD_"),
         ([0.01, 0.25, 0.5, 0.75, 0.99], "▇▆▄▃▂", "ddddd"),
-        (sparkline.shares("?901458"), "·▁█▇▅▄▂", "?_Ddddd"),
+        (sparkline.parse_history("?901458"), "·▁█▇▅▄▂", "?_Ddddd"),
     ],
 )
 def test_health_sparkline_marks_minutes_with_failures(
@@ -45,9 +45,9 @@ def test_duration_sparkline_uses_fixed_scale() -> None:
     assert sparkline.times(seconds, unicode=False) == "1123456788"
 
 
-def seen(status: Status) -> Picture:
-    found = Picture()
-    found.apply(parsed(b"".join(snapshot_pieces(1, sight(status)))))
+def seen(status: Status) -> ViewModel:
+    found = ViewModel()
+    found.apply(parsed(b"".join(snapshot_chunks(1, sight(status)))))
     return found
 
 
@@ -56,7 +56,7 @@ def history(status: Status) -> RecentVotes:
     recent, up, half = RecentVotes(), bytes([UP, UP]), bytes([UP, DOWN])
     for ago_s, votes in ((600, (up, up, up)), (420, (half, up, up)), (180, (half, half, half))):
         told = dict(zip(("a1", "a2", "a3"), votes, strict=True))
-        recent = recent.after(told, status.monitors, WALL - ago_s)
+        recent = recent.with_votes(told, status.monitors, WALL - ago_s)
     return recent
 
 
@@ -67,8 +67,8 @@ def test_console_extrapolates_history_like_the_daemon() -> None:
     for later in (0, 1, 7, 40):
         known = recent.at(WALL + 60 * later)
         for index, row in enumerate(found.rows):
-            assert row.levels(MINUTE + later, MINUTES) == known.levels(index).together
-    assert found.rows[1].levels(MINUTE, 12) == "?99976663000"
+            assert row.recent_history(MINUTE + later, MINUTES) == known.levels(index).together
+    assert found.rows[1].recent_history(MINUTE, 12) == "?99976663000"
     assert found.health(MINUTE, 12) == [None, *(1,) * 7, *(0.5,) * 4]
 
 
@@ -77,7 +77,7 @@ def test_sparkline_column_is_hidden_for_older_daemon() -> None:
     for tells in (True, False):
         found = seen(status)
         found.tells_history = tells
-        rows = Rows(found, Terminal(width=80, colour=True, unicode=True))
+        rows = RowFormatter(found, Terminal(width=80, colour=True, unicode=True))
         titles = [column.title for column in columns("endpoints", rows, 78)]
         assert ("down, 10m" in titles) == tells
         assert len(rows.endpoint(NAME)) == len(titles)
@@ -86,7 +86,9 @@ def test_sparkline_column_is_hidden_for_older_daemon() -> None:
 
 def test_a_returning_endpoint_shows_when_it_counts_again() -> None:
     view = ep("tcp://192.0.2.1:80", counts_as="dead", published=False, settles_wall=WALL + 12)
-    rows = Rows(seen(picture(lb(NAME, view))), Terminal(width=80, colour=True, unicode=True))
+    rows = RowFormatter(
+        seen(picture(lb(NAME, view))), Terminal(width=80, colour=True, unicode=True)
+    )
     rows.now_s = WALL + 2
     assert rows.endpoint((NAME, "tcp://192.0.2.1:80"))[1] == ("✓ up in 10s", "ok")
 
@@ -96,5 +98,5 @@ def test_strip_shows_the_failover_times_that_the_daemon_measured() -> None:
     older = change("b", applied_wall=WALL - 90, failed_to_applied_s=3)
     drain = change("c", cause="operator", applied_wall=WALL - 8)
     found = seen(picture(lb(NAME, ep("tcp://192.0.2.1:80")), changes=(drain, newer, older)))
-    assert found.delays_s() == found.delays_s(NAME) == [3, 10]
-    assert found.delays_s("other.example.org") == []
+    assert found.recent_failover_times_s() == found.recent_failover_times_s(NAME) == [3, 10]
+    assert found.recent_failover_times_s("other.example.org") == []

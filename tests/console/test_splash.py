@@ -10,7 +10,7 @@ import pytest
 
 from dnslbctl.client import Client, Reply
 from dnslbctl.output import Terminal
-from dnslbctl.splash import Opening
+from dnslbctl.splash import SplashScreen
 from tests.dnslbctl.daemon import Daemon
 from tests.patience import looks
 
@@ -29,7 +29,7 @@ def _own_signals() -> Iterator[None]:
 def test_splash_shows_status_and_restores_screen_if_console_does_not_start(
     daemon: Daemon, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    opening = Opening(Client(str(daemon.path), 10.0), TERMINAL)
+    opening = SplashScreen(Client(str(daemon.path), 10.0), TERMINAL)
     shown = ""
     for is_time_left in looks():
         shown += capsys.readouterr().out
@@ -37,7 +37,7 @@ def test_splash_shows_status_and_restores_screen_if_console_does_not_start(
             break
         assert is_time_left, shown
     assert shown.startswith(SECOND_SCREEN)
-    opening.undo()
+    opening.restore_terminal()
     assert capsys.readouterr().out.endswith(FIRST_SCREEN)
 
 
@@ -51,7 +51,7 @@ def test_an_answer_that_comes_later_than_the_console_is_not_shown(
             answers.wait()
             return super().get(target)
 
-    opening = Opening(Slow(str(daemon.path), 10.0), TERMINAL)
+    opening = SplashScreen(Slow(str(daemon.path), 10.0), TERMINAL)
     opening.end()
     answers.set()
     assert any(threading.active_count() <= threads for _ in looks())

@@ -8,15 +8,15 @@ from dataclasses import replace
 from typing import Any
 
 from dnslb.api.messages import WATCH_ROW
-from dnslb.control.watch import EndpointIndex, Moment, delta_between, snapshot_pieces
+from dnslb.control.watch import EndpointIndex, WatchState, delta_between, snapshot_chunks
 from dnslb.model.health import DOWN, UNKNOWN, UP, VerdictState
 from dnslb.model.operator_commands import OperatorState, Override
-from dnslb.model.status import Attention, EndpointView, LoadBalancerView, Status
-from dnslbctl.console.forms.active_overrides import drained
-from dnslbctl.console.forms.approvals import come_back
-from dnslbctl.console.forms.overrides import drain
-from dnslbctl.console.forms.preview import choices, key_of
-from dnslbctl.viewmodel import Picture, Row
+from dnslb.model.status import EndpointView, LoadBalancerView, Status, StatusAlert
+from dnslbctl.console.forms.active_overrides import active_drain_form
+from dnslbctl.console.forms.approvals import republish_form
+from dnslbctl.console.forms.overrides import drain_form
+from dnslbctl.console.forms.preview import commands_per_choice, preview_cache_key
+from dnslbctl.viewmodel import EndpointRow, ViewModel
 from tests.control.previews import preview
 from tests.control.test_watch import sight, turned
 from tests.doubles.operations import NOW, WALL, change, ep, lb, picture
@@ -29,24 +29,23 @@ def balancer(number: int, luck: random.Random) -> LoadBalancerView:
     return lb(f"n{number}", *rows, state="healthy" if {*states} == {"up"} else "degraded")
 
 
-def events(before: Moment, after: Moment, places: EndpointIndex, seq: int) -> dict[str, Any]:
+def events(
+    before: WatchState, after: WatchState, places: EndpointIndex, seq: int
+) -> dict[str, Any]:
     delta = delta_between(before, after, places)
     if delta is None:
-        return parsed(b"".join(snapshot_pieces(seq, after)))
-    return parsed(b"".join(delta.pieces(seq)))
+        return parsed(b"".join(snapshot_chunks(seq, after)))
+    return parsed(b"".join(delta.chunks(seq)))
 
 
 def parsed(event: bytes) -> dict[str, Any]:
     return json.loads(event.partition(b"data: ")[2])  # type: ignore[no-any-return]
 
 
-def shown(found: Picture) -> object:
+def shown(found: ViewModel) -> object:
     """All of it, what is made from it included."""
     return (
-        {
-            name: (b.head, b.rows, b.ordered, b.urgency, b.living_count)
-            for name, b in found.lbs.items()
-        },
+        {name: (b.head, b.rows, b.ordered, b.urgency, b.up_count) for name, b in found.lbs.items()},
         [b.name for b in found.balancers()],
         [b.name for b in found.balancers(by_name=True)],
         {k: v for k, v in found.status.items() if k not in ("at", "revision", "uptime_seconds")},
@@ -61,11 +60,11 @@ def test_applying_deltas_equals_fresh_snapshot() -> None:
     luck = random.Random(7)
     status: Status = picture(*(balancer(i, luck) for i in range(5)))
     places = EndpointIndex()
-    list(places.learn(status))
+    list(places.rebuild(status))
     old = sight(status)
-    found = Picture()
+    found = ViewModel()
     assert not found.known
-    found.apply(parsed(b"".join(snapshot_pieces(1, old))))
+    found.apply(parsed(b"".join(snapshot_chunks(1, old))))
     deltas = 0
     for step in range(2, 120):
         lbs = dict(status.loadbalancers)
@@ -76,7 +75,7 @@ def test_applying_deltas_equals_fresh_snapshot() -> None:
                 views = [v for v in lbs.values() if v.name != name or len(lbs) < 3]
                 views.append(balancer(luck.randrange(9, 15), luck))
                 status = picture(*{v.name: v for v in views}.values())
-                list(places.learn(status))
+                list(places.rebuild(status))
             case 1:
                 votes = bytes(luck.choice((UP, DOWN, UNKNOWN)) for _ in status.monitors.monitors)
                 status = turned(status, {luck.choice(("a1", "a2", "a3")): votes})
@@ -101,20 +100,20 @@ def test_applying_deltas_equals_fresh_snapshot() -> None:
         event = events(old, new, places, step)
         deltas += "row" not in event
         found.apply(event)
-        fresh = Picture()
-        fresh.apply(parsed(b"".join(snapshot_pieces(1, new))))
+        fresh = ViewModel()
+        fresh.apply(parsed(b"".join(snapshot_chunks(1, new))))
         assert shown(found) == shown(fresh), step
         old = new
     assert deltas > 60, "most of it came as deltas"
 
 
 def snapshot(status: Status) -> dict[str, Any]:
-    return parsed(b"".join(snapshot_pieces(1, sight(status))))
+    return parsed(b"".join(snapshot_chunks(1, sight(status))))
 
 
 def test_apply_returns_the_parts_that_changed() -> None:
     status = picture(lb("a", ep("tcp://192.0.2.1:80")))
-    found = Picture()
+    found = ViewModel()
     told = found.apply(snapshot(status))
     assert told == {
         *("status", "agents", "members", "changes", "orders", "events", "rows", "names")
@@ -128,23 +127,25 @@ def test_apply_returns_the_parts_that_changed() -> None:
 
 def test_rows_are_read_by_the_names_of_their_fields() -> None:
     """A newer daemon may tell more, and in another order."""
-    assert Row._fields == WATCH_ROW
+    assert EndpointRow._fields == WATCH_ROW
     status = picture(lb("a", ep("tcp://192.0.2.1:80", "down")))
-    plain = Picture()
+    plain = ViewModel()
     plain.apply(snapshot(status))
     for names in ([*WATCH_ROW, "new"], ["new", *reversed(WATCH_ROW)]):
         event = snapshot(status)
         values = {**dict(zip(WATCH_ROW, event["lbs"]["a"]["rows"][0], strict=True)), "new": 1}
         event["row"] = names
         event["lbs"]["a"]["rows"] = [[values[name] for name in names]]
-        found = Picture()
+        found = ViewModel()
         found.apply(event)
         assert found.lbs["a"].rows == plain.lbs["a"].rows
 
 
-def foretell(form: Any, found: Picture, status: Status) -> None:
+def foretell(form: Any, found: ViewModel, status: Status) -> None:
     """As the console asks the daemon."""
-    found.foretold = {key_of(orders): preview(status, *orders) for orders in choices(form)}
+    found.foretold = {
+        preview_cache_key(orders): preview(status, *orders) for orders in commands_per_choice(form)
+    }
 
 
 def sited(url: str, site: str, state: VerdictState = "up") -> EndpointView:
@@ -154,30 +155,30 @@ def sited(url: str, site: str, state: VerdictState = "up") -> EndpointView:
 
 def test_site_is_none_with_older_daemon() -> None:
     event = snapshot(picture(lb("a", sited("tcp://192.0.2.1:80", "fra"))))
-    found = Picture()
+    found = ViewModel()
     found.apply(event)
     assert [row.site for row in found.lbs["a"].rows] == ["fra"]
     known = event["row"].index("site")
     event["row"] = event["row"][:known]
     event["lbs"]["a"]["rows"] = [list(found.lbs["a"].rows[0])[:known]]
-    older = Picture()
+    older = ViewModel()
     older.apply(event)
     assert [row.site for row in older.lbs["a"].rows] == [None]
 
 
 def test_a_whole_site_can_be_drained() -> None:
     one, both = "tcp://192.0.2.1:80", "tcp://192.0.2.2:80"
-    found = Picture()
+    found = ViewModel()
     status = picture(
         lb("a", sited(one, "fra"), sited(both, "ams")),
         lb("b", sited(one, "fra"), sited(both, "ams", "down")),
     )
     found.apply(snapshot(status))
     row = found.lbs["a"].rows[0]
-    form = drain(("a", row.id), row)
+    form = drain_form(("a", row.id), row)
     foretell(form, found, status)
     values = {"which": "site", "reason": "power", "for": "2h"}
-    judgement = form.judge(values, found)
+    judgement = form.evaluate(values, found)
     assert judgement.request.body["subjects"] == ["site:fra"]
     assert "lb" not in judgement.request.body
     assert judgement.needs_confirmation
@@ -185,7 +186,7 @@ def test_a_whole_site_can_be_drained() -> None:
     said = "\n".join(text for line in judgement.so for text, _ in line)
     assert "2 endpoints of 2 names" in said
     assert "the site stays in DNS for b:" in said
-    alone = form.judge({**values, "which": "endpoint"}, found)
+    alone = form.evaluate({**values, "which": "endpoint"}, found)
     assert alone.request.body["subjects"] == [row.id]
 
 
@@ -193,29 +194,29 @@ def test_extending_site_drain_keeps_its_original_scope() -> None:
     for scope, front in (("", ""), ("a", "--lb a ")):
         order = Override(scope, "site:fra", "drain", "power", "kim", WALL, WALL + 60)
         view = sited("tcp://192.0.2.1:80", "fra")._replace(override=order)
-        found = Picture()
+        found = ViewModel()
         operator = OperatorState(overrides={order.key: order})
         found.apply(snapshot(picture(lb("a", view), operator=operator)))
         row = found.lbs["a"].rows[0]
-        form = drained(("a", row.id), row.override, found)
-        judgement = form.judge({"act": "drain", "for": "2h", "reason": "power"}, found)
+        form = active_drain_form(("a", row.id), row.override, found)
+        judgement = form.evaluate({"act": "drain", "for": "2h", "reason": "power"}, found)
         assert judgement.verb == f"dnslbctl {front}drain site:fra --reason power --for 2h"
         assert judgement.request.body.get("lb", "") == scope
         found.orders = []
-        assert form.judge({"act": "drain", "for": "2h", "reason": "power"}, found).forbids
+        assert form.evaluate({"act": "drain", "for": "2h", "reason": "power"}, found).forbids
 
 
 def test_held_returns_of_a_site_are_approved_together() -> None:
-    row = Attention("warning", "held-return", "site:fra", 0.0, "192.0.2.1 lives again", "")
-    found = Picture()
+    row = StatusAlert("warning", "held-return", "site:fra", 0.0, "192.0.2.1 lives again", "")
+    found = ViewModel()
     status = picture(lb("a", ep("tcp://192.0.2.1:80")), attention=(row,))
     found.apply(snapshot(status))
-    form = come_back(found.status["attention"][0])
+    form = republish_form(found.status["attention"][0])
     foretell(form, found, status)
-    body = form.judge({"act": "approve"}, found).request.body
+    body = form.evaluate({"act": "approve"}, found).request.body
     assert (body["kind"], body["subjects"]) == ("approve", ["site:fra"])
     foretell(form, found, replace(status, attention=()))
-    assert form.judge({"act": "approve"}, found).forbids
+    assert form.evaluate({"act": "approve"}, found).forbids
 
 
 def test_the_most_urgent_comes_first() -> None:
@@ -225,11 +226,11 @@ def test_the_most_urgent_comes_first() -> None:
         ep("tcp://192.0.2.3:80", "down"),
         ep("tcp://192.0.2.4:80", "down", published=True),
     ]
-    found = Picture()
+    found = ViewModel()
     found.apply(snapshot(picture(lb("b", rows[0]), lb("a", *rows, state="degraded"))))
     assert [b.name for b in found.balancers()] == ["a", "b"]
     assert [id_[-4] for _, id_ in found.lbs["a"].ordered] == [*"4321"]
-    assert found.lbs["a"].living_count == 1
+    assert found.lbs["a"].up_count == 1
     assert found.find(("a", "tcp://192.0.2.3:80")) == found.lbs["a"].rows[2]
 
 
@@ -238,7 +239,7 @@ def test_events_survive_snapshot_and_reset_after_daemon_restart() -> None:
         return {"seq": seq, "at": "2026-01-01T00:00:00Z", "kind": "k", "message": message}
 
     status = picture(lb("a", ep("tcp://192.0.2.1:80")))
-    found = Picture()
+    found = ViewModel()
     found.apply({**snapshot(status), "events": [event(1, "a"), event(2, "b")]})
     found.apply({"seq": 2, "at": found.at, "events": [event(3, "c")]})
     found.apply({**snapshot(status), "events": [event(3, "c"), event(4, "d")]})
@@ -249,7 +250,7 @@ def test_events_survive_snapshot_and_reset_after_daemon_restart() -> None:
 
 def test_snapshot_of_same_endpoints_reuses_unchanged_objects() -> None:
     rows = [ep(f"tcp://192.0.2.{i}:80") for i in range(1, 4)]
-    found = Picture()
+    found = ViewModel()
     found.apply(snapshot(picture(lb("a", *rows), lb("b", rows[0]))))
     kept, balancer = found.lbs["a"].rows[1], found.lbs["a"]
     rows[2] = ep("tcp://192.0.2.3:80", "down")

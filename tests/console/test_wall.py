@@ -9,7 +9,7 @@ import pytest
 
 from dnslbctl.client import Client
 from dnslbctl.console.app import _KEYS
-from dnslbctl.console.connection import Connection
+from dnslbctl.console.connection import DaemonConnection
 from tests.console.driving import Hands, drive, driven
 from tests.console.wire import wire
 from tests.dnslbctl.daemon import Daemon
@@ -34,7 +34,7 @@ def test_no_key_of_a_read_only_console_changes_anything(
                         assert "READ-ONLY" in hands.rows()[0]
                 assert any("read-only" in said for said in hands.told)
 
-            client = Connection([Client(str(between.path), 10.0)], read_only=True)
+            client = DaemonConnection([Client(str(between.path), 10.0)], read_only=True)
             await driven(client, hand, read_only=True)
             assert not [first for first in between.requests if "POST" in first]
 

@@ -20,7 +20,7 @@ from tests.patience import looks
 
 SMALL, LARGE = (80, 24), (200, 60)
 PICTURES_IN, LOOK = "DNSLB_TEST_PICTURES", "DNSLB_TEST_LOOK"
-"""The directory of the pictures, without which none are made; and one of `LOOKS`."""
+"""The directory of the pictures, without which none are made; and one of `READ_ROLES`."""
 LOOKS: dict[str, dict[str, str]] = {
     "colour": {},
     "mono": {"NO_COLOR": "1"},

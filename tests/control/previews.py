@@ -6,8 +6,8 @@ from collections.abc import Mapping
 
 from dnslb.api import messages
 from dnslb.api.codec import encode
-from dnslb.control.command_preview import Preview, concerned
-from dnslb.control.request_parsing import to_orders
+from dnslb.control.command_preview import PreviewBuilder, find_targets
+from dnslb.control.request_parsing import parse_preview_request
 from dnslb.control.serializers import change_message
 from dnslb.model.status import Status
 from tests.doubles.operations import NOW
@@ -15,7 +15,7 @@ from tests.doubles.operations import NOW
 
 def preview(status: Status, *orders: Mapping[str, object]) -> messages.Preview:
     """Of commands that are given together."""
-    ((*commands,),) = to_orders(encode({"orders": [orders]}), NOW.wall)
-    found = [one for one in concerned(commands, status) if one is not None]
+    ((*commands,),) = parse_preview_request(encode({"orders": [orders]}), NOW.wall)
+    found = [one for one in find_targets(commands, status) if one is not None]
     changes = [*map(change_message, status.changes)]
-    return Preview(commands, found, status, changes, NOW).message()
+    return PreviewBuilder(commands, found, status, changes, NOW).message()

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from dnslb.control.alert_facts import about_message
-from dnslb.model.status import AlertFacts, Attention
+from dnslb.model.status import AlertFacts, StatusAlert
 
 NAMES = {"www.example.org", "api.example.org"}
-OUTAGE = Attention.new(
+OUTAGE = StatusAlert.new(
     "critical", "outage", "192.0.2.1", "www.example.org is down", "dnslbctl approve 5f1c9a02"
 )
 

@@ -8,10 +8,10 @@ from collections.abc import Mapping
 import pytest
 import trio
 
-from dnslb.control.handlers import Handlers
-from dnslb.control.watch import Elsewhere
+from dnslb.control.handlers import ControlHandlers
+from dnslb.control.watch import ForwardToLeader
 from dnslb.errors import CommandRefused, NoLeader
-from dnslb.net.http.messages import Request
+from dnslb.net.http.messages import ServerRequest
 from tests.control.test_handlers import ME, STATUS, StillClock, body_of
 from tests.doubles.operations import INFO, Shown
 
@@ -34,11 +34,11 @@ async def nobody(path: str, parameters: Mapping[str, str]) -> bytes | None:
     raise NoLeader("no leader is known to here")
 
 
-async def ask(elsewhere: Elsewhere, target: str) -> tuple[object, str | None]:
+async def ask(elsewhere: ForwardToLeader, target: str) -> tuple[object, str | None]:
     shown = Shown(STATUS)
-    handlers = Handlers(shown, shown, INFO, StillClock(), elsewhere)
+    handlers = ControlHandlers(shown, shown, INFO, StillClock(), elsewhere)
     path, _, query = target.partition("?")
-    response = await handlers(Request("GET", path, query, peer=ME))
+    response = await handlers(ServerRequest("GET", path, query, peer=ME))
     assert response.status == 200
     return json.loads(await body_of(response)), dict(response.headers).get("Dnslb-Stale")
 
@@ -64,13 +64,13 @@ async def test_local_reads_are_not_forwarded_to_leader() -> None:
 
 async def test_read_forwarded_by_another_instance_is_answered_locally() -> None:
     shown = Shown(STATUS)
-    handlers = Handlers(shown, shown, INFO, StillClock(), leader)
-    every = json.loads(await handlers.read("/v1/changes", {"all": "1"}))
-    recent = json.loads(await handlers.read("/v1/changes", {}))
+    handlers = ControlHandlers(shown, shown, INFO, StillClock(), leader)
+    every = json.loads(await handlers.serve_forwarded_read("/v1/changes", {"all": "1"}))
+    recent = json.loads(await handlers.serve_forwarded_read("/v1/changes", {}))
     assert len(every) > len(recent) > 0
-    why = json.loads(await handlers.read("/v1/why/www.example%2Eorg", {}))
+    why = json.loads(await handlers.serve_forwarded_read("/v1/why/www.example%2Eorg", {}))
     assert why["name"] == "www.example.org"
     with pytest.raises(CommandRefused, match="unknown load balancer nowhere"):
-        await handlers.read("/v1/why/nowhere.example", {})
+        await handlers.serve_forwarded_read("/v1/why/nowhere.example", {})
     with pytest.raises(CommandRefused, match="0 or 1"):
-        await handlers.read("/v1/changes", {"all": "x"})
+        await handlers.serve_forwarded_read("/v1/changes", {"all": "x"})

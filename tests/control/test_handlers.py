@@ -13,16 +13,16 @@ from typing import Any
 import pytest
 import trio
 
-from dnslb.control.handlers import WATCHERS_MAX, Handlers
-from dnslb.control.serializers import RoundTrip
+from dnslb.control.handlers import WATCHERS_MAX, ControlHandlers
+from dnslb.control.serializers import RoundTripLookup
 from dnslb.errors import CommandRefused
 from dnslb.model.cluster import ClusterView
 from dnslb.model.instant import Now
 from dnslb.model.loadbalancer import Monitor
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.net.clock import Clock, FakeClock
-from dnslb.net.http.messages import Request, Response
-from dnslb.net.listeners import Peer, UnixCredentials
+from dnslb.net.http.messages import Response, ServerRequest
+from dnslb.net.listeners import PeerIdentity, UnixCredentials
 from dnslb.net.tls import CertificateNames
 from tests.doubles.operations import INFO, NOW, WALL, Shown, change, entry, ep, lb, picture
 
@@ -31,7 +31,7 @@ STATUS = picture(
     lb("api.example.org", ep("tcp://192.0.2.1:80")),
     changes=(change(), change("old", state="applied", applied_wall=WALL - 9999)),
 )
-ME = Peer(credentials=UnixCredentials(1, os.getuid(), os.getgid()))
+ME = PeerIdentity(credentials=UnixCredentials(1, os.getuid(), os.getgid()))
 
 
 class StillClock(Clock):
@@ -39,8 +39,8 @@ class StillClock(Clock):
         return NOW
 
 
-def handlers(shown: Shown) -> Handlers:
-    return Handlers(shown, shown, INFO, StillClock())
+def handlers(shown: Shown) -> ControlHandlers:
+    return ControlHandlers(shown, shown, INFO, StillClock())
 
 
 async def body_of(response: Response) -> bytes:
@@ -50,11 +50,11 @@ async def body_of(response: Response) -> bytes:
 
 
 async def ask(
-    shown: Shown, target: str, body: object = None, *, method: str = "", peer: Peer = ME
+    shown: Shown, target: str, body: object = None, *, method: str = "", peer: PeerIdentity = ME
 ) -> tuple[int, Any]:
     """Status and decoded answer; every answer must be JSON and say who gave it."""
     path, _, query = target.partition("?")
-    request = Request(
+    request = ServerRequest(
         method or ("GET" if body is None else "POST"),
         path,
         query,
@@ -68,15 +68,15 @@ async def ask(
     return response.status, json.loads(await body_of(response))
 
 
-def timed(round_trip_s: RoundTrip, clock: Clock) -> Handlers:
+def timed(round_trip_s: RoundTripLookup, clock: Clock) -> ControlHandlers:
     """Of the instance whose agent is a2."""
     shown, info = Shown(STATUS), replace(INFO, instance_id="a2")
-    return Handlers(shown, shown, info, clock, round_trip_s=round_trip_s)
+    return ControlHandlers(shown, shown, info, clock, round_trip_s=round_trip_s)
 
 
 async def test_reload_returns_all_errors_or_success_message() -> None:
     one = handlers(Shown(STATUS))
-    request = Request("POST", "/v1/reload", "", body=b"{}", peer=ME)
+    request = ServerRequest("POST", "/v1/reload", "", body=b"{}", peer=ME)
     assert (await one(request)).status == 409
     reply = CommandReply(False, ("first: wrong", "second: wrong"))
 
@@ -98,7 +98,7 @@ async def test_only_local_agent_vote_includes_round_trip_time() -> None:
         return 0.0123456789 if monitor.host == "192.0.2.1" else None
 
     async def votes(path: str) -> Any:
-        response = await timed(round_trip_s, StillClock())(Request("GET", path, "", peer=ME))
+        response = await timed(round_trip_s, StillClock())(ServerRequest("GET", path, "", peer=ME))
         value = json.loads(await body_of(response))
         return [one["votes"] for one in (value["endpoints"] if "why" in path else value)]
 
@@ -116,7 +116,7 @@ async def test_watch_stream_omits_round_trip_times(autojump_clock: trio.abc.Cloc
         asked.append(monitor)
         return float(len(asked))
 
-    request = Request("GET", "/v1/watch", "", peer=ME)
+    request = ServerRequest("GET", "/v1/watch", "", peer=ME)
     body = (await timed(round_trip_s, FakeClock())(request)).body
     assert isinstance(body, AsyncGenerator)
     told = b""
@@ -202,12 +202,14 @@ async def test_client_supplied_by_field_is_rejected() -> None:
 @pytest.mark.parametrize(
     ("peer", "by"),
     [
-        (Peer(credentials=UnixCredentials(1, 4_000_000_000, 1)), "uid 4000000000"),
-        (Peer(address=("192.0.2.9", 1)), "192.0.2.9:1"),
-        (Peer(certificate=CertificateNames("ops-1", ())), "ops-1"),
+        (PeerIdentity(credentials=UnixCredentials(1, 4_000_000_000, 1)), "uid 4000000000"),
+        (PeerIdentity(address=("192.0.2.9", 1)), "192.0.2.9:1"),
+        (PeerIdentity(certificate=CertificateNames("ops-1", ())), "ops-1"),
     ],
 )
-async def test_command_author_is_derived_from_available_peer_identity(peer: Peer, by: str) -> None:
+async def test_command_author_is_derived_from_available_peer_identity(
+    peer: PeerIdentity, by: str
+) -> None:
     shown = Shown(STATUS)
     await ask(shown, "/v1/commands", {"kind": "sync"}, peer=peer)
     assert shown.commands[0][0].by == by
@@ -258,7 +260,7 @@ async def test_raft_commands_are_delegated_to_cluster() -> None:
 
 async def lines_of(shown: Shown, target: str) -> list[dict[str, Any]]:
     path, _, query = target.partition("?")
-    response = await handlers(shown)(Request("GET", path, query))
+    response = await handlers(shown)(ServerRequest("GET", path, query))
     assert response.content_type == "application/x-ndjson"
     return [json.loads(line) for line in (await body_of(response)).splitlines()]
 
@@ -279,7 +281,7 @@ async def test_event_sequence_numbers_survive_buffer_truncation() -> None:
 async def test_followed_events_come_as_they_happen(autojump_clock: trio.abc.Clock) -> None:
     shown = Shown(STATUS, entries=(entry("first"),))
     closing = trio.Event()
-    request = Request("GET", "/v1/events", "follow=1", closing=closing)
+    request = ServerRequest("GET", "/v1/events", "follow=1", closing=closing)
     response = await handlers(shown)(request)
     assert not isinstance(response.body, bytes)
     stream = aiter(response.body)
@@ -299,15 +301,15 @@ async def test_watcher_beyond_limit_gets_503() -> None:
     answering = handlers(Shown(STATUS))
     open_streams = []
     for _ in range(WATCHERS_MAX):
-        response = await answering(Request("GET", "/v1/watch"))
+        response = await answering(ServerRequest("GET", "/v1/watch"))
         assert not isinstance(response.body, bytes)
         open_streams.append(response.body)
         await anext(aiter(response.body))
-    refused = await answering(Request("GET", "/v1/watch"))
+    refused = await answering(ServerRequest("GET", "/v1/watch"))
     assert refused.status == 503
     assert b"too many consoles" in await body_of(refused)
     await open_streams.pop().aclose()  # type: ignore[attr-defined]
-    assert (await answering(Request("GET", "/v1/watch"))).status == 200
+    assert (await answering(ServerRequest("GET", "/v1/watch"))).status == 200
     for stream in open_streams:
         await stream.aclose()  # type: ignore[attr-defined]
 

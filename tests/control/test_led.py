@@ -13,15 +13,15 @@ import trio
 import trio.testing
 
 from dnslb.api.messages import Answers, DeadInDns
-from dnslb.control.handlers import Handlers
-from dnslb.control.history.queries import PastAnswers
+from dnslb.control.handlers import ControlHandlers
+from dnslb.control.history.queries import HistoryQueries
 from dnslb.control.serializers import change_message
-from dnslb.control.watch import ASK_EVERY_S, ASK_S_MAX, HEARTBEAT_S, LeaderChanges, Watchers
+from dnslb.control.watch import ASK_EVERY_S, ASK_S_MAX, HEARTBEAT_S, LeaderCache, WatchStreams
 from dnslb.errors import CommandRefused, NoLeader
-from dnslb.journal.queries import Past
+from dnslb.journal.queries import JournalArchive
 from dnslb.model.cluster import ClusterView
 from dnslb.net.clock import FakeClock
-from dnslb.net.http.messages import Request
+from dnslb.net.http.messages import ServerRequest
 from tests.control.test_handlers import ME, body_of
 from tests.control.test_watch import BASE, Reader
 from tests.doubles.operations import ALONE, INFO, WALL, Shown, change
@@ -70,8 +70,8 @@ def follower(members: ClusterView = FOLLOWER) -> Shown:
 
 async def test_follower_status_counts_changes_of_the_leader(autojump_clock: Clock) -> None:
     leader, shown = Leader(), follower()
-    handlers = Handlers(shown, shown, INFO, FakeClock(), leader)
-    response = await handlers(Request("GET", "/v1/status", "", peer=ME))
+    handlers = ControlHandlers(shown, shown, INFO, FakeClock(), leader)
+    response = await handlers(ServerRequest("GET", "/v1/status", "", peer=ME))
     status = json.loads(await body_of(response))
     assert (status["held_changes"], status["pending_changes"]) == (1, 1)
     assert leader.asked == [("/v1/changes", {"all": "1"})]
@@ -82,19 +82,23 @@ async def test_follower_status_takes_dns_health_from_leader(autojump_clock: Cloc
     leader, shown = Leader(), follower()
     dead: DeadInDns = {"addresses": 1, "names": 1, "since": "x", "observed": True, "of": []}
     leader.answers = {"dns": "unasked", "dead_in_dns": dead, "asked_zones": 2}
-    handlers = Handlers(shown, shown, INFO, FakeClock(), leader)
-    status = json.loads(await body_of(await handlers(Request("GET", "/v1/status", "", peer=ME))))
+    handlers = ControlHandlers(shown, shown, INFO, FakeClock(), leader)
+    status = json.loads(
+        await body_of(await handlers(ServerRequest("GET", "/v1/status", "", peer=ME)))
+    )
     assert (status["dns"], status["dead_in_dns"]) == ("unasked", dead)
     assert status["asked_zones"] == 2
-    assert json.loads(await handlers.read("/v1/answers", {}))["dns"] == "unknown"
+    assert json.loads(await handlers.serve_forwarded_read("/v1/answers", {}))["dns"] == "unknown"
 
 
 async def test_watch_stream_on_follower_includes_changes_of_the_leader(
     autojump_clock: Clock,
 ) -> None:
     leader, shown, clock = Leader(), follower(), FakeClock()
-    led = LeaderChanges(leader, shown, clock)
-    async with aclosing(Watchers(shown, shown, INFO, clock, led).stream(trio.Event())) as stream:
+    led = LeaderCache(leader, shown, clock)
+    async with aclosing(
+        WatchStreams(shown, shown, INFO, clock, led).stream(trio.Event())
+    ) as stream:
         reader = Reader(stream)
         await reader.next()
         assert ids(reader.picture.other["changes"]) == ["h1", "p1"]
@@ -113,19 +117,19 @@ async def test_watch_stream_on_follower_includes_changes_of_the_leader(
 
 async def test_leader_requests_are_cached_and_time_limited(autojump_clock: Clock) -> None:
     leader, shown, clock = Leader(), follower(), FakeClock()
-    led = LeaderChanges(leader, shown, clock)
-    first = await led.newest()
+    led = LeaderCache(leader, shown, clock)
+    first = await led.poll_changes()
     assert first is not None
     for _ in range(5):
-        assert await led.newest() is first
+        assert await led.poll_changes() is first
     assert len(leader.asked) == 1
     await trio.sleep(ASK_EVERY_S)
-    assert await led.newest() is first, "the same as long as nothing in it is another"
+    assert await led.poll_changes() is first, "the same as long as nothing in it is another"
     assert len(leader.asked) == 2
     await trio.sleep(ASK_EVERY_S)
     leader.delay_s = 60
     began_at = trio.current_time()
-    assert await led.newest() is first
+    assert await led.poll_changes() is first
     assert trio.current_time() - began_at <= ASK_S_MAX
 
 
@@ -134,8 +138,8 @@ async def test_last_leader_response_is_kept_while_leader_is_unreachable(
     autojump_clock: Clock, how: str
 ) -> None:
     leader, shown, clock = Leader(), follower(), FakeClock()
-    led = LeaderChanges(leader, shown, clock)
-    first = await led.newest()
+    led = LeaderCache(leader, shown, clock)
+    first = await led.poll_changes()
     await trio.sleep(2 * ASK_EVERY_S)
     if how == "none":
         shown.members = replace(FOLLOWER, role="candidate", leader=None)
@@ -143,14 +147,14 @@ async def test_last_leader_response_is_kept_while_leader_is_unreachable(
         leader.gone = True
     else:
         leader.changes = {"no": "list"}  # type: ignore[assignment]
-    assert await led.newest() is first
+    assert await led.poll_changes() is first
     assert len(leader.asked) == (1 if how == "none" else 2)
 
 
 async def test_oversized_change_list_falls_back_to_recent_changes(autojump_clock: Clock) -> None:
     leader, shown, clock = Leader(), follower(), FakeClock()
     leader.all_is_too_much = True
-    found = await LeaderChanges(leader, shown, clock).newest()
+    found = await LeaderCache(leader, shown, clock).poll_changes()
     assert ids(found) == ["h1", "p1"]
     assert [parameters for _, parameters in leader.asked] == [{"all": "1"}, {}]
 
@@ -159,14 +163,14 @@ async def test_leader_or_singleton_does_not_fetch_changes(autojump_clock: Clock)
     leader, clock = Leader(), FakeClock()
     for elsewhere, members in ((leader, ALONE), (None, FOLLOWER)):
         shown = follower(members)
-        assert await LeaderChanges(elsewhere, shown, clock).newest() is None
+        assert await LeaderCache(elsewhere, shown, clock).poll_changes() is None
     leader.leads_here = True  # since a moment ago
-    assert await LeaderChanges(leader, follower(), clock).newest() is None
+    assert await LeaderCache(leader, follower(), clock).poll_changes() is None
     assert len(leader.asked) == 1
 
 
-async def changes_of(handlers: Handlers) -> list[str]:
-    response = await handlers(Request("GET", "/v1/changes", "", peer=ME))
+async def changes_of(handlers: ControlHandlers) -> list[str]:
+    response = await handlers(ServerRequest("GET", "/v1/changes", "", peer=ME))
     return ids(json.loads(await body_of(response)))
 
 
@@ -180,14 +184,14 @@ async def test_changes_seen_on_follower_survive_leader_change(
         change_message(change("done", state="applied", applied_wall=WALL)),
         change_message(change("old", state="applied", applied_wall=WALL - 3700)),
     ]
-    handlers = Handlers(shown, shown, INFO, FakeClock(wall_at=WALL), leader)
-    handlers.past = PastAnswers(Past(tmp_path))
+    handlers = ControlHandlers(shown, shown, INFO, FakeClock(wall_at=WALL), leader)
+    handlers.past = HistoryQueries(JournalArchive(tmp_path))
     assert await changes_of(handlers) == ["done", "old"]
     if damaged:  # such as by another release
         leader.changes = [{"id": "done"}]  # type: ignore[typeddict-item]
         assert await changes_of(handlers) == ["done"]
     leader.leads_here, shown.members = True, ALONE
-    await handlers.recall_changes()
+    await handlers.backfill_changes()
     assert await changes_of(handlers) == ["mine", *([] if damaged else ["done"])]
 
 
@@ -196,11 +200,11 @@ async def test_new_leader_without_history_does_not_hide_earlier_changes(
 ) -> None:
     leader, shown = Leader(), follower()
     leader.changes = [change_message(change("done", state="applied", applied_wall=WALL))]
-    handlers = Handlers(shown, shown, INFO, FakeClock(wall_at=WALL), leader)
-    handlers.past = PastAnswers(Past(tmp_path))
+    handlers = ControlHandlers(shown, shown, INFO, FakeClock(wall_at=WALL), leader)
+    handlers.past = HistoryQueries(JournalArchive(tmp_path))
     assert await changes_of(handlers) == ["done"]
     leader.changes, shown.members = [], replace(FOLLOWER, leader=("c", "c:1"))
     assert await changes_of(handlers) == []
     leader.leads_here, shown.members = True, ALONE
-    await handlers.recall_changes()
+    await handlers.backfill_changes()
     assert await changes_of(handlers) == ["mine", "done"]

@@ -7,16 +7,21 @@ import json
 import pytest
 
 from dnslb.api.codec import Malformed
-from dnslb.control.request_parsing import RAFT_QUESTIONS, Denied, Permission, is_question
-from dnslb.net.http.messages import Request
-from dnslb.net.listeners import Peer
+from dnslb.control.request_parsing import (
+    READ_ONLY_RAFT_COMMANDS,
+    AccessDenied,
+    AccessPolicy,
+    is_read_only,
+)
+from dnslb.net.http.messages import ServerRequest
+from dnslb.net.listeners import PeerIdentity
 from dnslb.net.tls import CertificateNames
 from dnslbctl.raft_usage import COMMANDS
 
 SOCKET = "/run/dnslb/here.sock"
-PORT = Permission(SOCKET)
-HERE = Peer(address=("127.0.0.1", 9))
-AWAY = Peer(address=("192.0.2.9", 9))
+PORT = AccessPolicy(SOCKET)
+HERE = PeerIdentity(address=("127.0.0.1", 9))
+AWAY = PeerIdentity(address=("192.0.2.9", 9))
 STATUS = ("GET", "/v1/status", b"")
 SYNC = ("POST", "/v1/commands", b'{"kind":"sync"}')
 LEADER = ("POST", "/v1/raft", b'{"command":"leader"}')
@@ -24,18 +29,18 @@ REMOVE = ("POST", "/v1/raft", b'{"command":"remove_server","arguments":["a","0"]
 Asked = tuple[str, str, bytes]
 
 
-def request(asked: Asked, peer: Peer) -> Request:
+def request(asked: Asked, peer: PeerIdentity) -> ServerRequest:
     method, path, body = asked
-    return Request(method, path, body=body, peer=peer)
+    return ServerRequest(method, path, body=body, peer=peer)
 
 
-def having(*roles: str) -> Peer:
+def having(*roles: str) -> PeerIdentity:
     uris = tuple(f"urn:dnslb:role:{role}" for role in roles)
-    return Peer(("192.0.2.9", 9), certificate=CertificateNames("alice", (), uris))
+    return PeerIdentity(("192.0.2.9", 9), certificate=CertificateNames("alice", (), uris))
 
 
-def denial(asked: Asked, peer: Peer, port: Permission = PORT) -> Denied:
-    with pytest.raises(Denied) as denied:
+def denial(asked: Asked, peer: PeerIdentity, port: AccessPolicy = PORT) -> AccessDenied:
+    with pytest.raises(AccessDenied) as denied:
         port.check(request(asked, peer))
     return denied.value
 
@@ -77,13 +82,15 @@ def test_denial_names_actual_and_required_role() -> None:
 
 
 def test_loopback_grants_no_extra_access_to_certificate() -> None:
-    peer = Peer(("127.0.0.1", 9), certificate=CertificateNames("a", (), ("urn:dnslb:role:agent",)))
+    peer = PeerIdentity(
+        ("127.0.0.1", 9), certificate=CertificateNames("a", (), ("urn:dnslb:role:agent",))
+    )
     assert denial(STATUS, peer).kind == "denied"
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "127.9.9.9", "::1"])
 def test_without_tls_local_clients_have_read_only_access(host: str) -> None:
-    peer = Peer((host, 9))
+    peer = PeerIdentity((host, 9))
     PORT.check(request(STATUS, peer))
     PORT.check(request(LEADER, peer))
     for asked in (SYNC, REMOVE):
@@ -92,8 +99,10 @@ def test_without_tls_local_clients_have_read_only_access(host: str) -> None:
         assert f"send commands through the control socket {SOCKET}" in str(denied)
 
 
-@pytest.mark.parametrize("peer", [AWAY, Peer(("fe80::1%eth0", 9)), Peer(("10.0.0.1", 9)), Peer()])
-def test_without_tls_remote_clients_are_denied(peer: Peer) -> None:
+@pytest.mark.parametrize(
+    "peer", [AWAY, PeerIdentity(("fe80::1%eth0", 9)), PeerIdentity(("10.0.0.1", 9)), PeerIdentity()]
+)
+def test_without_tls_remote_clients_are_denied(peer: PeerIdentity) -> None:
     for asked in (STATUS, LEADER, SYNC):
         denied = denial(asked, peer)
         assert (denied.kind, denied.more) == ("denied", {})
@@ -101,7 +110,7 @@ def test_without_tls_remote_clients_are_denied(peer: Peer) -> None:
 
 
 def test_insecure_mode_grants_remote_clients_read_only_access() -> None:
-    port = Permission(SOCKET, insecure=True)
+    port = AccessPolicy(SOCKET, insecure=True)
     port.check(request(STATUS, AWAY))
     assert denial(SYNC, AWAY, port).kind == "control-socket"
     assert denial(STATUS, having("agent"), port).kind == "denied"
@@ -111,12 +120,12 @@ def test_insecure_mode_grants_remote_clients_read_only_access() -> None:
 
 
 def test_every_raft_command_is_classified_as_read_or_write() -> None:
-    assert set(COMMANDS) - RAFT_QUESTIONS == {
+    assert set(COMMANDS) - READ_ONLY_RAFT_COMMANDS == {
         *("add_nonvoter", "add_voter", "apply_log", "await", "barrier", "demote_voter", "forget"),
         *("leadership_transfer", "leadership_transfer_to_server", "remove_server"),
         *("shutdown", "snapshot"),
     }
-    assert set(COMMANDS) >= RAFT_QUESTIONS
+    assert set(COMMANDS) >= READ_ONLY_RAFT_COMMANDS
 
 
 @pytest.mark.parametrize(
@@ -141,7 +150,7 @@ def test_unrecognized_request_is_classified_as_write(
     method: str, path: str, command: str, question: bool
 ) -> None:
     body = json.dumps({"command": command}).encode() if command else b""
-    assert is_question(Request(method, path, body=body)) is question
+    assert is_read_only(ServerRequest(method, path, body=body)) is question
 
 
 @pytest.mark.parametrize("body", [b"", b"[]", b'{"command":1}', b'{"command":"stats","x":1}'])

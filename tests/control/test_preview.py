@@ -11,11 +11,11 @@ from typing import Any
 import pytest
 
 from dnslb.api.codec import Malformed, encode
-from dnslb.control.request_parsing import to_orders
+from dnslb.control.request_parsing import parse_preview_request
 from dnslb.errors import InvalidValue
 from dnslb.model.operator_commands import OperatorState, Override
 from dnslb.model.records import RRsetKey
-from dnslb.model.status import Attention, Status
+from dnslb.model.status import Status, StatusAlert
 from tests.control.previews import preview
 from tests.doubles.operations import NOW, WALL, change, ep, lb, picture
 
@@ -46,7 +46,7 @@ STATUS: Status = picture(
         change("0000000c", key=RRsetKey("one", "A")),
     ),
     operator=OperatorState(overrides={ORDER.key: ORDER, OF_SITE.key: OF_SITE}),
-    attention=(Attention("warning", "held-return", "site:fra", WALL, "1 waits", ""),),
+    attention=(StatusAlert("warning", "held-return", "site:fra", WALL, "1 waits", ""),),
     released=("gone.org",),
 )
 
@@ -137,4 +137,4 @@ def test_approve_preview_rejects_endpoint_as_subject() -> None:
 )
 def test_invalid_preview_request_is_malformed(body: object, said: str) -> None:
     with pytest.raises(Malformed, match=said):
-        to_orders(encode(body), NOW.wall)
+        parse_preview_request(encode(body), NOW.wall)

@@ -10,11 +10,11 @@ import pytest
 import trio
 
 from dnslb.control.handlers import WATCHERS_MAX
-from dnslb.control.request_parsing import Permission
+from dnslb.control.request_parsing import AccessPolicy
 from dnslb.control.server import REMOTE_LIMITS, ControlServer, make_remote_server
 from dnslb.net.clock import FakeClock
 from dnslb.net.http.server_connection import HttpStats
-from dnslb.net.listeners import Peer, bound_port, open_tcp, open_unix
+from dnslb.net.listeners import PeerIdentity, bound_port, open_tcp, open_unix
 from dnslb.net.shared_port import SharedPort
 from tests.doubles.operations import INFO, Shown, ep, lb, picture
 
@@ -32,7 +32,7 @@ class House:
         on_error = self.errors.append
         self.control = ControlServer(self.shown, self.shown, INFO, FakeClock(), on_error=on_error)
         self.remote = make_remote_server(
-            self.control.handlers, Permission(str(path)), on_error=on_error
+            self.control.handlers, AccessPolicy(str(path)), on_error=on_error
         )
         self.shared = SharedPort(http=self.remote.serve_stream, others=self.take_frames)
         self.port = 0
@@ -41,7 +41,9 @@ class House:
     def stats(self) -> HttpStats:
         return self.remote.stats
 
-    async def take_frames(self, stream: trio.abc.Stream, *, received: bytes, peer: Peer) -> None:
+    async def take_frames(
+        self, stream: trio.abc.Stream, *, received: bytes, peer: PeerIdentity
+    ) -> None:
         await stream.send_all(received + bytes(await stream.receive_some()))
 
     async def connect(self) -> trio.SocketStream:

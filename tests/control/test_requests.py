@@ -12,16 +12,16 @@ from dnslb.api.codec import REQUEST_BYTES_MAX, Malformed
 from dnslb.control.request_parsing import (
     TIMEOUT_DEFAULT_S,
     TIMEOUT_S_MAX,
-    to_cluster_command,
-    to_command,
-    to_count,
-    to_flag,
+    parse_cluster_command,
+    parse_command,
+    parse_count_parameter,
+    parse_flag_parameter,
 )
 from dnslb.model.operator_commands import COMMAND_KINDS, Command
 
 
 def command(**fields: object) -> tuple[Command, float]:
-    return to_command(json.dumps(fields).encode(), "kim", 1000.0)
+    return parse_command(json.dumps(fields).encode(), "kim", 1000.0)
 
 
 def test_command_with_all_fields_is_parsed() -> None:
@@ -114,7 +114,10 @@ def test_reason_of_invisible_characters_is_treated_as_empty() -> None:
 
 @pytest.mark.parametrize("body", [b"", b"[]", b"null", b'"sync"', b"{", b"\xff", b"[" * 9999])
 def test_a_body_that_is_no_object_is_malformed(body: bytes) -> None:
-    for parse in (lambda: to_command(body, "kim", 0.0), lambda: to_cluster_command(body, "kim")):
+    for parse in (
+        lambda: parse_command(body, "kim", 0.0),
+        lambda: parse_cluster_command(body, "kim"),
+    ):
         with pytest.raises(Malformed):
             parse()
 
@@ -122,7 +125,7 @@ def test_a_body_that_is_no_object_is_malformed(body: bytes) -> None:
 @given(st.binary(max_size=200) | st.text(max_size=200).map(lambda text: json.dumps(text).encode()))
 def test_arbitrary_bytes_parse_or_raise_malformed(body: bytes) -> None:
     with contextlib.suppress(Malformed):
-        assert to_command(body, "kim", 0.0)[0].by == "kim"
+        assert parse_command(body, "kim", 0.0)[0].by == "kim"
 
 
 @given(
@@ -137,7 +140,7 @@ def test_arbitrary_json_object_parses_or_raises_malformed(
 ) -> None:
     body = json.dumps({**fields, "kind": fields.get("kind", kind)}).encode()
     try:
-        found, timeout_s = to_command(body, "kim", 0.0)
+        found, timeout_s = parse_command(body, "kim", 0.0)
     except Malformed:
         return
     assert found.by == "kim"
@@ -148,12 +151,12 @@ def test_arbitrary_json_object_parses_or_raises_malformed(
 def test_oversized_body_is_rejected_before_decoding() -> None:
     body = b'{"kind":"sync","reason":"' + b"x" * REQUEST_BYTES_MAX + b'"}'
     with pytest.raises(Malformed, match="too large"):
-        to_command(body, "kim", 0.0)
+        parse_command(body, "kim", 0.0)
 
 
 def test_cluster_command_is_parsed_and_validated() -> None:
     body = b'{"command":"add_voter","arguments":["b","localhost:3650","0"]}'
-    found = to_cluster_command(body, "kim")
+    found = parse_cluster_command(body, "kim")
     assert (found.name, found.arguments, found.by) == (
         "add_voter",
         ("b", "localhost:3650", "0"),
@@ -161,7 +164,7 @@ def test_cluster_command_is_parsed_and_validated() -> None:
     )
     for wrong in (b"{}", b'{"command":""}', b'{"command":"leader","args":[]}'):
         with pytest.raises(Malformed):
-            to_cluster_command(wrong, "kim")
+            parse_cluster_command(wrong, "kim")
 
 
 def test_only_the_data_of_apply_log_may_be_long() -> None:
@@ -170,20 +173,20 @@ def test_only_the_data_of_apply_log_may_be_long() -> None:
     def written(name: str, text: str) -> bytes:
         return json.dumps({"command": name, "arguments": [text, ""]}).encode()
 
-    assert to_cluster_command(written("apply_log", long), "kim").arguments == (long, "")
+    assert parse_cluster_command(written("apply_log", long), "kim").arguments == (long, "")
     for name, text in (("apply_log", "x" * 70_000), ("remove_server", "x" * 1001)):
         with pytest.raises(Malformed, match="arguments: expected a string of at most"):
-            to_cluster_command(written(name, text), "kim")
+            parse_cluster_command(written(name, text), "kim")
 
 
 def test_query_flags_and_counts_are_parsed_and_validated() -> None:
-    assert to_flag({"all": "1"}, "all")
-    assert not to_flag({}, "all")
-    assert to_count({"after": "17"}, "after") == 17
-    assert to_count({}, "after") == 0
+    assert parse_flag_parameter({"all": "1"}, "all")
+    assert not parse_flag_parameter({}, "all")
+    assert parse_count_parameter({"after": "17"}, "after") == 17
+    assert parse_count_parameter({}, "after") == 0
     for wrong in ("yes", "", "2"):
         with pytest.raises(Malformed, match="all: expected 0 or 1"):
-            to_flag({"all": wrong}, "all")
+            parse_flag_parameter({"all": wrong}, "all")
     for wrong in ("-1", "x", "", "9" * 30, "٣"):
         with pytest.raises(Malformed, match="after: expected a whole number"):
-            to_count({"after": wrong}, "after")
+            parse_count_parameter({"after": wrong}, "after")

@@ -17,7 +17,7 @@ import trio
 
 from dnslb.control.server import ControlServer
 from dnslb.net.clock import FakeClock
-from dnslb.net.http.server_connection import Refusal
+from dnslb.net.http.server_connection import RejectionReason
 from dnslb.net.listeners import open_unix
 from tests.doubles.operations import INFO, Shown, ep, lb, picture
 from tests.patience import PATIENCE_S
@@ -102,7 +102,7 @@ async def test_malformed_requests_are_rejected_and_server_keeps_serving(tmp_path
         assert b" 400 " in await house.ask(b"\x00\xff garbage\r\n\r\n")
         assert b" 431 " in await house.ask(b"GET /" + b"a" * 100_000)
         assert b" 200 " in await house.ask(get("/v1/status"))
-        assert house.server.stats.refused[Refusal.BODY_SIZE] == 1
+        assert house.server.stats.refused[RejectionReason.BODY_SIZE] == 1
         assert house.shown.commands == []
 
 

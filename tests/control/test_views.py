@@ -8,7 +8,7 @@ import pytest
 
 from dnslb.api.codec import decode
 from dnslb.control import serializers
-from dnslb.control.serializers import Votes, endpoint_pieces, list_pieces, to_json
+from dnslb.control.serializers import VoteLookup, endpoint_chunks, list_chunks, to_json
 from dnslb.model.cluster import ClusterView
 from dnslb.model.health import DOWN, UP
 from dnslb.model.loadbalancer import Monitor, MonitorList
@@ -48,7 +48,7 @@ MEMBER_KEYS = {
 
 
 def endpoints_of(status: Status, **only: str) -> list[dict[str, object]]:
-    found = decode(b"".join(endpoint_pieces(status, NOW, None, **only)))
+    found = decode(b"".join(endpoint_chunks(status, NOW, None, **only)))
     assert isinstance(found, list)
     return found
 
@@ -170,7 +170,7 @@ def test_streamed_chunks_join_to_valid_json_for_any_length(number: int) -> None:
     status = picture(lb("www.example.org", *rows)) if rows else picture()
     found = endpoints_of(status)
     assert [e["endpoint"] for e in found] == [e.endpoint.label for e in rows]
-    assert decode(b"".join(list_pieces(range(number), 150))) == list(range(number))
+    assert decode(b"".join(list_chunks(range(number), 150))) == list(range(number))
 
 
 def test_agent_that_is_not_reporting_votes_unknown_with_reason() -> None:
@@ -189,7 +189,7 @@ def test_agent_that_is_not_reporting_votes_unknown_with_reason() -> None:
         "a3": {"vote": "up", "age_seconds": 2.0, "message": ""},
     }
     view = status.loadbalancers["www.example.org"].endpoints[0]
-    assert Votes(status, NOW).letters(view) == "??u"
+    assert VoteLookup(status, NOW).letters(view) == "??u"
     blind = replace(stale, is_disregarded=True, sentence="a1 sees none of its anchors")
     votes = endpoints_of(replace(status, agents=(blind,)))[0]["votes"]
     assert votes["a1"]["message"] == "sees none of its anchors; its last vote was up"
@@ -210,7 +210,7 @@ def test_votes_for_older_monitor_list_are_matched_by_monitor() -> None:
     assert first["votes"]["a1"]["message"] == "not checked yet"  # type: ignore[index]
     assert second["votes"]["a1"]["vote"] == "down"  # type: ignore[index]
     views_ = status.loadbalancers["www.example.org"].endpoints
-    assert [Votes(status, NOW).letters(view) for view in views_] == ["?uu", "ddd"]
+    assert [VoteLookup(status, NOW).letters(view) for view in views_] == ["?uu", "ddd"]
 
 
 def test_changes_match_api_schema() -> None:
@@ -223,10 +223,12 @@ def test_changes_match_api_schema() -> None:
 
 
 def test_ended_changes_are_shown_for_an_hour() -> None:
-    assert serializers.is_shown(change(state="held", created_wall=0.0), NOW)
-    assert serializers.is_shown(change(state="applied", applied_wall=WALL - 3599), NOW)
-    assert not serializers.is_shown(change(state="applied", applied_wall=WALL - 3601), NOW)
-    assert not serializers.is_shown(change(state="superseded"), NOW)
+    assert serializers.is_listed_by_default(change(state="held", created_wall=0.0), NOW)
+    assert serializers.is_listed_by_default(change(state="applied", applied_wall=WALL - 3599), NOW)
+    assert not serializers.is_listed_by_default(
+        change(state="applied", applied_wall=WALL - 3601), NOW
+    )
+    assert not serializers.is_listed_by_default(change(state="superseded"), NOW)
 
 
 def test_members_match_api_schema() -> None:
@@ -248,7 +250,7 @@ def test_all_overrides_are_listed() -> None:
         dropped={"h2": Approval("h2", "kim", WALL)},
         deletions={"old.example.org": Approval("old.example.org", "kim", WALL)},
     )
-    orders = serializers.order_messages(picture(operator=operator))
+    orders = serializers.active_command_messages(picture(operator=operator))
     assert [(order["kind"], order["subject"]) for order in orders] == [
         ("force-up", "tcp://192.0.2.1:80"),
         ("pause", "all DNS changes"),

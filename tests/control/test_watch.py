@@ -13,17 +13,17 @@ import trio
 from hypothesis import given, strategies as st
 
 from dnslb.api.messages import WATCH_ROW
-from dnslb.control.serializers import Votes, status_message, watch_head, watch_row
+from dnslb.control.serializers import VoteLookup, status_message, watch_lb_fields, watch_row
 from dnslb.control.watch import (
     HEARTBEAT_S,
     LATE_S,
     PACE_S,
     EndpointIndex,
-    LeaderChanges,
-    Moment,
-    Watchers,
+    LeaderCache,
+    WatchState,
+    WatchStreams,
     delta_between,
-    snapshot_pieces,
+    snapshot_chunks,
 )
 from dnslb.model.cluster import ClusterView
 from dnslb.model.health import DOWN, UNKNOWN, UP, Verdict
@@ -66,17 +66,17 @@ class Picture:
 
 
 def truth(status: Status) -> dict[str, Any]:
-    votes = Votes(status, NOW)
+    votes = VoteLookup(status, NOW)
     shown = {
-        name: {**watch_head(view), "rows": [watch_row(e, votes) for e in view.endpoints]}
+        name: {**watch_lb_fields(view), "rows": [watch_row(e, votes) for e in view.endpoints]}
         for name, view in status.loadbalancers.items()
     }
     return json.loads(json.dumps(shown))  # type: ignore[no-any-return]
 
 
-def sight(status: Status, revision: int = 0) -> Moment:
+def sight(status: Status, revision: int = 0) -> WatchState:
     message = status_message(INFO, status, ALONE, NOW)
-    return Moment(status, revision, ALONE, (), 0, message, NOW)
+    return WatchState(status, revision, ALONE, (), 0, message, NOW)
 
 
 def turned(status: Status, votes: dict[str, bytes], **replaced: LoadBalancerView) -> Status:
@@ -130,30 +130,30 @@ def successors(draw: st.DrawFn) -> Status:
     return replace(status, loadbalancers=lbs)
 
 
-def told(old: Moment, new: Moment, places: EndpointIndex) -> Any:
+def told(old: WatchState, new: WatchState, places: EndpointIndex) -> Any:
     found = delta_between(old, new, places)
     assert found is not None
-    return json.loads(b"".join(found.pieces(1)).partition(b"data: ")[2])
+    return json.loads(b"".join(found.chunks(1)).partition(b"data: ")[2])
 
 
 @given(st.lists(successors(), max_size=4))
 def test_applying_deltas_gives_the_newest_status(statuses: list[Status]) -> None:
     places, shown = EndpointIndex(), Picture()
     old = sight(BASE)
-    shown.take(b"".join(snapshot_pieces(1, old)))
-    list(places.learn(BASE))
+    shown.take(b"".join(snapshot_chunks(1, old)))
+    list(places.rebuild(BASE))
     for status in statuses:
         new = sight(status)
         found = delta_between(old, new, places)
         assert found is not None
-        shown.take(b"".join(found.pieces(shown.seq + 1)))
+        shown.take(b"".join(found.chunks(shown.seq + 1)))
         assert shown.lbs == truth(status)
         old = new
 
 
 def test_delta_includes_changed_votes_even_if_views_are_unchanged() -> None:
     places = EndpointIndex()
-    list(places.learn(BASE))
+    list(places.rebuild(BASE))
     votes = bytes([UP] * len(BASE.monitors))
     swapped = turned(BASE, {"a1": bytes([DOWN]) + votes[1:]})
     found = told(sight(BASE), sight(swapped), places)
@@ -172,7 +172,7 @@ def test_unchanged_status_yields_empty_delta() -> None:
 
 def test_one_changed_endpoint_yields_one_delta_row() -> None:
     places = EndpointIndex()
-    list(places.learn(BASE))
+    list(places.rebuild(BASE))
     view = BASE.loadbalancers["n1"]
     rows = (view.endpoints[0]._replace(published=False), *view.endpoints[1:])
     new = replace(
@@ -186,7 +186,7 @@ def test_one_changed_endpoint_yields_one_delta_row() -> None:
 @pytest.mark.parametrize("what", ["monitors", "freshness"])
 def test_incomparable_votes_require_new_snapshot(what: str) -> None:
     places = EndpointIndex()
-    list(places.learn(BASE))
+    list(places.rebuild(BASE))
     new = BASE
     if what == "monitors":
         new = picture(*BASE.loadbalancers.values())
@@ -213,9 +213,9 @@ class Reader:
         return self.picture.kinds[-1]
 
 
-def watchers(shown: Shown) -> Watchers:
+def watchers(shown: Shown) -> WatchStreams:
     clock = FakeClock()
-    return Watchers(shown, shown, INFO, clock, LeaderChanges(None, shown, clock))
+    return WatchStreams(shown, shown, INFO, clock, LeaderCache(None, shown, clock))
 
 
 async def test_stream_sends_snapshot_then_heartbeats(autojump_clock: trio.abc.Clock) -> None:

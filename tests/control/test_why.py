@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dnslb.api.codec import Malformed, from_time
-from dnslb.control.why import NotKept, parse_at, why_message, why_message_at
+from dnslb.control.why import HistoryUnavailable, parse_past_time, why_message, why_message_at
 from dnslb.model.operator_commands import OperatorState, Pause
 from dnslb.model.records import RRsetKey
 from dnslb.model.status import Decision
@@ -98,22 +98,22 @@ def test_future_time_returns_current_explanation() -> None:
 
 
 def test_time_before_oldest_decision_is_rejected() -> None:
-    with pytest.raises(NotKept, match="the oldest is from 2025-12-31T23:50:00Z"):
+    with pytest.raises(HistoryUnavailable, match="the oldest is from 2025-12-31T23:50:00Z"):
         why_message_at(STATUS, VIEW, WALL - 601, NOW)
 
 
 def test_timestamps_times_of_day_and_durations_are_parsed() -> None:
     noon = NOW._replace(wall=from_time("2026-01-01T12:00:00Z"))
-    assert parse_at("2025-12-31T23:00:00Z", noon) == from_time("2025-12-31T23:00:00Z")
-    assert parse_at("03:12", noon) == from_time("2026-01-01T03:12:00Z")
-    assert parse_at("03:12:30Z", noon) == from_time("2026-01-01T03:12:30Z")
-    assert parse_at("23:59", noon) == from_time("2025-12-31T23:59:00Z")
-    assert parse_at("15m", noon) == from_time("2026-01-01T11:45:00Z")
-    assert parse_at("2h", noon) == from_time("2026-01-01T10:00:00Z")
+    assert parse_past_time("2025-12-31T23:00:00Z", noon) == from_time("2025-12-31T23:00:00Z")
+    assert parse_past_time("03:12", noon) == from_time("2026-01-01T03:12:00Z")
+    assert parse_past_time("03:12:30Z", noon) == from_time("2026-01-01T03:12:30Z")
+    assert parse_past_time("23:59", noon) == from_time("2025-12-31T23:59:00Z")
+    assert parse_past_time("15m", noon) == from_time("2026-01-01T11:45:00Z")
+    assert parse_past_time("2h", noon) == from_time("2026-01-01T10:00:00Z")
     for wrong in ("", "m", "-5m", "25:00", "yesterday", "15", "1.5h", "٣m"):
         with pytest.raises(Malformed, match="invalid time"):
-            parse_at(wrong, noon)
+            parse_past_time(wrong, noon)
     with pytest.raises(
         Malformed, match="is in the future; the current time is 2026-01-01T12:00:00Z"
     ):
-        parse_at("2026-01-01T12:01:00Z", noon)
+        parse_past_time("2026-01-01T12:01:00Z", noon)

@@ -15,21 +15,23 @@ from trio.testing import MockClock
 from dnslb.daemon.alert_changes import BURST, INFO_S, STABLE_S, AlertChange, AlertChanges
 from dnslb.daemon.alert_log import AlertLog
 from dnslb.daemon.logs import EventLog, set_up_logging
-from dnslb.decide.alert_list import AttentionList
+from dnslb.decide.alert_list import AlertList
 from dnslb.decide.change_history import ChangeHistory
 from dnslb.decide.controller import Controller
 from dnslb.decide.events import SettingsChanged
 from dnslb.model.decision_settings import Settings
 from dnslb.model.instant import Now
 from dnslb.model.records import RRsetKey
-from dnslb.model.status import Attention, ChangeView, LogEntry, Severity, ZoneView
+from dnslb.model.status import ChangeView, LogEntry, Severity, StatusAlert, ZoneView
 from tests.doubles.operations import ep, lb
 
 WWW = "www.example.org"
 
 
-def alert(severity: Severity, kind: str, subject: str = WWW, text: str = "it failed") -> Attention:
-    return Attention(severity, kind, subject, 0.0, text, "fix it")
+def alert(
+    severity: Severity, kind: str, subject: str = WWW, text: str = "it failed"
+) -> StatusAlert:
+    return StatusAlert(severity, kind, subject, 0.0, text, "fix it")
 
 
 class Bench:
@@ -45,7 +47,7 @@ class Bench:
         self.mono = 0.0
         self.log = AlertLog(lambda: self.mono)
 
-    def show(self, *alerts: Attention, after_s: float = 0.0) -> list[dict[str, Any]]:
+    def show(self, *alerts: StatusAlert, after_s: float = 0.0) -> list[dict[str, Any]]:
         """Publish a status with these alerts, and return the new lines."""
         self.mono += after_s
         self.log.observe(replace(self._status, attention=alerts))
@@ -135,7 +137,7 @@ def test_mass_failure_is_rate_limited_and_delays_no_other_kind_or_severity() -> 
 def test_active_alert_is_not_resolved_when_more_than_100_change_their_order() -> None:
     # Held changes move to the end of their list whenever their zone is planned again.
     held = [alert("critical", "held-withdrawal", f"c{n}") for n in range(150)]
-    bench, alerts, history = Bench(), AttentionList(), ChangeHistory(lambda *_: None)
+    bench, alerts, history = Bench(), AlertList(), ChangeHistory(lambda *_: None)
     lines = []
     for rows in (held, held[10:] + held[:10]):
         listed = alerts.update(rows, history, Settings(), Now(0, 0, 0), waits_for_agents=False)
@@ -148,8 +150,8 @@ def test_active_alert_is_not_resolved_when_more_than_100_change_their_order() ->
 def test_log_converges_on_the_active_alerts_and_never_understates_one(seed: int) -> None:
     chance, changes = random.Random(seed), AlertChanges()
     severities: list[Severity] = ["info", "warning", "critical"]
-    active: dict[str, Attention] = {}
-    logged: dict[str, Attention] = {}
+    active: dict[str, StatusAlert] = {}
+    logged: dict[str, StatusAlert] = {}
     for second in range(400):
         subject = f"name{chance.randrange(6)}"
         if second < 300 and active.pop(subject, None) is None:

@@ -7,11 +7,11 @@ from dataclasses import replace
 from dnslb.daemon.alerts import ActiveAlerts
 from dnslb.daemon.publish.zone_worker import StatusZoneNews
 from dnslb.decide.controller import Controller
-from dnslb.decide.events import SettingsChanged, ZonesTouched
-from dnslb.errors import ServerSilent
+from dnslb.decide.events import SettingsChanged, ZonesPossiblyChanged
+from dnslb.errors import ServerUnresponsive
 from dnslb.model.decision_settings import Settings
 from dnslb.model.instant import Now
-from dnslb.model.status import AlertFacts, Attention, Status, ZoneView
+from dnslb.model.status import AlertFacts, Status, StatusAlert, ZoneView
 from dnslb.net.watchable import Watchable
 
 
@@ -36,7 +36,7 @@ def test_active_alert_keeps_its_start_time() -> None:
     alerts.put("info", "password", "autodns", "soon", "set a new one")
     assert told == 2
     alerts.put("warning", "password", "autodns", "very soon", "set a new one")
-    rows = alerts.added_to(picture()).attention
+    rows = alerts.merge_into(picture()).attention
     assert [(row.kind, row.since_wall) for row in rows if row.subject == "autodns"] == [
         ("calls", 200.0),
         ("password", 100.0),
@@ -44,37 +44,37 @@ def test_active_alert_keeps_its_start_time() -> None:
     alerts.clear("password")
     alerts.clear("password")
     assert told == 4
-    assert [row.kind for row in alerts.added_to(picture()).attention] == ["calls"]
+    assert [row.kind for row in alerts.merge_into(picture()).attention] == ["calls"]
 
 
 def test_alert_also_raised_by_controller_is_not_duplicated() -> None:
     alerts = ActiveAlerts(lambda: 100.0, lambda: None)
     alerts.put("critical", "held", "h1", "the leader's words", "approve")
-    own = Attention("critical", "held", "h1", 50.0, "our own words", "approve")
+    own = StatusAlert("critical", "held", "h1", 50.0, "our own words", "approve")
     status = replace(picture(), attention=(own,))
-    assert alerts.added_to(status).attention == (own,)
+    assert alerts.merge_into(status).attention == (own,)
 
 
 def test_instance_local_alerts_are_not_shared_with_other_members() -> None:
     alerts = ActiveAlerts(lambda: 100.0, lambda: None)
     alerts.put("critical", "server-silent", "the DNS server", "it does not answer", "start it")
     alerts.put("warning", "config-refused", "fra-1", "a typing error", "correct it")
-    released = Attention("warning", "released", "old.example.org", 50.0, "it left", "release it")
-    shown = alerts.added_to(replace(picture(), attention=(released,)))
-    kinds = {row.kind for row in alerts.without_own(shown.attention)}
+    released = StatusAlert("warning", "released", "old.example.org", 50.0, "it left", "release it")
+    shown = alerts.merge_into(replace(picture(), attention=(released,)))
+    kinds = {row.kind for row in alerts.without_local_alerts(shown.attention)}
     assert kinds == {"server-silent", "released"}
 
 
 def test_leader_outage_alert_replaces_local_one() -> None:
     alerts = ActiveAlerts(lambda: 100.0, lambda: None)
     alerts.put("critical", "outage", "192.0.2.1", "2 withdrawn, 1 held", "approve")
-    own = Attention("info", "outage", "192.0.2.1", 50.0, "2 withdrawn, 1 in DNS", "endpoints")
+    own = StatusAlert("info", "outage", "192.0.2.1", 50.0, "2 withdrawn, 1 in DNS", "endpoints")
     # Another address may be the first that this instance saw dead.
     for seen in (own, own._replace(subject="192.0.2.7"), own._replace(since_wall=104.0)):
-        (row,) = alerts.added_to(replace(picture(), attention=(seen,))).attention
+        (row,) = alerts.merge_into(replace(picture(), attention=(seen,))).attention
         assert (row.severity, row.sentence) == ("critical", "2 withdrawn, 1 held")
     news = own._replace(subject="192.0.2.9", since_wall=160.0)
-    rows = alerts.added_to(replace(picture(), attention=(own, news))).attention
+    rows = alerts.merge_into(replace(picture(), attention=(own, news))).attention
     assert {row.subject for row in rows} == {"192.0.2.1", "192.0.2.9"}, "the leader will tell"
 
 
@@ -84,15 +84,15 @@ async def test_unresponsive_dns_server_alerts_until_it_responds() -> None:
     status = Watchable(replace(picture(), zones={zone.name: zone for zone in (fine, failing)}))
     alerts, told = ActiveAlerts(lambda: 100.0, lambda: None), list[object]()
     news = StatusZoneNews(status, lambda: True, told.append, alerts)
-    news.silent(ServerSilent("192.0.2.53 does not answer", "192.0.2.53:53"))
-    (row,) = alerts.added_to(status.value).attention
+    news.report_unresponsive(ServerUnresponsive("192.0.2.53 does not answer", "192.0.2.53:53"))
+    (row,) = alerts.merge_into(status.value).attention
     assert (row.severity, row.kind) == ("critical", "server-silent")
     assert "192.0.2.53 does not answer" in row.sentence
     assert row.facts == AlertFacts(server="192.0.2.53:53")
     for _ in range(2):
-        news.silent(None)
-        assert alerts.added_to(status.value).attention == ()
-        assert told == [ZonesTouched(("example.net",))], "it need not wait for its next try"
+        news.report_unresponsive(None)
+        assert alerts.merge_into(status.value).attention == ()
+        assert told == [ZonesPossiblyChanged(("example.net",))], "it need not wait for its next try"
 
 
 def test_follower_keeps_leader_alert_about_unresponsive_server() -> None:
@@ -100,5 +100,5 @@ def test_follower_keeps_leader_alert_about_unresponsive_server() -> None:
     alerts = ActiveAlerts(lambda: 100.0, lambda: None)
     news = StatusZoneNews(status, lambda: False, lambda event: None, alerts)
     alerts.put("critical", "server-silent", "the DNS server", "it does not answer", "start it")
-    news.silent(None)
-    assert [row.kind for row in alerts.added_to(status.value).attention] == ["server-silent"]
+    news.report_unresponsive(None)
+    assert [row.kind for row in alerts.merge_into(status.value).attention] == ["server-silent"]

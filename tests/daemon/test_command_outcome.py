@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.daemon.commands.outcome import is_settled, sentences
-from dnslb.decide.events import Answer
+from dnslb.daemon.commands.outcome import describe_result, is_settled
+from dnslb.decide.events import RespondToCommand
 from dnslb.decide.write_dispatch import WRITTEN_SOON
 from dnslb.model.operator_commands import Command
 from dnslb.model.status import ZoneView
@@ -16,7 +16,7 @@ from tests.doubles.operations import ANSWERED, WALL, change, ep, lb, picture, ro
 OLD = ZoneView("example.org", WALL - 60, None, False, 3, "it refused", None, failed_wall=WALL - 9)
 OTHER = ZoneView("example.net", WALL - 60, WALL - 60, False, 0, None, None)
 A = "192.0.2.1"
-DONE = Answer(1, True, "being read")
+DONE = RespondToCommand(1, True, "being read")
 
 
 def sync(*subjects: str) -> Command:
@@ -28,7 +28,7 @@ def settled(*zones: ZoneView, command: Command = sync()) -> bool:  # noqa: B008 
 
 
 def told(*zones: ZoneView, command: Command = sync()) -> tuple[str, ...]:  # noqa: B008 - frozen
-    return sentences({}, picture(zones={z.name: z for z in zones}), command, DONE)
+    return describe_result({}, picture(zones={z.name: z for z in zones}), command, DONE)
 
 
 def test_sync_waits_for_result_newer_than_the_command() -> None:
@@ -53,11 +53,11 @@ def test_sync_of_one_zone_reports_only_that_zone() -> None:
 def test_error_of_another_name_is_not_given_as_reason() -> None:
     """What one name is refused for does not hold up the others of its zone."""
     waits = lb("www.example.org", ep(f"tcp://{A}:80", "down"), published=(A,), desired=())
-    answer = Answer(1, True, "forced down", lbs=(waits.name,), addresses=(A,))
+    answer = RespondToCommand(1, True, "forced down", lbs=(waits.name,), addresses=(A,))
 
     def why(zone: ZoneView) -> str:
         status = picture(waits, zones={zone.name: zone})
-        return " ".join(sentences({}, status, Command("force-down", (A,), "kim"), answer))
+        return " ".join(describe_result({}, status, Command("force-down", (A,), "kim"), answer))
 
     assert "it refused" in why(OLD)
     assert "it refused" in why(replace(OLD, refused=(waits.name,)))
@@ -69,20 +69,26 @@ def test_name_left_unchanged_due_to_drift_is_not_reported_as_changing(subject: s
     waits = lb("www.example.org", ep(f"tcp://{A}:80", "down"), published=(A,), desired=())
     about = row("warning", "drift", subject)
     status = picture(waits, attention=(about,))
-    answer, drain = Answer(1, True, "drained", (waits.name,), (A,)), Command("drain", (A,), "kim")
+    answer, drain = (
+        RespondToCommand(1, True, "drained", (waits.name,), (A,)),
+        Command("drain", (A,), "kim"),
+    )
     assert is_settled(status, drain, answer, WALL)
-    assert about.sentence in sentences({}, status, drain, answer)[0]
+    assert about.sentence in describe_result({}, status, drain, answer)[0]
     other = picture(waits, attention=(about._replace(subject="api.example.org A"),))
     assert not is_settled(other, drain, answer, WALL)
 
 
 def test_release_with_delete_explains_why_records_remain() -> None:
     name, well = "old.example.org", replace(OLD, error=None, failed_wall=None)
-    answer, delete = Answer(1, True, "", (name,)), Command("release", (name,), "kim", delete=True)
+    answer, delete = (
+        RespondToCommand(1, True, "", (name,)),
+        Command("release", (name,), "kim", delete=True),
+    )
 
     def why(**more: object) -> str:
         status = picture(released=(name,), **more)
-        (said,) = sentences({}, status, delete, answer)
+        (said,) = describe_result({}, status, delete, answer)
         assert is_settled(status, delete, answer, WALL) == ("under way" not in said)
         return said
 
@@ -99,8 +105,11 @@ def test_site_drain_reports_number_of_withdrawn_addresses() -> None:
         lb(names[0], ep(f"tcp://{A}:80"), published=(), desired=()),
         lb(names[1], ep(f"tcp://{A}:80"), published=(A,), desired=()),
     )
-    drain, answer = Command("drain", ("site:fra",), "kim"), Answer(1, True, "", names, (A,))
-    said = sentences(dict.fromkeys(names, (A,)), picture(done, waits), drain, answer)
+    drain, answer = (
+        Command("drain", ("site:fra",), "kim"),
+        RespondToCommand(1, True, "", names, (A,)),
+    )
+    said = describe_result(dict.fromkeys(names, (A,)), picture(done, waits), drain, answer)
     assert said[0] == "1 address left DNS"
     assert said[1].startswith(f"DNS is not updated yet for {names[1]}: ")
 
@@ -109,7 +118,7 @@ def test_held_return_of_another_address_does_not_settle_drain() -> None:
     waits = lb("www.example.org", ep(f"tcp://{A}:80"), published=(A, "192.0.2.2"), desired=(A,))
     back = change("722ada1f", state="held", before=(A,), after=(A, "192.0.2.9"))
     status = picture(waits, changes=(back,))
-    answer = Answer(1, True, "drained", (waits.name,), ("192.0.2.2",))
+    answer = RespondToCommand(1, True, "drained", (waits.name,), ("192.0.2.2",))
     drained = Command("drain", ("192.0.2.2",), "kim")
     assert not is_settled(status, drained, answer, WALL)
     wanted = replace(back, after=(A,), before=(A, "192.0.2.2"))
@@ -119,10 +128,13 @@ def test_held_return_of_another_address_does_not_settle_drain() -> None:
 def test_unconfirmed_write_keeps_command_unsettled() -> None:
     www = lb("www.example.org", ep(f"tcp://{A}:80"))
     unsure = replace(ANSWERED, unsure=frozenset({www.name}))
-    clear, answer = Command("clear", (A,), "kim"), Answer(1, True, "done", (www.name,), (A,))
+    clear, answer = (
+        Command("clear", (A,), "kim"),
+        RespondToCommand(1, True, "done", (www.name,), (A,)),
+    )
     before = {www.name: (A,)}
     for zone, is_known in ((ANSWERED, True), (unsure, False)):
         status = picture(www, zones={"example.org": zone})
         assert is_settled(status, clear, answer, WALL) is is_known
-        (said,) = sentences(before, status, clear, answer)
+        (said,) = describe_result(before, status, clear, answer)
         assert ("stays in DNS" in said) is is_known

@@ -21,17 +21,17 @@ import pytest
 from dnslb.config.notify import NotifyConfig, with_login
 from dnslb.config.value_parsing import Secret, read_secret
 from dnslb.daemon.notify import delivery
-from dnslb.daemon.notify.delivery import Delivery, WebReceiver, signature, to_content
-from dnslb.daemon.notify.incidents import Message
-from dnslb.model.http_options import Sourced
+from dnslb.daemon.notify.delivery import Delivery, WebhookClient, build_payload, signature
+from dnslb.daemon.notify.incidents import Notification
+from dnslb.model.http_options import SourcedValue
 from dnslb.model.incident import Incident
-from dnslb.model.status import Attention
+from dnslb.model.status import StatusAlert
 from tests.doubles.pki import Authority
 from tests.tidy import ROOT
 
-ROW = Attention("critical", "all-down", "www", 1000.0, "www is down: a & b", "dnslbctl why www")
+ROW = StatusAlert("critical", "all-down", "www", 1000.0, "www is down: a & b", "dnslbctl why www")
 INCIDENT = Incident("5f0c", "critical", 1000.0, "www is down: a & b", ())
-FIRING, RESOLVED = Message(INCIDENT, "firing", (ROW,)), Message(INCIDENT, "resolved")
+FIRING, RESOLVED = Notification(INCIDENT, "firing", (ROW,)), Notification(INCIDENT, "resolved")
 KEY = "MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"
 EXAMPLES = dict(
     re.findall(
@@ -42,7 +42,7 @@ EXAMPLES = dict(
 )
 
 
-async def deliver(config: NotifyConfig, message: Message, wall: float = 1010.0) -> str | None:
+async def deliver(config: NotifyConfig, message: Notification, wall: float = 1010.0) -> str | None:
     refused = await Delivery(config, "fra-1").deliver(message, wall)
     return None if refused is None else refused.why
 
@@ -121,7 +121,7 @@ async def test_secret_files_are_reread_after_rejected_delivery(tmp_path: Path) -
         config = NotifyConfig(
             webhook=read_secret(f"file:{url_file}", {}),
             webhook_secret=read_secret(f"file:{key_file}", {}),
-            webhook_headers=(("Authorization", Sourced(f"file:{token_file}", "old")),),
+            webhook_headers=(("Authorization", SourcedValue(f"file:{token_file}", "old")),),
         )
         deliver = Delivery(config, "fra-1").deliver
         key_file.write_text("no key")
@@ -141,7 +141,7 @@ async def test_secret_files_are_reread_after_rejected_delivery(tmp_path: Path) -
 @pytest.mark.parametrize("url", ["", "https://[half", "https://a:b/", "https://", "x://a"])
 async def test_invalid_url_is_reported_as_unreachable(url: str) -> None:
     """The file of a heartbeat can have anything by now."""
-    refused = await WebReceiver(url).ask("GET", 1010.0)
+    refused = await WebhookClient(url).ask("GET", 1010.0)
     assert refused is not None
     assert refused.why.startswith("cannot be reached: ")
 
@@ -241,7 +241,10 @@ async def test_retry_after_header_is_parsed(retry_after: str, seconds: float) ->
 async def test_a_webhook_gets_password_and_headers() -> None:
     received = Received(lambda body: (204, ""))
     with served(received) as url:
-        headers = (("X-Key", Sourced("env:KEY", "s3cret")), ("content-type", Sourced("x", "x/y")))
+        headers = (
+            ("X-Key", SourcedValue("env:KEY", "s3cret")),
+            ("content-type", SourcedValue("x", "x/y")),
+        )
         webhook = Secret(url.replace("://", "://kim:p%40ss@"))
         assert await deliver(NotifyConfig(webhook=webhook, webhook_headers=headers), FIRING) is None
     (got,) = received.headers
@@ -266,9 +269,9 @@ async def test_webhook_credentials_are_reread_after_401(tmp_path: Path) -> None:
 
 def test_message_id_changes_with_state_and_problems() -> None:
     worse = replace(INCIDENT, problems=(("all-down", "www", "critical"),))
-    ids = {FIRING.id, RESOLVED.id, Message(worse, "firing", (ROW,)).id}
+    ids = {FIRING.id, RESOLVED.id, Notification(worse, "firing", (ROW,)).id}
     assert len(ids) == 3
-    assert Message(INCIDENT, "firing").id == FIRING.id
+    assert Notification(INCIDENT, "firing").id == FIRING.id
 
 
 async def test_unreachable_webhook_is_reported() -> None:
@@ -308,7 +311,7 @@ async def test_webhook_with_untrusted_certificate_gets_no_message(
 
 
 def test_long_messages_are_cut() -> None:
-    content = to_content(Message(INCIDENT, "firing", (ROW,) * 50), "fra-1", 1010.0)
+    content = build_payload(Notification(INCIDENT, "firing", (ROW,) * 50), "fra-1", 1010.0)
     assert isinstance(content["problems"], list)
     assert (len(content["problems"]), content["more_problems"]) == (20, 30)
     assert str(content["text"]).endswith("and 30 more: dnslbctl status")
@@ -392,7 +395,7 @@ async def test_documented_pagerduty_example_triggers_and_resolves(tmp_path: Path
     received = Received(pagerduty)
     with served(received) as url:
         config = example("PagerDuty", tmp_path, "https://events.pagerduty.com/v2/enqueue", url)
-        warning = Message(replace(INCIDENT, severity="warning"), "firing", (ROW,))
+        warning = Notification(replace(INCIDENT, severity="warning"), "firing", (ROW,))
         for message in (warning, FIRING, RESOLVED):
             assert await deliver(config, message) is None
     events = [json.loads(body) for body in received.bodies]

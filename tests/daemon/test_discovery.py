@@ -13,11 +13,11 @@ from dnslb.daemon.alerts import ActiveAlerts
 from dnslb.daemon.discovery import Discovery, TargetFile
 from dnslb.errors import InvalidValue
 from dnslb.model.decision_settings import Settings
-from dnslb.model.discovery import Found, Target
+from dnslb.model.discovery import DiscoveredTargets, Target
 from dnslb.model.loadbalancer import ANY_ADDRESS, EndpointSource, LoadBalancer
 from dnslb.model.status import Status
 from dnslb.net.clock import Clock
-from dnslb.net.dns.lookup import Answer, LookupFailed, Service
+from dnslb.net.dns.lookup import LookupFailed, LookupResult, SrvRecord
 from tests.decide.world import World, endpoint, settings
 
 A, B, C, D = "192.0.2.1", "192.0.2.2", "192.0.2.3", "2001:db8::4"
@@ -30,19 +30,19 @@ class Records:
 
     def __init__(self) -> None:
         self.addresses: dict[str, tuple[str, ...] | str] = {}
-        self.services: tuple[Service, ...] = ()
+        self.services: tuple[SrvRecord, ...] = ()
         self.failed = ""
 
-    async def find_addresses(self, name: str) -> Answer[str]:
+    async def find_addresses(self, name: str) -> LookupResult[str]:
         await trio.lowlevel.checkpoint()
         found = self.addresses.get(name.removesuffix("."), ())
         if isinstance(found, str):
             raise LookupFailed(found)
-        return Answer(found, 60.0, self.failed)
+        return LookupResult(found, 60.0, self.failed)
 
-    async def find_services(self, name: str) -> Answer[Service]:
+    async def find_services(self, name: str) -> LookupResult[SrvRecord]:
         await trio.lowlevel.checkpoint()
-        return Answer(self.services, 60.0)
+        return LookupResult(self.services, 60.0)
 
 
 class Stage:
@@ -58,9 +58,9 @@ class Stage:
         pattern = endpoint(f"tcp://{ANY_ADDRESS}:80")
         sources = tuple(EndpointSource(place, (pattern,)) for place in places)
         self.discovery.configure(Settings((LoadBalancer("www.example", (), sources=sources),)))
-        self.told: list[Found] = []
+        self.told: list[DiscoveredTargets] = []
 
-    def _use(self, found: Found) -> None:
+    def _use(self, found: DiscoveredTargets) -> None:
         self.told.append(found)
         self.discovery.in_force = {**self.discovery.in_force, **found}
 
@@ -70,7 +70,7 @@ class Stage:
     @property
     def row(self) -> str:
         status: Status = World(settings()).start().status
-        rows = self.alerts.added_to(status).attention
+        rows = self.alerts.merge_into(status).attention
         return "".join(row.sentence for row in rows if row.kind == "endpoints-from")
 
 
@@ -102,7 +102,7 @@ async def test_address_missing_from_dns_is_dropped_sooner_if_unhealthy(
     stage: Stage, autojump_clock: MockClock
 ) -> None:
     stage.records.addresses |= {NAME: (A, B), "web1.example": (C,), "web2.example": (D,)}
-    one, two = Service("web1.example", 81, 0), Service("web2.example", 82, 0)
+    one, two = SrvRecord("web1.example", 81, 0), SrvRecord("web2.example", 82, 0)
     stage.records.services = (one, two)
     stage.discovery.lead(True)
     await trio.sleep(2)
@@ -127,7 +127,7 @@ async def test_failed_or_empty_lookup_keeps_discovered_endpoints(
     assert NAME in stage.row
     assert "still using and checking 2 previously discovered endpoints" in stage.row
     stage.records.addresses[NAME] = (A, B)
-    stage.records.services = (Service("web1.example", 8081, 1),)
+    stage.records.services = (SrvRecord("web1.example", 8081, 1),)
     stage.records.addresses["web1.example"] = (C,)
     await trio.sleep(100)
     assert not stage.row
@@ -158,7 +158,10 @@ async def test_new_leader_starts_from_current_discovered_endpoints(
 async def test_services_have_ports_and_priorities_of_their_own(
     stage: Stage, autojump_clock: MockClock
 ) -> None:
-    stage.records.services = (Service("web1.example", 8081, 1), Service("web2.example", 82, 70000))
+    stage.records.services = (
+        SrvRecord("web1.example", 8081, 1),
+        SrvRecord("web2.example", 82, 70000),
+    )
     stage.records.addresses |= {"web1.example": (A, B), "web2.example": (C,)}
     stage.discovery.lead(True)
     await trio.sleep(2)
@@ -227,7 +230,7 @@ async def test_warnings_of_a_file_raise_an_alert_until_it_is_corrected(
     ):
         path.write_text(text)
         await until(lambda text=expected: text in stage.row)
-        alerts = stage.alerts.added_to(World(settings()).start().status).attention
+        alerts = stage.alerts.merge_into(World(settings()).start().status).attention
         assert [one.severity for one in alerts if one.kind == "endpoints-from"] == [severity]
         assert stage.hosts(str(path)) == {A}
     path.write_text(f"- targets: ['{B}:80']")
@@ -238,7 +241,7 @@ async def test_warnings_of_a_file_raise_an_alert_until_it_is_corrected(
 async def test_too_many_addresses_change_nothing(stage: Stage, autojump_clock: MockClock) -> None:
     many = tuple(f"198.18.{n // 250}.{n % 250}" for n in range(500))
     stage.records.addresses |= {NAME: (A,), "web1.example": many, "web2.example": many}
-    stage.records.services = (Service("web1.example", 80, 0), Service("web2.example", 80, 0))
+    stage.records.services = (SrvRecord("web1.example", 80, 0), SrvRecord("web2.example", 80, 0))
     stage.discovery.lead(True)
     await trio.sleep(2)
     assert len(stage.discovery.in_force[SRV]) == 1000

@@ -10,7 +10,7 @@ from dataclasses import replace
 import trio
 from trio.testing import MockClock
 
-from dnslb.daemon.health_sources import DOUBTS_MAX, Doubts
+from dnslb.daemon.health_sources import DOUBTS_MAX, NewFailureDetector
 from dnslb.decide.votes import count_votes
 from dnslb.model.health import DOWN, UP, Report
 from dnslb.model.loadbalancer import Monitor, MonitorList
@@ -36,7 +36,7 @@ ONE, TWO, THREE = MONITORS.monitors
 
 
 def test_new_failure_triggers_recheck_only_once() -> None:
-    doubts = Doubts()
+    doubts = NewFailureDetector()
     assert doubts.add_report(report([UP, UP, DOWN], [2])) == [], "nothing to compare with"
     assert doubts.add_report(report([UP, UP, DOWN], [2])) == []
     assert doubts.add_report(report([UP, UP, DOWN], [1, 2])) == [TWO]
@@ -47,14 +47,14 @@ def test_new_failure_triggers_recheck_only_once() -> None:
 
 
 def test_report_for_changed_monitor_list_triggers_no_recheck() -> None:
-    doubts = Doubts()
+    doubts = NewFailureDetector()
     doubts.add_report(report([UP, UP, UP]))
     assert doubts.add_report(report([DOWN], monitors=MonitorList((ONE,)))) == []
 
 
 def test_a_mass_failure_is_left_to_the_regular_checks() -> None:
     many = MonitorList(tuple(tcp(n) for n in range(1, 1000)))
-    doubts = Doubts()
+    doubts = NewFailureDetector()
     doubts.add_report(report([UP] * 999, monitors=many))
     assert len(doubts.add_report(report([DOWN] * 999, monitors=many))) == DOUBTS_MAX
 
@@ -79,9 +79,9 @@ class Cluster:
             task_status.started()
 
     async def _check(self, me: int, scene: Scene, task_status: trio.TaskStatus[Prober]) -> None:
-        doubts = Doubts()
+        doubts = NewFailureDetector()
         async with scene.probed() as prober:
-            prober.share_turns(me, len(AGENTS))
+            prober.stagger(me, len(AGENTS))
             task_status.started(prober)
             told = 0
             while True:
@@ -95,7 +95,7 @@ class Cluster:
                 await trio.sleep(ON_ITS_WAY_S)
                 for other, one in enumerate(self.probers):
                     if other != me:
-                        one.doubt(doubted)
+                        one.recheck_if_up(doubted)
 
     async def wait_verdict(self, monitor: Monitor, vote: int) -> None:
         index = self.monitors.index_of[monitor]

@@ -11,7 +11,7 @@ import trio.testing
 from trio.testing import MockClock
 
 from dnslb.daemon.event_loop import FOLLOWER_REST_S, CommitQueue, Mailbox, Reconciler
-from dnslb.decide.events import Action, Commit, Event, LeaseChanged, ReportArrived, Woke
+from dnslb.decide.events import Action, Commit, DeadlineReached, Event, LeaseChanged, ReportArrived
 from dnslb.model.instant import Now
 from dnslb.net.clock import Clock
 from tests.daemon.pieces import lease, report
@@ -43,7 +43,7 @@ class Decider:
     def deadline(self) -> None:
         return None
 
-    def work(self, event: Event, now: Now) -> Generator[None, None, list[Action]]:
+    def handle_event(self, event: Event, now: Now) -> Generator[None, None, list[Action]]:
         yield
         self.was_asked.append(self.store.is_asked)
         return [Commit(1, ())] if len(self.was_asked) == 1 else []
@@ -68,8 +68,8 @@ def make_loop(decider: Any, mailbox: Mailbox, store: Any = None) -> Reconciler:
 async def test_a_commit_does_not_wait_for_the_next_step() -> None:
     store, mailbox = Store(), Mailbox()
     decider = Decider(store)
-    mailbox.put_nowait(Woke())
-    mailbox.put_nowait(Woke())
+    mailbox.put_nowait(DeadlineReached())
+    mailbox.put_nowait(DeadlineReached())
     async with trio.open_nursery() as nursery:
         nursery.start_soon(make_loop(decider, mailbox, store).run)
         await mailbox.wait_quiet()
@@ -87,7 +87,7 @@ class Diary:
     def deadline(self) -> None:
         return None
 
-    def work(self, event: Event, now: Now) -> Generator[None, None, list[Action]]:
+    def handle_event(self, event: Event, now: Now) -> Generator[None, None, list[Action]]:
         yield
         self.heard.append((trio.current_time(), event))
         return []
@@ -129,7 +129,7 @@ class Thinker:
     def deadline(self) -> None:
         return None
 
-    def work(self, event: Event, now: Now) -> Generator[None, None, list[Action]]:
+    def handle_event(self, event: Event, now: Now) -> Generator[None, None, list[Action]]:
         for _ in range(100):
             self.clock.jump(0.01)
             yield
@@ -139,7 +139,7 @@ class Thinker:
 
 async def test_other_tasks_run_while_the_controller_works(mock_clock: MockClock) -> None:
     mailbox, thinker = Mailbox(), Thinker(mock_clock)
-    mailbox.put_nowait(Woke())
+    mailbox.put_nowait(DeadlineReached())
     turns = 0
     async with trio.open_nursery() as nursery:
         nursery.start_soon(make_loop(thinker, mailbox).run)
@@ -154,7 +154,7 @@ async def test_the_mailbox_is_quiet_only_when_its_last_event_has_been_handled(
     mock_clock: MockClock,
 ) -> None:
     mailbox, thinker = Mailbox(), Thinker(mock_clock)
-    mailbox.put_nowait(Woke())
+    mailbox.put_nowait(DeadlineReached())
     async with trio.open_nursery() as nursery:
         nursery.start_soon(make_loop(thinker, mailbox).run)
         await mailbox.wait_quiet()

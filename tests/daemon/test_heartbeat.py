@@ -11,7 +11,7 @@ from trio.testing import MockClock
 from dnslb.config.notify import NotifyConfig
 from dnslb.config.value_parsing import Secret
 from dnslb.daemon.alerts import ActiveAlerts
-from dnslb.daemon.notify.delivery import Refused
+from dnslb.daemon.notify.delivery import DeliveryFailure
 from dnslb.daemon.notify.heartbeat import EVERY_S, LOOK_S, Call, Heartbeat
 from dnslb.net.clock import FakeClock
 from dnslb.net.watchable import Watchable
@@ -30,7 +30,7 @@ class Place:
 
     def __init__(self) -> None:
         self.works = self.may_write = True
-        self.refused: Refused | None = None
+        self.refused: DeliveryFailure | None = None
         self.called: list[tuple[str, float]] = []
         clock = FakeClock()
         self._status = Watchable(no_status())
@@ -50,7 +50,7 @@ class Place:
             self._status.set(self._status.value)
 
     async def _make_call(self, url: Secret) -> Call:
-        async def call(wall: float) -> Refused | None:
+        async def call(wall: float) -> DeliveryFailure | None:
             await trio.lowlevel.checkpoint()
             self.called.append((url.reveal(), trio.current_time()))
             return self.refused
@@ -66,7 +66,7 @@ class Place:
 
     @property
     def rows(self) -> list[str]:
-        return [row.sentence for row in self.alerts.added_to(no_status()).attention]
+        return [row.sentence for row in self.alerts.merge_into(no_status()).attention]
 
 
 @asynccontextmanager
@@ -94,7 +94,7 @@ async def test_heartbeat_is_sent_every_minute_only_by_working_leader(
 
 async def test_failed_heartbeat_is_retried_and_raises_alert(autojump_clock: MockClock) -> None:
     async with running() as place:
-        place.refused = Refused("answered 404 not found")
+        place.refused = DeliveryFailure("answered 404 not found")
         calls = await place.count(EVERY_S)
         assert 3 <= calls <= 5
         (row,) = place.rows
@@ -102,7 +102,7 @@ async def test_failed_heartbeat_is_retried_and_raises_alert(autojump_clock: Mock
         place.refused = None
         await trio.sleep(EVERY_S + 1)
         assert place.rows == []
-        place.refused = Refused("answered 429", 300.0)
+        place.refused = DeliveryFailure("answered 429", 300.0)
         await trio.sleep(EVERY_S + 1)
         assert await place.count(299 - EVERY_S) == 0
         assert place.rows

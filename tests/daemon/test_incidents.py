@@ -16,12 +16,12 @@ from dnslb.daemon.notify.incidents import (
     START_S,
     WARNING_S,
     IncidentLog,
-    Message,
+    Notification,
     problems_in,
 )
 from dnslb.model.incident import Incident
 from dnslb.model.instant import Now
-from dnslb.model.status import Attention, Severity, Status
+from dnslb.model.status import Severity, Status, StatusAlert
 from tests.doubles.operations import picture, row as told_row
 
 DOWN, SILENT = ("all-down", "www"), ("agent-silent", "fra-1")
@@ -32,8 +32,8 @@ class Scene:
 
     def __init__(self, told: Iterable[Incident] = ()) -> None:
         self.mono = 1000.0
-        self.rows: dict[tuple[str, str], Attention] = {}
-        self.messages: list[Message] = []
+        self.rows: dict[tuple[str, str], StatusAlert] = {}
+        self.messages: list[Notification] = []
         self.broken = False
         self.log = IncidentLog(told, self.now)
 
@@ -43,7 +43,7 @@ class Scene:
 
     def begin(self, *keys: tuple[str, str], severity: Severity = "critical") -> None:
         for kind, subject in keys:
-            row = Attention(severity, kind, subject, self.mono, f"{subject}: {kind}", "look")
+            row = StatusAlert(severity, kind, subject, self.mono, f"{subject}: {kind}", "look")
             self.rows[kind, subject] = row
 
     def end(self, *keys: tuple[str, str]) -> None:

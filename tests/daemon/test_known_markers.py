@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 import trio
 
-from dnslb.daemon.publish.known_markers import KnownMarkers
+from dnslb.daemon.publish.known_markers import EpochCheckingFence
 from dnslb.errors import FenceLost, ProviderRefusal, ProviderTemporary, StoreError
 from dnslb.model.lease import NOBODYS_EPOCH, FencingToken, Takeover
 
@@ -47,14 +47,14 @@ class Memory:
     def knows_marker(self, zone: str) -> bool:
         return zone in self.zones
 
-    async def note_marker(self, zone: str) -> None:
+    async def record_marker(self, zone: str) -> None:
         await trio.lowlevel.checkpoint()
         if self.fails:
             raise StoreError("no quorum")
         self.zones.add(zone)
 
-    async def outbid(self, zone: str, epoch: int) -> None:
-        await self.note_marker(zone)
+    async def take_over_zone(self, zone: str, epoch: int) -> None:
+        await self.record_marker(zone)
         self.outbids.append(epoch)
 
 
@@ -72,7 +72,7 @@ async def test_marker_that_is_not_from_a_lost_cluster_of_ours_is_taken(
     held: FencingToken | None,
 ) -> None:
     marker, memory = Marker(held), Memory()
-    await KnownMarkers(marker, memory, new_epoch=False).take("z", OURS)
+    await EpochCheckingFence(marker, memory, new_epoch=False).take("z", OURS)
     assert marker.held == OURS
     assert memory.zones == {"z"}
 
@@ -82,7 +82,7 @@ async def test_marker_with_unknown_epoch_is_not_taken(epoch: int) -> None:
     held = FencingToken("owner", epoch, 9, "n0")
     marker, memory = Marker(held), Memory()
     with pytest.raises(ProviderRefusal, match="If this member lost its data"):
-        await KnownMarkers(marker, memory, new_epoch=False).take("z", OURS)
+        await EpochCheckingFence(marker, memory, new_epoch=False).take("z", OURS)
     assert marker.held == held
     assert memory.zones == set()
 
@@ -94,7 +94,7 @@ async def test_older_marker_is_taken_with_new_epoch_flag(
 ) -> None:
     marker = Marker(FencingToken("owner", epoch, term, "n0"))
     memory = Memory(*(["z"] if known else []))
-    await KnownMarkers(marker, memory, new_epoch=True).take("z", OURS)
+    await EpochCheckingFence(marker, memory, new_epoch=True).take("z", OURS)
     assert (marker.held, memory.outbids) == (OURS, [])
 
 
@@ -106,7 +106,7 @@ async def test_new_epoch_flag_raises_epoch_before_taking_newer_marker(
     """The clock was behind when this cluster was founded. Taken is it under the next term."""
     held = FencingToken("owner", epoch, term, "n0")
     marker, memory = Marker(held), Memory(*(["z"] if known else []))
-    fence = KnownMarkers(marker, memory, new_epoch=True)
+    fence = EpochCheckingFence(marker, memory, new_epoch=True)
     with pytest.raises(ProviderTemporary, match=f"of epoch {epoch}, this cluster's is 100"):
         await fence.take("z", OURS)
     assert (marker.held, memory.outbids, memory.zones) == (held, [epoch], {"z"})
@@ -122,7 +122,7 @@ async def test_new_epoch_flag_raises_epoch_before_taking_newer_marker(
 async def test_failed_epoch_increase_is_retried() -> None:
     held = FencingToken("owner", 101, 1, "n0")
     marker, memory = Marker(held), Memory(fails=True)
-    fence = KnownMarkers(marker, memory, new_epoch=True)
+    fence = EpochCheckingFence(marker, memory, new_epoch=True)
     with pytest.raises(ProviderTemporary, match="cannot raise the epoch yet: no quorum"):
         await fence.take("z", OURS)
     memory.fails = False
@@ -134,13 +134,13 @@ async def test_failed_epoch_increase_is_retried() -> None:
 async def test_own_or_foreign_owner_marker_does_not_raise_epoch() -> None:
     for held in (OURS, FencingToken("them", 500, 1, "n0")):
         marker, memory = Marker(held), Memory()
-        await KnownMarkers(marker, memory, new_epoch=True).take("z", OURS)
+        await EpochCheckingFence(marker, memory, new_epoch=True).take("z", OURS)
         assert memory.outbids == []
 
 
 async def test_known_marker_is_taken_without_prior_read() -> None:
     marker = Marker(FencingToken("owner", 99, 9, "n0"))
-    fence = KnownMarkers(marker, Memory("z"), new_epoch=False)
+    fence = EpochCheckingFence(marker, Memory("z"), new_epoch=False)
     await fence.take("z", OURS, Takeover(over="them"))
     assert (marker.held, marker.reads) == (OURS, 0)
     assert await fence.read("z") == OURS
@@ -150,7 +150,7 @@ async def test_known_marker_is_taken_without_prior_read() -> None:
 
 
 async def test_failure_to_record_taken_marker_is_a_temporary_error() -> None:
-    fence = KnownMarkers(Marker(None), Memory(fails=True), new_epoch=False)
+    fence = EpochCheckingFence(Marker(None), Memory(fails=True), new_epoch=False)
     with pytest.raises(ProviderTemporary, match="could not record that yet: no quorum"):
         await fence.take("z", OURS)
 
@@ -169,13 +169,15 @@ async def test_marker_of_cloned_single_member_cluster_is_not_taken_over(
 ) -> None:
     """Its terms are as good as ours: each would take the zone from the other for ever."""
     marker, token = Marker(held), OURS._replace(term=9)
-    fence = KnownMarkers(marker, Memory("z"), new_epoch=False, alone_since=lambda: 5)
+    fence = EpochCheckingFence(marker, Memory("z"), new_epoch=False, alone_since=lambda: 5)
     if taken:
         await fence.take("z", token)
     else:
         with pytest.raises(FenceLost, match=r"copy of its directory.*fence reset z"):
             await fence.take("z", token)
     assert marker.held == (token if taken else held)
-    among_others = KnownMarkers(marker, Memory("z"), new_epoch=False, alone_since=lambda: None)
+    among_others = EpochCheckingFence(
+        marker, Memory("z"), new_epoch=False, alone_since=lambda: None
+    )
     await among_others.take("z", token)
     assert marker.held == token

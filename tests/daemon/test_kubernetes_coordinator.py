@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from dnslb.daemon.coordinators.kubernetes import KubernetesCoordinator
-from dnslb.election.interfaces import Surroundings
+from dnslb.election.interfaces import DaemonServices
 from dnslb.errors import CommandRefused, ConfigError
 from dnslb.metrics.families import Counters
 from dnslb.model.operator_commands import Command, CommandReply
@@ -28,7 +28,7 @@ def coordinator_of(loader: Loader, board: Board, *more: str) -> KubernetesCoordi
     async def read(path: str, parameters: object) -> bytes:
         raise AssertionError("nobody asks")
 
-    around = Surroundings(
+    around = DaemonServices(
         Workers(),
         perform,
         read,
@@ -74,7 +74,7 @@ async def test_command_is_refused_with_name_of_other_lease_holder(loader: Loader
     coordinator = coordinator_of(loader, Board())
     assert (await coordinator.perform(DRAIN, 1.0)).sentences == ("done: drain",)
     now = FakeClock().now()
-    coordinator.elector._contest.found(foreign(holderIdentity="dnslb-1_77"), now)
+    coordinator.elector._contest.on_read(foreign(holderIdentity="dnslb-1_77"), now)
     with pytest.raises(CommandRefused, match="kubectl exec -n dns dnslb-1 -- dnslbctl"):
         await coordinator.perform(DRAIN, 1.0)
 

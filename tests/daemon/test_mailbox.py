@@ -8,13 +8,13 @@ from trio.testing import MockClock
 
 from dnslb.daemon.event_loop import Mailbox, MailboxFull
 from dnslb.decide.events import (
-    CommandGiven,
+    CommandReceived,
+    DeadlineReached,
     Event,
     LeaseChanged,
     LoopStalled,
     ReportArrived,
-    Woke,
-    ZoneFound,
+    ZoneLookupEnded,
 )
 from dnslb.model.operator_commands import Command
 from tests.daemon.pieces import lease, report
@@ -34,7 +34,7 @@ def test_events_are_returned_in_fifo_order() -> None:
         ReportArrived(report("a", 1.0)),
         ReportArrived(report("b", 1.0)),
         LeaseChanged(None),
-        CommandGiven(1, Command("sync", (), "me")),
+        CommandReceived(1, Command("sync", (), "me")),
     ]
     for event in events:
         mailbox.put_nowait(event)
@@ -82,8 +82,8 @@ def test_reports_of_more_agents_than_can_be_configured_are_refused_and_counted()
 
 def test_full_mailbox_raises_error() -> None:
     mailbox = Mailbox(events_max=2)
-    mailbox.put_nowait(ZoneFound("a.example.org", None))
-    mailbox.put_nowait(ZoneFound("b.example.org", None))
+    mailbox.put_nowait(ZoneLookupEnded("a.example.org", None))
+    mailbox.put_nowait(ZoneLookupEnded("b.example.org", None))
     mailbox.put_nowait(ReportArrived(report("a", 1.0)))  # bounded by itself
     with pytest.raises(MailboxFull):
         mailbox.put_nowait(LeaseChanged(None))
@@ -95,7 +95,7 @@ async def test_wait_filled_returns_on_first_event(autojump_clock: MockClock) -> 
         nursery.start_soon(mailbox.wait_filled)
         await trio.sleep(5)
         assert nursery.child_tasks
-        mailbox.put_nowait(Woke())
+        mailbox.put_nowait(DeadlineReached())
         with trio.fail_after(1):
             await trio.testing.wait_all_tasks_blocked()
     await mailbox.wait_filled()

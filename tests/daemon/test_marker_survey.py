@@ -9,7 +9,7 @@ import trio
 from trio.testing import MockClock
 
 from dnslb.daemon.publish.known_markers import SURVEY_S_MAX, newest_epoch
-from dnslb.daemon.publish.provider_bundle import Publication
+from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.errors import ProviderRefusal, ProviderTemporary
 from dnslb.model.lease import FencingToken, Takeover
 from tests.doubles.zone_provider import ScriptedProvider
@@ -45,8 +45,8 @@ def token(epoch: int, owner_id: str = "ours") -> FencingToken:
     return FencingToken(owner_id, epoch, 3, "n")
 
 
-def at(markers: Markers) -> Publication:
-    return Publication(ScriptedProvider(zones=("a.example", "b.example", "c.example")), markers)
+def at(markers: Markers) -> ProviderBundle:
+    return ProviderBundle(ScriptedProvider(zones=("a.example", "b.example", "c.example")), markers)
 
 
 async def test_highest_own_epoch_is_returned_and_each_zone_is_read_once(
@@ -76,4 +76,4 @@ async def test_slow_marker_read_is_abandoned_at_deadline(autojump_clock: MockClo
 
 async def test_epoch_is_zero_for_provider_without_markers() -> None:
     assert await newest_epoch(None, "ours", NAMES) == 0
-    assert await newest_epoch(Publication(ScriptedProvider()), "ours", NAMES) == 0
+    assert await newest_epoch(ProviderBundle(ScriptedProvider()), "ours", NAMES) == 0

@@ -12,7 +12,7 @@ from trio.testing import MockClock
 from dnslb.daemon.alerts import ActiveAlerts
 from dnslb.daemon.monitor_list_writer import CONTESTED, FAILED, SEND_S_MAX, MonitorListWorker
 from dnslb.daemon.publish.zone_worker import MARGIN_S, WriteGate
-from dnslb.decide.events import KeepMonitorList
+from dnslb.decide.events import PublishMonitorList
 from dnslb.errors import SourceError
 from dnslb.model.loadbalancer import Monitor, MonitorList
 from dnslb.net.clock import FakeClock
@@ -39,7 +39,7 @@ class Bench:
 
     def keep(self, monitors: MonitorList = OURS, term: int | None = 0) -> None:
         token = None if term is None else lease(term).token
-        self.worker.keep_nowait(KeepMonitorList(monitors, token))
+        self.worker.keep_nowait(PublishMonitorList(monitors, token))
 
     @property
     def rows(self) -> dict[str, str]:

@@ -13,9 +13,9 @@ from trio.testing import MockClock
 from dnslb.config.notify import NotifyConfig
 from dnslb.daemon.alerts import ActiveAlerts
 from dnslb.daemon.coordinators.base import Coordinator
-from dnslb.daemon.notify.delivery import Refused
-from dnslb.daemon.notify.incidents import CALM_S, GONE_S, START_S, Message
-from dnslb.daemon.notify.notifier import FAILED, Deliver, Notifier
+from dnslb.daemon.notify.delivery import DeliveryFailure
+from dnslb.daemon.notify.incidents import CALM_S, GONE_S, START_S, Notification
+from dnslb.daemon.notify.notifier import FAILED, AlertNotifier, Deliver
 from dnslb.decide.controller import Controller
 from dnslb.decide.events import SettingsChanged
 from dnslb.errors import StoreError
@@ -65,7 +65,7 @@ class Member:
         self.alerts = ActiveAlerts(lambda: clock.now().wall, self._show)
         coordinator = Coordinator(None, store, None, None)
         coordinator.own_alerts = frozenset({NO_LEADER[0]})
-        self.notifier = Notifier(
+        self.notifier = AlertNotifier(
             SimpleNamespace(notify=CONFIG, instance_id="n1"),
             clock,
             self.status,
@@ -79,16 +79,16 @@ class Member:
         self.notifier.known = store.state.incidents
 
     def _show(self) -> None:
-        self.status.set(self.alerts.added_to(replace(self.status.value, attention=())))
+        self.status.set(self.alerts.merge_into(replace(self.status.value, attention=())))
 
     async def _make_delivery(self, config: NotifyConfig, instance_id: str) -> Deliver:
         await trio.lowlevel.checkpoint()
         return self._deliver
 
-    async def _deliver(self, message: Message, wall: float) -> Refused | None:
+    async def _deliver(self, message: Notification, wall: float) -> DeliveryFailure | None:
         await trio.lowlevel.checkpoint()
         if self.error is not None:
-            return Refused(self.error, self.retry_after_s)
+            return DeliveryFailure(self.error, self.retry_after_s)
         self.heard.append(f"{message.state} {message.incident.summary}")
         return None
 

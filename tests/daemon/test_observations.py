@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
-from dnslb.daemon.alerts import Observations
+from dnslb.daemon.alerts import MetricsObserver
 from dnslb.decide.events import PublicationChecked
 from dnslb.metrics.families import Counters
-from dnslb.model.records import Expected, RRsetKey, Seen, Sighting
+from dnslb.model.records import ConfirmedRRset, ExpectedRRset, RRsetKey, VerificationReport
 
 
 def test_applied_to_published_time_is_recorded_per_change() -> None:
     counters = Counters()
-    expected = Expected(RRsetKey("www.example.org", "A"), None, "plan", 0.0, 0.0)
-    seen = (Seen(expected, 0.5), Seen(expected, 1.5))
-    observations = Observations(counters)
-    observations.record_event(PublicationChecked(Sighting("example.org", seen)))
-    stood = (Seen(expected._replace(plan_id=None), 60.0),)
-    observations.record_event(PublicationChecked(Sighting("example.org", stood)))
+    expected = ExpectedRRset(RRsetKey("www.example.org", "A"), None, "plan", 0.0, 0.0)
+    seen = (ConfirmedRRset(expected, 0.5), ConfirmedRRset(expected, 1.5))
+    observations = MetricsObserver(counters)
+    observations.record_event(PublicationChecked(VerificationReport("example.org", seen)))
+    stood = (ConfirmedRRset(expected._replace(plan_id=None), 60.0),)
+    observations.record_event(PublicationChecked(VerificationReport("example.org", stood)))
     timed = counters.applied_to_published_s
     assert timed.count == 2
     assert "dnslb_applied_to_published_seconds_sum 2\n" in timed.text()

@@ -7,7 +7,7 @@ from trio.testing import MockClock, wait_all_tasks_blocked
 
 from dnslb.daemon.commands.operations import CHECK_S_MAX, DaemonOperations
 from dnslb.daemon.logs import EventLog
-from dnslb.decide.events import Answer, CommandGiven, Event
+from dnslb.decide.events import CommandReceived, Event, RespondToCommand
 from dnslb.model.operator_commands import Command
 from dnslb.net.clock import Clock
 from dnslb.net.watchable import Watchable
@@ -25,9 +25,9 @@ async def test_drain_waits_for_first_health_checks(
     given: list[Event] = []
 
     def tell(event: Event) -> None:
-        assert isinstance(event, CommandGiven)
+        assert isinstance(event, CommandReceived)
         given.append(event)
-        operations.answer(Answer(event.ticket, True, "done"))
+        operations.answer(RespondToCommand(event.ticket, True, "done"))
 
     async def look(_: str) -> None:
         raise AssertionError("only clear checks anew")

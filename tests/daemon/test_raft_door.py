@@ -14,18 +14,18 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.cli.ca import Authority, CertificateRequest, make_authority
+from dnslb.cli.ca import CertificateAuthority, CertificateRequest, create_ca
 from dnslb.cli.certificate_profile import Role
 from dnslb.config.config import RaftConfig, TlsPaths
 from dnslb.config.flag_types import Address
-from dnslb.control.handlers import Handlers
+from dnslb.control.handlers import ControlHandlers
 from dnslb.daemon.alerts import ActiveAlerts
 from dnslb.daemon.listeners import RaftListener
 from dnslb.metrics.families import Counters
 from dnslb.net.clock import FakeClock, wall_s
-from dnslb.net.http.messages import Request
-from dnslb.net.listeners import ListenError, Peer, open_tcp
-from dnslb.net.tls import TlsError, TlsFiles, client_context, handshake_sentence
+from dnslb.net.http.messages import ServerRequest
+from dnslb.net.listeners import ListenError, PeerIdentity, open_tcp
+from dnslb.net.tls import TlsError, TlsFiles, client_context, describe_handshake_error
 from tests.doubles.operations import INFO, Shown, picture
 
 MAGIC = b"\x00dnslb\x00\x01"
@@ -36,7 +36,7 @@ SYNC = b'POST /v1/commands HTTP/1.0\r\nHost: x\r\nContent-Length: 15\r\n\r\n{"ki
 @pytest.fixture(scope="module")
 def pki(tmp_path_factory: pytest.TempPathFactory) -> Path:
     directory = tmp_path_factory.mktemp("pki")
-    make_authority(directory, 30, wall_s())
+    create_ca(directory, 30, wall_s())
     return directory
 
 
@@ -44,7 +44,7 @@ def paths(pki: Path, name: str, role: Role = "member", **given: object) -> TlsPa
     found = TlsPaths(pki / "ca.crt", pki / f"{name}.crt", pki / f"{name}.key")
     if found.crt is not None and not found.crt.exists():
         hosts = ("127.0.0.1",) if role == "member" else ()
-        Authority(pki, wall_s()).issue(CertificateRequest(name, role, hosts))
+        CertificateAuthority(pki, wall_s()).issue_to_files(CertificateRequest(name, role, hosts))
     return replace(found, **given)  # type: ignore[arg-type]
 
 
@@ -62,14 +62,16 @@ class House:
         self.counters = Counters()
         self.door = RaftListener(raft, "fra-1", Path("/run/dnslb/here.sock"), self.counters)
         self.proofs: list[tuple[str | None, ...]] = []
-        self.handlers = Handlers(self.shown, self.shown, INFO, FakeClock())
+        self.handlers = ControlHandlers(self.shown, self.shown, INFO, FakeClock())
 
     @property
     def address(self) -> str:
         return f"127.0.0.1:{self.door.port}"
 
     async def accept(self, stream: trio.abc.Stream, begun: bytes) -> None:
-        self.proofs.append(tuple(self.door.prove(stream, name) for name in ("fra-1", "fra-2")))
+        self.proofs.append(
+            tuple(self.door.verify_peer(stream, name) for name in ("fra-1", "fra-2"))
+        )
         await stream.send_all(begun + bytes(await stream.receive_some()))
 
 
@@ -115,8 +117,8 @@ async def test_members_authenticate_each_other_by_certificate(pki: Path) -> None
         stream = await other.secured(tcp)(house.address)
         await stream.send_all(MAGIC)
         assert await stream.receive_some() == MAGIC
-        assert other.prove(stream, "fra-1") is None
-        assert other.prove(stream, "fra-2") == (
+        assert other.verify_peer(stream, "fra-1") is None
+        assert other.verify_peer(stream, "fra-2") == (
             "the certificate of 'fra-1' is for 'fra-1', not for 'fra-2'"
         )
         await trio.aclose_forcefully(stream)
@@ -134,7 +136,7 @@ async def test_certificate_without_member_role_is_not_accepted_as_member(pki: Pa
             await trio.aclose_forcefully(stream)
             assert all(why and f"has role {role}; member was" in why for why in house.proofs[-1])
     plain, _ = trio.testing.memory_stream_pair()
-    assert house.door.prove(plain, "fra-1") == "the stream is not encrypted"
+    assert house.door.verify_peer(plain, "fra-1") == "the stream is not encrypted"
 
 
 async def test_api_access_follows_certificate_role(pki: Path) -> None:
@@ -156,14 +158,14 @@ async def test_api_access_follows_certificate_role(pki: Path) -> None:
 async def test_certificate_from_unknown_ca_is_rejected_and_logged_once(
     pki: Path, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    make_authority(tmp_path, 30, wall_s())
+    create_ca(tmp_path, 30, wall_s())
     foreign = paths(tmp_path, "fra-2", ca=pki / "ca.crt")
     async with serving(config(paths(pki, "fra-1"))) as house:
         for _ in range(3):
             stream = await dial(house.address, foreign)
             with pytest.raises(trio.BrokenResourceError) as broken:
                 await stream.receive_some()
-            assert handshake_sentence(broken.value) == (
+            assert describe_handshake_error(broken.value) == (
                 "the peer rejected our certificate (unknown CA)"
             )
             await trio.aclose_forcefully(stream)
@@ -176,7 +178,7 @@ async def test_certificate_from_unknown_ca_is_rejected_and_logged_once(
 async def test_renewed_certificate_is_used_for_new_connections(
     pki: Path, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    make_authority(tmp_path, 30, wall_s())
+    create_ca(tmp_path, 30, wall_s())
     tls = paths(tmp_path, "fra-1")
     assert tls.crt is not None
     async with serving(config(tls)) as house:
@@ -206,7 +208,7 @@ async def test_without_tls_api_is_local_and_read_only(caplog: pytest.LogCaptureF
         assert b" 200 " in await ask(await tcp(house.address), GET)
         answer = await ask(await tcp(house.address), SYNC)
         assert b'"kind":"control-socket","socket":"/run/dnslb/here.sock"' in answer
-        away = Request("GET", "/v1/status", peer=Peer(("192.0.2.1", 1)))
+        away = ServerRequest("GET", "/v1/status", peer=PeerIdentity(("192.0.2.1", 1)))
         assert (await house.handlers(away, permission=house.door.permission)).status == 403
     assert house.proofs == [(None, None)]
     assert house.shown.commands == []
@@ -254,7 +256,7 @@ async def test_certificate_that_peers_would_reject_fails_startup(
     pki: Path, name: str, role: Role, hosts: tuple[str, ...], instance_id: str, told: str
 ) -> None:
     if not (pki / f"{name}.crt").exists():
-        Authority(pki, wall_s()).issue(CertificateRequest(name, role, hosts))
+        CertificateAuthority(pki, wall_s()).issue_to_files(CertificateRequest(name, role, hosts))
     with pytest.raises(TlsError) as refused:
         await door_of(config(paths(pki, name)), instance_id).open()
     assert str(refused.value).startswith(str(pki / f"{name}.crt"))
@@ -263,12 +265,14 @@ async def test_certificate_that_peers_would_reject_fails_startup(
     for ending in ("crt", "key"):
         (pki / f"{words[0]}.{ending}").unlink(missing_ok=True)
     assert words[1:4] == ["-role", "member", "-host"]
-    Authority(pki, wall_s()).issue(CertificateRequest(words[0], "member", (words[4],)))
+    CertificateAuthority(pki, wall_s()).issue_to_files(
+        CertificateRequest(words[0], "member", (words[4],))
+    )
     door_of(config(paths(pki, words[0])), instance_id).open_files()
 
 
 async def test_certificate_from_another_ca_fails_startup(pki: Path, tmp_path: Path) -> None:
-    make_authority(tmp_path, 30, wall_s())
+    create_ca(tmp_path, 30, wall_s())
     with pytest.raises(TlsError, match="it is not signed by"):
         await door_of(config(paths(tmp_path, "fra-1", ca=pki / "ca.crt"))).open()
 
@@ -276,7 +280,7 @@ async def test_certificate_from_another_ca_fails_startup(pki: Path, tmp_path: Pa
 async def test_replacement_certificate_of_another_member_is_not_loaded(
     pki: Path, tmp_path: Path
 ) -> None:
-    make_authority(tmp_path, 30, wall_s())
+    create_ca(tmp_path, 30, wall_s())
     tls = paths(tmp_path, "fra-1")
     wrong = paths(tmp_path, "fra-2")
     alerts = ActiveAlerts(wall_s, lambda: None)
@@ -285,8 +289,8 @@ async def test_replacement_certificate_of_another_member_is_not_loaded(
             assert ours is not None
             assert theirs is not None
             theirs.replace(ours)
-        house.door.look(alerts, wall_s())
-        (row,) = alerts.added_to(picture()).attention
+        house.door.check_certificate(alerts, wall_s())
+        (row,) = alerts.merge_into(picture()).attention
         assert (row.severity, row.kind) == ("warning", "certificate-not-in-force")
         assert "the certificate of 'fra-2' is for 'fra-2', not for 'fra-1'" in row.sentence
         # As a client, too, it goes on with the old one.
@@ -302,9 +306,11 @@ DAY_S = 86_400.0
 
 async def test_expiring_certificate_raises_alert_in_advance(pki: Path, tmp_path: Path) -> None:
     now = wall_s()
-    make_authority(tmp_path, 400, now)
+    create_ca(tmp_path, 400, now)
     alerts = ActiveAlerts(wall_s, lambda: None)
-    Authority(tmp_path, now).issue(CertificateRequest("fra-1", "member", ("127.0.0.1",), 200))
+    CertificateAuthority(tmp_path, now).issue_to_files(
+        CertificateRequest("fra-1", "member", ("127.0.0.1",), 200)
+    )
     async with serving(config(paths(tmp_path, "fra-1"))) as house:
         for days, severity, told in (
             (0, "", ""),
@@ -315,8 +321,8 @@ async def test_expiring_certificate_raises_alert_in_advance(pki: Path, tmp_path:
             (-1, "critical", "is not valid before 20"),
             (10, "", ""),
         ):
-            house.door.look(alerts, now + days * DAY_S)
-            rows = alerts.added_to(picture()).attention
+            house.door.check_certificate(alerts, now + days * DAY_S)
+            rows = alerts.merge_into(picture()).attention
             assert [row.severity for row in rows] == ([severity] if severity else [])
             assert all(told in row.sentence and row.subject == "fra-1" for row in rows)
 
@@ -326,26 +332,30 @@ async def test_short_lived_certificate_alerts_only_close_to_expiry(
     tmp_path: Path, days: int, told: bool
 ) -> None:
     now = wall_s()
-    make_authority(tmp_path, 400, now)
-    Authority(tmp_path, now).issue(CertificateRequest("fra-1", "member", ("127.0.0.1",), 10))
+    create_ca(tmp_path, 400, now)
+    CertificateAuthority(tmp_path, now).issue_to_files(
+        CertificateRequest("fra-1", "member", ("127.0.0.1",), 10)
+    )
     alerts = ActiveAlerts(wall_s, lambda: None)
     async with serving(config(paths(tmp_path, "fra-1"))) as house:
-        house.door.look(alerts, now + days * DAY_S)
-        assert bool(alerts.added_to(picture()).attention) is told
+        house.door.check_certificate(alerts, now + days * DAY_S)
+        assert bool(alerts.merge_into(picture()).attention) is told
 
 
 async def test_expired_certificate_raises_alert_but_allows_startup(tmp_path: Path) -> None:
     began = wall_s() - 20 * DAY_S
-    make_authority(tmp_path, 400, began)
-    Authority(tmp_path, began).issue(CertificateRequest("fra-1", "member", ("127.0.0.1",), 10))
+    create_ca(tmp_path, 400, began)
+    CertificateAuthority(tmp_path, began).issue_to_files(
+        CertificateRequest("fra-1", "member", ("127.0.0.1",), 10)
+    )
     async with serving(config(paths(tmp_path, "fra-1"))) as house:
         alerts = ActiveAlerts(wall_s, lambda: None)
-        house.door.look(alerts, wall_s())
-        assert [row.severity for row in alerts.added_to(picture()).attention] == ["critical"]
+        house.door.check_certificate(alerts, wall_s())
+        assert [row.severity for row in alerts.merge_into(picture()).attention] == ["critical"]
 
 
 async def test_no_certificate_alerts_without_tls() -> None:
     async with serving(config()) as house:
         alerts = ActiveAlerts(wall_s, lambda: None)
-        house.door.look(alerts, wall_s())
-        assert alerts.added_to(picture()).attention == picture().attention
+        house.door.check_certificate(alerts, wall_s())
+        assert alerts.merge_into(picture()).attention == picture().attention

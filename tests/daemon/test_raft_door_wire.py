@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from dnslb.cli.ca import make_authority
+from dnslb.cli.ca import create_ca
 from dnslb.config.config import TlsPaths
 from dnslb.daemon.listeners import RaftListener
 from dnslb.election.raft import transport
@@ -36,7 +36,7 @@ class Member(House):
         self.transport = Transport(
             self.driver,
             dial=self.door.secured(dial_tcp),
-            prove=self.door.prove,
+            prove=self.door.verify_peer,
             rng=random.Random(7),
         )
 
@@ -64,7 +64,7 @@ async def running(*members: Member) -> AsyncIterator[None]:
 @pytest.fixture(scope="module")
 def pki(tmp_path_factory: pytest.TempPathFactory) -> Path:
     directory = tmp_path_factory.mktemp("pki")
-    make_authority(directory, 30, wall_s())
+    create_ca(directory, 30, wall_s())
     return directory
 
 
@@ -123,7 +123,7 @@ async def test_flood_with_another_certificate_does_not_evict_member(
 
 
 async def test_dialing_member_gets_reason_for_tls_rejection(pki: Path, tmp_path: Path) -> None:
-    make_authority(tmp_path, 30, wall_s())
+    create_ca(tmp_path, 30, wall_s())
     one = Member("fra-1", paths(pki, "fra-1"))
     foreign = paths(tmp_path, "fra-2")
     two = Member("fra-2", foreign)

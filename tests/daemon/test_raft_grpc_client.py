@@ -10,9 +10,9 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.cli.ca import make_authority
+from dnslb.cli.ca import create_ca
 from dnslb.net.clock import wall_s
-from dnslb.net.listeners import Peer
+from dnslb.net.listeners import PeerIdentity
 from dnslb.net.shared_port import SharedPort
 from tests.daemon.test_raft_door import ask, config, dial, paths, serving, tcp
 
@@ -30,7 +30,7 @@ def warnings(caplog: pytest.LogCaptureFixture) -> list[str]:
 async def test_reconnecting_grpc_client_gets_one_warning_that_names_our_raftadmin(
     port_has_tls: bool, client_has_tls: bool, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    make_authority(tmp_path, 30, wall_s())
+    create_ca(tmp_path, 30, wall_s())
     tls = paths(tmp_path, "fra-1")
     async with serving(config(tls if port_has_tls else None)) as house:
         for _ in range(3):
@@ -52,7 +52,7 @@ async def test_data_that_only_starts_like_the_preface_reaches_the_http_server_in
 ) -> None:
     served = []
 
-    async def serve(stream: trio.abc.Stream, *, received: bytes, peer: Peer) -> None:
+    async def serve(stream: trio.abc.Stream, *, received: bytes, peer: PeerIdentity) -> None:
         served.append(received + await stream.receive_some())
 
     client, server = trio.testing.memory_stream_pair()

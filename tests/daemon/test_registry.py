@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from dnslb.daemon import factory
-from dnslb.daemon.publish.provider_bundle import Publication
+from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.model.lease import FencingToken
 from dnslb.model.records import Change, Plan, RRset, RRsetKey
 from dnslb.net.clock import Clock
@@ -15,8 +15,8 @@ from tests.config.loading import MINIMAL, Loader
 KEY = 'key "k" { algorithm hmac-sha256; secret "c2VjcmV0"; };'
 
 
-def made(loader: Loader, toml: str, environ: Mapping[str, str] | None = None) -> Publication:
-    return factory.make_publication(loader.load(toml, environ=environ), Clock())
+def made(loader: Loader, toml: str, environ: Mapping[str, str] | None = None) -> ProviderBundle:
+    return factory.make_provider_bundle(loader.load(toml, environ=environ), Clock())
 
 
 async def test_zone_files_keep_no_marker(loader: Loader, tmp_path: Path) -> None:
@@ -35,7 +35,7 @@ async def test_rule_3_7_a_dry_run_runs_no_reload_command(loader: Loader, tmp_pat
         f'provider = "file"\nfile-dir = "{file.parent}"\nfile-reload-command = "touch {ran}"',
         (*MINIMAL, "-dry-run"),
     )
-    publication = factory.make_publication(config, Clock())
+    publication = factory.make_provider_bundle(config, Clock())
     publication.reload(config)
     key = RRsetKey("www.example.org", "A")
     change = Change(key, None, RRset(key, 60, ("192.0.2.1",)), "a test", "health")

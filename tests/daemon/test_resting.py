@@ -32,7 +32,7 @@ async def test_handover_finishes_current_write_and_blocks_new_ones(
         await trio.testing.wait_all_tasks_blocked()
         workers = resting(b, stored_s=0.5)
         began = trio.current_time()
-        await workers.rest(TOKEN)
+        await workers.quiesce(TOKEN)
         assert trio.current_time() - began == 1.5, "written, and what came of it stored"
         b.worker.apply_nowait(plan())
         await trio.sleep(5)
@@ -46,7 +46,7 @@ async def test_handover_finishes_current_write_and_blocks_new_ones(
 
 async def test_handover_does_not_block_writes_under_another_token(autojump_clock: Clock) -> None:
     async with bench() as b:
-        await resting(b).rest(TOKEN)
+        await resting(b).quiesce(TOKEN)
         b.gate.set_lease(lease(term=1))
         b.worker.apply_nowait(plan(term=1))
         await trio.sleep(1)
@@ -58,7 +58,7 @@ async def test_a_write_that_takes_too_long_is_cut_off(autojump_clock: Clock) -> 
         b.worker.apply_nowait(plan())
         await trio.testing.wait_all_tasks_blocked()
         began = trio.current_time()
-        await resting(b, stored_s=100).rest(TOKEN)
+        await resting(b, stored_s=100).quiesce(TOKEN)
         assert b.gate.under_way == 0
         assert trio.current_time() - began < WRITE_S_MAX + 1
         assert b.failure.kind == "unknown"
@@ -76,7 +76,7 @@ async def test_handover_returns_only_after_all_writes_have_ended(autojump_clock:
         nursery.start_soon(stubborn, b, 10)
         await trio.testing.wait_all_tasks_blocked()
         began = trio.current_time()
-        await resting(b).rest(TOKEN)
+        await resting(b).quiesce(TOKEN)
         assert b.gate.under_way == 0
         assert trio.current_time() - began == 10
 

@@ -11,7 +11,7 @@ import trio
 import trio.testing
 
 from dnslb.daemon import factory
-from dnslb.daemon.health_sources import Sources
+from dnslb.daemon.health_sources import HealthSources
 from dnslb.metrics.families import Counters
 from dnslb.model.decision_settings import Settings
 from dnslb.model.loadbalancer import Endpoint, LoadBalancer, Monitor
@@ -35,9 +35,9 @@ class Prober:
     def recheck(self, monitors: Iterable[Monitor]) -> None:
         self.rechecked += [monitor.host for monitor in monitors]
 
-    def count_for(self, age_s_max: float) -> None: ...
+    def set_report_max_age(self, age_s_max: float) -> None: ...
 
-    def share_turns(self, number: int, count: int) -> None:
+    def stagger(self, number: int, count: int) -> None:
         self.turns.append((number, count))
 
     async def run(self, *_: object) -> None:
@@ -76,16 +76,16 @@ async def test_endpoint_is_rechecked_when_its_override_ends(
     )
     settings = replace(ALONE, loadbalancers=(www, api))
     mocks = mock.AsyncMock(), mock.Mock(), mock.Mock()
-    sources = Sources(config, Clock(), settings, *mocks, Counters())
+    sources = HealthSources(config, Clock(), settings, *mocks, Counters())
     one, site = order(www.name, "tcp://192.0.2.2:80"), order("", "site:fra")
     own = order(api.name, "tcp://192.0.2.3:80")
     async with trio.open_nursery() as nursery:
         await nursery.start(sources.run)
-        sources.recheck_freed(orders(), orders(one, site, own))
+        sources.recheck_ended_overrides(orders(), orders(one, site, own))
         assert prober.rechecked == []
-        sources.recheck_freed(orders(one, site, own), orders(site, own))
+        sources.recheck_ended_overrides(orders(one, site, own), orders(site, own))
         assert prober.rechecked == ["192.0.2.2"]
-        sources.recheck_freed(orders(site, own), orders(own))
+        sources.recheck_ended_overrides(orders(site, own), orders(own))
         assert prober.rechecked == ["192.0.2.2", "192.0.2.1"], "another order is still on 3"
         sources.stop()
 
@@ -102,7 +102,7 @@ async def test_built_in_prober_runs_only_while_instance_is_an_agent(
     monkeypatch.setattr(factory, "make_prober", make)
     config = replace(loader.load('provider = "file"\nfile-dir = "/tmp"'), instance_id="m2")
     mocks = mock.AsyncMock(), mock.Mock(), mock.Mock()
-    sources = Sources(config, Clock(), ALONE, *mocks, Counters())
+    sources = HealthSources(config, Clock(), ALONE, *mocks, Counters())
     async with trio.open_nursery() as nursery:
         await nursery.start(sources.run)
         sources.reconfigure(THREE)

@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.daemon.publish.published_records import StandingRecords
-from dnslb.decide.events import Event, ZonesTouched
+from dnslb.daemon.publish.published_records import StatusPublishedRecords
+from dnslb.decide.events import Event, ZonesPossiblyChanged
 from dnslb.model.records import RRsetKey
 from dnslb.net.watchable import Watchable
 from tests.doubles.operations import ANSWERED, ep, lb, picture
@@ -30,8 +30,8 @@ WWW = lb("www.example.org", ep("tcp://192.0.2.1:80"))
 def test_records_are_verified_even_while_writes_fail(zone, is_asked, is_read_again) -> None:
     told: list[Event] = []
     status = Watchable(picture(WWW, zones={zone.name: zone}))
-    standing = StandingRecords(status, lambda: True, told.append)
+    standing = StatusPublishedRecords(status, lambda: True, told.append)
     found = {RRsetKey("www.example.org", "A"): ("192.0.2.1",)}
     assert standing.records("www.example.org") == ((zone.name, found) if is_asked else None)
-    standing.doubt(zone.name)
-    assert told == [ZonesTouched((zone.name,))] * is_read_again
+    standing.report_mismatch(zone.name)
+    assert told == [ZonesPossiblyChanged((zone.name,))] * is_read_again

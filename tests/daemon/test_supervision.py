@@ -13,31 +13,31 @@ import trio
 from trio.testing import MockClock
 
 from dnslb.daemon import reload as reloading
-from dnslb.daemon.reload import sentence
-from dnslb.net.sdnotify import Notifier
+from dnslb.daemon.reload import summarize_status
+from dnslb.net.sdnotify import SystemdNotifier
 from tests.doubles.operations import ep, lb, picture, row
 
 CALM = picture(lb("a.example.org", ep("tcp://192.0.2.1:80")), attention=())
 
 
 def test_status_line_shows_write_authority_and_health_counts() -> None:
-    assert sentence(CALM) == "may write; 1 load balancer, 1 healthy"
-    assert sentence(replace(CALM, lease=None)).startswith("may not write; ")
-    assert sentence(replace(CALM, dry_run=True)).startswith("dry run; ")
+    assert summarize_status(CALM) == "may write; 1 load balancer, 1 healthy"
+    assert summarize_status(replace(CALM, lease=None)).startswith("may not write; ")
+    assert summarize_status(replace(CALM, dry_run=True)).startswith("dry run; ")
 
 
 def test_status_line_names_closed_write_gate() -> None:
-    assert sentence(replace(CALM, gate="cold start")).endswith(
+    assert summarize_status(replace(CALM, gate="cold start")).endswith(
         "; nothing is written yet: cold start"
     )
 
 
 def test_status_line_shows_most_severe_alert_and_omits_info() -> None:
     info, warning, critical = row("info"), row("warning"), row()
-    assert sentence(replace(CALM, attention=(info,))) == sentence(CALM)
-    both = sentence(replace(CALM, attention=(info, warning, critical)))
+    assert summarize_status(replace(CALM, attention=(info,))) == summarize_status(CALM)
+    both = summarize_status(replace(CALM, attention=(info, warning, critical)))
     assert both.endswith(f"; 1 critical: {critical.sentence}")
-    two = sentence(replace(CALM, attention=(warning, warning)))
+    two = summarize_status(replace(CALM, attention=(warning, warning)))
     assert two.endswith(f"; 2 warning: {warning.sentence}")
 
 
@@ -54,7 +54,7 @@ async def test_reload_during_startup_does_not_signal_ready(
         await trio.lowlevel.checkpoint()
 
     monkeypatch.setattr(reloading, "reload", reload)
-    monkeypatch.setattr(reloading, "described", lambda _: "as ever")
+    monkeypatch.setattr(reloading, "supervisor_status", lambda _: "as ever")
     instance: Any = SimpleNamespace(ready=trio.Event())
     if started:
         instance.ready.set()
@@ -62,8 +62,8 @@ async def test_reload_during_startup_does_not_signal_ready(
         supervisor.bind(str(tmp_path / "notify"))
         supervisor.setblocking(False)
         load: Any = None
-        reloader = reloading.Reloader(instance, load, Notifier(str(tmp_path / "notify")))
-        reloader.ask()
+        reloader = reloading.Reloader(instance, load, SystemdNotifier(str(tmp_path / "notify")))
+        reloader.request()
         with trio.move_on_after(10):
             await reloader.run()
         if started:

@@ -8,8 +8,8 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.daemon.publish.name_mapping import SeparateZones, with_views
-from dnslb.daemon.publish.provider_bundle import Publication
+from dnslb.daemon.publish.name_mapping import DuplicateZoneFence, with_name_mapping
+from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.errors import ProviderRefusal, ProviderTemporary
 from dnslb.model.lease import FencingToken, Takeover
 from dnslb.model.records import Change, Plan, RRset, RRsetKey
@@ -19,16 +19,16 @@ from tests.doubles.memory_provider import MemoryProvider
 NEXT = FencingToken("owner", 100, 4, "n1")
 
 
-def fences(*markers: Marker) -> list[SeparateZones]:
+def fences(*markers: Marker) -> list[DuplicateZoneFence]:
     looks = defaultdict[str, trio.Lock](trio.Lock)
-    return [SeparateZones(marker, looks, lambda zone: True, {}) for marker in markers]
+    return [DuplicateZoneFence(marker, looks, lambda zone: True, {}) for marker in markers]
 
 
 async def test_of_two_providers_that_lead_to_one_zone_only_one_writes() -> None:
     marker = Marker(None)
     refused: list[str] = []
 
-    async def take(fence: SeparateZones, zone: str, token: FencingToken) -> None:
+    async def take(fence: DuplicateZoneFence, zone: str, token: FencingToken) -> None:
         try:
             await fence.take(zone, token)
         except ProviderRefusal:
@@ -64,13 +64,13 @@ async def test_two_zones_of_one_name_are_both_taken_also_after_a_lost_answer() -
 
 async def test_our_own_marker_from_before_a_reload_is_no_sign_of_another_provider() -> None:
     marker, looks, known = Marker(None), defaultdict[str, trio.Lock](trio.Lock), dict[str, bool]()
-    await SeparateZones(marker, looks, lambda zone: False, known).take("z", OURS)
-    await SeparateZones(marker, looks, lambda zone: True, known).take("z@a", OURS)
+    await DuplicateZoneFence(marker, looks, lambda zone: False, known).take("z", OURS)
+    await DuplicateZoneFence(marker, looks, lambda zone: True, known).take("z@a", OURS)
     assert len(marker.told) == 2
 
 
 async def test_removed_provider_finishes_its_write_and_starts_no_more() -> None:
-    publication = with_views(Publication(MemoryProvider({"example.org": ()})), "a")
+    publication = with_name_mapping(ProviderBundle(MemoryProvider({"example.org": ()})), "a")
     key = RRsetKey("www.example.org@a", "A")
     change = Change(key, None, RRset(key, 60, ("192.0.2.1",)), "a test", "health")
     write = await publication.provider.prepare(Plan("example.org@a", (change,), 4), OURS)

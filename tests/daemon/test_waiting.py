@@ -7,9 +7,9 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.daemon.commands.propagation_wait import since_wall, why_in_vain, why_too_late
+from dnslb.daemon.commands.propagation_wait import effective_wall, why_blocked, why_too_late
 from dnslb.decide.change_history import DONE_MAX
-from dnslb.decide.events import Answer
+from dnslb.decide.events import RespondToCommand
 from dnslb.model.operator_commands import Command, OperatorState, Override, Pause
 from dnslb.model.status import ChangeView, EndpointView, Status
 from tests.doubles.operations import ANSWERED, WALL, change, ep, lb, picture
@@ -17,7 +17,7 @@ from tests.doubles.operations import ANSWERED, WALL, change, ep, lb, picture
 WWW, A, B = "www.example.org", "192.0.2.1", "192.0.2.2"
 DRAIN, CLEAR = (Command(kind, (A,), "kim", wait=True) for kind in ("drain", "clear"))
 ORDER = Override(WWW, f"tcp://{A}:80", "drain", "new disk", "kim", WALL - 100)
-ANSWER = Answer(1, True, "done", (WWW,), (A,))
+ANSWER = RespondToCommand(1, True, "done", (WWW,), (A,))
 BEGAN = WALL - 5000
 GONE = change(state="published", before=(A, B), after=(B,), ttl_before=60, applied_wall=WALL - 20)
 SEEN = replace(GONE, published_wall=WALL - 10)
@@ -36,7 +36,7 @@ def drained(*changes: ChangeView, published: tuple[str, ...] = (B,), **given: ob
 
 
 def until(status: Status) -> float | None:
-    return since_wall(status, DRAIN, ANSWER, BEGAN)
+    return effective_wall(status, DRAIN, ANSWER, BEGAN)
 
 
 def test_drain_wait_ends_when_cached_responses_have_expired() -> None:
@@ -77,7 +77,7 @@ def test_endpoint_is_back_when_healthy_and_served_by_name_servers() -> None:
         one: EndpointView, *changes: ChangeView, zones: object = KNOWN, **given: object
     ) -> float | None:
         www = lb(WWW, one, ep(f"tcp://{B}:80"), **given)
-        return since_wall(picture(www, changes=changes, zones=zones), CLEAR, ANSWER, BEGAN)
+        return effective_wall(picture(www, changes=changes, zones=zones), CLEAR, ANSWER, BEGAN)
 
     back = replace(SEEN, before=(B,), after=(A, B))
     assert since(endpoint(), back) == WALL - 10
@@ -99,7 +99,7 @@ def test_endpoint_is_back_when_healthy_and_served_by_name_servers() -> None:
     ],
 )
 def test_wait_reports_when_operator_action_is_required(status: Status, why: str | None) -> None:
-    said = why_in_vain(status, DRAIN, ANSWER)
+    said = why_blocked(status, DRAIN, ANSWER)
     assert said == why if why is None else why in str(said)
 
 
@@ -107,14 +107,14 @@ def test_expired_drain_is_distinguished_from_cleared_drain() -> None:
     drain = replace(DRAIN, expires_wall=WALL + 40)
     assert why_too_late(drained(SEEN), ANSWER, WALL + 50, is_over=True).endswith("a longer --for")
     over = drained(published=(A, B), operator=OperatorState())
-    said = why_in_vain(over, replace(drain, expires_wall=WALL), ANSWER)
+    said = why_blocked(over, replace(drain, expires_wall=WALL), ANSWER)
     assert str(said).endswith("a longer --for")
-    assert "another command" in str(why_in_vain(over, drain, ANSWER))
+    assert "another command" in str(why_blocked(over, drain, ANSWER))
 
 
 def test_a_pause_matters_until_the_change_is_written() -> None:
     paused = OperatorState({ORDER.key: ORDER}, {"": Pause("", "audit", "eve", WALL)})
-    said = why_in_vain(drained(published=(A, B), operator=paused), DRAIN, ANSWER)
+    said = why_blocked(drained(published=(A, B), operator=paused), DRAIN, ANSWER)
     assert "paused by eve: audit" in str(said)
-    assert why_in_vain(drained(operator=paused), DRAIN, ANSWER) is None
-    assert "still drained by kim" in str(why_in_vain(drained(), CLEAR, ANSWER))
+    assert why_blocked(drained(operator=paused), DRAIN, ANSWER) is None
+    assert "still drained by kim" in str(why_blocked(drained(), CLEAR, ANSWER))

@@ -9,7 +9,13 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.daemon.publish.zone_worker import MARGIN_S, PREPARE_S_MAX, READ_S_MAX, SEND_S_MAX, Turns
+from dnslb.daemon.publish.zone_worker import (
+    MARGIN_S,
+    PREPARE_S_MAX,
+    READ_S_MAX,
+    SEND_S_MAX,
+    JobLimiters,
+)
 from dnslb.decide.events import ReadZone, WriteEnded, ZoneRead
 from dnslb.errors import (
     FenceLost,
@@ -21,7 +27,7 @@ from dnslb.errors import (
 )
 from dnslb.model.lease import Lease
 from dnslb.model.operator_commands import Pause
-from dnslb.model.records import Capabilities, Failure, Plan, Receipt, TakeBack
+from dnslb.model.records import Capabilities, Failure, Plan, Rollback, WriteReceipt
 from tests.daemon.pieces import ZONE, change, lease, plan
 from tests.daemon.worker_bench import OTHERS, Bench, bench
 from tests.doubles.zone_provider import ScriptedProvider
@@ -75,13 +81,13 @@ async def test_waiting_for_rate_limit_does_not_count_as_timeout(
         assert isinstance(read, ZoneRead)
         assert not isinstance(read.outcome.result, Failure)
         assert isinstance(written, WriteEnded)
-        assert isinstance(written.outcome.result, Receipt)
+        assert isinstance(written.outcome.result, WriteReceipt)
 
 
 async def test_waiting_for_other_zones_does_not_count_as_timeout(autojump_clock: MockClock) -> None:
     """A reading of thousands of zones takes minutes, and so does a write to all of them."""
     slow = ScriptedProvider(read_s=READ_S_MAX / 2, prepare_s=PREPARE_S_MAX / 2)
-    async with bench(slow, turns=Turns(1)) as b:
+    async with bench(slow, turns=JobLimiters(1)) as b:
         for worker in b.others:
             worker.read_nowait(ReadZone(ZONE, frozenset()))
         await trio.sleep(OTHERS * READ_S_MAX)
@@ -96,7 +102,7 @@ async def test_waiting_for_other_zones_does_not_count_as_timeout(autojump_clock:
 async def test_write_takes_priority_over_queued_reads(
     autojump_clock: MockClock,
 ) -> None:
-    async with bench(ScriptedProvider(read_s=5.0), turns=Turns(1)) as b:
+    async with bench(ScriptedProvider(read_s=5.0), turns=JobLimiters(1)) as b:
         for worker in b.others:
             worker.read_nowait(ReadZone(ZONE, frozenset()))
         await trio.sleep(1)
@@ -113,7 +119,7 @@ async def test_write_takes_priority_over_queued_reads(
 async def test_a_withdrawal_does_not_wait_for_additions(autojump_clock: MockClock) -> None:
     adding = change()
     leaving = replace(adding, before=replace(adding.after, values=("198.51.100.9",)))
-    async with bench(ScriptedProvider(send_s=5.0), turns=Turns(1)) as b:
+    async with bench(ScriptedProvider(send_s=5.0), turns=JobLimiters(1)) as b:
         for worker in b.others:
             worker.apply_nowait(plan(adding))
         await trio.sleep(1)
@@ -125,7 +131,7 @@ async def test_a_withdrawal_does_not_wait_for_additions(autojump_clock: MockCloc
 async def test_a_plan_that_waits_for_others_can_be_replaced_and_recalled(
     autojump_clock: MockClock,
 ) -> None:
-    async with bench(ScriptedProvider(send_s=5.0), turns=Turns(1)) as b:
+    async with bench(ScriptedProvider(send_s=5.0), turns=JobLimiters(1)) as b:
         b.others[0].apply_nowait(plan())
         await trio.sleep(1)
         newer, newest = plan(change("a.example.org")), plan(change("b.example.org"))
@@ -164,7 +170,7 @@ async def test_a_write_is_prepared_then_sent_under_the_token_of_the_lease(
         assert b.provider.closed == 1
         (event,) = b.told
         assert isinstance(event, WriteEnded)
-        assert isinstance(event.outcome.result, Receipt)
+        assert isinstance(event.outcome.result, WriteReceipt)
         assert event.outcome.plan == plan()
         assert event.outcome.took_s == pytest.approx(2.0)
         assert b.gate.under_way == 0
@@ -218,7 +224,7 @@ async def test_newer_plan_replaces_queued_plan_and_both_get_results(
         ended = [e.outcome for e in b.told if isinstance(e, WriteEnded)]
         assert [outcome.plan for outcome in ended] == [second, first, third]
         assert ended[0].result == Failure("gated", "replaced by a newer plan")
-        assert all(isinstance(outcome.result, Receipt) for outcome in ended[1:])
+        assert all(isinstance(outcome.result, WriteReceipt) for outcome in ended[1:])
 
 
 async def test_plan_outdated_by_previous_write_is_not_sent(
@@ -230,7 +236,7 @@ async def test_plan_outdated_by_previous_write_is_not_sent(
         b.worker.apply_nowait(plan(change("a.example.org", "192.0.2.2"), change("b.example.org")))
         await trio.sleep(20)
         assert b.provider.calls == ["prepare example.org", "send example.org"]
-        assert isinstance(b.results[0], Receipt)
+        assert isinstance(b.results[0], WriteReceipt)
         assert b.results[1] == Failure("gated", "planned before the write that has just ended")
 
 
@@ -417,7 +423,7 @@ async def test_a_lost_lease_ends_the_write_at_once(
         await trio.sleep(1)
         assert b.gate.under_way == 1
         b.gate.set_lease(after)
-        await b.gate.wait_rest()
+        await b.gate.wait_idle()
         await trio.testing.wait_all_tasks_blocked()
         assert b.failure.kind == "unknown"
 
@@ -428,11 +434,11 @@ async def test_stopping_waits_for_the_write_or_cuts_it_off(autojump_clock: MockC
         await trio.sleep(1)
         b.gate.closed = "stopping"
         with trio.move_on_after(2) as patience:
-            await b.gate.wait_rest()
+            await b.gate.wait_idle()
         assert patience.cancelled_caught
         b.gate.cancel_all()
         with trio.fail_after(1):
-            await b.gate.wait_rest()
+            await b.gate.wait_idle()
 
 
 # ------------------------------------------------------------------------------- in parts
@@ -458,7 +464,7 @@ async def test_large_plan_is_sent_in_batches_each_based_on_the_previous(
         bases = [part.basis for part in b.provider.sent]
         assert bases == ["as read", "after write 1", "after write 2"]
         (result,) = b.results
-        assert isinstance(result, Receipt)
+        assert isinstance(result, WriteReceipt)
         assert [rrset.key.name[0] for rrset in result.rrsets] == list("abcde")
         assert result.basis == "after write 3"
 
@@ -485,16 +491,16 @@ async def test_gate_closing_between_batches_yields_unknown_outcome(
         assert b.failure == changed(b.failure, kind="unknown")
 
 
-def refusing(*names: str) -> Callable[[Plan], Awaitable[TakeBack | None]]:
+def refusing(*names: str) -> Callable[[Plan], Awaitable[Rollback | None]]:
     """Name servers that do not load a zone with one of ``names``."""
 
-    async def review(written: Plan) -> TakeBack | None:
+    async def review(written: Plan) -> Rollback | None:
         undo = [
             changed(c, before=c.after, after=None, empties_because="refused")
             for c in written.changes
             if c.key.name in names
         ]
-        return TakeBack(changed(written, changes=tuple(undo)), "not loaded") if undo else None
+        return Rollback(changed(written, changes=tuple(undo)), "not loaded") if undo else None
 
     return review
 
@@ -508,7 +514,7 @@ async def test_rule_2_6_change_rejected_by_name_servers_is_rolled_back(
         await trio.sleep(1)
         b.worker.apply_nowait(bad)
         await trio.sleep(1)
-        assert isinstance(b.results[0], Receipt)
+        assert isinstance(b.results[0], WriteReceipt)
         assert b.results[1] == Failure("refused", "not loaded", jitter=0.25)
         assert b.provider.sent[:2] == [good, bad]
         (undo,) = b.provider.sent[2].changes
@@ -516,7 +522,7 @@ async def test_rule_2_6_change_rejected_by_name_servers_is_rolled_back(
 
 
 async def test_rule_2_6_rollback_is_not_sent_without_the_lease(autojump_clock: MockClock) -> None:
-    async def review(written: Plan) -> TakeBack | None:
+    async def review(written: Plan) -> Rollback | None:
         b.gate.set_lease(None)
         return await refusing("www.example.org")(written)
 

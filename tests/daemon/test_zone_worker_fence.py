@@ -6,7 +6,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.decide.events import FenceTaken, MarkerRead, ReadMarker, ReadZone, ZoneRead
+from dnslb.decide.events import MarkerClaimEnded, MarkerRead, ReadMarker, ReadZone, ZoneRead
 from dnslb.errors import (
     FenceLost,
     OutcomeUnknown,
@@ -33,7 +33,7 @@ async def test_marker_is_taken_before_later_requests(
         assert b.gate.under_way == 1
         await trio.sleep(2)
         assert b.fence.taken == [token]
-        assert b.told[0] == FenceTaken(ZONE, token)
+        assert b.told[0] == MarkerClaimEnded(ZONE, token)
         assert isinstance(b.told[1], ZoneRead)
 
 
@@ -54,7 +54,7 @@ async def test_error_taking_marker_is_reported_as_failure(
         b.worker.take_fence_nowait(lease().token)
         await trio.sleep(1)
         (event,) = b.told
-        assert isinstance(event, FenceTaken)
+        assert isinstance(event, MarkerClaimEnded)
         assert event.failure == Failure(kind, str(error), jitter=0.25)  # type: ignore[arg-type]
 
 
@@ -90,7 +90,7 @@ async def test_no_marker_is_taken_without_the_lease_or_under_another(
         b.worker.take_fence_nowait(lease().token)
         await trio.sleep(1)
         assert b.fence.taken == []
-        kinds = [e.failure.kind for e in b.told if isinstance(e, FenceTaken) and e.failure]
+        kinds = [e.failure.kind for e in b.told if isinstance(e, MarkerClaimEnded) and e.failure]
         assert kinds == ["gated"] * 3
 
 
@@ -102,7 +102,7 @@ async def test_taking_a_marker_ends_with_the_lease(autojump_clock: MockClock) ->
         b.gate.set_lease(None)
         await trio.sleep(1)
         (event,) = b.told
-        assert isinstance(event, FenceTaken)
+        assert isinstance(event, MarkerClaimEnded)
         assert event.failure is not None
         assert event.failure.kind == "unknown"
         assert (b.fence.taken, b.gate.under_way) == ([], 0)
@@ -114,4 +114,4 @@ async def test_pause_does_not_block_taking_marker(autojump_clock: MockClock) -> 
         b.pauses[""] = Pause("", "kim", "a test", 0.0, None)
         b.worker.take_fence_nowait(lease().token)
         await trio.sleep(1)
-        assert b.told == [FenceTaken(ZONE, lease().token)]
+        assert b.told == [MarkerClaimEnded(ZONE, lease().token)]

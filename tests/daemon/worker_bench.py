@@ -12,7 +12,7 @@ import trio
 from dnslb.daemon.publish.zone_worker import WorkerContext, WriteGate, ZoneWorker
 from dnslb.decide.events import Event, WriteEnded
 from dnslb.model.operator_commands import Pause
-from dnslb.model.records import Failure, Receipt
+from dnslb.model.records import Failure, WriteReceipt
 from dnslb.net.clock import FakeClock
 from tests.daemon.pieces import ZONE, lease
 from tests.doubles.zone_provider import ScriptedFence, ScriptedProvider
@@ -34,7 +34,7 @@ class Bench:
     others: tuple[ZoneWorker, ...] = ()
 
     @property
-    def results(self) -> list[Receipt | Failure]:
+    def results(self) -> list[WriteReceipt | Failure]:
         return [e.outcome.result for e in self.told if isinstance(e, WriteEnded)]
 
     @property

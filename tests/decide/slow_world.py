@@ -13,26 +13,26 @@ from dataclasses import dataclass, field
 from dnslb.decide.controller import Controller
 from dnslb.decide.events import (
     Action,
-    Answer,
-    Apply,
-    CommandGiven,
+    ApplyPlan,
+    CancelWrite,
+    ClaimMarker,
+    CommandReceived,
     Commit,
     CommitFailed,
     Committed,
+    DeadlineReached,
     Event,
-    FenceTaken,
     FindZones,
+    GiveUpLease,
     LeaseChanged,
+    MarkerClaimEnded,
     ReadZone,
-    Recall,
     ReportArrived,
-    Resign,
+    RespondToCommand,
     SettingsChanged,
     StateLoaded,
-    TakeFence,
-    Woke,
     WriteEnded,
-    ZoneFound,
+    ZoneLookupEnded,
     ZoneRead,
 )
 from dnslb.errors import FenceLost
@@ -48,10 +48,10 @@ from dnslb.model.records import (
     Failure,
     Plan,
     ReadOutcome,
-    Receipt,
     RRset,
     RRsetKey,
     WriteOutcome,
+    WriteReceipt,
     ZoneReading,
 )
 from dnslb.model.status import Status
@@ -91,7 +91,7 @@ def configurations() -> list[tuple[LoadBalancer, ...]]:
 class _Worker:
     """The zone worker's queue: reads in order, at most one plan that has not begun."""
 
-    jobs: deque[TakeFence | ReadZone | Plan] = field(default_factory=deque)
+    jobs: deque[ClaimMarker | ReadZone | Plan] = field(default_factory=deque)
 
     def apply(self, plan: Plan) -> Plan | None:
         replaced = next((job for job in self.jobs if isinstance(job, Plan)), None)
@@ -161,7 +161,7 @@ class SlowWorld:
                 due = self.controller.deadline()
                 if due is None or due > self.now.mono:
                     return
-                queue.append(Woke())
+                queue.append(DeadlineReached())
             for intent in self.controller.step(queue.popleft(), self.now):
                 self._queue(intent, queue)
         raise AssertionError("never comes to rest")
@@ -170,7 +170,7 @@ class SlowWorld:
         match intent:
             case FindZones(names):
                 self.searches.extend(names)
-            case TakeFence(zone, token):
+            case ClaimMarker(zone, token):
                 assert self.lease is not None
                 assert token == self.lease.token
                 self.workers.setdefault(zone, _Worker()).jobs.append(intent)
@@ -179,14 +179,14 @@ class SlowWorld:
                 if {"", zone}.isdisjoint(self.state.operator.pauses):
                     self.check_marker(zone)
                 self.workers.setdefault(zone, _Worker()).jobs.append(intent)
-            case Apply(plan):
+            case ApplyPlan(plan):
                 self.check_marker(plan.zone)
                 self.on_plan(plan)
                 replaced = self.workers.setdefault(plan.zone, _Worker()).apply(plan)
                 if replaced is not None:
                     gated = Failure("gated", "replaced by a newer plan")
                     events.append(WriteEnded(WriteOutcome(replaced, gated)))
-            case Recall(zone):
+            case CancelWrite(zone):
                 worker = self.workers.setdefault(zone, _Worker())
                 for plan in [job for job in worker.jobs if isinstance(job, Plan)]:
                     worker.jobs.remove(plan)
@@ -194,9 +194,9 @@ class SlowWorld:
                     events.append(WriteEnded(WriteOutcome(plan, gated)))
             case Commit():
                 self.commits.append(intent)
-            case Answer(ticket):
+            case RespondToCommand(ticket):
                 self.open_commands.discard(ticket)
-            case Resign():
+            case GiveUpLease():
                 assert self.lease is not None
                 assert any(m.term > self.term for m in self.markers.values()), "nobody is newer"
                 self.lease = None
@@ -207,11 +207,11 @@ class SlowWorld:
             assert self.lease is not None
             assert self.told_ours.get(zone) == self.lease.token, "the marker is not ours"
 
-    def _take_fence(self, job: TakeFence) -> Failure | None:
+    def _take_fence(self, job: ClaimMarker) -> Failure | None:
         if self.lease is None or job.token != self.lease.token:
             return Failure("gated", "not sent: another term")
         try:
-            marker.check_take(job.zone, self.markers.get(job.zone), job.token)
+            marker.check_can_acquire(job.zone, self.markers.get(job.zone), job.token)
         except FenceLost as e:
             return Failure("fenced", str(e))
         self.markers[job.zone] = job.token
@@ -229,11 +229,11 @@ class SlowWorld:
         if worker is None or not worker.jobs:
             return
         job = worker.jobs.popleft()
-        if isinstance(job, TakeFence):
+        if isinstance(job, ClaimMarker):
             taken = self._take_fence(job) if failure is None or landed else failure
             if taken is None and failure is None:
                 self.told_ours[zone] = job.token
-            self.step(FenceTaken(zone, job.token, failure or taken))
+            self.step(MarkerClaimEnded(zone, job.token, failure or taken))
             return
         if isinstance(job, ReadZone):
             read = failure if failure and failure.kind != "gated" else self._read(job)
@@ -252,7 +252,7 @@ class SlowWorld:
         }
         return ZoneReading(job.zone, job.names, rrsets)
 
-    def _write(self, plan: Plan) -> Receipt | Failure:
+    def _write(self, plan: Plan) -> WriteReceipt | Failure:
         if self.lease is None or plan.term != self.lease.term:
             return Failure("gated", "not sent: another term")
         if self.is_paused(plan):
@@ -269,7 +269,7 @@ class SlowWorld:
             else:
                 self.records[change.key] = (change.after.ttl, change.after.values)
         self.applied += 1
-        return Receipt()
+        return WriteReceipt()
 
     def is_paused(self, plan: Plan) -> bool:
         names = {"", plan.zone, *(change.key.name for change in plan.changes)}
@@ -291,7 +291,7 @@ class SlowWorld:
     def find(self) -> None:
         if self.searches:
             name = self.searches.popleft()
-            self.step(ZoneFound(name, longest_zone(name, ZONES)))
+            self.step(ZoneLookupEnded(name, longest_zone(name, ZONES)))
 
     def drain(self) -> None:
         """Everything that waits is carried out, without a fault."""
@@ -333,7 +333,7 @@ class SlowWorld:
                     self.report(agent, self.said(agent))
             if self.now.mono >= again:
                 again += every_s
-            self.step(Woke())
+            self.step(DeadlineReached())
             if self.now.mono >= end:
                 return
         raise AssertionError("deadlines do not move on")
@@ -352,7 +352,7 @@ class SlowWorld:
         self.tickets += 1
         self.open_commands.add(self.tickets)
         command = Command(kind, subjects, "kim", "test", **more)  # type: ignore[arg-type]
-        self.step(CommandGiven(self.tickets, command))
+        self.step(CommandReceived(self.tickets, command))
 
     def reload(self, lbs: tuple[LoadBalancer, ...]) -> None:
         self.settings = self._settings(lbs)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.decide.alerts.root_causes import with_causes
+from dnslb.decide.alerts.root_causes import link_to_root_causes
 from dnslb.decide.events import SettingsChanged
 from dnslb.model.records import Failure
 from dnslb.model.status import AlertFacts, ZoneView
@@ -49,7 +49,7 @@ def test_alerts_explained_by_a_root_cause_are_grouped_under_it(rows: str, told: 
         row("info", kind, subject)
         for kind, _, subject in (text.partition(" ") for text in rows.split(", "))
     ]
-    left = [one.subject for one in with_causes(made, ONE_OF_TWO) if one.part_of is None]
+    left = [one.subject for one in link_to_root_causes(made, ONE_OF_TWO) if one.part_of is None]
     assert " ".join(left) == told
 
 
@@ -58,7 +58,7 @@ def test_rejected_credentials_explain_the_zones_with_the_same_error() -> None:
     rejected = row(kind="credentials-rejected", subject="autodns")._replace(facts=facts)
     zones = [row(kind="zone-error", subject=name) for name in ("a.org", "b.org")]
     zones[0] = zones[0]._replace(facts=facts)
-    found = with_causes([rejected, *zones], ONE_OF_TWO)
+    found = link_to_root_causes([rejected, *zones], ONE_OF_TWO)
     assert [one.part_of for one in found] == [None, "autodns", None]
 
 
@@ -66,7 +66,7 @@ def test_unreachable_name_server_alert_groups_only_its_own_zones() -> None:
     silent = row(kind="server-silent", subject="the DNS server (x)")
     zones = [row(kind="zone-error", subject=name) for name in ("a.org", "b.org")]
     late = row(kind="not-published", subject="a.org at ns2.example.org")
-    found = with_causes([silent, *zones, late], ONE_OF_TWO)
+    found = link_to_root_causes([silent, *zones, late], ONE_OF_TWO)
     assert [one.part_of for one in found] == [None, silent.subject, None, silent.subject]
 
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.decide.events import SettingsChanged, Woke
+from dnslb.decide.events import DeadlineReached, SettingsChanged
 from tests.decide.world import World, balancer, endpoint, settings
 
 WWW = "www.example.org"
@@ -98,7 +98,7 @@ def test_override_of_an_endpoint_removed_from_the_config_can_be_cleared(
     world.settings = settings(*rest, other, download_interval_s=86400.0)
     world.feed(SettingsChanged(world.settings))
     world.now = world.now.later(7 * 86400)
-    world.feed(Woke())
+    world.feed(DeadlineReached())
     (row,) = [row for row in world.status.attention if row.kind == "endless-drain"]
     words = shlex.split(row.next)
     assert words[:4] == ["dnslbctl", "--lb", WWW, "clear"]

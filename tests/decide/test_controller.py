@@ -9,7 +9,13 @@ from types import FrameType
 
 import pytest
 
-from dnslb.decide.events import LeaseChanged, LoopStalled, SettingsChanged, Woke, ZonesTouched
+from dnslb.decide.events import (
+    DeadlineReached,
+    LeaseChanged,
+    LoopStalled,
+    SettingsChanged,
+    ZonesPossiblyChanged,
+)
 from dnslb.model.records import Failure
 from tests.decide.world import World, balancer, settings
 from tests.tidy import ROOT
@@ -22,7 +28,7 @@ def rivalled(world: World) -> None:
     """Somebody else writes the RRset again and again, until dnslb waits before it restores."""
     for last in range(7, 12):
         world.publish(WWW, f"203.0.113.{last}")
-        world.feed(ZonesTouched(("example.org",)))
+        world.feed(ZonesPossiblyChanged(("example.org",)))
 
 
 @pytest.mark.parametrize("options", [{}, {"providers": ()}])
@@ -71,7 +77,7 @@ def test_override_without_expiry_raises_a_reminder_alert_on_time() -> None:
     world.wait(1)
     assert "endless-force-up" in world.kinds()
     world.now = world.now.later(7 * 86400 - 3601)
-    world.feed(Woke())
+    world.feed(DeadlineReached())
     assert "endless-drain" not in world.kinds()
     world.wait(1, keep_fresh=False)
     assert "endless-drain" in world.kinds()

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.decide.events import SettingsChanged, WriteEnded, ZonesTouched
-from dnslb.election.state_codec import Saved, from_bytes, to_bytes
+from dnslb.decide.events import SettingsChanged, WriteEnded, ZonesPossiblyChanged
+from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
 from dnslb.model.decision_settings import Settings
-from dnslb.model.records import Plan, Receipt, RRset, RRsetKey, WriteOutcome
+from dnslb.model.records import Plan, RRset, RRsetKey, WriteOutcome, WriteReceipt
 from tests.decide.world import World, balancer, settings
 
 WWW = "www.example.org"
@@ -24,10 +24,10 @@ class MinimumTtl(World):
         ended = super()._write(plan)
         for key, (ttl, values) in self.records.items():
             self.records[key] = (max(ttl, self.ttl_min), values)
-        if not isinstance(ended.outcome.result, Receipt):
+        if not isinstance(ended.outcome.result, WriteReceipt):
             return ended
         stored = tuple(RRset(key, *found) for key, found in self.records.items())
-        return WriteEnded(WriteOutcome(plan, Receipt(stored)))
+        return WriteEnded(WriteOutcome(plan, WriteReceipt(stored)))
 
 
 def configured(ttl: int = 60, drift: str = "restore", keeps_ttl: bool = False) -> Settings:
@@ -41,7 +41,7 @@ def running(world: World) -> World:
 
 
 def restarted(world: World, new: Settings) -> World:
-    state = from_bytes(to_bytes(Saved(world.state)), "state.json").state
+    state = from_bytes(to_bytes(SavedState(world.state)), "state.json").state
     return running(MinimumTtl(new, records=world.records, state=state))
 
 
@@ -114,7 +114,7 @@ def undo(world: World, *values: str, seconds: int) -> None:
     """Let another writer put the same record back every five seconds."""
     for _ in range(seconds // 5):
         world.publish(WWW, *values, ttl=3600)
-        world.feed(ZonesTouched(("example.org",)))
+        world.feed(ZonesPossiblyChanged(("example.org",)))
         world.wait(5)
 
 

@@ -6,10 +6,10 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.decide.alerts.outages import LASTS_S_MAX, TOGETHER_S
+from dnslb.decide.alerts.outages import OUTAGE_GAP_S, OUTAGE_SPAN_S_MAX
 from dnslb.decide.events import SettingsChanged
 from dnslb.model.loadbalancer import LoadBalancer
-from dnslb.model.status import Attention
+from dnslb.model.status import StatusAlert
 from tests.decide.world import World, balancer, settings
 
 WWW, API = "www.example.org", "api.example.org"
@@ -36,7 +36,7 @@ def die(world: World, *addresses: str) -> None:
     world.vote_all(dict.fromkeys(addresses, "down"))
 
 
-def outages(world: World) -> list[Attention]:
+def outages(world: World) -> list[StatusAlert]:
     return [row for row in world.status.attention if row.kind == "outage"]
 
 
@@ -156,7 +156,7 @@ def test_outage_alert_keeps_its_subject_as_endpoints_fail_and_recover() -> None:
     world = farm()
     for i in range(5):
         die(world, f"192.0.{i}.1")
-        world.wait(TOGETHER_S / 2)
+        world.wait(OUTAGE_GAP_S / 2)
     (row,) = outages(world)
     assert "5 of 40 endpoints failed within 20 s" in row.sentence
     world.vote_all({"192.0.0.1": "up"})
@@ -169,7 +169,7 @@ def test_outage_alert_keeps_its_subject_as_endpoints_fail_and_recover() -> None:
 def test_failure_after_the_grouping_window_is_a_separate_outage() -> None:
     world = farm()
     die(world, "192.0.0.1")
-    world.wait(TOGETHER_S + 1)
+    world.wait(OUTAGE_GAP_S + 1)
     die(world, "192.0.1.1", "192.0.2.1")
     assert [row.subject for row in outages(world)] == ["192.0.0.1", "192.0.1.1"]
     parts = {row.subject: row.part_of for row in world.status.attention if row.part_of}
@@ -184,7 +184,7 @@ def test_continuous_failures_start_a_new_outage_after_the_maximum_duration() -> 
     world = farm()
     for i in range(20):
         die(world, f"192.0.{i // 2}.{i % 2}")
-        world.wait(LASTS_S_MAX / 10)
+        world.wait(OUTAGE_SPAN_S_MAX / 10)
     assert len(outages(world)) == 2
 
 

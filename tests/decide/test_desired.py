@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from itertools import product
 
-from dnslb.decide.desired import Candidate, Desired, decide
+from dnslb.decide.desired import AddressCandidate, DesiredAddresses, choose_addresses
 from dnslb.model.loadbalancer import Policy
 
 A, B, C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
@@ -12,9 +12,9 @@ A, B, C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 
 def candidate(
     address: str, state: str, *said: str, priority: int = 0, lived: float = 0.0
-) -> Candidate:
+) -> AddressCandidate:
     """``state``: living, dead or unknown. ``said``: "out" (not published), "drained", "forced"."""
-    return Candidate(
+    return AddressCandidate(
         address,
         priority,
         lives=state == "living",
@@ -26,9 +26,9 @@ def candidate(
     )
 
 
-def wanted(*candidates: Candidate, **policy: object) -> Desired:
+def wanted(*candidates: AddressCandidate, **policy: object) -> DesiredAddresses:
     published = [c.address for c in candidates if c.published]
-    return decide(Policy(**policy), candidates, published)  # type: ignore[arg-type]
+    return choose_addresses(Policy(**policy), candidates, published)  # type: ignore[arg-type]
 
 
 def test_preferred_priority_in_unknown_state_does_not_displace_a_healthy_one() -> None:
@@ -76,7 +76,7 @@ def test_explanation_never_claims_dns_is_unchanged_when_an_address_is_withdrawn(
     ]
     for candidates in product(*of_each):
         published = [*(c.address for c in candidates if c.published), "192.0.2.9"]
-        decided = decide(Policy(), candidates, published)
+        decided = choose_addresses(Policy(), candidates, published)
         if not {*published} <= {*decided.addresses}:
             assert "DNS is unchanged" not in decided.sentence, (candidates, decided)
             assert "records are kept" not in decided.sentence, (candidates, decided)

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.decide.events import CommandGiven, LeaseChanged, SettingsChanged, StateLoaded
+from dnslb.decide.events import CommandReceived, LeaseChanged, SettingsChanged, StateLoaded
 from dnslb.model.decision_settings import Settings
 from dnslb.model.operator_commands import Command, CommandKind
 from dnslb.model.records import RRsetKey
@@ -167,7 +167,7 @@ def test_approval_given_during_a_pause_survives_restart_and_leader_change(
 def test_release_is_stored_before_it_is_acknowledged() -> None:
     world = released()
     world.hold_commits = True
-    world.feed(CommandGiven(99, Command("release", (OLD,), "kim")))
+    world.feed(CommandReceived(99, Command("release", (OLD,), "kim")))
     assert 99 not in world.answers
     world.finish_commits()
     assert world.answers[99].ok
@@ -203,7 +203,7 @@ def test_expiry_does_not_remove_a_drain_that_is_being_renewed() -> None:
     world, _ = rejected(first_contact)
     assert world.command("drain", A, expires_wall=world.now.wall + 10).ok
     world.hold_commits = True
-    world.feed(CommandGiven(99, Command("drain", (A,), "kim", "longer")))
+    world.feed(CommandReceived(99, Command("drain", (A,), "kim", "longer")))
     world.wait(11)
     world.finish_commits()
     assert world.answers[99].ok

@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from dnslb.control.why import why_message
-from dnslb.decide.events import EndpointsFound, LeaseChanged, SettingsChanged, StateLoaded
-from dnslb.model.discovery import Target, with_found
+from dnslb.decide.events import EndpointsDiscovered, LeaseChanged, SettingsChanged, StateLoaded
+from dnslb.model.discovery import Target, with_discovered_endpoints
 from dnslb.model.loadbalancer import (
     ANY_ADDRESS,
     Endpoint,
@@ -30,7 +30,7 @@ def following(*listed: str, place: str = PLACE, **policy: object) -> LoadBalance
 
 
 def find(world: World, *addresses: str, place: str = PLACE) -> None:
-    world.feed(EndpointsFound({place: tuple(Target(address) for address in addresses)}))
+    world.feed(EndpointsDiscovered({place: tuple(Target(address) for address in addresses)}))
 
 
 def publishing(*addresses: str, **policy: object) -> World:
@@ -62,7 +62,9 @@ def test_discovered_data_cannot_choose_the_command_to_execute() -> None:
         (command, f"exec://{A}:25/bin/check {{host}}"),
     ):
         source = EndpointSource(PLACE, (Endpoint(pattern, ANY_ADDRESS),))
-        (lb,) = with_found((LoadBalancer(WWW, (), sources=(source,)),), {PLACE: (evil,)})
+        (lb,) = with_discovered_endpoints(
+            (LoadBalancer(WWW, (), sources=(source,)),), {PLACE: (evil,)}
+        )
         assert [one.label for one in lb.endpoints] == [url]
 
 

@@ -8,7 +8,7 @@ from fractions import Fraction
 import pytest
 
 from dnslb.decide.events import SettingsChanged
-from dnslb.decide.withdrawal_guard import Guard, Withdrawal
+from dnslb.decide.withdrawal_guard import Withdrawal, WithdrawalGuard
 from dnslb.model.decision_settings import GuardSettings
 from dnslb.model.instant import Now
 from dnslb.model.records import RRsetKey
@@ -25,14 +25,14 @@ def withdrawal(lb: str, count: int, share: float = 1.0, living: bool = True) -> 
 
 
 def judge(
-    guard: Guard,
+    guard: WithdrawalGuard,
     withdrawals: list[Withdrawal],
     published: dict[str, int],
     limits: GuardSettings,
     now: Now,
 ) -> Held:
     held: Held = {}
-    for _ in guard.judge(withdrawals, published, limits, now, held):
+    for _ in guard.apply_limits(withdrawals, published, limits, now, held):
         pass
     return held
 
@@ -42,7 +42,7 @@ def test_percentage_limit_is_rounded_up_without_floating_point_error(base: int) 
     """7 % of 100 are 7, whatever binary fractions say."""
     for percent in range(100):
         asked = [withdrawal("w", base, percent / 100)]
-        kept = judge(Guard(), asked, {"w": base}, GuardSettings(1.0), NOW)
+        kept = judge(WithdrawalGuard(), asked, {"w": base}, GuardSettings(1.0), NOW)
         exact = -(-Fraction(percent, 100) * base // 1)
         assert base - len(kept.get(RRsetKey("w", "A"), ())) == exact, percent
 
@@ -50,7 +50,7 @@ def test_percentage_limit_is_rounded_up_without_floating_point_error(base: int) 
 def test_name_with_a_healthy_endpoint_gets_the_withdrawal_budget_first() -> None:
     asked = [withdrawal("a", 6, living=False), withdrawal("b", 6, living=True)]
     for order in (asked, asked[::-1]):
-        guard = Guard()
+        guard = WithdrawalGuard()
         kept = judge(guard, order, {"a": 6, "b": 6}, GuardSettings(0.5), NOW)
         assert set(kept) == {RRsetKey("a", "A")}
         assert len(kept[RRsetKey("a", "A")]) == 6
@@ -58,7 +58,7 @@ def test_name_with_a_healthy_endpoint_gets_the_withdrawal_budget_first() -> None
 
 def test_repeated_withdrawal_of_one_address_counts_once() -> None:
     """One address that leaves, returns and leaves again is one withdrawal."""
-    guard = Guard()
+    guard = WithdrawalGuard()
     once = [withdrawal("w", 1, 0.1)]
     for later in range(0, 60, 10):
         now = NOW.later(later)
@@ -68,25 +68,25 @@ def test_repeated_withdrawal_of_one_address_counts_once() -> None:
 
 
 def test_held_withdrawal_stays_held_after_the_window_expires() -> None:
-    guard = Guard()
+    guard = WithdrawalGuard()
     key = RRsetKey("w", "A")
     asked = [withdrawal("w", 4, 0.5)]
     held = judge(guard, asked, {"w": 4}, GuardSettings(1.0), NOW)[key]
     for later in (61, 200, 10_000, 10_000_000):
         rest = [asked[0]._replace(addresses=held)]
         assert judge(guard, rest, {"w": 2}, GuardSettings(1.0), NOW.later(later)) == {key: held}
-    guard.release(key, held)
+    guard.release_held(key, held)
     assert guard.episode(key) is None
 
 
 def test_restored_guard_keeps_its_remaining_window_and_held_withdrawals() -> None:
     """A successor has the same window, for the rest of it, and the same latch."""
     key = RRsetKey("w", "A")
-    first = Guard()
+    first = WithdrawalGuard()
     held = judge(first, [withdrawal("w", 3, 0.5)], {"w": 4}, GuardSettings(1.0, 60.0), NOW)[key]
-    memory = first.to_memory({}, NOW.later(10))
+    memory = first.to_stored({}, NOW.later(10))
     for older, left in ((20.0, 0), (60.0, 2)):
-        then = Guard()
+        then = WithdrawalGuard()
         then.restore(memory, older, Now(5.0, 5.0, NOW.wall + 10 + older))
         assert then.episodes[key].addresses == held
         more = withdrawal("w", 4, 0.5)
@@ -101,11 +101,11 @@ def test_stored_guard_state_is_small_and_yields_the_same_decisions() -> None:
     limits = GuardSettings(0.02)
     luck = random.Random(1)
     for _ in range(50):
-        guard, now = Guard(), NOW
+        guard, now = WithdrawalGuard(), NOW
         for _ in range(6):
             asked = [withdrawal(lb, luck.randint(1, 4), 0.5) for lb in luck.sample([*published], 3)]
-            memory = guard.to_memory({}, now)
-            successor = Guard()
+            memory = guard.to_stored({}, now)
+            successor = WithdrawalGuard()
             successor.restore(memory, 0.0, now)
             assert memory.window is None or len(memory.window.base) <= 16
             expected = judge(guard, asked, published, limits, now)
@@ -218,13 +218,13 @@ def test_the_total_limit_holds_for_a_name_that_came_after_the_window_opened() ->
 def test_server_withdrawn_at_two_providers_counts_as_one_withdrawal() -> None:
     """Ten servers, each with an address at two providers: five may leave, as with one provider."""
     limits, there = GuardSettings(0.5), ("w", "w@inside")
-    guard = Guard()
+    guard = WithdrawalGuard()
     asked = [withdrawal(lb, 6) for lb in there]
     kept = judge(guard, asked, dict.fromkeys(there, 10), limits, NOW)
     assert {key.name: len(held) for key, held in kept.items()} == dict.fromkeys(there, 1)
-    memory = guard.to_memory({}, NOW)
-    again = Guard()
+    memory = guard.to_stored({}, NOW)
+    again = WithdrawalGuard()
     again.restore(memory, 0.0, NOW)
-    assert again.to_memory({}, NOW) == memory
+    assert again.to_stored({}, NOW) == memory
     few = dict.fromkeys(there, 9)
-    assert not judge(Guard(), [withdrawal(lb, 6) for lb in there], few, limits, NOW)
+    assert not judge(WithdrawalGuard(), [withdrawal(lb, 6) for lb in there], few, limits, NOW)

@@ -7,12 +7,12 @@ from dataclasses import replace
 
 from dnslb.decide.change_history import DONE_MAX
 from dnslb.decide.events import (
-    CommandGiven,
+    CommandReceived,
+    DeadlineReached,
     Event,
     PublishStatus,
     ReportArrived,
     SettingsChanged,
-    Woke,
 )
 from dnslb.model.decision_settings import GuardSettings
 from dnslb.model.health import DOWN, UP, Report
@@ -57,7 +57,9 @@ def passes_until(world: World, event: Event, is_done) -> int:
     while not is_done():
         count += 1
         assert count < 100
-        for action in world.controller.step(waiting.popleft() if waiting else Woke(), world.now):
+        for action in world.controller.step(
+            waiting.popleft() if waiting else DeadlineReached(), world.now
+        ):
             waiting.extend(world._carry_out(action))
     return count
 
@@ -133,10 +135,10 @@ def test_status_updates_are_throttled_except_after_a_command() -> None:
         return any(isinstance(action, PublishStatus) for action in actions)
 
     world.now = world.now.later(1)
-    assert is_shown(Woke())
+    assert is_shown(DeadlineReached())
     assert not is_shown(report(world, own(0)))
     assert world.controller.deadline() <= world.now.mono + 0.2
-    assert is_shown(CommandGiven(1, Command("sync", (), "kim")))
+    assert is_shown(CommandReceived(1, Command("sync", (), "kim")))
     assert world.status.loadbalancers["n0.example.org"].state == "down"
 
 

@@ -7,17 +7,17 @@ from collections import deque
 import pytest
 
 from dnslb.decide.events import (
-    Apply,
+    ApplyPlan,
+    DeadlineReached,
     Event,
     LoopStalled,
     PublicationChecked,
     ReportArrived,
-    Woke,
-    ZonesAnswered,
+    ZoneResultBatch,
 )
 from dnslb.model.decision_settings import GuardSettings
 from dnslb.model.health import DOWN, UP, Report
-from dnslb.model.records import Sighting
+from dnslb.model.records import VerificationReport
 from dnslb.model.stored_state import RecordDecisions
 from tests.decide.world import World, balancer, endpoint, settings
 
@@ -57,7 +57,7 @@ def test_withdrawals_complete_despite_repeated_stalls() -> None:
     world = world_of()
     for _ in range(60):
         # The agents are heard again, and there is time for one more step before the next stall.
-        waiting: deque[Event] = deque([LoopStalled(2.0), report(world), Woke()])
+        waiting: deque[Event] = deque([LoopStalled(2.0), report(world), DeadlineReached()])
         while waiting:
             for intent in world.controller.step(waiting.popleft(), world.now):
                 waiting.extend(world._carry_out(intent))
@@ -77,10 +77,10 @@ def test_withdrawal_limit_covers_a_mass_failure_that_spans_many_steps(
 def test_nothing_is_withdrawn_after_a_stall_that_comes_between_two_steps() -> None:
     world = world_of()
     world.controller.step(report(world), world.now)
-    world.controller.step(Woke(), world.now)
+    world.controller.step(DeadlineReached(), world.now)
     assert world.controller.deadline() == world.now.mono
     seen = world.feed(LoopStalled(2.0))
-    assert not [intent for intent in seen if isinstance(intent, Apply)]
+    assert not [intent for intent in seen if isinstance(intent, ApplyPlan)]
     assert left(world) == COUNT
     world.feed(report(world))
     assert left(world) == 0
@@ -114,12 +114,12 @@ def test_many_writes_are_batched_into_few_state_store_records() -> None:
 def test_name_server_responses_do_not_delay_writes() -> None:
     """After a failure the servers of all zones are asked, and the address may live again soon."""
     world = world_of()
-    sightings = ZonesAnswered(
-        tuple(PublicationChecked(Sighting(zone, unasked=("ns",))) for zone in world.zones)
+    sightings = ZoneResultBatch(
+        tuple(PublicationChecked(VerificationReport(zone, unasked=("ns",))) for zone in world.zones)
     )
     waiting: deque[Event] = deque([report(world)])
     for _ in range(60):
-        for event in (waiting.popleft() if waiting else Woke(), sightings):
+        for event in (waiting.popleft() if waiting else DeadlineReached(), sightings):
             for intent in world.controller.step(event, world.now):
                 waiting.extend(world._carry_out(intent))
     assert left(world) == 0

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from dnslb.decide.events import Action, KeepMonitorList, LeaseChanged, SettingsChanged
+from dnslb.decide.events import Action, LeaseChanged, PublishMonitorList, SettingsChanged
 from dnslb.model.decision_settings import Settings
 from tests.decide.world import World, balancer, settings
 
@@ -16,8 +16,8 @@ def keeping(*names: object, **more: object) -> Settings:
     return replace(settings(*names, **more), keeps_monitor_list=True)  # type: ignore[arg-type]
 
 
-def said(intents: list[Action]) -> list[KeepMonitorList]:
-    return [intent for intent in intents if isinstance(intent, KeepMonitorList)]
+def said(intents: list[Action]) -> list[PublishMonitorList]:
+    return [intent for intent in intents if isinstance(intent, PublishMonitorList)]
 
 
 def test_monitor_list_is_maintained_only_while_holding_the_lease() -> None:
@@ -25,18 +25,20 @@ def test_monitor_list_is_maintained_only_while_holding_the_lease() -> None:
     assert said(world.feed(SettingsChanged(world.settings))) == []
     lease = world.lease()
     assert said(world.feed(LeaseChanged(lease))) == [
-        KeepMonitorList(world.settings.monitors, lease.token)
+        PublishMonitorList(world.settings.monitors, lease.token)
     ]
     prolonged = replace(lease, good_until_boot=5000.0)
     assert said(world.feed(LeaseChanged(prolonged))) == []
-    assert said(world.feed(LeaseChanged(None))) == [KeepMonitorList(world.settings.monitors, None)]
+    assert said(world.feed(LeaseChanged(None))) == [
+        PublishMonitorList(world.settings.monitors, None)
+    ]
 
 
 def test_reload_updates_the_stored_monitor_list() -> None:
     world = World(keeping(ONE)).start()
     newer = keeping(ONE, TWO)
     assert said(world.feed(SettingsChanged(newer))) == [
-        KeepMonitorList(newer.monitors, world.lease().token)
+        PublishMonitorList(newer.monitors, world.lease().token)
     ]
 
 

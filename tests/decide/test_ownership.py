@@ -7,10 +7,10 @@ from dataclasses import replace
 import pytest
 
 from dnslb.decide import phrases
-from dnslb.decide.events import LeaseChanged, ZonesTouched
-from dnslb.decide.record_diff import earlier_than
+from dnslb.decide.events import LeaseChanged, ZonesPossiblyChanged
+from dnslb.decide.record_diff import earlier_possible_values
 from dnslb.model.records import Failure, RRsetKey
-from dnslb.model.stored_state import EARLIER_MAX, Owned
+from dnslb.model.stored_state import EARLIER_MAX, OwnedRRset
 from tests.decide.world import World, balancer, settings
 
 WWW = "www.example.org"
@@ -90,7 +90,7 @@ def test_drift_is_reverted_and_given_as_the_reason_for_the_change() -> None:
 def test_drift_description_names_the_edit_even_among_many_addresses(
     there: tuple[str, ...], told: str
 ) -> None:
-    assert phrases.edited(there, (A, B, C, D)) == told
+    assert phrases.describe_external_edit(there, (A, B, C, D)) == told
 
 
 def test_an_older_serial_is_raised_though_no_address_differs() -> None:
@@ -136,7 +136,7 @@ def test_sync_immediately_reverts_the_edit_of_a_competing_writer(subject: str) -
     world = drifted("restore")
     for i in range(5):
         world.publish(WWW, f"203.0.113.{i}")
-        world.feed(ZonesTouched(("example.org",)))
+        world.feed(ZonesPossiblyChanged(("example.org",)))
     world.wait(5)
     assert world.dns(WWW) == ("203.0.113.4",)
     (row,) = [row for row in world.status.attention if row.kind == "rival-writer"]
@@ -318,7 +318,7 @@ def test_confirming_one_write_keeps_the_stored_intent_of_a_later_write(b_state: 
     assert first in world.applied
     known = world.state.checkpoint.owned[RRsetKey(WWW, "A")]
     assert known.values == (B, C)
-    assert (C,) in known.may_show
+    assert (C,) in known.possible_values
 
 
 def test_record_that_matches_no_in_flight_write_is_still_drift() -> None:
@@ -342,15 +342,17 @@ def test_write_intents_that_were_never_applied_are_forgotten() -> None:
     world.refuse_writes(None)
     world.vote_all("up")
     world.wait(400)
-    assert world.state.checkpoint.owned[RRsetKey(WWW, "A")] == Owned("example.org", 60, (A, B, C))
+    assert world.state.checkpoint.owned[RRsetKey(WWW, "A")] == OwnedRRset(
+        "example.org", 60, (A, B, C)
+    )
 
 
 def test_earlier_write_intents_are_bounded_and_have_no_duplicates() -> None:
-    known = Owned("example.org", 60, (A,))
+    known = OwnedRRset("example.org", 60, (A,))
     for last in range(2, 20):
         intended = (f"192.0.2.{last}",)
-        earlier = earlier_than(intended, known.values, known)
-        assert len(set(known.may_show)) == len(known.may_show)
+        earlier = earlier_possible_values(intended, known.values, known)
+        assert len(set(known.possible_values)) == len(known.possible_values)
         known = replace(known, intended=intended, earlier=earlier)
     assert known.earlier == tuple((f"192.0.2.{last}",) for last in (18, 17, 16, 15))
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from dataclasses import replace
 
-from dnslb.decide.events import WriteEnded, ZonesTouched
+from dnslb.decide.events import WriteEnded, ZonesPossiblyChanged
 from dnslb.model.rate_limit import CallLimits, RateLimit
 from dnslb.model.records import Capabilities, Failure, Plan, ZoneReading
 from tests.decide.world import World, balancer, settings
@@ -90,7 +90,7 @@ def test_failed_comparisons_are_paced_until_a_withdrawal_needs_the_zone() -> Non
 def test_emptied_name_is_restored_ahead_of_waiting_comparisons() -> None:
     world = saturated([f"www.{zone}" for zone in ZONES])
     world.publish(LAST)
-    world.feed(ZonesTouched((ZONES[-1],)))
+    world.feed(ZonesPossiblyChanged((ZONES[-1],)))
     world.wait(8)
     assert world.dns(LAST) == (C, D)
 
@@ -102,6 +102,6 @@ def test_comparisons_leave_room_to_restore_a_name_under_a_daily_limit() -> None:
     world.wait(3600)
     for _ in range(3):
         world.publish(LAST)
-        world.feed(ZonesTouched((ZONES[-1],)))
+        world.feed(ZonesPossiblyChanged((ZONES[-1],)))
         world.wait(8)
         assert world.dns(LAST) == (C, D)

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.decide.zones.zone import Zone
+from dnslb.decide.zones.zone import ZoneState
 from tests.decide.world import World, balancer, settings
 
 
 def pauses(upload_s, shortest_s, *waits_s):
     """How long the zone rests after each write; each comes so long after the rest before it."""
-    zone, now, found = Zone("example.org"), 1000.0, []
+    zone, now, found = ZoneState("example.org"), 1000.0, []
     for wait_s in (0.0, *waits_s):
         now = max(now, zone.may_write_at(upload_s)) + wait_s
         zone.note_write(shortest_s, now)

@@ -4,10 +4,15 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.decide.events import CommandGiven, LeaseChanged, MembersCompared, SettingsChanged
+from dnslb.decide.events import (
+    CommandReceived,
+    LeaseChanged,
+    MemberConfigsCompared,
+    SettingsChanged,
+)
 from dnslb.model.loadbalancer import LoadBalancer
 from dnslb.model.operator_commands import Command
-from dnslb.model.stored_state import Precedent, PutInForce
+from dnslb.model.stored_state import ActivateConfig, ConfigDigests
 from tests.decide.world import World, balancer, endpoint, settings
 
 WWW = "www.example.org"
@@ -82,14 +87,14 @@ def test_the_id_of_what_is_held_does_not_change_with_health() -> None:
 
 def test_rule_3_5_held_config_is_applied_once_all_voters_have_it() -> None:
     world = heir(ruled(lb(A, B, C)), lb(A, B, D))
-    world.feed(MembersCompared("old"))
+    world.feed(MemberConfigsCompared("old"))
     world.wait(5)
     assert world.dns(WWW) == (A, B, C)
-    world.feed(MembersCompared("new"))
+    world.feed(MemberConfigsCompared("new"))
     world.wait(1)
     assert world.dns(WWW) == (A, B, D)
     assert world.state.checkpoint.precedent.digest == "new"
-    world.feed(MembersCompared(""))
+    world.feed(MemberConfigsCompared(""))
     world.wait(5)
     assert not world.held()
 
@@ -100,14 +105,14 @@ def test_rule_3_5_new_leader_with_the_active_config_needs_no_activation() -> Non
     world.vote_all({A: "down"})
     world.wait(5)
     assert world.dns(WWW) == (B, C)
-    assert not [c for one in world.commits for c in one.changes if isinstance(c, PutInForce)]
+    assert not [c for one in world.commits for c in one.changes if isinstance(c, ActivateConfig)]
     assert len(world.commits) > commits
 
 
 def test_single_instance_never_holds_a_config_change() -> None:
     world = heir(ruled(lb(A, B), digest=""), lb(B, C), digest="")
     assert world.dns(WWW) == (B, C)
-    assert world.state.checkpoint.precedent == Precedent()
+    assert world.state.checkpoint.precedent == ConfigDigests()
 
 
 @pytest.mark.parametrize("agreed", [False, True])
@@ -116,7 +121,7 @@ def test_active_config_is_stored_before_dns_is_written(agreed: bool) -> None:
     world = heir(ruled(lb(A, B)), lb(A, B, C))
     world.hold_commits = True
     if agreed:
-        world.feed(MembersCompared("new"))
+        world.feed(MemberConfigsCompared("new"))
     else:
         world = ruled(lb(A, B))
         world.hold_commits = True
@@ -124,7 +129,7 @@ def test_active_config_is_stored_before_dns_is_written(agreed: bool) -> None:
     world.wait(8)
     assert world.dns(WWW) == (A, B)
     [commit] = world.commits_held
-    assert [type(one) for one in commit.changes] == [PutInForce]
+    assert [type(one) for one in commit.changes] == [ActivateConfig]
     world.finish_commits()
     world.wait(5)
     assert world.dns(WWW) == ((A, B, C) if agreed else (A, C))
@@ -134,7 +139,7 @@ def test_config_activation_is_retried_after_a_store_failure() -> None:
     world = heir(ruled(lb(A, B)), lb(A, B, C))
     world.log.clear()
     world.fail_commit.extend(["the disk is full"] * 2)
-    world.feed(MembersCompared("new"))
+    world.feed(MemberConfigsCompared("new"))
     assert ("state-store", "cannot save state: the disk is full") in world.log
     assert world.dns(WWW) == (A, B)
     assert "configuration" not in [kind for kind, _ in world.log]
@@ -155,7 +160,7 @@ def test_failover_continues_while_a_config_cannot_be_activated(ruling: bool) -> 
     world = World(settings(lb(A, B), digest="new"), records=before.records, state=before.state)
     world.refuse_in_force = "start the newer dnslb everywhere first"
     world.start()
-    world.feed(MembersCompared("new"))
+    world.feed(MemberConfigsCompared("new"))
     world.vote_all("up")
     world.wait(5)
     assert world.dns(WWW) == ((A, B, C) if ruling else (A, B))
@@ -172,9 +177,9 @@ def test_pending_activation_is_dropped_if_voters_disagree_under_the_next_lease()
     """The voters agreed once, and do not any more when this instance leads again."""
     world = heir(ruled(lb(A, B)), lb(A, B, C))
     world.fail_commit.extend(["the disk is full"])
-    world.feed(MembersCompared("new"))
+    world.feed(MemberConfigsCompared("new"))
     world.feed(LeaseChanged(None))
-    world.feed(MembersCompared(""))
+    world.feed(MemberConfigsCompared(""))
     world.feed(LeaseChanged(world.lease(1)))
     world.wait(30)
     assert world.dns(WWW) == (A, B)
@@ -184,7 +189,7 @@ def test_pending_activation_is_dropped_if_voters_disagree_under_the_next_lease()
 def test_pending_activation_completes_under_the_next_lease() -> None:
     world = heir(ruled(lb(A, B)), lb(A, B, C))
     world.fail_commit.extend(["the disk is full"])
-    world.feed(MembersCompared("new"))
+    world.feed(MemberConfigsCompared("new"))
     world.feed(LeaseChanged(None))
     world.feed(LeaseChanged(world.lease(1)))
     world.wait(30)
@@ -216,7 +221,7 @@ def test_two_reloads_and_an_approval_during_a_pending_commit_all_take_effect() -
     held = world.held()
     reload(world, lb(A), balancer(api, A), balancer(mail, A, B), digest="newer")
     reload(world, lb(A), balancer(api, A), balancer(mail, A), digest="newest")
-    world.feed(CommandGiven(7, Command("approve", tuple(held), "kim", "test")))
+    world.feed(CommandReceived(7, Command("approve", tuple(held), "kim", "test")))
     assert {world.dns(name) for name in (WWW, api, mail)} == {(A, B)}
     world.finish_commits()
     world.wait(5)
@@ -260,7 +265,7 @@ def test_approval_activates_the_config_of_one_name_only() -> None:
     again = heir(world, lb(A, B), balancer(other, A, B), digest="old")
     assert (again.dns(WWW), again.dns(other)) == ((A,), (A, B))
     assert again.kinds().count("held-configuration") == 1
-    again.feed(MembersCompared("old"))
+    again.feed(MemberConfigsCompared("old"))
     again.wait(5)
     assert again.dns(WWW) == (A, B)
 

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from dnslb.decide.state.active_config import prints_of
-from dnslb.decide.withdrawal_guard import Guard
+from dnslb.decide.state.active_config import load_balancer_digests
+from dnslb.decide.withdrawal_guard import WithdrawalGuard
 from dnslb.election import state_codec
 from dnslb.election.raft import state_machine
-from dnslb.model.stored_state import PutInForce, RecordDecisions
+from dnslb.model.stored_state import ActivateConfig, RecordDecisions
 from tests.decide.test_precedent import FOREIGN, WWW, A, B, C, D, at, heir, lb, ruled
 
 
@@ -88,19 +88,19 @@ def test_drift_repair_and_drain_work_on_an_endpoint_whose_config_differs() -> No
 
 
 def test_endpoint_order_does_not_affect_the_config_fingerprint() -> None:
-    assert prints_of(lb(A, B)) == prints_of(lb(B, A))
-    assert prints_of(lb(A, B)) != prints_of(lb(A, B, ttl=61))
-    assert prints_of(lb(A, B)) != prints_of(lb(A, C))
+    assert load_balancer_digests(lb(A, B)) == load_balancer_digests(lb(B, A))
+    assert load_balancer_digests(lb(A, B)) != load_balancer_digests(lb(A, B, ttl=61))
+    assert load_balancer_digests(lb(A, B)) != load_balancer_digests(lb(A, C))
 
 
 def test_active_config_is_stored_and_replicated() -> None:
     world = ruled(lb(A, B))
     precedent = world.state.checkpoint.precedent
-    saved = state_codec.Saved(world.state)
+    saved = state_codec.SavedState(world.state)
     assert state_codec.from_bytes(state_codec.to_bytes(saved), "here").state == world.state
-    change = PutInForce(precedent)
+    change = ActivateConfig(precedent)
     data = state_machine.to_bytes((change,), by="n1", wall=1.0)
-    applied = state_machine.DecisionMachine().apply(1, data)
+    applied = state_machine.ReplicatedStateMachine().apply(1, data)
     assert applied.checkpoint.precedent == precedent
     later = world.commits[-1].changes[0]
     assert isinstance(later, RecordDecisions)
@@ -109,8 +109,8 @@ def test_active_config_is_stored_and_replicated() -> None:
 
 def test_held_config_changes_do_not_use_the_withdrawal_budget() -> None:
     world = heir(ruled(lb(A, B, C, D)), lb(A, B, max_withdraw=0.25))
-    guard: Guard = world.controller._store.decisions.guard
-    assert guard.version == Guard().version
+    guard: WithdrawalGuard = world.controller._store.decisions.guard
+    assert guard.version == WithdrawalGuard().version
     world.vote_all({B: "down"})
     world.wait(5)
     assert world.dns(WWW) == (A, C, D)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.decide.state.active_config import prints_of
+from dnslb.decide.state.active_config import load_balancer_digests
 from dnslb.model.loadbalancer import LoadBalancer
 from tests.decide.world import World, balancer, endpoint, settings
 
@@ -102,7 +102,7 @@ def test_swapping_the_priorities_of_two_checks_changes_the_config_fingerprint(
     first = balancer(
         DB, endpoint(f"http://{A}:8008/primary"), endpoint(f"http://{A}:8008/replica", priority=1)
     )
-    assert (prints_of(lb)[5:] == prints_of(first)[5:]) is not swapped
+    assert (load_balancer_digests(lb)[5:] == load_balancer_digests(first)[5:]) is not swapped
 
 
 def test_enough_1_reports_healthy_while_one_address_is_up() -> None:

@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.decide.events import ZonesTouched
-from dnslb.election.state_codec import Saved, from_bytes, to_bytes
+from dnslb.decide.events import ZonesPossiblyChanged
+from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
 from dnslb.model.loadbalancer import LoadBalancer
 from dnslb.model.records import Failure, ZoneReading
 from tests.decide.world import World, balancer, settings
@@ -49,7 +49,7 @@ def test_proxied_name_is_not_verified_before_or_after_a_failover() -> None:
 def test_verification_ends_when_the_proxy_is_turned_on() -> None:
     world = started(balancer(WWW, A, B))
     world.proxied = frozenset({WWW, API})
-    world.feed(ZonesTouched((ZONE,)))
+    world.feed(ZonesPossiblyChanged((ZONE,)))
     world.wait(5)
     assert world.verified_names() == set()
 
@@ -58,10 +58,10 @@ def test_verification_ends_when_the_proxy_is_turned_on() -> None:
 def test_proxy_setting_of_a_deleted_name_survives_a_restart(last_seen: set[str]) -> None:
     world = started(balancer(WWW, A, B))
     world.proxied = frozenset(last_seen)
-    world.feed(ZonesTouched((ZONE,)))
+    world.feed(ZonesPossiblyChanged((ZONE,)))
     world.vote_all({A: "down"})
     world.wait(30)
-    state = from_bytes(to_bytes(Saved(world.state)), "state.json").state
+    state = from_bytes(to_bytes(SavedState(world.state)), "state.json").state
     world = Proxying(world.settings, state=state)
     world.proxied = frozenset()
     world.start().vote_all("up")

@@ -6,15 +6,22 @@ from dataclasses import replace
 
 from dnslb.decide import phrases
 from dnslb.decide.events import (
+    DeadlineReached,
     LeaseChanged,
     PublicationChecked,
     SettingsChanged,
-    Verify,
-    Woke,
-    ZonesAnswered,
+    VerifyPropagation,
+    ZoneResultBatch,
 )
 from dnslb.model.decision_settings import GuardSettings
-from dnslb.model.records import Expected, Lag, RRset, RRsetKey, Seen, Sighting
+from dnslb.model.records import (
+    ConfirmedRRset,
+    ExpectedRRset,
+    RRset,
+    RRsetKey,
+    ServerLag,
+    VerificationReport,
+)
 from dnslb.model.status import ChangeView
 from tests.decide.world import World, balancer, endpoint, settings
 
@@ -39,13 +46,13 @@ def newest(world: World, name: str = WWW) -> ChangeView:
 
 def see(world: World, *keys: RRsetKey, **more: object) -> None:
     """The verifier has seen what is expected at these keys, 0.25 s after it was applied."""
-    seen = tuple(Seen(world.expected[ZONE][key], 0.25) for key in keys)
-    world.feed(PublicationChecked(Sighting(ZONE, seen, **more)))  # type: ignore[arg-type]
+    seen = tuple(ConfirmedRRset(world.expected[ZONE][key], 0.25) for key in keys)
+    world.feed(PublicationChecked(VerificationReport(ZONE, seen, **more)))  # type: ignore[arg-type]
 
 
-def lag(server: str = "ns2", overdue: bool = True, silent: bool = False) -> Lag:
+def lag(server: str = "ns2", overdue: bool = True, silent: bool = False) -> ServerLag:
     sentence = "does not answer" if silent else "answers 192.0.2.9 for it"
-    return Lag(server, silent, sentence, (str(KEY),), 1, 1_700_000_000.0, overdue)
+    return ServerLag(server, silent, sentence, (str(KEY),), 1, 1_700_000_000.0, overdue)
 
 
 # ------------------------------------------------------------------------ applied and published
@@ -74,10 +81,10 @@ def test_change_is_marked_published_once_all_name_servers_return_it() -> None:
 def test_verification_of_an_earlier_change_does_not_publish_a_later_one() -> None:
     """The same set can be applied twice: only the second time counts, when it is wanted."""
     world = applied()
-    before = Seen(world.expected[ZONE][KEY], 0.5)
+    before = ConfirmedRRset(world.expected[ZONE][KEY], 0.5)
     world.vote_all({B: "down"})
     assert world.expected[ZONE][KEY].rrset == RRset(KEY, 60, (A,))
-    world.feed(PublicationChecked(Sighting(ZONE, (before,))))
+    world.feed(PublicationChecked(VerificationReport(ZONE, (before,))))
     assert {v.state for v in world.status.changes if v.key == KEY} == {"applied"}
     see(world, KEY)
     states = [v.state for v in world.status.changes if v.key == KEY]
@@ -98,7 +105,9 @@ def test_a_removed_rrset_is_expected_to_be_absent() -> None:
 def test_verification_changes_nothing_that_is_written() -> None:
     world = applied()
     written = len(world.applied)
-    world.feed(PublicationChecked(Sighting(ZONE, lagging=(lag(), lag("ns3", silent=True)))))
+    world.feed(
+        PublicationChecked(VerificationReport(ZONE, lagging=(lag(), lag("ns3", silent=True))))
+    )
     world.wait(600)
     assert len(world.applied) == written
     assert world.dns(WWW) == (A, B)
@@ -107,7 +116,7 @@ def test_verification_changes_nothing_that_is_written() -> None:
 def test_alert_mentions_views_only_for_a_server_that_may_serve_another_view() -> None:
     world = applied()
     lags = replace(lag(), other_view=True), lag("ns3")
-    world.feed(PublicationChecked(Sighting(ZONE, lagging=lags)))
+    world.feed(PublicationChecked(VerificationReport(ZONE, lagging=lags)))
     rows = {r.subject: r for r in world.status.attention if r.kind == "not-published"}
     other, slow = rows[f"{ZONE} at ns2"], rows[f"{ZONE} at ns3"]
     assert "view" in other.sentence
@@ -134,12 +143,12 @@ def test_names_removed_from_the_config_are_no_longer_verified() -> None:
 
 def test_verification_and_its_alerts_stop_when_the_lease_is_lost() -> None:
     world = applied()
-    world.feed(PublicationChecked(Sighting(ZONE, lagging=(lag(),), unverified="why not")))
+    world.feed(PublicationChecked(VerificationReport(ZONE, lagging=(lag(),), unverified="why not")))
     assert world.kinds() == ["not-published", "not-verified"]
     world.feed(LeaseChanged(None))
     assert world.expected[ZONE] == {}
     assert world.kinds() == []
-    world.feed(PublicationChecked(Sighting(ZONE, lagging=(lag(),))))
+    world.feed(PublicationChecked(VerificationReport(ZONE, lagging=(lag(),))))
     assert world.kinds() == []
 
 
@@ -159,10 +168,10 @@ def test_unchanged_owned_records_are_verified_when_a_lease_begins() -> None:
     assert world.expected[ZONE].keys() == {KEY, RRsetKey(API, "A")}
     expected = world.expected[ZONE][KEY]
     assert (expected.rrset, expected.plan_id) == (RRset(KEY, 60, (A, B)), None)
-    world.feed(PublicationChecked(Sighting(ZONE, lagging=(lag(),))))
+    world.feed(PublicationChecked(VerificationReport(ZONE, lagging=(lag(),))))
     assert "not-published" in world.kinds()
-    seen = tuple(Seen(one, 1.0) for one in world.expected.pop(ZONE).values())
-    world.feed(PublicationChecked(Sighting(ZONE, seen)))
+    seen = tuple(ConfirmedRRset(one, 1.0) for one in world.expected.pop(ZONE).values())
+    world.feed(PublicationChecked(VerificationReport(ZONE, seen)))
     assert "not-published" not in world.kinds()
     assert "published" not in [kind for kind, _ in world.log]
     assert world.status.counters.get("published") is None
@@ -180,7 +189,7 @@ def test_records_already_correct_at_first_start_are_verified() -> None:
     world.wait(5)
     assert not world.applied
     assert not world.status.zones[ZONE].is_answered
-    world.feed(PublicationChecked(Sighting(ZONE, lagging=(lag(),))))
+    world.feed(PublicationChecked(VerificationReport(ZONE, lagging=(lag(),))))
     assert "not-published" in world.kinds()
 
 
@@ -213,10 +222,10 @@ def test_nothing_is_verified_at_startup_for_drifted_records_or_when_disabled() -
 
 def test_overdue_name_server_raises_an_alert_until_it_catches_up() -> None:
     world = applied()
-    world.feed(PublicationChecked(Sighting(ZONE, lagging=(lag(overdue=False),))))
+    world.feed(PublicationChecked(VerificationReport(ZONE, lagging=(lag(overdue=False),))))
     assert world.status.zones[ZONE].lagging == (lag(overdue=False),)
     assert world.kinds() == []
-    world.feed(PublicationChecked(Sighting(ZONE, lagging=(lag(),))))
+    world.feed(PublicationChecked(VerificationReport(ZONE, lagging=(lag(),))))
     (row,) = world.status.attention
     assert (row.severity, row.kind, row.subject) == ("warning", "not-published", f"{ZONE} at ns2")
     assert row.sentence == (
@@ -233,15 +242,15 @@ def test_name_server_that_still_lags_is_not_logged_as_caught_up() -> None:
     """After another change it is not overdue for a moment."""
     world = applied()
     for overdue in (True, False, True):
-        world.feed(PublicationChecked(Sighting(ZONE, lagging=(lag(overdue=overdue),))))
+        world.feed(PublicationChecked(VerificationReport(ZONE, lagging=(lag(overdue=overdue),))))
     assert [kind for kind, _ in world.log].count("not-published") == 1
-    world.feed(PublicationChecked(Sighting(ZONE)))
+    world.feed(PublicationChecked(VerificationReport(ZONE)))
     assert [kind for kind, _ in world.log][-1] == "caught-up"
 
 
 def test_unresponsive_name_server_is_not_reported_as_returning_wrong_data() -> None:
     world = applied()
-    world.feed(PublicationChecked(Sighting(ZONE, lagging=(lag(silent=True),))))
+    world.feed(PublicationChecked(VerificationReport(ZONE, lagging=(lag(silent=True),))))
     (row,) = world.status.attention
     assert row.sentence == (
         "zone example.org: ns2 does not answer, so www.example.org A could not be verified there "
@@ -251,14 +260,16 @@ def test_unresponsive_name_server_is_not_reported_as_returning_wrong_data() -> N
 
 def test_advice_for_a_local_server_that_refuses_the_zone_omits_ns_records() -> None:
     refuses = replace(lag(silent=True), rcode="REFUSED")
-    there = phrases.way_to_the_newest(refuses, "file")
-    here = phrases.way_to_the_newest(replace(refuses, is_here=True), "file")
+    there = phrases.lag_next_step(refuses, "file")
+    here = phrases.lag_next_step(replace(refuses, is_here=True), "file")
     assert ("NS records" in there, "NS records" in here) == (True, False)
 
 
 def test_unverifiable_change_stays_applied_and_an_alert_gives_the_reason() -> None:
     world = applied()
-    world.feed(PublicationChecked(Sighting(ZONE, unverified="ns9.example.org has no address")))
+    world.feed(
+        PublicationChecked(VerificationReport(ZONE, unverified="ns9.example.org has no address"))
+    )
     (row,) = world.status.attention
     assert (row.severity, row.kind) == ("info", "not-verified")
     assert "ns9.example.org has no address" in row.sentence
@@ -278,7 +289,7 @@ def test_disabled_verification_is_shown_in_the_zone_status_without_an_alert() ->
 
 
 def test_response_may_differ_from_the_expected_only_by_order_or_a_lower_ttl() -> None:
-    expected = Expected(KEY, RRset(KEY, 60, (A, B)), "p", 0.0, 0.0)
+    expected = ExpectedRRset(KEY, RRset(KEY, 60, (A, B)), "p", 0.0, 0.0)
     assert expected.is_met_by((B, A), 60)
     assert expected.is_met_by((A, B), 5)
     assert not expected.is_met_by((A, B), 61)
@@ -302,8 +313,8 @@ def many(count: int = 40) -> World:
     world.vote_all("up")
     world.wait(5)
     for zone in zones:
-        seen = tuple(Seen(one, 0.1) for one in world.expected[zone].values())
-        world.feed(PublicationChecked(Sighting(zone, seen)))
+        seen = tuple(ConfirmedRRset(one, 0.1) for one in world.expected[zone].values())
+        world.feed(PublicationChecked(VerificationReport(zone, seen)))
     world.expected.clear()
     world.slow = True
     world.vote_all({B: "down"})
@@ -340,13 +351,13 @@ def test_stuck_writes_defer_verification_for_only_five_seconds() -> None:
 def test_verification_of_many_zones_starts_in_batches() -> None:
     """Each begins tasks in the event loop."""
     world = many(120)
-    written = ZonesAnswered(tuple(world._write(plan) for plan in world.waiting))
+    written = ZoneResultBatch(tuple(world._write(plan) for plan in world.waiting))
     told = world.controller.step(written, world.now)
-    while any(isinstance(action, Verify) for action in told):
-        assert sum(isinstance(action, Verify) for action in told) <= 50
+    while any(isinstance(action, VerifyPropagation) for action in told):
+        assert sum(isinstance(action, VerifyPropagation) for action in told) <= 50
         for action in told:
             world._carry_out(action)
-        told = world.controller.step(Woke(), world.now)
+        told = world.controller.step(DeadlineReached(), world.now)
     assert len(world.expected) == 120
 
 

@@ -8,13 +8,13 @@ import pytest
 
 from dnslb.decide.events import (
     Action,
+    ClaimMarker,
     Event,
-    FenceTaken,
     LeaseChanged,
+    MarkerClaimEnded,
     ReadZone,
     SettingsChanged,
-    TakeFence,
-    ZonesTouched,
+    ZonesPossiblyChanged,
 )
 from dnslb.model.decision_settings import ProviderSettings
 from dnslb.model.lease import FencingToken
@@ -125,7 +125,7 @@ def test_rule_2_3_foreign_marker_blocks_writes_only_in_its_zone() -> None:
 def test_rule_2_3_a_foreign_marker_is_noticed_before_a_failover() -> None:
     world = two_zones()
     world.markers["example.org"] = THEIRS
-    world.feed(ZonesTouched(("example.org",)))
+    world.feed(ZonesPossiblyChanged(("example.org",)))
     (row,) = [row for row in world.status.attention if row.kind == "zone-error"]
     assert "dnslb adopt example.org --config FILE" in row.sentence
     world.vote_all({"192.0.2.1": "down"})
@@ -154,7 +154,7 @@ def test_rule_2_2_periodic_read_checks_the_marker_if_writes_are_not_fenced(
 def test_rule_2_2_a_newer_marker_of_ours_is_noticed_before_a_failover() -> None:
     world = two_zones()
     world.markers["example.org"] = world.token._replace(term=1, nonce="n2")
-    world.feed(ZonesTouched(("example.org",)))
+    world.feed(ZonesPossiblyChanged(("example.org",)))
     assert len(world.resigned) == 1
     assert world.kinds()[0] == "resigned"
 
@@ -162,10 +162,10 @@ def test_rule_2_2_a_newer_marker_of_ours_is_noticed_before_a_failover() -> None:
 def test_rule_2_2_a_marker_that_cannot_be_read_or_is_still_ours_changes_nothing() -> None:
     world = two_zones()
     before = world.kinds()
-    world.feed(ZonesTouched(("example.org", "example.net")))
+    world.feed(ZonesPossiblyChanged(("example.org", "example.net")))
     world.markers["example.org"] = THEIRS
     world.fail_marker.append(Failure("temporary", "the server is busy"))
-    world.feed(ZonesTouched(("example.org",)))
+    world.feed(ZonesPossiblyChanged(("example.org",)))
     assert not world.fail_marker
     assert (world.kinds(), world.resigned, world.fences) == (before, [], 2)
     world.markers["example.org"] = world.token
@@ -215,7 +215,7 @@ def test_rule_3_1_the_marker_is_taken_before_the_zone_is_read() -> None:
     world = World(settings(balancer(NAME, *THREE), capabilities=FENCED))
     world.fail_fence.append(Failure("temporary", "the server is busy"))
     intents: list[Action] = world.start(lease=False).feed(LeaseChanged(world.lease()))
-    assert [type(i) for i in intents if isinstance(i, TakeFence | ReadZone)] == [TakeFence]
+    assert [type(i) for i in intents if isinstance(i, ClaimMarker | ReadZone)] == [ClaimMarker]
     world.wait(0.3)
     assert world.fences == 1
     world.vote_all("up")
@@ -267,7 +267,7 @@ class SlowFence(World):
     """``taking``: tokens that were to be put into the marker, and no answer came."""
 
     def _carry_out(self, intent: Action) -> Iterable[Event]:
-        if not isinstance(intent, TakeFence):
+        if not isinstance(intent, ClaimMarker):
             return super()._carry_out(intent)
         self.__dict__.setdefault("taking", []).append(intent.token)
         return []
@@ -281,11 +281,11 @@ def test_rule_2_2_slow_marker_acquisition_is_requested_once_per_lease() -> None:
     old = world.token
     world.feed(LeaseChanged(world.lease(term=1, nonce="n2")))
     world.hold_reads = True
-    world.feed(FenceTaken("example.org", old, None))
+    world.feed(MarkerClaimEnded("example.org", old, None))
     world.wait(60)
     assert world.taking == [old, world.token]  # type: ignore[attr-defined]
     assert world.reads_held == []
-    world.feed(FenceTaken("example.org", world.token, None))
+    world.feed(MarkerClaimEnded("example.org", world.token, None))
     assert len(world.reads_held) == 1
 
 
@@ -294,7 +294,7 @@ def test_rule_3_1_nothing_is_written_while_the_marker_is_being_taken_again() -> 
     world = SlowFence(settings(balancer(NAME, *THREE), capabilities=marked))
     world.start()
     world.markers["example.org"] = world.token
-    world.feed(FenceTaken("example.org", world.token, None))
+    world.feed(MarkerClaimEnded("example.org", world.token, None))
     world.vote_all("up")
     world.wait(4)
     assert world.dns(NAME) == THREE
@@ -304,7 +304,7 @@ def test_rule_3_1_nothing_is_written_while_the_marker_is_being_taken_again() -> 
     world.wait(4)
     assert world.dns(NAME) == THREE
     world.markers["example.org"] = world.token
-    world.feed(FenceTaken("example.org", world.token, None))
+    world.feed(MarkerClaimEnded("example.org", world.token, None))
     assert world.dns(NAME) == THREE[1:]
 
 

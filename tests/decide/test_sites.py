@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.decide.events import SettingsChanged, Woke
+from dnslb.decide.events import DeadlineReached, SettingsChanged
 from dnslb.model.decision_settings import GuardSettings
 from dnslb.model.loadbalancer import Endpoint, LoadBalancer
 from tests.decide.world import World, balancer, endpoint, settings
@@ -124,7 +124,7 @@ def test_site_drain_without_expiry_raises_an_alert_with_the_clear_command() -> N
     world = live(balancer(WWW, at("fra", FRA_1), at("ams", AMS_1)))
     assert world.command("drain", "site:fra").ok
     world.now = world.now.later(7 * 86400)
-    world.feed(Woke())
+    world.feed(DeadlineReached())
     (row,) = [row for row in world.status.attention if row.kind == "endless-drain"]
     assert row.next == "dnslbctl clear site:fra"
 

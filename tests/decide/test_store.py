@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from dnslb.decide.events import LeaseChanged
-from dnslb.decide.state.store import Store
+from dnslb.decide.state.store import StoreClient
 from dnslb.model.decision_settings import GuardSettings
 from dnslb.model.instant import Now
 from dnslb.model.records import RRsetKey
-from dnslb.model.stored_state import Owned, StoredState
+from dnslb.model.stored_state import OwnedRRset, StoredState
 from tests.decide.world import World, balancer, settings
 
 WWW = "www.example.org"
@@ -145,31 +145,31 @@ def test_command_with_an_uncertain_commit_reports_an_unknown_outcome() -> None:
 
 def test_commits_that_no_write_awaits_are_throttled_on_a_slow_store() -> None:
     """With thousands of zones each takes long, and the same processor is needed for DNS."""
-    store, now = Store(), Now(1000.0, 1000.0, 1_700_000_000.0)
+    store, now = StoreClient(), Now(1000.0, 1000.0, 1_700_000_000.0)
     store.load(StoredState(), 0.0, now, force=True)
 
     def change(value: str) -> None:
-        store.decisions.remember(RRsetKey(WWW, "A"), Owned("example.org", 60, (value,)))
+        store.decisions.set_owned(RRsetKey(WWW, "A"), OwnedRRset("example.org", 60, (value,)))
 
     change(A)
-    commit = store.propose_record((), now, awaited=False)
+    commit = store.propose_decisions((), now, awaited=False)
     assert commit is not None
     now = now.later(1.0)
-    store.committed(commit.ticket, StoredState(), now)
+    store.on_committed(commit.ticket, StoredState(), now)
     change(B)
-    assert store.propose_record((), now, awaited=False) is None
+    assert store.propose_decisions((), now, awaited=False) is None
     due = store.next_due(now)
     assert due is not None
     assert now.mono + 5 < due < now.mono + 20
-    assert store.propose_record((), now.later(due - now.mono), awaited=False) is not None
+    assert store.propose_decisions((), now.later(due - now.mono), awaited=False) is not None
 
 
 def test_commit_that_a_write_awaits_is_not_throttled() -> None:
-    store, now = Store(), Now(1000.0, 1000.0, 1_700_000_000.0)
+    store, now = StoreClient(), Now(1000.0, 1000.0, 1_700_000_000.0)
     store.load(StoredState(), 0.0, now, force=True)
     for value in (A, B):
-        store.decisions.remember(RRsetKey(WWW, "A"), Owned("example.org", 60, (value,)))
-        commit = store.propose_record((), now)
+        store.decisions.set_owned(RRsetKey(WWW, "A"), OwnedRRset("example.org", 60, (value,)))
+        commit = store.propose_decisions((), now)
         assert commit is not None
         now = now.later(1.0)
-        store.committed(commit.ticket, StoredState(), now)
+        store.on_committed(commit.ticket, StoredState(), now)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from dnslb.decide.events import ZonesTouched
+from dnslb.decide.events import ZonesPossiblyChanged
 from dnslb.model.loadbalancer import LoadBalancer
 from dnslb.model.records import Failure, RRsetKey, ZoneReading
 from dnslb.model.wildcards import find_wildcards
@@ -45,7 +45,7 @@ def test_one_approval_publishes_both_address_families() -> None:
 def test_adding_a_record_at_the_name_ends_the_hold() -> None:
     world = started(balancer(SHOP, A))
     world.records[RRsetKey(SHOP, "MX")] = (60, ())
-    world.feed(ZonesTouched((ZONE,)))
+    world.feed(ZonesPossiblyChanged((ZONE,)))
     assert (world.dns(SHOP), world.held()) == ((A,), [])
 
 
@@ -60,7 +60,7 @@ def test_our_record_that_somebody_removed_is_restored_without_approval() -> None
     world = started(balancer(SHOP, A))
     world.command("approve", *world.held())
     world.publish(SHOP)
-    world.feed(ZonesTouched((ZONE,)))
+    world.feed(ZonesPossiblyChanged((ZONE,)))
     assert world.dns(SHOP) == (A,)
 
 

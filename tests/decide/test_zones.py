@@ -11,9 +11,9 @@ from dnslb.decide.events import (
     LeaseChanged,
     ReadZone,
     StateLoaded,
-    ZoneFound,
+    ZoneLookupEnded,
     ZoneRead,
-    ZonesTouched,
+    ZonesPossiblyChanged,
 )
 from dnslb.model.records import Failure, ReadOutcome
 from tests.decide.world import World, balancer, settings
@@ -29,7 +29,7 @@ class Seeker(World):
         seen: list[Action] = []
         for name in self.asked:
             self.now = self.now.later(seconds_each)
-            seen += self.feed(ZoneFound(name, "example.org"))
+            seen += self.feed(ZoneLookupEnded(name, "example.org"))
         return seen
 
     def _carry_out(self, intent: Action) -> Iterable[Event]:
@@ -72,7 +72,7 @@ def test_stuck_zone_lookup_does_not_block_other_names() -> None:
     assert reads_in(world.find(0.001)) == []
     world.wait(6)
     assert all(world.dns(name) for name in world.asked)
-    world.feed(ZoneFound(last, Failure("temporary", "it took too long")))
+    world.feed(ZoneLookupEnded(last, Failure("temporary", "it took too long")))
     assert world.dns(last) == ()
 
 
@@ -127,7 +127,7 @@ def test_a_zone_that_the_provider_saw_change_is_read_at_once() -> None:
     world.publish("www.example.org", "192.0.2.66")
     world.wait(30)
     assert world.dns("www.example.org") == ("192.0.2.66",), "nobody has noticed yet"
-    world.feed(ZonesTouched(("example.org", "not-ours.example")))
+    world.feed(ZonesPossiblyChanged(("example.org", "not-ours.example")))
     assert world.dns("www.example.org") == ("192.0.2.1", "192.0.2.2")
 
 
@@ -135,7 +135,7 @@ def test_change_notification_during_a_zone_read_causes_one_more_read() -> None:
     world = published()
     world.hold_reads = True
     for _ in range(3):
-        world.feed(ZonesTouched(("example.org",)))
+        world.feed(ZonesPossiblyChanged(("example.org",)))
     assert len(world.reads_held) == 1
     world.finish_read()
     assert len(world.reads_held) == 1
@@ -146,7 +146,7 @@ def test_change_notification_during_a_zone_read_causes_one_more_read() -> None:
 def test_change_notification_does_not_delay_a_withdrawal() -> None:
     world = published()
     world.hold_reads = True
-    world.feed(ZonesTouched(("example.org",)))
+    world.feed(ZonesPossiblyChanged(("example.org",)))
     world.vote_all({"192.0.2.1": "down"})
     assert world.dns("www.example.org") == ("192.0.2.2",)
 
@@ -154,11 +154,11 @@ def test_change_notification_does_not_delay_a_withdrawal() -> None:
 def test_a_zone_that_could_not_be_read_is_tried_at_once_when_it_changes() -> None:
     world = published()
     world.fail_read.append(Failure("refused", "the server refuses queries for example.org"))
-    world.feed(ZonesTouched(("example.org",)))
+    world.feed(ZonesPossiblyChanged(("example.org",)))
     assert "zone-error" in world.kinds()
     world.wait(5)
     assert "zone-error" in world.kinds()
-    world.feed(ZonesTouched(("example.org",)))
+    world.feed(ZonesPossiblyChanged(("example.org",)))
     assert "zone-error" not in world.kinds()
 
 
@@ -171,7 +171,7 @@ def test_a_refused_change_is_tried_at_once_when_somebody_changes_the_zone() -> N
     world.refuse_writes(None)
     world.wait(1)
     assert world.dns("www.example.org") == ("192.0.2.1", "192.0.2.2")
-    world.feed(ZonesTouched(("example.org",)))
+    world.feed(ZonesPossiblyChanged(("example.org",)))
     assert world.dns("www.example.org") == ("192.0.2.2",)
 
 
@@ -197,6 +197,6 @@ def test_zone_read_back_off_ends_once_another_zone_reaches_the_server() -> None:
     answer({other: silent})  # asked again at once
 
     # One that fails while the server answers for others goes on waiting.
-    world.feed(ZonesTouched((one,)))
+    world.feed(ZonesPossiblyChanged((one,)))
     answer({one: None})
     assert not world.reads_held

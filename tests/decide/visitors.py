@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from dnslb.decide.events import ReportArrived
-from dnslb.model.auto_checks import to_visit, unlearned
+from dnslb.model.auto_checks import checks_before_detection, template_endpoint
 from dnslb.model.health import DOWN, UP, Report
 from dnslb.model.loadbalancer import LoadBalancer, Monitor, Policy
 from tests.decide.world import World
@@ -18,8 +18,8 @@ Answers = Mapping[str, tuple[str, str]]
 
 
 def visited(*addresses: str, name: str = WWW, **policy: object) -> LoadBalancer:
-    servers = [to_visit(name, address) for address in addresses]
-    visits = unlearned(servers)
+    servers = [template_endpoint(name, address) for address in addresses]
+    visits = checks_before_detection(servers)
     given = Policy(**{"returns_at_once": True, **policy})  # type: ignore[arg-type]
     return LoadBalancer(name, visits.checks, given, visits=visits)
 

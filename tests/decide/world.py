@@ -13,31 +13,31 @@ from functools import cache
 from dnslb.decide.controller import Controller
 from dnslb.decide.events import (
     Action,
-    Answer,
-    Apply,
-    CommandGiven,
+    ApplyPlan,
+    CancelWrite,
+    ClaimMarker,
+    CommandReceived,
     Commit,
     CommitFailed,
     Committed,
+    DeadlineReached,
     Event,
-    FenceTaken,
     FindZones,
+    GiveUpLease,
     LeaseChanged,
     Log,
+    MarkerClaimEnded,
     MarkerRead,
     PublishStatus,
     ReadMarker,
     ReadZone,
-    Recall,
     ReportArrived,
-    Resign,
+    RespondToCommand,
     SettingsChanged,
     StateLoaded,
-    TakeFence,
-    Verify,
-    Woke,
+    VerifyPropagation,
     WriteEnded,
-    ZoneFound,
+    ZoneLookupEnded,
     ZoneRead,
 )
 from dnslb.errors import FenceLost, MarkerChanged, ProviderError, ProviderRefusal
@@ -49,21 +49,21 @@ from dnslb.model.loadbalancer import Endpoint, LoadBalancer, Monitor, Policy
 from dnslb.model.names import longest_zone
 from dnslb.model.operator_commands import Command, CommandKind
 from dnslb.model.records import (
-    Expected,
+    ExpectedRRset,
     Failure,
     FailureKind,
     Plan,
     ReadOutcome,
-    Receipt,
     RRset,
     RRsetKey,
     WriteOutcome,
+    WriteReceipt,
     ZoneReading,
 )
 from dnslb.model.status import Status
-from dnslb.model.stored_state import PutInForce, StoredState
+from dnslb.model.stored_state import ActivateConfig, StoredState
 from dnslb.providers import marker
-from dnslbctl.cli import Usage, parse
+from dnslbctl.cli import UsageError, parse
 from tests.reasons import decoded
 
 _KINDS: dict[type[ProviderError], FailureKind] = {
@@ -104,7 +104,7 @@ def check_commands(step: str) -> None:
             try:
                 if parse(words[:end]).verb:
                     break
-            except Usage as error:
+            except UsageError as error:
                 refused = str(error)
         else:
             raise AssertionError(f"{step!r}: {refused}")
@@ -143,10 +143,10 @@ class World:
         self.log: list[tuple[str, str]] = []
         self.applied: list[Plan] = []
         self.waiting: list[Plan] = []
-        self.answers: dict[int, Answer] = {}
+        self.answers: dict[int, RespondToCommand] = {}
         self.resigned: list[str] = []
         self.commits: list[Commit] = []
-        self.expected: dict[str, dict[RRsetKey, Expected]] = {}
+        self.expected: dict[str, dict[RRsetKey, ExpectedRRset]] = {}
         self.hold_commits = False
         self.refuse_in_force: str | None = None
         self.commits_held: list[Commit] = []
@@ -189,7 +189,7 @@ class World:
                 due = self.controller.deadline()
                 if due is None or due > self.now.mono:
                     return seen
-                queue.append(Woke())
+                queue.append(DeadlineReached())
             intents = self.controller.step(queue.popleft(), self.now)
             seen += [i for i in intents if not isinstance(i, PublishStatus)]
             for intent in intents:
@@ -203,12 +203,12 @@ class World:
                     check_commands(row.next)
             case FindZones(names):
                 failure = Failure("temporary", self.fail_find) if self.fail_find else None
-                return [ZoneFound(n, failure or longest_zone(n, self.zones)) for n in names]
-            case TakeFence(zone, token, names):
+                return [ZoneLookupEnded(n, failure or longest_zone(n, self.zones)) for n in names]
+            case ClaimMarker(zone, token, names):
                 failure, listed = self._take_fence(zone, token), self.listed.get(zone, ())
                 if failure is None:
                     self.listed[zone] = names
-                return [FenceTaken(zone, token, failure, () if failure else listed)]
+                return [MarkerClaimEnded(zone, token, failure, () if failure else listed)]
             case ReadMarker(zone):
                 failure = self.fail_marker.popleft() if self.fail_marker else None
                 return [MarkerRead(zone, None if failure else self.markers.get(zone), failure)]
@@ -222,26 +222,26 @@ class World:
                 self.commits.append(intent)
                 if self.fail_commit:
                     return [CommitFailed(ticket, self.fail_commit.popleft(), self.uncertain)]
-                if self.refuse_in_force and any(isinstance(c, PutInForce) for c in changes):
+                if self.refuse_in_force and any(isinstance(c, ActivateConfig) for c in changes):
                     return [CommitFailed(ticket, self.refuse_in_force)]
                 for change in changes:
                     self.state = self.state.apply(change)
                 return [Committed(ticket, self.state)]
-            case Apply(plan):
+            case ApplyPlan(plan):
                 if self.slow:
                     self.waiting.append(plan)
                     return []
                 return [self._write(plan)]
-            case Verify(zone, expected):
+            case VerifyPropagation(zone, expected):
                 self.expected[zone] = dict(expected)
-            case Recall(zone):
+            case CancelWrite(zone):
                 recalled = [plan for plan in self.waiting if plan.zone == zone]
                 self.waiting = [plan for plan in self.waiting if plan.zone != zone]
                 gated = Failure("gated", "nothing is to be changed any more")
                 return [WriteEnded(WriteOutcome(plan, gated)) for plan in recalled]
-            case Answer(ticket):
+            case RespondToCommand(ticket):
                 self.answers[ticket] = intent
-            case Resign(why):
+            case GiveUpLease(why):
                 self.resigned.append(why)
             case Log(entry):
                 self.log.append((entry.kind, entry.message))
@@ -254,7 +254,7 @@ class World:
         if self.fail_fence:
             return self.fail_fence.popleft()
         try:
-            marker.check_take(zone, self.markers.get(zone), token, Takeover(runs=self.runs))
+            marker.check_can_acquire(zone, self.markers.get(zone), token, Takeover(runs=self.runs))
         except FenceLost as e:
             return Failure("fenced", str(e))
         except ProviderRefusal as e:
@@ -288,7 +288,7 @@ class World:
     def _write(self, plan: Plan) -> WriteEnded:
         if self.settings.provider_of(plan.zone).capabilities.fenced:
             try:
-                marker.check_write(plan.zone, self.markers.get(plan.zone), self.token)
+                marker.check_can_write(plan.zone, self.markers.get(plan.zone), self.token)
             except ProviderError as e:
                 return WriteEnded(WriteOutcome(plan, Failure(_KINDS[type(e)], str(e))))
         if self.fail_write:
@@ -313,7 +313,7 @@ class World:
                 self.records[change.key] = (change.after.ttl, change.after.values)
         self.applied.append(plan)
         self.serial_fell = False
-        return WriteEnded(WriteOutcome(plan, Receipt()))
+        return WriteEnded(WriteOutcome(plan, WriteReceipt()))
 
     def refuse_reads(self, sentence: str | None) -> None:
         """Every read fails with this sentence, until None is given."""
@@ -379,7 +379,7 @@ class World:
                 refresh += every_s
                 for agent in list(self._votes):
                     self.vote(agent, {})
-            self.feed(Woke())
+            self.feed(DeadlineReached())
             if self.now.mono >= end:
                 return
         raise AssertionError("the controller's deadlines do not move on")
@@ -391,10 +391,10 @@ class World:
         by: str = "kim",
         reason: str = "test",
         **more: object,
-    ) -> Answer:
+    ) -> RespondToCommand:
         self._tickets += 1
         command = Command(kind, subjects, by, reason, **more)  # type: ignore[arg-type]
-        self.feed(CommandGiven(self._tickets, command))
+        self.feed(CommandReceived(self._tickets, command))
         return self.answers[self._tickets]
 
     def dns(self, name: str, rtype: str = "A") -> tuple[str, ...]:

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 import pytest
 
-from dnslb.election.raft.log import Configuration, Journal, Member, bootstrap_entry
+from dnslb.election.raft.log import RaftConfiguration, RaftLog, RaftServer, bootstrap_entry
 from dnslb.election.raft.sqlite_store import SqliteStore
 from tests.deploy.admission import define_prometheus_kinds
 from tests.deploy.cluster import Cluster
@@ -169,9 +169,11 @@ def test_kubernetes_guide_recovers_from_a_lost_quorum(machine: Machine, tmp_path
     kept = tmp_path / "volume"
     (kept / "dnslb-0").mkdir(parents=True)
     store = SqliteStore(kept / "dnslb-0")
-    members = (Member(name, f"{name}.dnslb-raft:3648", "voter", f"0{name[-1]}") for name in THREE)
-    journal = Journal(store)
-    journal.append(bootstrap_entry(Configuration("0a", 1_700_000_000, tuple(members))))
+    members = (
+        RaftServer(name, f"{name}.dnslb-raft:3648", "voter", f"0{name[-1]}") for name in THREE
+    )
+    journal = RaftLog(store)
+    journal.append(bootstrap_entry(RaftConfiguration("0a", 1_700_000_000, tuple(members))))
     journal.sync()
     journal.close()
     for path in (kept, *kept.rglob("*")):

@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 import yaml
 
-from dnslbctl.cli import VERBS
+from dnslbctl.cli import COMMANDS
 from tests.patience import PATIENCE_S
 from tests.system.stage import Stage
 from tests.tidy import ROOT
@@ -141,7 +141,7 @@ def test_running_daemon_exports_the_documented_metrics(tmp_path: Path) -> None:
 
 
 def test_every_alert_runbook_names_a_dnslbctl_command() -> None:
-    verbs = {verb.name for verb in VERBS}
+    verbs = {verb.name for verb in COMMANDS}
     for rule in rules():
         assert rule["labels"]["severity"] in {"critical", "warning"}
         assert set(rule["annotations"]) == {"summary", "description", "runbook"}

@@ -14,7 +14,13 @@ from typing import Any
 
 import trio
 
-from dnslb.control.serializers import InstanceInfo, RoundTrip, StatusOf, unanswered, unmeasured
+from dnslb.control.serializers import (
+    HttpStatusLookup,
+    InstanceInfo,
+    RoundTripLookup,
+    no_http_status,
+    no_round_trip,
+)
 from dnslb.control.server import ControlServer
 from dnslb.model.instant import Now
 from dnslb.model.status import Status
@@ -39,8 +45,8 @@ class Daemon:
         path: Path,
         shown: Shown,
         info: InstanceInfo,
-        round_trip_s: RoundTrip = unmeasured,
-        status_of: StatusOf = unanswered,
+        round_trip_s: RoundTripLookup = no_round_trip,
+        status_of: HttpStatusLookup = no_http_status,
         past: Any = None,
     ) -> None:
         self.path = path
@@ -98,10 +104,10 @@ class Daemon:
 
 @contextmanager
 def running(path: Path, status: Status, **given: object) -> Iterator[Daemon]:
-    """``given``: for `Shown`, but ``info`` and ``round_trip_s``."""
+    """``given``: for `LoadBalancerLine`, but ``info`` and ``round_trip_s``."""
     info = given.pop("info", INFO)
     assert isinstance(info, InstanceInfo)
-    round_trip_s: Any = given.pop("round_trip_s", unmeasured)
+    round_trip_s: Any = given.pop("round_trip_s", no_round_trip)
     daemon = Daemon(path, Shown(status, **given), info, round_trip_s)  # type: ignore[arg-type]
     daemon.start()
     try:

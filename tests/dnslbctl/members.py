@@ -15,12 +15,12 @@ from pathlib import Path
 import pytest
 import trio
 
-from dnslb.cli.ca import Authority, CertificateRequest, make_authority
-from dnslb.control.request_parsing import Permission
+from dnslb.cli.ca import CertificateAuthority, CertificateRequest, create_ca
+from dnslb.control.request_parsing import AccessPolicy
 from dnslb.control.server import ControlServer, make_remote_server
 from dnslb.net.clock import wall_s
-from dnslb.net.http.server_connection import Refusal
-from dnslb.net.listeners import Peer, bound_port, open_tcp, open_unix
+from dnslb.net.http.server_connection import RejectionReason
+from dnslb.net.listeners import PeerIdentity, bound_port, open_tcp, open_unix
 from dnslb.net.shared_port import SharedPort
 from dnslb.net.tls import TlsFiles, server_context
 from dnslbctl.__main__ import main, raftadmin
@@ -37,7 +37,7 @@ class Member:
     files: TlsFiles | None = None
     host: str = "127.0.0.1"
     shown: Shown = field(default_factory=lambda: Shown(picture()))
-    refusals: list[tuple[Refusal, Peer, str]] = field(default_factory=list)
+    refusals: list[tuple[RejectionReason, PeerIdentity, str]] = field(default_factory=list)
     errors: list[Exception] = field(default_factory=list)
     frames: list[bytes] = field(default_factory=list)
     port: int = 0
@@ -64,7 +64,7 @@ class Member:
         control = ControlServer(self.shown, self.shown, INFO, StillClock(), on_error=on_error)
         remote = make_remote_server(
             control.handlers,
-            Permission(str(self.socket)),
+            AccessPolicy(str(self.socket)),
             on_error=on_error,
             on_refused=lambda *refusal: self.refusals.append(refusal),
         )
@@ -86,7 +86,9 @@ class Member:
             for server in (control, remote, shared):
                 server.shutdown()
 
-    async def _take_frames(self, stream: trio.abc.Stream, *, received: bytes, peer: Peer) -> None:
+    async def _take_frames(
+        self, stream: trio.abc.Stream, *, received: bytes, peer: PeerIdentity
+    ) -> None:
         self.frames.append(received)
 
 
@@ -107,10 +109,10 @@ class Pki:
     def __init__(self, directory: Path, *, began_days_ago: float = 0) -> None:
         self.directory = directory
         self._wall = wall_s() - began_days_ago * 86_400
-        make_authority(directory, 30, self._wall)
+        create_ca(directory, 30, self._wall)
 
     def issue(self, wish: CertificateRequest, *, trusting: Path | None = None) -> TlsFiles:
-        files = Authority(self.directory, self._wall).issue(wish)
+        files = CertificateAuthority(self.directory, self._wall).issue_to_files(wish)
         return TlsFiles(trusting or self.directory / "ca.crt", files.cert, files.key)
 
     def member(self, name: str, *hosts: str) -> TlsFiles:

@@ -9,10 +9,16 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 
 from dnslb.api import messages
-from dnslb.control.serializers import InstanceInfo, RoundTrip, StatusOf, unanswered, unmeasured
+from dnslb.control.serializers import (
+    HttpStatusLookup,
+    InstanceInfo,
+    RoundTripLookup,
+    no_http_status,
+    no_round_trip,
+)
 from dnslb.model.cluster import ClusterView, MemberView
 from dnslb.model.operator_commands import OperatorState, Override, Pause
-from dnslb.model.records import Lag, RRsetKey
+from dnslb.model.records import RRsetKey, ServerLag
 from dnslb.model.status import (
     Decision,
     EndpointView,
@@ -46,8 +52,8 @@ class Scene:
     info: InstanceInfo = field(default_factory=lambda: INFO)
     members: ClusterView = ALONE
     entries: tuple[LogEntry, ...] = ()
-    round_trip_s: RoundTrip = unmeasured
-    status_of: StatusOf = unanswered
+    round_trip_s: RoundTripLookup = no_round_trip
+    status_of: HttpStatusLookup = no_http_status
     availability: Sequence[messages.Availability] | None = None
 
 
@@ -144,7 +150,7 @@ _SITED = tuple(
     )
     for name in ("www", "api", "img", "mail", "shop")
 )
-_LAG = Lag(
+_LAG = ServerLag(
     "ns2.example.org (192.0.2.53)",
     silent=False,
     sentence="answers 192.0.2.1 (TTL 60) for www.example.org A",

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, strategies as st
 
 from dnslbctl import cli, commands, help_text
-from dnslbctl.cli import Usage, duration_s, parse
+from dnslbctl.cli import UsageError, duration_s, parse
 
 CONTRACT = [
     *("status --check", "members", "endpoints", "changes --all", "events -f", "overrides"),
@@ -27,7 +27,7 @@ def test_every_documented_invocation_is_parsed(line: str) -> None:
     words = line.split()
     call = parse(words)
     assert call.verb == words[0]
-    assert call.verb in commands.VERBS
+    assert call.verb in commands.HANDLERS
     with_options = parse(["--json", "--timeout", "5", "--socket=/run/x", "--yes", *words])
     assert with_options.arguments == call.arguments
     assert with_options.given == {
@@ -40,16 +40,16 @@ def test_every_documented_invocation_is_parsed(line: str) -> None:
 
 
 def test_every_command_has_a_handler_and_a_help_entry() -> None:
-    names = [verb.name for verb in cli.VERBS]
-    assert {*names, cli.COMPLETE} == set(commands.VERBS)
+    names = [verb.name for verb in cli.COMMANDS]
+    assert {*names, cli.COMPLETE} == set(commands.HANDLERS)
     assert sorted(names) == sorted(name for _, group in help_text.GROUPS for name in group)
     assert all(f"  {name}" in help_text.overview() for name in names)
     assert all(len(line) <= 80 for line in help_text.overview().splitlines())
 
 
-@pytest.mark.parametrize("verb", cli.VERBS, ids=lambda verb: verb.name)
-def test_every_command_has_help(verb: cli.Verb) -> None:
-    if verb.name not in cli.HANDED_OVER:
+@pytest.mark.parametrize("verb", cli.COMMANDS, ids=lambda verb: verb.name)
+def test_every_command_has_help(verb: cli.CommandSpec) -> None:
+    if verb.name not in cli.DELEGATED_COMMANDS:
         call = parse([verb.name, "--help"])
         assert (call.verb, call.has("--help")) == (verb.name, True)
     assert parse(["help", verb.name]).verb == verb.name
@@ -59,8 +59,8 @@ def test_every_command_has_help(verb: cli.Verb) -> None:
     assert all(option.name in text for option in verb.options)
 
 
-@pytest.mark.parametrize("verb", cli.VERBS, ids=lambda verb: verb.name)
-def test_help_examples_are_valid_invocations(verb: cli.Verb) -> None:
+@pytest.mark.parametrize("verb", cli.COMMANDS, ids=lambda verb: verb.name)
+def test_help_examples_are_valid_invocations(verb: cli.CommandSpec) -> None:
     _, _, examples = help_text.help_for(verb).partition("examples:\n")
     for line in examples.splitlines():
         assert parse(shlex.split(line)[1:]).verb == verb.name
@@ -130,7 +130,7 @@ def test_no_command_selects_the_console() -> None:
     ],
 )
 def test_invalid_invocation_gives_a_usage_error(line: str, sentence: str) -> None:
-    with pytest.raises(Usage) as refused:
+    with pytest.raises(UsageError) as refused:
         parse(line.split())
     assert sentence in str(refused.value)
 
@@ -139,9 +139,9 @@ def test_invalid_invocation_gives_a_usage_error(line: str, sentence: str) -> Non
 def test_parser_raises_only_usage_errors(words: list[str]) -> None:
     try:
         call = parse(words)
-    except Usage:
+    except UsageError:
         return
-    assert call.verb in {"", *commands.VERBS}
+    assert call.verb in {"", *commands.HANDLERS}
 
 
 @pytest.mark.parametrize(

@@ -17,7 +17,7 @@ import pytest
 
 from dnslbctl import cli
 from dnslbctl.client import Client, Reply
-from dnslbctl.completion import SHELLS, fitting, known, script, split_line
+from dnslbctl.completion import SHELLS, candidates_of_kind, complete_words, script, split_line
 from tests.dnslbctl.daemon import Daemon, running
 from tests.dnslbctl.test_program import environ
 from tests.doubles.operations import change, ep, lb, picture
@@ -117,7 +117,7 @@ def test_bash_offers_matching_candidates(daemon: Daemon) -> None:
     ],
 )
 def test_candidates_match_the_command_line(line: str, offered: str, shown: Get) -> None:
-    found = fitting(split_line(f"dnslbctl {line}"), lambda given: shown)
+    found = complete_words(split_line(f"dnslbctl {line}"), lambda given: shown)
     assert " ".join(one.partition("\t")[0] for one in found) == offered
 
 
@@ -131,12 +131,16 @@ def test_completion_queries_the_socket_given_on_the_command_line(
         assert given == {"--socket": "/srv/kim/x y", "--lb": "a"}
         return shown
 
-    assert fitting(split_line(f"dnslbctl --socket {socket} drain --lb=a tcp"), reach)
+    assert complete_words(split_line(f"dnslbctl --socket {socket} drain --lb=a tcp"), reach)
 
 
 def test_older_completion_scripts_can_still_request_candidates_by_kind(shown: Get) -> None:
-    assert [*known("names", shown)] == ["*.example.org", "api.example.org", "www.example.org"]
-    assert "add_voter" in known("raft", shown)
+    assert [*candidates_of_kind("names", shown)] == [
+        "*.example.org",
+        "api.example.org",
+        "www.example.org",
+    ]
+    assert "add_voter" in candidates_of_kind("raft", shown)
 
 
 def test_bash_completes_after_a_colon(daemon: Daemon) -> None:
@@ -188,4 +192,4 @@ def test_hostile_names_are_not_offered() -> None:
     head = {"dnslb-version": "1", "dnslb-time": ""}
     names = ("a b", "$(reboot)", "`x`", "tcp://ok:1", "a;b")
     reply = Reply(head, [{"endpoint": name, "state": "up", "lb": "x"} for name in names])
-    assert [*known("endpoints", lambda target: reply)] == ["tcp://ok:1"]
+    assert [*candidates_of_kind("endpoints", lambda target: reply)] == ["tcp://ok:1"]

@@ -14,7 +14,7 @@ from typing import NamedTuple
 import pytest
 
 from dnslb.api import messages
-from dnslb.control.history.queries import Told
+from dnslb.control.history.queries import HistoryResult
 from dnslbctl.__main__ import main
 from tests.dnslbctl.daemon import Daemon
 from tests.dnslbctl.scenes import SCENES
@@ -85,8 +85,8 @@ class Journal:
     def __init__(self, rows: Sequence[messages.Availability]) -> None:
         self._rows = rows
 
-    async def availability(self, since_wall: float, now_wall: float) -> Told[object]:
-        return Told(self._rows)
+    async def availability(self, since_wall: float, now_wall: float) -> HistoryResult[object]:
+        return HistoryResult(self._rows)
 
 
 @pytest.fixture(scope="module")

@@ -6,10 +6,10 @@ import shlex
 
 import pytest
 
-from dnslb.cli.main import VERBS as DNSLB_COMMANDS
+from dnslb.cli.main import COMMAND_MODULES as DNSLB_COMMANDS
 from dnslbctl import cli, help_text, raft_usage
 from dnslbctl.__main__ import main
-from dnslbctl.completion import fitting
+from dnslbctl.completion import complete_words
 
 
 @pytest.mark.parametrize(
@@ -33,7 +33,7 @@ def test_output_text_is_the_default() -> None:
     ],
 )
 def test_invalid_output_format_is_a_usage_error(line: str, error: str) -> None:
-    with pytest.raises(cli.Usage, match=error):
+    with pytest.raises(cli.UsageError, match=error):
         cli.parse(line.split())
 
 
@@ -43,7 +43,7 @@ def test_y_is_short_for_yes() -> None:
 
 
 def test_commands_of_dnslb_point_to_dnslb(capsys: pytest.CaptureFixture[str]) -> None:
-    foreign = [name for name in DNSLB_COMMANDS if cli.find_verb(name) is None]
+    foreign = [name for name in DNSLB_COMMANDS if cli.find_command(name) is None]
     assert "plan" in foreign
     for name in foreign:
         assert main([name, "--config", "f"]) == 2
@@ -63,8 +63,8 @@ def test_mistyped_flag_gives_one_error(
     assert error.endswith(f"did you mean {meant}?")
 
 
-@pytest.mark.parametrize("verb", cli.VERBS, ids=lambda verb: verb.name)
-def test_help_has_description_options_and_example(verb: cli.Verb) -> None:
+@pytest.mark.parametrize("verb", cli.COMMANDS, ids=lambda verb: verb.name)
+def test_help_has_description_options_and_example(verb: cli.CommandSpec) -> None:
     _usage, description, *_, examples = help_text.help_for(verb).split("\n\n")
     assert len(description) > len(verb.text) + 20
     assert examples.startswith("examples:\n  dnslbctl ")
@@ -74,13 +74,16 @@ def test_help_has_description_options_and_example(verb: cli.Verb) -> None:
 def test_raft_help_has_a_valid_example(command: str) -> None:
     words = shlex.split(raft_usage.help_for(command)[-1])
     assert words[:2] == ["dnslbctl", "raft"]
-    assert raft_usage.check_words(words[2:], raft_usage.DNSLBCTL)[0] == command
+    assert raft_usage.parse_raft_command(words[2:], raft_usage.DNSLBCTL)[0] == command
 
 
 @pytest.mark.parametrize("command", [name for name in raft_usage.COMMANDS if "_" in name])
 def test_raft_commands_accept_dashes(command: str, capsys: pytest.CaptureFixture[str]) -> None:
     dashed, arguments = command.replace("_", "-"), ["1"] * len(raft_usage.COMMANDS[command])
-    assert raft_usage.check_words([dashed, *arguments], raft_usage.DNSLBCTL) == (command, arguments)
+    assert raft_usage.parse_raft_command([dashed, *arguments], raft_usage.DNSLBCTL) == (
+        command,
+        arguments,
+    )
     assert main(["raft", dashed, "--help"]) == 0
     assert capsys.readouterr().out.startswith(f"usage: dnslbctl raft {command}")
 
@@ -90,5 +93,5 @@ def test_raft_commands_accept_dashes(command: str, capsys: pytest.CaptureFixture
     [("raft add-v", ["add-voter"]), ("raft add_v", ["add_voter"]), ("status -o j", ["json"])],
 )
 def test_completion_offers_the_new_spellings(line: str, expected: list[str]) -> None:
-    found = fitting(line.split(), lambda given: pytest.fail("no daemon is needed"))
+    found = complete_words(line.split(), lambda given: pytest.fail("no daemon is needed"))
     assert [one.partition("\t")[0] for one in found] == expected

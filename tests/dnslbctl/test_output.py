@@ -11,16 +11,16 @@ from dnslb.api.text import without_joiners
 from dnslbctl.output import (
     Terminal,
     addresses,
-    cells_wide,
     clock,
     count,
+    display_width,
     duration,
+    format_expiry,
     milliseconds,
     paragraph,
-    plain,
+    sanitize,
     since,
     table,
-    until,
     wrap,
 )
 
@@ -36,7 +36,7 @@ def terminal(width: int | None = 80, colour: bool = False, unicode: bool = True)
 
 @given(ANYTHING)
 def test_plain_removes_all_control_characters(text: str) -> None:
-    shown = plain(text)
+    shown = sanitize(text)
     assert without_joiners(shown).isprintable()
     if text.isprintable():
         assert shown == text
@@ -55,7 +55,7 @@ def test_plain_removes_all_control_characters(text: str) -> None:
     ],
 )
 def test_control_characters_are_shown_escaped(text: object, shown: str) -> None:
-    assert plain(text) == shown
+    assert sanitize(text) == shown
 
 
 @pytest.mark.parametrize(
@@ -81,9 +81,9 @@ def test_latency_is_formatted_in_milliseconds(seconds: float | None, text: str) 
 def test_ages_expiry_and_clock_times_are_formatted() -> None:
     assert since("2025-12-31T23:56:00Z", AT) == "4m00s"
     assert since(None, AT) == "-"
-    assert until("2026-01-01T01:20:00Z", AT) == "expires in 1h20m"
-    assert until(None, AT) == "no expiry"
-    assert until("2025-12-31T00:00:00Z", AT) == "expired, not yet lifted"
+    assert format_expiry("2026-01-01T01:20:00Z", AT) == "expires in 1h20m"
+    assert format_expiry(None, AT) == "no expiry"
+    assert format_expiry("2025-12-31T00:00:00Z", AT) == "expired, not yet lifted"
     assert clock("2026-01-01T03:12:07.250Z", AT) == "03:12:07Z"
     assert clock("2025-12-31T03:12:07Z", AT) == "2025-12-31 03:12:07Z"
 
@@ -100,13 +100,13 @@ def test_counts_and_address_lists_are_formatted() -> None:
 def test_wrapped_lines_fit_or_are_one_word(text: str, width: int) -> None:
     lines = wrap(text, width)
     assert " ".join(lines).split() == text.split()
-    assert all(cells_wide(line) <= width or len(line.split()) == 1 for line in lines)
+    assert all(display_width(line) <= width or len(line.split()) == 1 for line in lines)
 
 
 def test_cell_width_accounts_for_wide_and_combining_characters() -> None:
-    assert cells_wide("abc") == 3
-    assert cells_wide("日本") == 4
-    assert cells_wide("e\u0301") == 1
+    assert display_width("abc") == 3
+    assert display_width("日本") == 4
+    assert display_width("e\u0301") == 1
 
 
 CELLS = st.text("ab c日\x1b", max_size=12)
@@ -115,9 +115,9 @@ CELLS = st.text("ab c日\x1b", max_size=12)
 @given(st.lists(st.tuples(CELLS, CELLS, st.text("ab c", max_size=80)), min_size=1), st.integers(60))
 def test_a_table_is_aligned_and_fits(rows: list[tuple[str, str, str]], width: int) -> None:
     lines = table(("ONE", "TWO", "PROSE"), rows, terminal(width))
-    assert all(cells_wide(line) <= width for line in lines if " " in line.strip())
-    first = [plain(row[0]) for row in rows]
-    start = max(map(cells_wide, [*first, "ONE"])) + 2
+    assert all(display_width(line) <= width for line in lines if " " in line.strip())
+    first = [sanitize(row[0]) for row in rows]
+    start = max(map(display_width, [*first, "ONE"])) + 2
     assert lines[0][:3] == "ONE"
     assert lines[0].index("TWO") == start
     assert all(without_joiners(line).isprintable() for line in lines)
@@ -153,9 +153,9 @@ def test_colour_is_disabled_by_no_color_dumb_terminal_or_pipe() -> None:
     assert terminal().paint("x", "bad") == "x"
     assert table(("A",), [(("x", "bad"),)], terminal()) == ["A", "x"]
     for environ in ({"NO_COLOR": "1"}, {"TERM": "dumb"}):
-        assert not Terminal.of(environ, columns=80, encoding="utf-8").colour
-    assert Terminal.of({"TERM": "xterm"}, columns=80, encoding="utf-8").colour
-    assert not Terminal.of({"TERM": "xterm"}, columns=None, encoding="utf-8").colour
+        assert not Terminal.detect(environ, columns=80, encoding="utf-8").colour
+    assert Terminal.detect({"TERM": "xterm"}, columns=80, encoding="utf-8").colour
+    assert not Terminal.detect({"TERM": "xterm"}, columns=None, encoding="utf-8").colour
 
 
 def test_colour_changes_no_widths() -> None:
@@ -173,7 +173,7 @@ def test_status_marks_fall_back_to_ascii() -> None:
         ({}, "latin-1"),
         ({}, None),
     ):
-        shown = Terminal.of(environ, columns=80, encoding=encoding)
+        shown = Terminal.detect(environ, columns=80, encoding=encoding)
         assert all(shown.mark(name).isascii() for name in ("good", "bad", "warn", "to", "dot"))
     for environ in ({}, {"LANG": "C", "LC_ALL": "C.UTF-8"}):
-        assert Terminal.of(environ, columns=80, encoding="UTF-8").mark("good") == "✓"
+        assert Terminal.detect(environ, columns=80, encoding="UTF-8").mark("good") == "✓"

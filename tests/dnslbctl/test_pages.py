@@ -10,22 +10,22 @@ import pytest
 
 from dnslb.api.codec import to_time
 from dnslb.control import serializers
-from dnslb.control.serializers import endpoint_pieces
+from dnslb.control.serializers import endpoint_chunks
 from dnslb.control.why import why_message
 from dnslb.model.cluster import ClusterView
 from dnslb.model.operator_commands import OperatorState, Pause
 from dnslb.model.readiness import Blocker
 from dnslb.model.records import RRsetKey
 from dnslb.model.status import NO_PROVIDER, Status, ZoneView
-from dnslbctl.output import Terminal, plain, time_left
+from dnslbctl.output import Terminal, sanitize, time_left
 from dnslbctl.pages.changes import changes_page
 from dnslbctl.pages.endpoints import endpoints_page
 from dnslbctl.pages.headline import headline
 from dnslbctl.pages.members import members_page
-from dnslbctl.pages.overrides import orders_page
-from dnslbctl.pages.status import check_page, published, status_page
+from dnslbctl.pages.overrides import overrides_page
+from dnslbctl.pages.status import check_page, format_published_count, status_page
 from dnslbctl.pages.why import why_page
-from dnslbctl.selection import ordered
+from dnslbctl.selection import sort_endpoints
 from tests.dnslbctl.scenes import TROUBLE
 from tests.doubles.operations import (
     ALONE,
@@ -53,7 +53,7 @@ def status(of: Status = TROUBLE, cluster: ClusterView = ALONE, **info: object) -
 
 
 def endpoints(of: Status = TROUBLE) -> Any:
-    return json.loads(b"".join(endpoint_pieces(of, NOW)))
+    return json.loads(b"".join(endpoint_chunks(of, NOW)))
 
 
 @pytest.mark.parametrize(
@@ -76,7 +76,7 @@ def test_headline_reflects_what_name_servers_serve(
     shown = status(picture(live, zones=dict(zip((live.zone, "b"), zones, strict=False)), **given))
     assert status_page(shown, WIDE)[0] == f"dnslb here  [{word}]"
     assert check_page(shown, WIDE) == ["✓ no action required"]
-    assert (" in DNS" in published(shown)) == (
+    assert (" in DNS" in format_published_count(shown)) == (
         word in ("HEALTHY", "DEGRADED") or "changes" in given
     )
 
@@ -159,12 +159,12 @@ def test_control_characters_are_escaped_in_every_field() -> None:
         *status_page(poisoned(status()), WIDE),
         *endpoints_page(poisoned(endpoints()), AT, WIDE),
         *changes_page(poisoned([serializers.change_message(c) for c in TROUBLE.changes]), AT, WIDE),
-        *orders_page(poisoned(serializers.order_messages(TROUBLE)), AT, WIDE),
+        *overrides_page(poisoned(serializers.active_command_messages(TROUBLE)), AT, WIDE),
         *members_page(poisoned(serializers.member_messages(ALONE)), WIDE),
         *why_page(poisoned(why), AT, WIDE),
     ]
     assert any("\\x1b[2J" in line for line in lines)
-    assert [line for line in lines if line != plain(line)] == []
+    assert [line for line in lines if line != sanitize(line)] == []
 
 
 def test_closed_startup_gate_is_not_healthy() -> None:
@@ -211,7 +211,7 @@ def test_failing_check_sorts_first_while_health_is_unknown() -> None:
     both = (ep(f"tcp://192.0.2.{n}:80", "unknown") for n in (1, 2))
     rows = endpoints(picture(lb("www.example.org", *both)))
     rows[1]["votes"] = {"a1": {"vote": "down"}}
-    assert [one["address"] for one in ordered(rows, ["state"])] == ["192.0.2.2", "192.0.2.1"]
+    assert [one["address"] for one in sort_endpoints(rows, ["state"])] == ["192.0.2.2", "192.0.2.1"]
 
 
 @pytest.mark.parametrize(("seconds", "text"), [(7195, "1h59m"), (299, "4m59s"), (5.5, "5s")])

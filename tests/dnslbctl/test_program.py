@@ -23,8 +23,8 @@ from dnslb.model.cluster import ClusterView
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslbctl import cli
 from dnslbctl.__main__ import main
-from dnslbctl.raft_usage import DNSLBCTL, RAFTADMIN, RaftUsage, check_words
-from dnslbctl.session import Session
+from dnslbctl.raft_usage import DNSLBCTL, RAFTADMIN, RaftUsageError, parse_raft_command
+from dnslbctl.session import CommandSession
 from tests.dnslbctl.daemon import Daemon, running
 from tests.doubles.operations import WALL, change, entry, ep, lb, picture, row
 from tests.patience import PATIENCE_S, looks
@@ -226,8 +226,10 @@ def test_empty_endpoint_argument_is_a_usage_error() -> None:
 
 def test_the_timeout_is_not_waited_for_twice() -> None:
     call = cli.parse(["--socket", "/s", "--timeout", "2m", "sync"])
-    assert Session(call).client().timeout_s == 120.0, "while one looks"
-    assert Session(call).commander().timeout_s == 10.0, "after two minutes for the command"
+    assert CommandSession(call).client().timeout_s == 120.0, "while one looks"
+    assert CommandSession(call).command_client().timeout_s == 10.0, (
+        "after two minutes for the command"
+    )
 
 
 def test_resume_says_what_it_will_write(daemon: Daemon) -> None:
@@ -290,10 +292,10 @@ def test_errors_without_a_daemon_have_a_message_and_exit_code(
 @pytest.mark.parametrize("words", ["add_voter b 127.0.0.1:1", "remove_server b"])
 def test_the_previous_index_may_be_left_out(words: str) -> None:
     command, *arguments = words.split()
-    assert check_words([command, *arguments], DNSLBCTL) == (command, [*arguments, "0"])
-    assert check_words([command, *arguments, "7"], DNSLBCTL) == (command, [*arguments, "7"])
-    with pytest.raises(RaftUsage, match="previous_index"):
-        check_words([command, *arguments], RAFTADMIN)
+    assert parse_raft_command([command, *arguments], DNSLBCTL) == (command, [*arguments, "0"])
+    assert parse_raft_command([command, *arguments, "7"], DNSLBCTL) == (command, [*arguments, "7"])
+    with pytest.raises(RaftUsageError, match="previous_index"):
+        parse_raft_command([command, *arguments], RAFTADMIN)
 
 
 def test_help_and_version_work_without_a_daemon() -> None:

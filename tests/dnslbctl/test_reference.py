@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from dnslb.api import messages
-from dnslb.control.handlers import Handlers
+from dnslb.control.handlers import ControlHandlers
 from dnslb.model.operator_commands import COMMAND_KINDS
 from dnslb.net.clock import FakeClock
 from dnslbctl import cli
@@ -20,8 +20,8 @@ VERBS = (REFERENCE / "dnslbctl.md").read_text()
 API = (REFERENCE / "control-api.md").read_text()
 
 
-@pytest.mark.parametrize("verb", cli.VERBS, ids=lambda verb: verb.name)
-def test_every_command_is_documented_with_its_options(verb: cli.Verb) -> None:
+@pytest.mark.parametrize("verb", cli.COMMANDS, ids=lambda verb: verb.name)
+def test_every_command_is_documented_with_its_options(verb: cli.CommandSpec) -> None:
     (row,) = [
         line
         for line in VERBS.splitlines()
@@ -39,7 +39,7 @@ def test_every_option_is_explained() -> None:
 
 def test_every_path_is_explained() -> None:
     shown = Shown(picture())
-    routes = Handlers(shown, shown, INFO, FakeClock())._routes
+    routes = ControlHandlers(shown, shown, INFO, FakeClock())._routes
     for path, methods in routes._by_path.items():
         for method in methods:
             assert f"`{method} {path.replace('/*', '/NAME')}" in API, (method, path)
@@ -80,6 +80,6 @@ def test_every_command_suggested_in_a_message_exists() -> None:
     )
     found = {words for text in texts for words in advised.findall(text)}
     assert len(found) > 10
-    verbs = {verb.name for verb in cli.VERBS}
+    verbs = {verb.name for verb in cli.COMMANDS}
     assert {verb for verb, _ in found} <= verbs
     assert {command for _, command in found if command} <= COMMANDS.keys()

@@ -8,13 +8,13 @@ from typing import Any
 
 import pytest
 
-from dnslb.control.serializers import endpoint_pieces
+from dnslb.control.serializers import endpoint_chunks
 from dnslb.model.operator_commands import Override
 from dnslb.model.status import Status
 from dnslbctl.errors import Refused
-from dnslbctl.name_matching import is_endpoint, name_meant
-from dnslbctl.selection import chosen, ordered
-from dnslbctl.viewmodel import Picture
+from dnslbctl.name_matching import is_endpoint, resolve_partial_name
+from dnslbctl.selection import filter_endpoints, sort_endpoints
+from dnslbctl.viewmodel import ViewModel
 from tests.console.test_viewmodel import snapshot
 from tests.doubles.operations import NOW, WALL, ep, lb, picture
 
@@ -41,7 +41,7 @@ def crowd() -> Status:
 
 
 def endpoints() -> Any:
-    return json.loads(b"".join(endpoint_pieces(crowd(), NOW)))
+    return json.loads(b"".join(endpoint_chunks(crowd(), NOW)))
 
 
 def numbers(found: Any) -> str:
@@ -64,14 +64,14 @@ def numbers(found: Any) -> str:
 def test_endpoints_are_filtered_by_state_and_site(
     states: list[str], sites: list[str], expected: str
 ) -> None:
-    assert numbers(chosen(endpoints(), states, sites)) == expected
+    assert numbers(filter_endpoints(endpoints(), states, sites)) == expected
 
 
 def test_unknown_site_error_lists_the_known_sites() -> None:
     with pytest.raises(Refused, match="no endpoints at site 'frq'; the sites are fra, ham"):
-        chosen(endpoints(), [], ["frq"])
+        filter_endpoints(endpoints(), [], ["frq"])
     with pytest.raises(Refused, match="no endpoint has a site"):
-        chosen([], [], ["fra"])
+        filter_endpoints([], [], ["fra"])
 
 
 @pytest.mark.parametrize(
@@ -86,21 +86,21 @@ def test_unknown_site_error_lists_the_known_sites() -> None:
     ],
 )
 def test_endpoints_are_sorted_by_the_given_keys(keys: list[str], expected: str) -> None:
-    assert numbers(ordered(endpoints(), keys)) == expected
+    assert numbers(sort_endpoints(endpoints(), keys)) == expected
 
 
 def test_down_endpoints_still_in_dns_sort_first() -> None:
     rows = (ep("tcp://192.0.2.1:80", "down"), ep("tcp://192.0.2.2:80", "down", published=True))
-    found = json.loads(b"".join(endpoint_pieces(picture(lb("a.org", *rows)), NOW)))
-    assert numbers(ordered(found, ["state"])) == "21"
+    found = json.loads(b"".join(endpoint_chunks(picture(lb("a.org", *rows)), NOW)))
+    assert numbers(sort_endpoints(found, ["state"])) == "21"
 
 
 def test_the_console_has_the_same_order() -> None:
-    console = Picture()
+    console = ViewModel()
     console.apply(snapshot(crowd()))
     for name, balancer in console.lbs.items():
         here = [one for one in endpoints() if one["lb"] == name]
-        shown = [one["endpoint"] for one in ordered(here, ["state"])]
+        shown = [one["endpoint"] for one in sort_endpoints(here, ["state"])]
         assert [endpoint for _, endpoint in balancer.ordered] == shown
 
 
@@ -119,22 +119,25 @@ NAMES = ["www.example.org", "api.example.org", "www.example.net", "*.example.org
     ],
 )
 def test_unique_substring_resolves_to_the_full_name(text: str, name: str | None) -> None:
-    assert name_meant(text, [*NAMES, *NAMES]) == name
+    assert resolve_partial_name(text, [*NAMES, *NAMES]) == name
 
 
 def test_a_name_at_several_providers_is_one_name() -> None:
     names = ["www.example.org@inside", "www.example.org@outside"]
-    assert [name_meant(text, names) for text in ("www", "inside")] == ["www.example.org", names[0]]
+    assert [resolve_partial_name(text, names) for text in ("www", "inside")] == [
+        "www.example.org",
+        names[0],
+    ]
 
 
 def test_ambiguous_substring_error_lists_the_matches() -> None:
     with pytest.raises(Refused) as refused:
-        name_meant("www", NAMES)
+        resolve_partial_name("www", NAMES)
     assert str(refused.value) == (
         "www is ambiguous; it matches 2 names:\n  www.example.net\n  www.example.org"
     )
     with pytest.raises(Refused, match=r"(?s)matches 30 names:.*and 10 more"):
-        name_meant("a", [f"a.{i}.org" for i in range(30)])
+        resolve_partial_name("a", [f"a.{i}.org" for i in range(30)])
 
 
 @pytest.mark.parametrize(

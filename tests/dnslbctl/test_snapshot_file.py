@@ -8,14 +8,14 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.election.state_codec import Saved, to_bytes
+from dnslb.election.state_codec import SavedState, to_bytes
 from dnslb.model.operator_commands import Pause, SetPause
 from dnslb.model.stored_state import StoredState
 from dnslbctl import snapshot_file
 from dnslbctl.client import Failed
 
-EMPTY = to_bytes(Saved()).decode()
-PAUSED = to_bytes(Saved(StoredState().apply(SetPause(Pause("", "why", "kim", 1.0))))).decode()
+EMPTY = to_bytes(SavedState()).decode()
+PAUSED = to_bytes(SavedState(StoredState().apply(SetPause(Pause("", "why", "kim", 1.0))))).decode()
 
 
 @pytest.fixture

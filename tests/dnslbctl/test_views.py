@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from dnslbctl.__main__ import main
-from dnslbctl.cli import Call
+from dnslbctl.cli import Invocation
 from dnslbctl.read_commands import endpoints
-from dnslbctl.session import Session
+from dnslbctl.session import CommandSession
 from tests.dnslbctl.daemon import running
 from tests.doubles.operations import ep, lb, picture
 
@@ -53,7 +53,7 @@ def test_output_shows_the_selected_items_in_order(
 
 
 def test_top_renders_only_the_first_rows_and_keeps_the_page_length() -> None:
-    view = endpoints(Session(Call("endpoints", [], {"--sort": "state"})))
+    view = endpoints(CommandSession(Invocation("endpoints", [], {"--sort": "state"})))
     page, seen = [*view.page()], [*view.top(2)]
     assert seen == [*page[:3], "", ""], "a heading and two endpoints"
     assert len(seen) == len(page)

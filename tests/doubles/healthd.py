@@ -11,7 +11,7 @@ from typing import Any
 
 import trio
 
-from dnslb.net.http.messages import TEXT, Request, Response
+from dnslb.net.http.messages import TEXT, Response, ServerRequest
 from dnslb.net.http.server import HttpServer
 from dnslb.net.listeners import bound_port, open_tcp
 from dnslb.net.tls import TlsFiles, TlsListener, server_context
@@ -71,7 +71,7 @@ class GoHealthd:
             seen = len(posts)
             await self.changed.wait()
 
-    async def _handle(self, request: Request) -> Response:
+    async def _handle(self, request: ServerRequest) -> Response:
         response = self._answer(request)
         if response.status != 200:
             self.refused.append(f"{request.method} {response.status} {response.body!r}")
@@ -79,7 +79,7 @@ class GoHealthd:
         changed.set()
         return response
 
-    def _answer(self, request: Request) -> Response:
+    def _answer(self, request: ServerRequest) -> Response:
         name = request.headers.get("x-agent-name", "")
         certificate = request.peer.certificate
         if not name:

@@ -17,7 +17,7 @@ import trio
 from dnslb.errors import OutcomeUnknown, ProviderConflict, ProviderError, ProviderRefusal
 from dnslb.model.lease import FencingToken, Takeover
 from dnslb.model.names import longest_zone
-from dnslb.model.records import Capabilities, Plan, Receipt, RRset, RRsetKey, ZoneReading
+from dnslb.model.records import Capabilities, Plan, RRset, RRsetKey, WriteReceipt, ZoneReading
 from dnslb.providers import marker
 
 Call = Literal["find_zone", "read", "prepare", "send", "fence"]
@@ -130,7 +130,7 @@ class MemoryProvider:
         self._compare(plan, token)
         return PreparedMemoryWrite(self, plan, token)
 
-    async def apply(self, plan: Plan, token: FencingToken) -> Receipt:
+    async def apply(self, plan: Plan, token: FencingToken) -> WriteReceipt:
         """Carries out a prepared write; for `PreparedMemoryWrite` alone."""
         fault = await self._delayed("send")
         if fault.error is not None and not fault.lands:
@@ -145,7 +145,7 @@ class MemoryProvider:
         self.writes.append(plan)
         if fault.error is not None:
             raise fault.error
-        return Receipt(
+        return WriteReceipt(
             rrsets=tuple(c.after for c in plan.changes if c.after is not None), basis=zone.serial
         )
 
@@ -153,7 +153,7 @@ class MemoryProvider:
         zone = self._get(plan.zone)
         plan.check({change.key.name for change in plan.changes})
         if self._capabilities.marked:
-            marker.check_write(plan.zone, zone.marker, token)
+            marker.check_can_write(plan.zone, zone.marker, token)
         if len(plan.changes) > self._capabilities.batch_max:
             raise ProviderRefusal(
                 f"A write to {plan.zone} has {len(plan.changes)} changes; at most "
@@ -207,14 +207,14 @@ class MemoryFence:
         self, zone: str, token: FencingToken, how: Takeover = Takeover()
     ) -> tuple[str, ...]:
         await self._suffer()
-        marker.check_take(zone, self._get(zone).marker, token, how)
+        marker.check_can_acquire(zone, self._get(zone).marker, token, how)
         self._get(zone).marker = token
         listed, self._get(zone).listed = self._get(zone).listed, how.names
         return listed
 
     async def reset(self, zone: str, *, only: FencingToken | None = None) -> None:
         await self._suffer()
-        marker.check_reset(zone, self._get(zone).marker, only)
+        marker.check_can_reset(zone, self._get(zone).marker, only)
         self._get(zone).marker = None
 
     def _get(self, zone: str) -> _Zone:
@@ -231,7 +231,7 @@ class PreparedMemoryWrite:
         self._plan = plan
         self._token = token
 
-    async def send(self) -> Receipt:
+    async def send(self) -> WriteReceipt:
         return await self._provider.apply(self._plan, self._token)
 
     async def aclose(self) -> None:

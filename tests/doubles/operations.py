@@ -1,7 +1,7 @@
 """A daemon that is only shown: hand-made pictures of it, and the ports that show them.
 
 `lb`, `ep` and `picture` make values that are plausible, not decided: nothing here is the
-controller. `Shown` satisfies the ports `Operations` and `Cluster`.
+controller. `LoadBalancerLine` satisfies the ports `Operations` and `Cluster`.
 """
 
 from __future__ import annotations
@@ -20,7 +20,6 @@ from dnslb.model.operator_commands import Command, CommandReply, OperatorState
 from dnslb.model.records import RRsetKey
 from dnslb.model.status import (
     AgentView,
-    Attention,
     ChangeView,
     Decision,
     EndpointView,
@@ -28,6 +27,7 @@ from dnslb.model.status import (
     LoadBalancerView,
     LogEntry,
     Status,
+    StatusAlert,
     ZoneView,
 )
 from dnslb.net.watchable import Watchable
@@ -156,8 +156,8 @@ def picture(*loadbalancers: LoadBalancerView, **given: object) -> Status:
 
 def row(
     severity: str = "critical", kind: str = "all-down", subject: str = "www.example.org"
-) -> Attention:
-    return Attention(
+) -> StatusAlert:
+    return StatusAlert(
         severity,  # type: ignore[arg-type]
         kind,
         subject,

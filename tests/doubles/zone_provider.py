@@ -13,7 +13,7 @@ import trio
 
 from dnslb.errors import ProviderError
 from dnslb.model.lease import FencingToken, Takeover
-from dnslb.model.records import Capabilities, Plan, Receipt, RRsetKey, ZoneReading
+from dnslb.model.records import Capabilities, Plan, RRsetKey, WriteReceipt, ZoneReading
 
 
 @dataclass
@@ -97,14 +97,14 @@ class ScriptedWrite:
     provider: ScriptedProvider
     plan: Plan
 
-    async def send(self) -> Receipt:
+    async def send(self) -> WriteReceipt:
         self.provider.calls.append(f"send {self.plan.zone}")
         self.provider.sent.append(self.plan)
         self.provider.on_send()
         await trio.sleep(self.provider.send_s)
         _raise_next(self.provider.send_errors)
         rrsets = tuple(change.after for change in self.plan.changes if change.after is not None)
-        return Receipt(rrsets, basis=f"after write {len(self.provider.sent)}")
+        return WriteReceipt(rrsets, basis=f"after write {len(self.provider.sent)}")
 
     async def aclose(self) -> None:
         self.provider.closed += 1

@@ -8,15 +8,15 @@ from contextlib import asynccontextmanager
 
 import trio
 
-from dnslb.election.kubernetes.codec import Kind, KubernetesObjects
+from dnslb.election.kubernetes.codec import KubernetesObjects, ObjectKind
 from dnslb.election.kubernetes.elector import ElectorContext, KubernetesElector, LeaseIdentity
-from dnslb.election.kubernetes.lease import LeaseContest, Timing
+from dnslb.election.kubernetes.lease import LeaseElection, LeaseTiming
 from dnslb.errors import StoreError
 from dnslb.model.lease import FencingToken, Lease
 from dnslb.net.clock import Clock, FakeClock
 from tests.election.kubernetes_twin import Door, MemoryServer
 
-TIMING = Timing(15, 10.0, 2.0)
+TIMING = LeaseTiming(15, 10.0, 2.0)
 EPOCH = 1_767_225_600
 
 
@@ -45,7 +45,7 @@ class Workers:
         self.busy_s = 0.0
         self.barred: FencingToken | None = None
 
-    async def rest(self, token: FencingToken) -> None:
+    async def quiesce(self, token: FencingToken) -> None:
         self.barred = token
         await trio.sleep(self.busy_s)
         self.rested.append(token)
@@ -78,7 +78,7 @@ class Member:
         name: str,
         seed: int = 0,
         *,
-        timing: Timing = TIMING,
+        timing: LeaseTiming = TIMING,
         clock: Clock | None = None,
     ) -> None:
         self.name = name
@@ -93,7 +93,7 @@ class Member:
         self.published: list[Lease | None] = []
         self.place = LeaseIdentity("dns", "dnslb", name, "example", f"n{seed}")
         jitter = random.Random(f"{name} {seed}")
-        self.contest = LeaseContest(self.place.identity, timing, jitter.random)
+        self.contest = LeaseElection(self.place.identity, timing, jitter.random)
         self.use(self.door)
         self.life = trio.CancelScope()
 
@@ -135,11 +135,11 @@ class Member:
         await self.lost.wait()
 
     def holds(self) -> bool:
-        return self.lease is not None and self.lease.holds(self.clock.now().boot)
+        return self.lease is not None and self.lease.is_valid_at(self.clock.now().boot)
 
 
 def spec(server: MemoryServer) -> dict[str, object]:
-    return dict(server.stored[Kind.LEASE, "dnslb"].payload)
+    return dict(server.stored[ObjectKind.LEASE, "dnslb"].payload)
 
 
 async def wait_holder(*members: Member, within_s: float) -> Member:

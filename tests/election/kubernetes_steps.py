@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from dnslb.election.kubernetes.codec import JsonValue, Kind, KubernetesObject
-from dnslb.election.kubernetes.lease import LeaseContest, Timing, Wait, WriteLease, micro_time
+from dnslb.election.kubernetes.codec import JsonValue, KubernetesObject, ObjectKind
+from dnslb.election.kubernetes.lease import LeaseElection, LeaseTiming, Wait, WriteLease, micro_time
 from dnslb.model.instant import Now
 
-TIMING = Timing(15, 10.0, 2.0)
+TIMING = LeaseTiming(15, 10.0, 2.0)
 WALL = 1_767_225_600.0
 
 
@@ -24,46 +24,46 @@ def foreign(version: int = 1, **changed: JsonValue) -> KubernetesObject:
         "strategy": "OldestEmulationVersion",
     }
     spec |= changed
-    return KubernetesObject(Kind.LEASE, "dnslb", "u1", str(version), spec)
+    return KubernetesObject(ObjectKind.LEASE, "dnslb", "u1", str(version), spec)
 
 
-def contest(jitter: float = 0.0) -> LeaseContest:
-    return LeaseContest("a_1", TIMING, lambda: jitter)
+def contest(jitter: float = 0.0) -> LeaseElection:
+    return LeaseElection("a_1", TIMING, lambda: jitter)
 
 
-def answered(one: LeaseContest, write: WriteLease, version: int) -> KubernetesObject:
+def answered(one: LeaseElection, write: WriteLease, version: int) -> KubernetesObject:
     uid = "u1" if write.existing is None else write.existing.uid
-    return KubernetesObject(Kind.LEASE, "dnslb", uid, str(version), write.payload)
+    return KubernetesObject(ObjectKind.LEASE, "dnslb", uid, str(version), write.payload)
 
 
-def write(one: LeaseContest, seconds: float, step: str) -> WriteLease:
+def write(one: LeaseElection, seconds: float, step: str) -> WriteLease:
     next_call = one.next_call(at(seconds))
     assert isinstance(next_call, WriteLease), next_call
     assert next_call.step == step
     return next_call
 
 
-def until(one: LeaseContest, seconds: float) -> float:
+def until(one: LeaseElection, seconds: float) -> float:
     next_call = one.next_call(at(seconds))
     assert isinstance(next_call, Wait), next_call
     return next_call.until
 
 
-def has_right(one: LeaseContest, seconds: float) -> bool:
-    return one.holding(1000 + seconds) is not None
+def has_right(one: LeaseElection, seconds: float) -> bool:
+    return one.tenure_at(1000 + seconds) is not None
 
 
-def held(seconds: float = 0.0) -> LeaseContest:
+def held(seconds: float = 0.0) -> LeaseElection:
     """One that acquired version 2 by what was sent then."""
     one = contest()
-    one.found(foreign(), at(seconds - 15))
+    one.on_read(foreign(), at(seconds - 15))
     next_call = write(one, seconds, "acquire")
-    one.begin(next_call, at(seconds))
-    one.written(answered(one, next_call, 2), at(seconds))
+    one.on_write_sent(next_call, at(seconds))
+    one.on_write_succeeded(answered(one, next_call, 2), at(seconds))
     return one
 
 
-def write_of(one: LeaseContest) -> WriteLease:
+def write_of(one: LeaseElection) -> WriteLease:
     """What stands there by its knowledge, as a write."""
     record = one.record
     assert record is not None

@@ -15,13 +15,13 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
 
-from dnslb.election.kubernetes.codec import Kind, KubernetesObject, Payload
-from dnslb.election.kubernetes.lease import LeaseContest, ReadLease, Timing, Wait, WriteLease
+from dnslb.election.kubernetes.codec import KubernetesObject, ObjectKind, Payload
+from dnslb.election.kubernetes.lease import LeaseElection, LeaseTiming, ReadLease, Wait, WriteLease
 from dnslb.model.instant import Now
 
 WALL_JUMP_S = 1.0
-SHORT = Timing(15, 10.0, 2.0)
-LONG = Timing(30, 15.0, 5.0)
+SHORT = LeaseTiming(15, 10.0, 2.0)
+LONG = LeaseTiming(30, 15.0, 5.0)
 
 
 class Conflict(Exception):
@@ -54,7 +54,7 @@ class Server:
         if self.stored is not None:
             self.older = [*self.older[-5:], self.stored.payload]
         version = str(self.version)
-        self.stored = KubernetesObject(Kind.LEASE, "dnslb", uid, version, dict(payload))
+        self.stored = KubernetesObject(ObjectKind.LEASE, "dnslb", uid, version, dict(payload))
         return self.stored
 
     def edit(self, changed: Payload) -> None:
@@ -84,14 +84,14 @@ class Plan:
     seed: int
     size: int = 3
     go: bool = False
-    timing: Timing = SHORT
+    timing: LeaseTiming = SHORT
     trouble_s: float = 75.0
     calm_s: float = 75.0
     by_hand: bool = True
 
 
 class Town:
-    contest: type[LeaseContest] = LeaseContest
+    contest: type[LeaseElection] = LeaseElection
 
     def __init__(self, plan: Plan) -> None:
         self.plan = plan
@@ -174,7 +174,7 @@ class House:
         self.busy = False
         self.away_until = -math.inf
         self.identity = ""
-        self.contest: LeaseContest | None = None
+        self.contest: LeaseElection | None = None
         self._last: Now | None = None
         self._asleep: list[Callable[[], None]] = []
 
@@ -232,21 +232,21 @@ class House:
         if last is not None and self.contest is not None:
             jump_s = (now.wall - last.wall) - (now.boot - last.boot)
             if abs(jump_s) > WALL_JUMP_S:
-                self.contest.drop(now)
+                self.contest.invalidate_tenure(now)
         self._last = now
         return now
 
     def valid_until(self) -> float:
         if self.contest is None:
             return -math.inf
-        right = self.contest.holding(self.clocks.now(self.town.true_s).boot)
+        right = self.contest.tenure_at(self.clocks.now(self.town.true_s).boot)
         return -math.inf if right is None else self.clocks.true_s(right.good_until)
 
     # ----------------------------------------------------------------------------- its doing
 
     def hear(self, found: KubernetesObject | None) -> None:
         assert self.contest is not None
-        self.contest.see(found, self.now())
+        self.contest.on_watch_event(found, self.now())
         self.step()
 
     def step(self) -> None:
@@ -287,7 +287,7 @@ class Call:
         house, jitter = self.house, self.town.jitter
         assert house.contest is not None
         if isinstance(self.next_call, WriteLease):
-            house.contest.begin(self.next_call, now)
+            house.contest.on_write_sent(self.next_call, now)
         house.later(self.next_call.within_s / house.clocks.rate, self.give_up)
         fate = jitter.random() if not self.town.healed else 1.0
         if house.cut_off or fate < 0.03:
@@ -324,7 +324,7 @@ class Call:
         if not lost and not self.house.cut_off:
             self.house.later(seconds, act)
 
-    def _ends(self) -> LeaseContest | None:
+    def _ends(self) -> LeaseElection | None:
         if self.over:
             return None
         self.over, self.house.busy = True, False
@@ -332,25 +332,25 @@ class Call:
 
     def found(self, found: KubernetesObject | None) -> None:
         if (contest := self._ends()) is not None:
-            contest.found(found, self.house.now())
+            contest.on_read(found, self.house.now())
             self.house.step()
 
     def written(self, stored: KubernetesObject) -> None:
         if (contest := self._ends()) is not None:
-            contest.written(stored, self.house.now())
+            contest.on_write_succeeded(stored, self.house.now())
             self.house.step()
 
     def conflict(self) -> None:
         if (contest := self._ends()) is not None:
-            contest.conflict(self.house.now())
+            contest.on_conflict(self.house.now())
             self.house.step()
 
     def fail(self, *, retry_after_s: float = 0.0) -> None:
         if (contest := self._ends()) is not None:
-            contest.failed(self.house.now(), retry_after_s=retry_after_s)
+            contest.on_failure(self.house.now(), retry_after_s=retry_after_s)
             self.house.step()
 
     def give_up(self) -> None:
         if (contest := self._ends()) is not None:
-            contest.failed(self.house.now(), unknown=True)
+            contest.on_failure(self.house.now(), unknown=True)
             self.house.step()

@@ -11,8 +11,14 @@ from typing import Literal
 
 import trio
 
-from dnslb.election.kubernetes.codec import Changes, JsonValue, Kind, KubernetesObject, Payload
-from dnslb.errors import KubernetesConflict, KubernetesTemporary, KubernetesUnknown
+from dnslb.election.kubernetes.codec import (
+    Changes,
+    JsonValue,
+    KubernetesObject,
+    ObjectKind,
+    Payload,
+)
+from dnslb.errors import KubernetesConflict, KubernetesOutcomeUnknown, KubernetesTemporary
 
 Fate = Literal["done", "hangs", "refused", "unknown", "lost"]
 """``lost``: carried out, and the answer never comes. ``unknown``: carried out, the line breaks."""
@@ -20,22 +26,22 @@ Fate = Literal["done", "hangs", "refused", "unknown", "lost"]
 
 class MemoryServer:
     def __init__(self) -> None:
-        self.stored: dict[tuple[Kind, str], KubernetesObject] = {}
+        self.stored: dict[tuple[ObjectKind, str], KubernetesObject] = {}
         self.changed = trio.Event()
         self._versions = 0
 
-    def put(self, kind: Kind, name: str, uid: str, payload: Payload) -> KubernetesObject:
+    def put(self, kind: ObjectKind, name: str, uid: str, payload: Payload) -> KubernetesObject:
         self._versions += 1
         made = KubernetesObject(kind, name, uid, str(self._versions), dict(payload))
         self.stored[kind, name] = made
         self._tell()
         return made
 
-    def delete(self, kind: Kind, name: str) -> None:
+    def delete(self, kind: ObjectKind, name: str) -> None:
         del self.stored[kind, name]
         self._tell()
 
-    def edit(self, kind: Kind, name: str, **changed: JsonValue) -> None:
+    def edit(self, kind: ObjectKind, name: str, **changed: JsonValue) -> None:
         there = self.stored[kind, name]
         self.put(kind, name, there.uid, {**there.payload, **changed})
 
@@ -58,11 +64,11 @@ class Door:
         self.is_cut_off = False
         self.asked: list[str] = []
 
-    async def read(self, kind: Kind, name: str) -> KubernetesObject | None:
+    async def read(self, kind: ObjectKind, name: str) -> KubernetesObject | None:
         async with self._call("read"):
             return self.server.stored.get((kind, name))
 
-    async def create(self, kind: Kind, name: str, payload: Payload) -> KubernetesObject:
+    async def create(self, kind: ObjectKind, name: str, payload: Payload) -> KubernetesObject:
         async with self._call("create"):
             if (kind, name) in self.server.stored:
                 raise KubernetesConflict("it is there already")
@@ -86,15 +92,15 @@ class Door:
         yield
         await trio.sleep(self.delay_s)
         if fate == "unknown":
-            raise KubernetesUnknown("the connection broke")
+            raise KubernetesOutcomeUnknown("the connection broke")
         if fate == "lost":
             await trio.sleep_forever()
 
     @asynccontextmanager
-    async def watch(self, kind: Kind, name: str) -> AsyncIterator[Changes]:
+    async def watch(self, kind: ObjectKind, name: str) -> AsyncIterator[Changes]:
         yield self._changes(kind, name)
 
-    async def _changes(self, kind: Kind, name: str) -> AsyncIterator[KubernetesObject | None]:
+    async def _changes(self, kind: ObjectKind, name: str) -> AsyncIterator[KubernetesObject | None]:
         while True:
             await trio.sleep(self.delay_s)
             if self.is_cut_off:

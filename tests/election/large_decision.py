@@ -5,7 +5,14 @@ from __future__ import annotations
 import random
 
 from dnslb.model.records import RRsetKey
-from dnslb.model.stored_state import Flaps, GuardMemory, Member, Owned, RecordDecisions, Window
+from dnslb.model.stored_state import (
+    Flaps,
+    GuardMemory,
+    Member,
+    OwnedRRset,
+    RecordDecisions,
+    WithdrawalWindow,
+)
 
 SHARED = "192.0.2.1"
 
@@ -16,9 +23,12 @@ def all_withdrawn(names: int, later_s: float = 0.0) -> RecordDecisions:
     lbs = [f"www.{luck.getrandbits(40):010x}.example" for _ in range(names)]
     lost: list[Member] = [(lb, SHARED) for lb in lbs]
     return RecordDecisions(
-        {RRsetKey(lb, "A"): Owned(lb[4:], 60, (SHARED, "192.0.2.2"), ("192.0.2.2",)) for lb in lbs},
+        {
+            RRsetKey(lb, "A"): OwnedRRset(lb[4:], 60, (SHARED, "192.0.2.2"), ("192.0.2.2",))
+            for lb in lbs
+        },
         GuardMemory(
-            window=Window(later_s, dict.fromkeys(lbs, 2), frozenset(lost)),
+            window=WithdrawalWindow(later_s, dict.fromkeys(lbs, 2), frozenset(lost)),
             flaps={member: Flaps(3, None, 1.25 + later_s) for member in lost},
             lost=dict.fromkeys(lost, later_s),
         ),

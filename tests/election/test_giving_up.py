@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from dnslb.election.resignation import PAUSE_S_MAX, PAUSE_S_MIN, Resignations, was_clock_set
+from dnslb.election.resignation import PAUSE_S_MAX, PAUSE_S_MIN, ResignationBackoff, was_clock_set
 from dnslb.model.instant import Now
 
 
 def test_resignation_back_off_doubles_up_to_a_limit_and_resets_when_stable() -> None:
-    resignations, mono, pauses = Resignations(), 5.0, []
+    resignations, mono, pauses = ResignationBackoff(), 5.0, []
     for _ in range(2000):
         pause_s, sentence = resignations.add("another writer holds the fence", mono)
         assert sentence.endswith(

@@ -10,17 +10,17 @@ import trio.lowlevel
 from trio.testing import MockClock
 
 from dnslb.election.kubernetes.client import KubernetesClient, connector
-from dnslb.election.kubernetes.codec import Kind
+from dnslb.election.kubernetes.codec import ObjectKind
 from dnslb.election.kubernetes.error_advice import next_step
 from dnslb.election.kubernetes.state_store import NOTICE
 from dnslb.errors import (
     DnslbError,
     KubernetesError,
-    KubernetesNonsense,
+    KubernetesInvalidResponse,
+    KubernetesOutcomeUnknown,
     KubernetesRefusal,
     KubernetesTemporary,
     KubernetesThrottled,
-    KubernetesUnknown,
     StoreError,
 )
 from tests.conformance.state_store import Published
@@ -34,9 +34,9 @@ from tests.election.kubernetes_twin import MemoryServer
 ROLE = "dnslb's Role"
 KINDS: list[tuple[DnslbError, str]] = [
     (KubernetesTemporary("nothing listens there."), "network path to it, and TLS"),
-    (KubernetesUnknown("the line broke."), "network path to it, and TLS"),
+    (KubernetesOutcomeUnknown("the line broke."), "network path to it, and TLS"),
     (KubernetesThrottled("429."), "load on the API server"),
-    (KubernetesNonsense("of no use."), "a proxy may"),
+    (KubernetesInvalidResponse("of no use."), "a proxy may"),
     (KubernetesRefusal("no credentials."), "credentials in the kubeconfig"),
     (KubernetesRefusal("401.", 401), "credentials in the kubeconfig"),
     (KubernetesRefusal("403.", 403), ROLE),
@@ -74,10 +74,10 @@ async def test_state_alert_includes_the_advice_for_the_api_error(
 async def test_lease_and_watch_alerts_include_the_advice_for_the_api_error(
     autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch, error: DnslbError, step: str
 ) -> None:
-    def watch(kind: Kind, name: str) -> None:
+    def watch(kind: ObjectKind, name: str) -> None:
         raise error
 
-    async def read(kind: Kind, name: str) -> None:
+    async def read(kind: ObjectKind, name: str) -> None:
         await trio.lowlevel.checkpoint()
         raise error
 
@@ -108,12 +108,12 @@ async def test_errors_from_real_client_calls_get_the_matching_advice(tmp_path: P
         for status in (401, 403):
             world.api.faults.append(Fault(status=status, body=b"", times=2))
             with pytest.raises(KubernetesRefusal) as refused:
-                await world.client().read(Kind.LEASE, NAME)
+                await world.client().read(ObjectKind.LEASE, NAME)
             found[status] = refused.value
             world.api.faults.clear()
         path = world.place.kubeconfig("gone", {"token": "x"}, server="https://127.0.0.1:1")
         with pytest.raises(KubernetesTemporary) as gone:
-            await KubernetesClient(NAMESPACE, connector(path)).read(Kind.LEASE, NAME)
+            await KubernetesClient(NAMESPACE, connector(path)).read(ObjectKind.LEASE, NAME)
         found["gone"] = gone.value
         steps = {key: next_step(error, NAMESPACE) for key, error in found.items()}
         assert "credentials" in steps[401]

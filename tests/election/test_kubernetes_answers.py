@@ -8,8 +8,8 @@ import pytest
 import trio
 
 from dnslb.election.kubernetes import client as kubernetes_client, threads
-from dnslb.election.kubernetes.codec import Kind
-from dnslb.errors import KubernetesError, KubernetesUnknown
+from dnslb.election.kubernetes.codec import ObjectKind
+from dnslb.errors import KubernetesError, KubernetesOutcomeUnknown
 from dnslb.net.clock import Backoff
 from tests.doubles.kubernetes_api.kinds import LEASES
 from tests.doubles.kubernetes_api.place import NAME, NAMESPACE
@@ -78,10 +78,10 @@ async def test_idle_watch_stays_open_with_every_http_framing(
     monkeypatch.setattr(threads, "CALL_S_MAX", 0.5)
     async with serving(tmp_path) as world:
         client = world.client()
-        await client.load()
+        await client.load_config()
         world.api.framing = framing
         put(world, 1)
-        async with client.watch(Kind.LEASE, NAME) as changes:
+        async with client.watch(ObjectKind.LEASE, NAME) as changes:
             assert (await anext(changes)) is not None
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(_put_once_watched, world, 2, 0.8)
@@ -97,10 +97,10 @@ async def test_calls_succeed_with_every_http_framing(tmp_path: Path, framing: Fr
     async with serving(tmp_path) as world:
         world.api.framing = framing
         client = world.client()
-        assert await client.read(Kind.LEASE, NAME) is None
-        made = await client.create(Kind.LEASE, NAME, {"leaseTransitions": 1})
+        assert await client.read(ObjectKind.LEASE, NAME) is None
+        made = await client.create(ObjectKind.LEASE, NAME, {"leaseTransitions": 1})
         replaced = await client.replace(made, {"leaseTransitions": 2})
-        assert await client.read(Kind.LEASE, NAME) == replaced
+        assert await client.read(ObjectKind.LEASE, NAME) == replaced
 
 
 async def test_malformed_response_raises_a_kubernetes_error(
@@ -108,18 +108,18 @@ async def test_malformed_response_raises_a_kubernetes_error(
 ) -> None:
     async with serving(tmp_path) as world:
         client = world.client()
-        made = await client.create(Kind.LEASE, NAME, {"leaseTransitions": 1})
+        made = await client.create(ObjectKind.LEASE, NAME, {"leaseTransitions": 1})
         for name, raw in ODD.items():
             with subtests.test(name):
                 world.api.faults.append(Fault(raw=raw, times=2))
                 with pytest.raises(KubernetesError):
-                    await client.read(Kind.LEASE, NAME)
+                    await client.read(ObjectKind.LEASE, NAME)
                 with pytest.raises(KubernetesError) as caught:
                     await client.replace(made, {"leaseTransitions": 2})
                 # But for a refusal nobody knows whether it was written.
                 is_refusal = raw.startswith(b"HTTP/1.1 429")
-                assert isinstance(caught.value, KubernetesUnknown) != is_refusal
-        assert await client.read(Kind.LEASE, NAME) == made
+                assert isinstance(caught.value, KubernetesOutcomeUnknown) != is_refusal
+        assert await client.read(ObjectKind.LEASE, NAME) == made
 
 
 async def test_watch_survives_malformed_responses(
@@ -132,7 +132,7 @@ async def test_watch_survives_malformed_responses(
         for number, (name, raw) in enumerate(ODD.items(), 1):
             with subtests.test(name):
                 world.api.faults.append(Fault(verb="watch", raw=raw))
-                async with client.watch(Kind.LEASE, NAME) as changes:
+                async with client.watch(ObjectKind.LEASE, NAME) as changes:
                     assert (await anext(changes)) is not None
                     async with trio.open_nursery() as nursery:
                         nursery.start_soon(_put_once_watched, world, number)
@@ -147,7 +147,7 @@ async def test_throttled_watch_honors_retry_after(tmp_path: Path) -> None:
         busy = Fault(verb="watch", status=429, headers={"retry-after": "1"})
         world.api.faults.append(busy)
         put(world, 1)
-        async with world.client().watch(Kind.LEASE, NAME) as changes:
+        async with world.client().watch(ObjectKind.LEASE, NAME) as changes:
             for _ in range(2):
                 assert (await anext(changes)) is not None
         refused, again = world.api.seen[1:]

@@ -6,7 +6,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.election.kubernetes.codec import Kind
+from dnslb.election.kubernetes.codec import ObjectKind
 from tests.election.kubernetes_stage import Member, holding, running, spec, wait_holder
 from tests.election.kubernetes_twin import MemoryServer
 
@@ -39,13 +39,13 @@ async def test_lease_with_a_maxed_out_transition_counter_raises_an_alert(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
     """A person wrote the largest number there is."""
-    server.put(Kind.LEASE, "dnslb", "uid-1", {"leaseTransitions": 2**31 - 1})
+    server.put(ObjectKind.LEASE, "dnslb", "uid-1", {"leaseTransitions": 2**31 - 1})
     a = Member(server, "a")
     async with running(a):
         await trio.sleep(20)
         assert not a.holds()
         assert "leaseTransitions counter has reached the maximum" in a.board.rows["lease-stuck"][1]
-        server.delete(Kind.LEASE, "dnslb")
+        server.delete(ObjectKind.LEASE, "dnslb")
         await wait_holder(a, within_s=20)
         assert not a.board.rows
 
@@ -117,7 +117,7 @@ async def test_state_is_claimed_once_despite_concurrent_lease_updates(
     a.ground.slow_s = 3.0
     async with running(a):
         await trio.sleep(16)
-        server.edit(Kind.LEASE, "dnslb")
+        server.edit(ObjectKind.LEASE, "dnslb")
         await wait_holder(a, within_s=4)
         await trio.sleep(10)
         assert len(a.ground.claims) == 1

@@ -10,15 +10,15 @@ from pathlib import Path
 import pytest
 
 from dnslb.election.kubernetes.client import KubernetesClient, connector
-from dnslb.election.kubernetes.codec import Kind, KubernetesObject, Payload
+from dnslb.election.kubernetes.codec import KubernetesObject, ObjectKind, Payload
 from dnslb.errors import (
     KubernetesConflict,
     KubernetesError,
-    KubernetesNonsense,
+    KubernetesInvalidResponse,
+    KubernetesOutcomeUnknown,
     KubernetesRefusal,
     KubernetesTemporary,
     KubernetesThrottled,
-    KubernetesUnknown,
 )
 from tests.doubles.kubernetes_api.place import NAME, NAMESPACE
 from tests.doubles.kubernetes_api.serving import serving
@@ -40,33 +40,33 @@ SPEC: Payload = {
 
 async def test_lease_spec_round_trips_through_create_read_and_replace(kube: Namespace) -> None:
     async with real_client(kube) as client:
-        assert await client.read(Kind.LEASE, NAME) is None
-        made = await client.create(Kind.LEASE, NAME, SPEC)
+        assert await client.read(ObjectKind.LEASE, NAME) is None
+        made = await client.create(ObjectKind.LEASE, NAME, SPEC)
         assert made.payload == SPEC
-        assert await client.read(Kind.LEASE, NAME) == made
+        assert await client.read(ObjectKind.LEASE, NAME) == made
         renewed = {**SPEC, "renewTime": "2026-11-25T19:00:02.000000Z"}
         replaced = await client.replace(made, renewed)
         assert replaced.payload == renewed
         assert replaced.uid == made.uid
         assert replaced.resource_version != made.resource_version
-        assert await client.read(Kind.LEASE, NAME) == replaced
+        assert await client.read(ObjectKind.LEASE, NAME) == replaced
 
 
 async def test_configmap_text_round_trips(kube: Namespace) -> None:
     async with real_client(kube) as client:
         text = json.dumps({"ü": "\n\x7f"}) * 1000
-        made = await client.create(Kind.CONFIG_MAP, NAME, {"state": text})
+        made = await client.create(ObjectKind.CONFIG_MAP, NAME, {"state": text})
         assert made.payload == {"state": text}
         assert (await client.replace(made, {"state": "x"})).payload == {"state": "x"}
 
 
 async def test_replace_keeps_fields_added_by_other_clients(kube: Namespace) -> None:
     async with real_client(kube) as client:
-        await client.create(Kind.CONFIG_MAP, NAME, {"state": "x"})
+        await client.create(ObjectKind.CONFIG_MAP, NAME, {"state": "x"})
         kube.patch(
             "ConfigMap", NAME, binaryData={"other": "AAAA"}, metadata={"labels": {"team": "dns"}}
         )
-        found = await client.read(Kind.CONFIG_MAP, NAME)
+        found = await client.read(ObjectKind.CONFIG_MAP, NAME)
         assert found is not None
         await client.replace(found, {"state": "y"})
         stored = kube.get("ConfigMap", NAME)
@@ -79,19 +79,19 @@ async def test_replace_keeps_fields_added_by_other_clients(kube: Namespace) -> N
 
 async def test_only_the_version_that_was_read_is_replaced(kube: Namespace) -> None:
     async with real_client(kube) as client:
-        made = await client.create(Kind.LEASE, NAME, SPEC)
+        made = await client.create(ObjectKind.LEASE, NAME, SPEC)
         await client.replace(made, {**SPEC, "leaseTransitions": 4})
         with pytest.raises(KubernetesConflict, match=f"409 for the update of Lease {kube.name}/"):
             await client.replace(made, SPEC)
         with pytest.raises(KubernetesConflict, match="already exists"):
-            await client.create(Kind.LEASE, NAME, SPEC)
+            await client.create(ObjectKind.LEASE, NAME, SPEC)
 
 
-@pytest.mark.parametrize("kind", list(Kind))
+@pytest.mark.parametrize("kind", list(ObjectKind))
 async def test_replace_of_a_deleted_or_recreated_object_is_a_conflict(
-    kube: Namespace, kind: Kind
+    kube: Namespace, kind: ObjectKind
 ) -> None:
-    kind_name = {Kind.LEASE: "Lease", Kind.CONFIG_MAP: "ConfigMap"}[kind]
+    kind_name = {ObjectKind.LEASE: "Lease", ObjectKind.CONFIG_MAP: "ConfigMap"}[kind]
     async with real_client(kube) as client:
         made = await client.create(kind, NAME, {})
         kube.delete(kind_name, NAME)
@@ -112,7 +112,7 @@ async def test_429_raises_throttled_with_the_retry_after_time(tmp_path: Path) ->
         client = world.client()
         world.api.faults.append(Fault(status=429, headers={"retry-after": "7"}))
         with pytest.raises(KubernetesThrottled, match="returned 429") as caught:
-            await client.read(Kind.LEASE, NAME)
+            await client.read(ObjectKind.LEASE, NAME)
         assert caught.value.retry_after_s == 7.0
         assert world.statuses() == [("get", 429)]
 
@@ -139,15 +139,15 @@ async def test_bad_response_makes_a_write_unknown_and_a_read_an_error(
     fault.times = 2
     async with serving(tmp_path) as world:
         client = world.client()
-        made = await client.create(Kind.LEASE, NAME, SPEC)
+        made = await client.create(ObjectKind.LEASE, NAME, SPEC)
         world.api.faults.append(fault)
-        with pytest.raises(KubernetesUnknown):
+        with pytest.raises(KubernetesOutcomeUnknown):
             await client.replace(made, {**SPEC, "leaseTransitions": 4})
         with pytest.raises(KubernetesError) as caught:
-            await client.read(Kind.LEASE, NAME)
-        assert isinstance(caught.value, KubernetesTemporary | KubernetesNonsense)
-        assert not isinstance(caught.value, KubernetesUnknown)
-        found = await client.read(Kind.LEASE, NAME)
+            await client.read(ObjectKind.LEASE, NAME)
+        assert isinstance(caught.value, KubernetesTemporary | KubernetesInvalidResponse)
+        assert not isinstance(caught.value, KubernetesOutcomeUnknown)
+        found = await client.read(ObjectKind.LEASE, NAME)
         assert found is not None
         assert found.payload["leaseTransitions"] == (4 if fault.lands else 3)
         verbs = [seen.verb for seen in world.api.seen]
@@ -161,10 +161,10 @@ async def test_refused_connection_is_a_temporary_error_not_an_unknown_outcome(
         server = "https://127.0.0.1:1"
         client = world.client(world.place.kubeconfig("x", {"token": "t"}, server=server))
         with pytest.raises(KubernetesTemporary, match="No response to the get of Lease dns/dnslb"):
-            await client.read(Kind.LEASE, NAME)
+            await client.read(ObjectKind.LEASE, NAME)
         with pytest.raises(KubernetesTemporary) as caught:
-            await client.create(Kind.LEASE, NAME, SPEC)
-        assert not isinstance(caught.value, KubernetesUnknown), "it was never sent"
+            await client.create(ObjectKind.LEASE, NAME, SPEC)
+        assert not isinstance(caught.value, KubernetesOutcomeUnknown), "it was never sent"
 
 
 async def test_server_certificate_from_an_untrusted_ca_is_rejected(tmp_path: Path) -> None:
@@ -172,14 +172,16 @@ async def test_server_certificate_from_an_untrusted_ca_is_rejected(tmp_path: Pat
         other = Authority(tmp_path / "other").ca_file
         client = world.client(world.place.kubeconfig("x", {"token": "t"}, ca=other))
         with pytest.raises(KubernetesTemporary, match="certificate failed verification") as caught:
-            await client.create(Kind.LEASE, NAME, SPEC)
-        assert not isinstance(caught.value, KubernetesUnknown)
+            await client.create(ObjectKind.LEASE, NAME, SPEC)
+        assert not isinstance(caught.value, KubernetesOutcomeUnknown)
         assert world.api.seen == []
 
 
-@pytest.mark.parametrize(("verb", "kind"), [("get", Kind.LEASE), ("create", Kind.CONFIG_MAP)])
+@pytest.mark.parametrize(
+    ("verb", "kind"), [("get", ObjectKind.LEASE), ("create", ObjectKind.CONFIG_MAP)]
+)
 async def test_forbidden_error_names_the_missing_permission(
-    kube: Namespace, verb: str, kind: Kind
+    kube: Namespace, verb: str, kind: ObjectKind
 ) -> None:
     async with real_client(kube, rules=[]) as client:
         with pytest.raises(KubernetesRefusal) as caught:
@@ -197,7 +199,7 @@ async def test_missing_namespace_is_reported_as_an_error(kube: Namespace) -> Non
     path = kube.server.write_kubeconfig(kube.directory / "admin", kube.server.admin_token, "absent")
     async with aclosing(KubernetesClient("absent", connector(path))) as client:
         with pytest.raises(KubernetesRefusal, match="Namespace absent does not exist"):
-            await client.create(Kind.LEASE, NAME, SPEC)
+            await client.create(ObjectKind.LEASE, NAME, SPEC)
 
 
 @pytest.mark.parametrize("body", [b"404 page not found\n", b'{"kind":"Status","code":404}', b""])
@@ -205,15 +207,15 @@ async def test_unrelated_404_is_not_treated_as_a_missing_lease(tmp_path: Path, b
     async with serving(tmp_path) as world:
         world.api.faults.append(Fault(status=404, body=body))
         with pytest.raises(KubernetesRefusal, match="returned 404"):
-            await world.client().read(Kind.LEASE, NAME)
+            await world.client().read(ObjectKind.LEASE, NAME)
 
 
 async def test_a_config_map_that_is_too_large_is_refused(kube: Namespace) -> None:
     async with real_client(kube) as client:
         with pytest.raises(KubernetesRefusal, match=r"Too long: .* 1048576 bytes"):
-            await client.create(Kind.CONFIG_MAP, NAME, {"state": "x" * 1024 * 1025})
+            await client.create(ObjectKind.CONFIG_MAP, NAME, {"state": "x" * 1024 * 1025})
         with pytest.raises(KubernetesRefusal, match="returned 413"):
-            await client.create(Kind.CONFIG_MAP, NAME, {"state": "x" * 4 * 1024 * 1024})
+            await client.create(ObjectKind.CONFIG_MAP, NAME, {"state": "x" * 4 * 1024 * 1024})
 
 
 def lease(**said: object) -> bytes:
@@ -250,5 +252,5 @@ async def test_unparsable_response_raises_an_invalid_response_error(
 ) -> None:
     async with serving(tmp_path) as world:
         world.api.faults.append(Fault(status=200, body=body))
-        with pytest.raises(KubernetesNonsense):
-            await world.client().read(Kind.LEASE, NAME)
+        with pytest.raises(KubernetesInvalidResponse):
+            await world.client().read(ObjectKind.LEASE, NAME)

@@ -6,8 +6,8 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.election.kubernetes.cluster_status import KubernetesCluster, name_of
-from dnslb.election.kubernetes.codec import Kind
+from dnslb.election.kubernetes.cluster_status import KubernetesCluster, instance_id_of
+from dnslb.election.kubernetes.codec import ObjectKind
 from dnslb.errors import CommandRefused
 from dnslb.model.cluster import ClusterCommand
 from tests.election.kubernetes_stage import Member, wait_holder
@@ -87,7 +87,7 @@ async def test_lease_holder_is_shown_as_candidate_until_it_claims_the_state(
 async def test_lease_holder_that_is_not_dnslb_is_shown_as_leader(autojump_clock: MockClock) -> None:
     server = MemoryServer()
     server.put(
-        Kind.LEASE,
+        ObjectKind.LEASE,
         "dnslb",
         "uid-1",
         {"holderIdentity": "dns-7f9c_0b8c2f3e-6c36", "leaseDurationSeconds": 30},
@@ -122,4 +122,4 @@ async def test_raft_commands_are_refused_with_an_explanation(
     ("identity", "name"), [("a_b_9f", "a_b"), ("host_uuid-1", "host"), ("plain", "plain"), ("", "")]
 )
 def test_instance_name_is_extracted_from_the_holder_identity(identity: str, name: str) -> None:
-    assert name_of(identity) == name
+    assert instance_id_of(identity) == name

@@ -13,9 +13,14 @@ import pytest
 import trio
 
 from dnslb.election.kubernetes.client import CALLS_MAX, KubernetesClient, connector
-from dnslb.election.kubernetes.codec import Kind
+from dnslb.election.kubernetes.codec import ObjectKind
 from dnslb.election.kubernetes.threads import CancellableCall
-from dnslb.errors import ConfigError, KubernetesRefusal, KubernetesTemporary, KubernetesUnknown
+from dnslb.errors import (
+    ConfigError,
+    KubernetesOutcomeUnknown,
+    KubernetesRefusal,
+    KubernetesTemporary,
+)
 from dnslb.net.clock import boot_s
 from tests.doubles.kubernetes_api.place import NAME, NAMESPACE, USER, Place
 from tests.doubles.kubernetes_api.serving import World, idle, serving
@@ -30,9 +35,9 @@ SECRET = "c2VjcmV0-very-secret"
 def connect(*where: Path | None) -> object:
     """To load the package of Kubernetes takes as long as a dozen of these tests: only the process
     that runs them does it."""
-    from dnslb.election.kubernetes.connection import Connection
+    from dnslb.election.kubernetes.connection import ApiServerConnection
 
-    return Connection(*where)
+    return ApiServerConnection(*where)
 
 
 def in_cluster(world: World, monkeypatch: pytest.MonkeyPatch) -> tuple[KubernetesClient, Path]:
@@ -52,8 +57,8 @@ async def test_in_a_pod_its_service_account_is_used(
 ) -> None:
     async with serving(tmp_path) as world:
         client, _ = in_cluster(world, monkeypatch)
-        assert await client.load() == world.place.url
-        assert await client.read(Kind.LEASE, NAME) is None
+        assert await client.load_config() == world.place.url
+        assert await client.read(ObjectKind.LEASE, NAME) is None
         assert world.api.seen[0].user == USER
 
 
@@ -63,7 +68,7 @@ async def test_a_token_that_was_replaced_is_read_again_at_once(
     """The package alone would go on with the old one for a minute: longer than a lease."""
     async with serving(tmp_path) as world:
         client, directory = in_cluster(world, monkeypatch)
-        made = await client.create(Kind.LEASE, NAME, {})
+        made = await client.create(ObjectKind.LEASE, NAME, {})
         world.api.tokens = {"another": USER}
         (directory / "token").write_text("another")
         assert await client.replace(made, {"leaseTransitions": 1}) is not None
@@ -73,20 +78,20 @@ async def test_a_token_that_was_replaced_is_read_again_at_once(
 async def test_a_token_file_that_a_kubeconfig_names_is_read_again(tmp_path: Path) -> None:
     async with serving(tmp_path) as world:
         client = world.client()
-        await client.read(Kind.LEASE, NAME)
+        await client.read(ObjectKind.LEASE, NAME)
         world.place.rotate("a", "another")
-        assert await client.read(Kind.LEASE, NAME) is None
+        assert await client.read(ObjectKind.LEASE, NAME) is None
         assert [seen.status for seen in world.api.seen] == [404, 401, 404]
 
 
 async def test_rejected_token_fails_after_one_reload_and_retry(tmp_path: Path) -> None:
     async with serving(tmp_path) as world:
         client = world.client()
-        await client.load()
+        await client.load_config()
         world.api.tokens.clear()
         for _ in range(2):
             with pytest.raises(KubernetesRefusal, match="rejects dnslb's token") as caught:
-                await client.read(Kind.LEASE, NAME)
+                await client.read(ObjectKind.LEASE, NAME)
             assert "token-of" not in str(caught.value)
         assert [seen.status for seen in world.api.seen] == [401] * 4
 
@@ -103,7 +108,7 @@ async def test_client_certificate_authenticates_requests(tmp_path: Path) -> None
         by_path = {"client-certificate": str(files.cert), "client-key": str(files.key)}
         for name, user in (("inline", inline), ("path", by_path)):
             client = world.client(world.place.kubeconfig(name, {**user}))
-            assert await client.read(Kind.LEASE, NAME) is None
+            assert await client.read(ObjectKind.LEASE, NAME) is None
         assert [seen.user for seen in world.api.seen] == ["robot", "robot"]
 
 
@@ -123,7 +128,7 @@ async def test_token_from_a_credential_plugin_authenticates_requests(tmp_path: P
             "interactiveMode": "Never",
         }
         client = world.client(world.place.kubeconfig("plug-in", {"exec": plug_in}))
-        assert await client.read(Kind.LEASE, NAME) is None
+        assert await client.read(ObjectKind.LEASE, NAME) is None
         assert world.api.seen[0].user == "robot"
 
 
@@ -145,7 +150,7 @@ async def test_a_ca_without_key_identifiers_is_trusted_on_each_python(
         client = world.client(
             world.place.kubeconfig("eks", {"token": "t"}, ca=files.ca, server=server)
         )
-        assert await client.read(Kind.LEASE, NAME) is None
+        assert await client.read(ObjectKind.LEASE, NAME) is None
 
 
 async def test_proxy_environment_variables_are_honored(
@@ -154,13 +159,13 @@ async def test_proxy_environment_variables_are_honored(
     monkeypatch.setenv("HTTPS_PROXY", "http://127.0.0.1:1")
     monkeypatch.setenv("NO_PROXY", "192.0.2.0/24,fd00::/8")
     async with serving(tmp_path) as world:
-        assert await world.client().read(Kind.LEASE, NAME) is None
+        assert await world.client().read(ObjectKind.LEASE, NAME) is None
         away = world.place.kubeconfig("a", {"token": "t"}, server="https://k8s.example.org")
         with pytest.raises(KubernetesTemporary, match="proxy"):
-            await world.client(away).read(Kind.LEASE, NAME)
+            await world.client(away).read(ObjectKind.LEASE, NAME)
         monkeypatch.setenv("HTTPS_PROXY", "http://kim:s3cret@a:b")
         with pytest.raises(ConfigError, match="HTTPS_PROXY: expected a URL"):
-            await world.client(away).load()
+            await world.client(away).load_config()
 
 
 @pytest.mark.parametrize(
@@ -184,19 +189,19 @@ async def test_invalid_kubeconfig_error_names_the_file_without_its_contents(
     path.write_text(text)
     client = KubernetesClient(NAMESPACE, connector(path))
     with pytest.raises(ConfigError, match=f"The kubeconfig {path} cannot be used: ") as caught:
-        await client.load()
+        await client.load_config()
     assert SECRET not in str(caught.value)
     is_no_yaml = text.startswith("{token")
     assert ("invalid YAML at line 1, column" in str(caught.value)) == is_no_yaml
     with pytest.raises(KubernetesRefusal, match="was not sent"):
-        await client.read(Kind.LEASE, NAME)
+        await client.read(ObjectKind.LEASE, NAME)
 
 
 async def test_error_outside_a_pod_asks_for_a_kubeconfig(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("KUBERNETES_SERVICE_HOST", raising=False)
     client = KubernetesClient(NAMESPACE, connector(None))
     with pytest.raises(ConfigError, match="Outside a pod, set --k8s-kubeconfig"):
-        await client.load()
+        await client.load_config()
 
 
 # --------------------------------------------------------------------------------- deadlines
@@ -205,13 +210,13 @@ async def test_error_outside_a_pod_asks_for_a_kubeconfig(monkeypatch: pytest.Mon
 async def test_slow_call_is_cancelled_with_the_cancel_scope_of_its_caller(tmp_path: Path) -> None:
     async with serving(tmp_path) as world:
         client = world.client()
-        made = await client.create(Kind.LEASE, NAME, {})
+        made = await client.create(ObjectKind.LEASE, NAME, {})
         world.api.faults.append(Fault(verb="update", delay_s=0.5, lands=True))
         with trio.move_on_after(0.1) as scope:
             await client.replace(made, {"leaseTransitions": 1})
         assert scope.cancelled_caught
         # What it was for is decided by a look, not by the answer that nobody took.
-        found = await client.read(Kind.LEASE, NAME)
+        found = await client.read(ObjectKind.LEASE, NAME)
         assert found == made
         await idle(client)
 
@@ -220,12 +225,12 @@ async def test_threads_of_abandoned_calls_exit_at_the_deadline(tmp_path: Path) -
     """Many more calls than there is room for: each ends in time, and so do the threads."""
     async with serving(tmp_path) as world:
         client = world.client()
-        await client.load()
+        await client.load_config()
         world.api.faults.append(Fault(times=1000, delay_s=30))
 
         async def hasty() -> None:
             with trio.move_on_after(0.3):
-                await client.read(Kind.LEASE, NAME)
+                await client.read(ObjectKind.LEASE, NAME)
 
         async with trio.open_nursery() as nursery:
             for _ in range(CALLS_MAX * 3):
@@ -233,14 +238,14 @@ async def test_threads_of_abandoned_calls_exit_at_the_deadline(tmp_path: Path) -
         assert client.threads_busy <= CALLS_MAX
         await idle(client)
         world.api.faults.clear()
-        assert await client.read(Kind.LEASE, NAME) is None
+        assert await client.read(ObjectKind.LEASE, NAME) is None
 
 
 async def test_slowly_trickling_response_is_aborted_at_the_deadline(tmp_path: Path) -> None:
     """Each byte comes before the socket gives up; the whole has a deadline, too."""
     async with serving(tmp_path) as world:
         client = world.client()
-        made = await client.create(Kind.LEASE, NAME, {})
+        made = await client.create(ObjectKind.LEASE, NAME, {})
         world.api.faults.append(Fault(drip_s=0.05))
         with trio.move_on_after(0.3) as scope:
             await client.replace(made, {"leaseTransitions": 1})
@@ -255,21 +260,21 @@ async def test_abandoned_or_expired_request_is_not_sent(tmp_path: Path, is_aband
         cancellable = CancellableCall(boot_s() + (60 if is_abandoned else -0.001))
         if is_abandoned:
             cancellable.abandon()
-        call = world.client()._call("get", Kind.LEASE, NAME)
+        call = world.client()._describe_request("get", ObjectKind.LEASE, NAME)
         with pytest.raises(KubernetesTemporary, match="timed out before it was sent") as caught:
-            await trio.to_thread.run_sync(connection.ask, call, None, cancellable)
-        assert not isinstance(caught.value, KubernetesUnknown)
+            await trio.to_thread.run_sync(connection.request, call, None, cancellable)
+        assert not isinstance(caught.value, KubernetesOutcomeUnknown)
         assert world.api.seen == []
 
 
 def test_cleanup_runs_once_whether_registered_before_or_after_abandonment() -> None:
     told: list[str] = []
     before, after = CancellableCall(0), CancellableCall(0)
-    before.hold(lambda: told.append("held before"))
+    before.on_abandon(lambda: told.append("held before"))
     before.abandon()
     before.abandon()
     after.abandon()
-    after.hold(lambda: told.append("held after"))
+    after.on_abandon(lambda: told.append("held after"))
     assert told == ["held before", "held after"]
 
 
@@ -281,7 +286,7 @@ def test_cleanup_runs_once_whether_registered_before_or_after_abandonment() -> N
 async def test_each_permission_of_the_role_is_needed(
     kube: Namespace, resource: str, verb: str
 ) -> None:
-    kind = Kind.LEASE if resource == "leases" else Kind.CONFIG_MAP
+    kind = ObjectKind.LEASE if resource == "leases" else ObjectKind.CONFIG_MAP
 
     async def everything(client: KubernetesClient) -> None:
         await client.replace(await client.create(kind, NAME, {}), {})

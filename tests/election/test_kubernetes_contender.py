@@ -14,14 +14,14 @@ import pytest
 import trio
 
 from dnslb.election.kubernetes.client import KubernetesClient, connector
-from dnslb.election.kubernetes.lease import Timing
+from dnslb.election.kubernetes.lease import LeaseTiming
 from dnslb.net.clock import Clock
 from tests.election.kubernetes_stage import Member
 from tests.election.kubernetes_twin import MemoryServer
 from tests.system.kube_namespace import Namespace
 
 CONTENDER = "kube-scheduler"
-TIMING = Timing(6, 4.0, 0.5)
+TIMING = LeaseTiming(6, 4.0, 0.5)
 pytestmark = [
     pytest.mark.long,
     pytest.mark.skipif(not shutil.which(CONTENDER), reason=f"there is no {CONTENDER} on the path"),

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from dnslb.election.kubernetes.client import KubernetesClient, connector
-from dnslb.election.kubernetes.codec import Kind
+from dnslb.election.kubernetes.codec import ObjectKind
 from dnslb.election.kubernetes.error_advice import captured_root_log
 from dnslb.errors import ConfigError, KubernetesRefusal
 from tests.doubles.kubernetes_api.place import NAME, NAMESPACE
@@ -77,13 +77,13 @@ async def test_missing_credentials_fail_at_startup_without_sending_a_request(
         path = world.place.kubeconfig("bad", user)
         client = KubernetesClient(NAMESPACE, connector(path))
         with pytest.raises(ConfigError) as caught:
-            await client.load()
+            await client.load_config()
         sentence = str(caught.value)
         assert sentence.startswith(f"The kubeconfig {path} provided no credentials. ")
         assert said in sentence
         assert (BY_HAND in sentence) == ("plugin /" in sentence)
         with pytest.raises(KubernetesRefusal, match=r"The get of .* was not sent") as refused:
-            await client.read(Kind.LEASE, NAME)
+            await client.read(ObjectKind.LEASE, NAME)
         assert refused.value.status is None
         assert SECRET not in f"{sentence} {refused.value}"
         assert world.api.seen == []
@@ -94,14 +94,14 @@ async def test_missing_credentials_fail_at_startup_without_sending_a_request(
 async def test_kubeconfig_with_credentials_loads(tmp_path: Path, user: dict[str, object]) -> None:
     async with serving(tmp_path) as world:
         client = world.client(world.place.kubeconfig("good", user))
-        assert await client.load() == world.place.url
+        assert await client.load_config() == world.place.url
 
 
 async def test_plain_http_server_needs_no_credentials(tmp_path: Path) -> None:
     async with serving(tmp_path) as world:
         server = "http://127.0.0.1:8001"
         client = world.client(world.place.kubeconfig("proxy", {}, server=server))
-        assert await client.load() == server
+        assert await client.load_config() == server
 
 
 async def test_client_certificate_is_used_with_a_warning_if_the_plugin_fails(
@@ -111,7 +111,7 @@ async def test_client_certificate_is_used_with_a_warning_if_the_plugin_fails(
         files = world.place.authority.issue("dns", common_name="robot")
         by_path = {"client-certificate": str(files.cert), "client-key": str(files.key)}
         client = world.client(world.place.kubeconfig("both", plug_in("/nope/aws") | by_path))
-        assert await client.read(Kind.LEASE, NAME) is None
+        assert await client.read(ObjectKind.LEASE, NAME) is None
         (record,) = caplog.records
         assert record.name == "dnslb.election.kubernetes.api_server"
         assert "Its credential plugin /nope/aws failed" in record.getMessage()
@@ -126,7 +126,7 @@ async def expiring(world: World, directory: Path) -> tuple[KubernetesClient, Pat
     script = f"cat {answer} || {{ echo {SECRET} >&2; exit 3; }}"
     user = plug_in("/bin/sh", "-c", script)
     client = world.client(world.place.kubeconfig("expiring", user))
-    assert await client.read(Kind.LEASE, NAME) is None
+    assert await client.read(ObjectKind.LEASE, NAME) is None
     return client, answer
 
 
@@ -139,20 +139,20 @@ async def test_plugin_failure_during_refresh_is_reported_without_secrets(
         answer.unlink()
         # The server decides whether the old token is still good; one warning is enough.
         for _ in range(2):
-            assert await client.read(Kind.LEASE, NAME) is None
+            assert await client.read(ObjectKind.LEASE, NAME) is None
         (record,) = caplog.records
         assert "could not refresh its credentials; trying the existing ones" in record.getMessage()
         world.api.tokens.clear()
         for _ in range(2):
             with pytest.raises(KubernetesRefusal) as caught:
-                await client.read(Kind.LEASE, NAME)
+                await client.read(ObjectKind.LEASE, NAME)
             assert "Its credential plugin /bin/sh failed: it exited with 3." in str(caught.value)
             assert caught.value.status is None
         assert SECRET not in caplog.text + str(caught.value)
         # Put right, it goes on by itself.
         world.api.allow("first", "robot")
         answer.write_text(kept)
-        assert await client.read(Kind.LEASE, NAME) is None
+        assert await client.read(ObjectKind.LEASE, NAME) is None
 
 
 async def test_auth_provider_refresh_exception_becomes_a_readable_error(tmp_path: Path) -> None:
@@ -164,10 +164,10 @@ async def test_auth_provider_refresh_exception_becomes_a_readable_error(tmp_path
         answer.write_text(json.dumps({"credential": held}))
         user = gcp(**{"cmd-path": "/bin/cat", "cmd-args": str(answer)})
         client = world.client(world.place.kubeconfig("gcp", user))
-        assert await client.read(Kind.LEASE, NAME) is None
+        assert await client.read(ObjectKind.LEASE, NAME) is None
         answer.unlink()
         with pytest.raises(KubernetesRefusal, match=r"The get of .* was not sent") as caught:
-            await client.read(Kind.LEASE, NAME)
+            await client.read(ObjectKind.LEASE, NAME)
         assert "Its credential plugin /bin/cat failed: it exited with 1." in str(caught.value)
         assert caught.value.status is None
 

@@ -8,7 +8,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.election.kubernetes.codec import Kind
+from dnslb.election.kubernetes.codec import ObjectKind
 from dnslb.errors import KubernetesRefusal, KubernetesThrottled
 from dnslb.model.lease import FencingToken
 from tests.election.kubernetes_stage import EPOCH, Member, holding, running, spec, wait_holder
@@ -188,7 +188,7 @@ async def test_manual_metadata_edit_does_not_interrupt_the_lease(
 ) -> None:
     async with holding(server) as a:
         a.published.clear()
-        server.edit(Kind.LEASE, "dnslb")
+        server.edit(ObjectKind.LEASE, "dnslb")
         await trio.sleep(15)
         assert a.errors == 0
         assert None not in a.published
@@ -212,7 +212,7 @@ async def test_acquire_with_a_lost_response_is_confirmed_by_a_read(
 async def test_throttled_elector_honors_retry_after(
     server: MemoryServer, autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def throttle(kind: Kind, name: str) -> None:
+    async def throttle(kind: ObjectKind, name: str) -> None:
         a.door.asked.append("read")
         await trio.lowlevel.checkpoint()
         raise KubernetesThrottled("slow down", 7.0)
@@ -248,7 +248,7 @@ async def test_deleted_lease_ends_leadership_immediately_and_is_recreated(
     async with running(a, b):
         first = await wait_holder(a, b, within_s=16)
         await trio.sleep(5)
-        server.delete(Kind.LEASE, "dnslb")
+        server.delete(ObjectKind.LEASE, "dnslb")
         deleted_at = trio.current_time()
         await trio.sleep(0.1)
         assert not first.holds()
@@ -261,7 +261,7 @@ async def test_deleted_lease_ends_leadership_immediately_and_is_recreated(
 async def test_instance_without_watch_permission_alerts_and_still_takes_over(
     server: MemoryServer, autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def refuse(kind: Kind, name: str) -> None:
+    def refuse(kind: ObjectKind, name: str) -> None:
         raise KubernetesRefusal("leases may not be watched")
 
     a, b = Member(server, "a"), Member(server, "b")
@@ -293,8 +293,8 @@ async def test_random_faults_never_produce_two_lease_holders(
                     member.door.is_cut_off = not member.door.is_cut_off
                 case 1:
                     member.door.fate = lambda verb: jitter.choice(FATES)
-                case 2 if (Kind.LEASE, "dnslb") in server.stored:
-                    server.delete(Kind.LEASE, "dnslb")
+                case 2 if (ObjectKind.LEASE, "dnslb") in server.stored:
+                    server.delete(ObjectKind.LEASE, "dnslb")
                 case 3:
                     member.fake.jump_wall(jitter.choice((-10, 10)))
                 case 4:

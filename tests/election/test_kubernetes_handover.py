@@ -3,7 +3,7 @@
 import pytest
 import trio
 
-from dnslb.election.kubernetes.lease import LeaseContest, Wait, micro_time
+from dnslb.election.kubernetes.lease import LeaseElection, Wait, micro_time
 from dnslb.errors import CommandRefused
 from tests.election.kubernetes_stage import holding, wait_holder
 from tests.election.kubernetes_steps import (
@@ -22,19 +22,19 @@ from tests.election.kubernetes_twin import MemoryServer
 
 def test_only_the_successor_takes_a_lease_that_was_handed_over():
     holder = held()
-    successor, other = (LeaseContest(name, TIMING, lambda: 0.0) for name in ("b_2", "c_3"))
+    successor, other = (LeaseElection(name, TIMING, lambda: 0.0) for name in ("b_2", "c_3"))
     renewal = write(holder, 2, "renew")
-    holder.begin(renewal, at(2))
+    holder.on_write_sent(renewal, at(2))
     before = answered(holder, renewal, 3)
-    holder.written(before, at(2))
+    holder.on_write_succeeded(before, at(2))
     holder.give_up(1020.0, "b_2")
     assert not has_right(holder, 3)
     assert holder.next_call(at(3)) == Wait(1020.0), "writes may still be under way"
     holder.allow_release()
     release = write(holder, 3, "release")
     for one in (successor, other):
-        one.found(before, at(2))
-        one.see(answered(holder, release, 4), at(3))
+        one.on_read(before, at(2))
+        one.on_watch_event(answered(holder, release, 4), at(3))
     assert not has_right(successor, 3), "it must acquire the Lease first"
     assert write(successor, 3, "acquire").payload["leaseTransitions"] == 8
     assert other.next_call(at(3)) == Wait(1018.0)
@@ -53,8 +53,8 @@ def test_only_the_successor_takes_a_lease_that_was_handed_over():
 )
 def test_lease_that_names_us_without_a_valid_handover_must_expire_first(spec):
     one = contest()
-    one.found(foreign(), at(0))
-    one.see(foreign(2, holderIdentity="a_1", **spec), at(1))
+    one.on_read(foreign(), at(0))
+    one.on_watch_event(foreign(2, holderIdentity="a_1", **spec), at(1))
     assert one.next_call(at(1)) == Wait(1016.0)
 
 

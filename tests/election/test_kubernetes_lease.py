@@ -6,7 +6,7 @@ import math
 
 import pytest
 
-from dnslb.election.kubernetes.codec import JsonValue, Kind, KubernetesObject
+from dnslb.election.kubernetes.codec import JsonValue, KubernetesObject, ObjectKind
 from dnslb.election.kubernetes.lease import ReadLease, Wait, micro_time
 from dnslb.errors import InvalidValue
 from tests.election.kubernetes_steps import (
@@ -29,7 +29,7 @@ class TestStanding:
 
     def test_missing_lease_is_created_without_a_holder_and_acquired_after_expiry(self) -> None:
         one = contest()
-        one.found(None, at(0))
+        one.on_read(None, at(0))
         made = write(one, 0, "create")
         assert made.existing is None
         assert made.payload == {
@@ -39,8 +39,8 @@ class TestStanding:
             "renewTime": micro_time(at(0).wall),
             "leaseTransitions": 0,
         }
-        one.begin(made, at(0))
-        one.written(answered(one, made, 1), at(0.2))
+        one.on_write_sent(made, at(0))
+        one.on_write_succeeded(answered(one, made, 1), at(0.2))
         assert not has_right(one, 0.2)
         assert one.next_call(at(1)) == Wait(1015.2)
         taken = write(one, 15.3, "acquire")
@@ -49,9 +49,9 @@ class TestStanding:
     def test_foreign_lease_expires_relative_to_when_it_was_observed(self) -> None:
         one = contest()
         # Its own times are hours off: they are of another clock.
-        one.found(foreign(renewTime="2020-01-01T00:00:00.000000Z"), at(5))
+        one.on_read(foreign(renewTime="2020-01-01T00:00:00.000000Z"), at(5))
         assert one.next_call(at(6)) == Wait(1020.0)
-        one.see(foreign(2), at(10))
+        one.on_watch_event(foreign(2), at(10))
         assert one.next_call(at(20)) == Wait(1025.0)
         taken = write(one, 25, "acquire")
         assert taken.existing == foreign(2)
@@ -66,69 +66,69 @@ class TestStanding:
 
     def test_recorded_lease_duration_is_used_if_longer_than_ours(self) -> None:
         one = contest()
-        one.found(foreign(leaseDurationSeconds=30), at(0))
+        one.on_read(foreign(leaseDurationSeconds=30), at(0))
         assert one.next_call(at(0)) == Wait(1030.0)
-        one.see(foreign(2, leaseDurationSeconds=1), at(1))
+        one.on_watch_event(foreign(2, leaseDurationSeconds=1), at(1))
         assert one.next_call(at(1)) == Wait(1030.0)
 
     def test_seeing_the_same_version_again_does_not_extend_the_wait(self) -> None:
         one = contest()
-        one.found(foreign(), at(0))
-        one.see(foreign(), at(9))
+        one.on_read(foreign(), at(0))
+        one.on_watch_event(foreign(), at(9))
         assert one.next_call(at(9)) == Wait(1015.0)
 
     def test_new_version_with_unchanged_renew_time_counts_as_a_renewal(self) -> None:
         one = contest()
-        one.found(foreign(1, renewTime="x"), at(0))
-        one.see(foreign(2, renewTime="x"), at(9))
+        one.on_read(foreign(1, renewTime="x"), at(0))
+        one.on_watch_event(foreign(2, renewTime="x"), at(9))
         assert one.next_call(at(9)) == Wait(1024.0)
 
     def test_released_lease_is_acquired_immediately(self) -> None:
         one = contest()
-        one.found(foreign(), at(0))
+        one.on_read(foreign(), at(0))
         time = micro_time(WALL + 1)
         words: dict[str, JsonValue] = {"holderIdentity": "", "leaseDurationSeconds": 1}
-        one.see(foreign(2, acquireTime=time, renewTime=time, **words), at(1))
+        one.on_watch_event(foreign(2, acquireTime=time, renewTime=time, **words), at(1))
         assert write(one, 1, "acquire").payload["leaseTransitions"] == 7
 
     @pytest.mark.parametrize("duration_s", [1, 15])
     def test_lease_with_cleared_holder_is_not_treated_as_released(self, duration_s: int) -> None:
         one = contest()
-        one.found(foreign(2, holderIdentity="", leaseDurationSeconds=duration_s), at(0))
+        one.on_read(foreign(2, holderIdentity="", leaseDurationSeconds=duration_s), at(0))
         assert one.next_call(at(0)) == Wait(1015.0)
 
     def test_lease_of_an_earlier_process_of_this_instance_is_treated_as_foreign(self) -> None:
         one = contest()
-        one.found(foreign(holderIdentity="a_0"), at(0))
+        one.on_read(foreign(holderIdentity="a_0"), at(0))
         assert one.next_call(at(0)) == Wait(1015.0)
 
     def test_maxed_out_transition_counter_blocks_acquisition_and_is_reported(self) -> None:
         one = contest()
-        one.found(foreign(leaseTransitions=2**31 - 1), at(0))
+        one.on_read(foreign(leaseTransitions=2**31 - 1), at(0))
         assert one.next_call(at(16)) == Wait(math.inf)
         assert one.trouble is not None
 
     def test_wait_before_acquiring_includes_jitter(self) -> None:
         one = contest(jitter=1.0)
-        one.found(foreign(), at(0))
+        one.on_read(foreign(), at(0))
         assert until(one, 0) == pytest.approx(1015.1)
 
     def test_malformed_lease_is_rejected_and_does_not_change_the_wait(self) -> None:
         one = contest()
-        one.found(foreign(), at(0))
+        one.on_read(foreign(), at(0))
         with pytest.raises(InvalidValue, match="leaseTransitions of the Lease is not an integer"):
-            one.see(foreign(2, leaseTransitions="seven"), at(3))
+            one.on_watch_event(foreign(2, leaseTransitions="seven"), at(3))
         assert one.next_call(at(3)) == Wait(1015.0)
 
 
 class TestHolding:
     def test_lease_is_valid_from_send_time_until_the_renew_deadline(self) -> None:
         one = contest()
-        one.found(foreign(), at(0))
+        one.on_read(foreign(), at(0))
         next_call = write(one, 15, "acquire")
-        one.begin(next_call, at(15))
-        one.written(answered(one, next_call, 2), at(19))
-        right = one.holding(1019)
+        one.on_write_sent(next_call, at(15))
+        one.on_write_succeeded(answered(one, next_call, 2), at(19))
+        right = one.tenure_at(1019)
         assert right is not None
         assert (right.uid, right.term, right.good_until) == ("u1", 7, 1025.0)
         assert not has_right(one, 25.0)
@@ -146,39 +146,39 @@ class TestHolding:
             "renewTime": micro_time(WALL + 2),
             "leaseTransitions": 7,
         }
-        one.begin(next_call, at(2))
-        one.written(answered(one, next_call, 3), at(2.5))
-        right = one.holding(1003)
+        one.on_write_sent(next_call, at(2))
+        one.on_write_succeeded(answered(one, next_call, 3), at(2.5))
+        right = one.tenure_at(1003)
         assert right is not None
         assert right.good_until == 1012.0
 
     def test_renewal_with_unknown_outcome_does_not_extend_the_lease(self) -> None:
         one = held()
         next_call = write(one, 2, "renew")
-        one.begin(next_call, at(2))
-        one.failed(at(6), unknown=True)
-        right = one.holding(1006)
+        one.on_write_sent(next_call, at(2))
+        one.on_failure(at(6), unknown=True)
+        right = one.tenure_at(1006)
         assert right is not None
         assert right.good_until == 1010.0
         assert one.next_call(at(6)) == Wait(1007.0)
         assert isinstance(one.next_call(at(7)), ReadLease)
-        one.found(answered(one, next_call, 3), at(7))
+        one.on_read(answered(one, next_call, 3), at(7))
         assert write(one, 7, "renew").existing == answered(one, next_call, 3)
         assert has_right(one, 9.9)
         assert not has_right(one, 10.0)
 
     def test_acquire_with_unknown_outcome_is_read_back_and_then_renewed(self) -> None:
         one = contest()
-        one.found(foreign(), at(0))
+        one.on_read(foreign(), at(0))
         next_call = write(one, 15, "acquire")
-        one.begin(next_call, at(15))
-        one.failed(at(20), unknown=True)
-        one.found(answered(one, next_call, 2), at(23))
+        one.on_write_sent(next_call, at(15))
+        one.on_failure(at(20), unknown=True)
+        one.on_read(answered(one, next_call, 2), at(23))
         assert not has_right(one, 23)
         again = write(one, 23, "renew")
         assert again.record.transitions == 7
-        one.begin(again, at(23))
-        one.written(answered(one, again, 3), at(23))
+        one.on_write_sent(again, at(23))
+        one.on_write_succeeded(answered(one, again, 3), at(23))
         assert has_right(one, 30)
 
     def test_renewal_timeout_leaves_time_for_a_retry(self) -> None:
@@ -190,19 +190,19 @@ class TestHolding:
     def test_conflict_triggers_an_immediate_read_and_a_metadata_edit_keeps_the_lease(self) -> None:
         one = held()
         next_call = write(one, 2, "renew")
-        one.begin(next_call, at(2))
-        one.conflict(at(2))
+        one.on_write_sent(next_call, at(2))
+        one.on_conflict(at(2))
         assert isinstance(one.next_call(at(2)), ReadLease)
         annotated = answered(one, write_of(one), 9)
-        one.found(annotated, at(2))
+        one.on_read(annotated, at(2))
         assert has_right(one, 2)
         assert write(one, 2, "renew").existing == annotated
 
     def test_repeated_conflicts_back_off(self) -> None:
         one = held()
         for number in range(40):
-            one.found(answered(one, write_of(one), 10 + number), at(2))
-            one.conflict(at(2))
+            one.on_read(answered(one, write_of(one), 10 + number), at(2))
+            one.on_conflict(at(2))
         assert one.next_call(at(2)) == Wait(1004.0)
 
     @pytest.mark.parametrize(
@@ -219,62 +219,64 @@ class TestHolding:
     ) -> None:
         one = held()
         found = answered(one, write_of(one), 3)
-        edited = KubernetesObject(Kind.LEASE, "dnslb", "u1", "3", {**found.payload, **changed})
-        one.see(edited, at(1))
+        edited = KubernetesObject(
+            ObjectKind.LEASE, "dnslb", "u1", "3", {**found.payload, **changed}
+        )
+        one.on_watch_event(edited, at(1))
         assert isinstance(one.next_call(at(1)), ReadLease), "a watch may be late, so it asks"
         assert has_right(one, 1)
-        one.found(edited, at(1))
+        one.on_read(edited, at(1))
         assert not has_right(one, 1)
         assert one.next_call(at(1)) == Wait(1016.0)
 
     def test_recreated_lease_object_ends_the_held_lease(self) -> None:
         one = held()
         old = answered(one, write_of(one), 3)
-        one.see(None, at(1))
-        one.found(KubernetesObject(Kind.LEASE, "dnslb", "u2", "4", old.payload), at(1))
+        one.on_watch_event(None, at(1))
+        one.on_read(KubernetesObject(ObjectKind.LEASE, "dnslb", "u2", "4", old.payload), at(1))
         assert not has_right(one, 1)
         assert one.next_call(at(1)) == Wait(1016.0)
 
     def test_response_with_another_uid_is_not_a_renewal(self) -> None:
         one = held()
         next_call = write(one, 2, "renew")
-        one.begin(next_call, at(2))
-        anew = KubernetesObject(Kind.LEASE, "dnslb", "u2", "4", next_call.payload)
-        one.written(anew, at(2))
-        right = one.holding(1002)
+        one.on_write_sent(next_call, at(2))
+        anew = KubernetesObject(ObjectKind.LEASE, "dnslb", "u2", "4", next_call.payload)
+        one.on_write_succeeded(anew, at(2))
+        right = one.tenure_at(1002)
         assert right is not None
         assert right.good_until == 1010.0
-        one.found(anew, at(3))
+        one.on_read(anew, at(3))
         assert not has_right(one, 3)
         assert one.next_call(at(3)) == Wait(1018.0)
 
     def test_stale_watch_event_is_ignored(self) -> None:
         one = held()
         next_call = write(one, 2, "renew")
-        one.begin(next_call, at(2))
-        one.written(answered(one, next_call, 3), at(2))
-        one.see(answered(one, write_of(one), 2), at(3))
+        one.on_write_sent(next_call, at(2))
+        one.on_write_succeeded(answered(one, next_call, 3), at(2))
+        one.on_watch_event(answered(one, write_of(one), 2), at(3))
         assert one.next_call(at(3)) == Wait(1004.0)
 
     def test_restored_copy_of_our_old_lease_is_treated_as_foreign(self) -> None:
         """A person brings an old copy of the Lease back while somebody else may write."""
         one = held()
         saved = write_of(one)
-        one.failed(at(12))
-        one.found(foreign(20), at(20))
-        copy = KubernetesObject(Kind.LEASE, "dnslb", "u1", "21", saved.payload)
-        one.found(copy, at(21))
+        one.on_failure(at(12))
+        one.on_read(foreign(20), at(20))
+        copy = KubernetesObject(ObjectKind.LEASE, "dnslb", "u1", "21", saved.payload)
+        one.on_read(copy, at(21))
         assert not one.is_ours
         assert one.next_call(at(25)) == Wait(1036.0)
 
     def test_expired_lease_that_nobody_took_is_renewed_in_the_same_term(self) -> None:
         one = held()
-        one.failed(at(9))
+        one.on_failure(at(9))
         assert not has_right(one, 11)
-        one.found(answered(one, write_of(one), 2), at(13))
+        one.on_read(answered(one, write_of(one), 2), at(13))
         next_call = write(one, 13, "renew")
-        one.begin(next_call, at(13))
-        one.written(answered(one, next_call, 3), at(13))
-        right = one.holding(1013)
+        one.on_write_sent(next_call, at(13))
+        one.on_write_succeeded(answered(one, next_call, 3), at(13))
+        right = one.tenure_at(1013)
         assert right is not None
         assert right.term == 7

@@ -6,8 +6,8 @@ import pytest
 import trio
 
 from dnslb.election.kubernetes.client import KubernetesClient, connector
-from dnslb.election.kubernetes.codec import Kind
-from dnslb.election.kubernetes.lease import Timing, from_spec
+from dnslb.election.kubernetes.codec import ObjectKind
+from dnslb.election.kubernetes.lease import LeaseTiming, from_spec
 from dnslb.election.kubernetes.state_store import KubernetesStateStore
 from dnslb.errors import KubernetesConflict, KubernetesRefusal
 from dnslb.net.clock import Clock
@@ -23,11 +23,11 @@ NAME = "dnslb"
 
 async def test_lease_can_be_created_replaced_and_watched(kube: Namespace) -> None:
     client = KubernetesClient(kube.name, connector(kube.kubeconfig()))
-    assert await client.read(Kind.LEASE, NAME) is None
+    assert await client.read(ObjectKind.LEASE, NAME) is None
     with trio.fail_after(60):
-        async with client.watch(Kind.LEASE, NAME) as changes:
+        async with client.watch(ObjectKind.LEASE, NAME) as changes:
             assert await anext(changes) is None
-            made = await client.create(Kind.LEASE, NAME, SPEC)
+            made = await client.create(ObjectKind.LEASE, NAME, SPEC)
             assert made.payload == SPEC
             assert await anext(changes) == made
             renewed = await client.replace(made, {**SPEC, "leaseTransitions": 4})
@@ -39,7 +39,7 @@ async def test_lease_can_be_created_replaced_and_watched(kube: Namespace) -> Non
             with pytest.raises(KubernetesConflict):
                 await client.replace(renewed, SPEC)
             with pytest.raises(KubernetesRefusal, match="must allow get on leases"):
-                await client.read(Kind.LEASE, "another")
+                await client.read(ObjectKind.LEASE, "another")
     await client.aclose()
 
 
@@ -74,7 +74,7 @@ async def test_the_state_goes_from_one_holder_to_the_next(kube: Namespace) -> No
 
 async def test_two_electors_hand_over_a_lease_with_correct_spec_fields(kube: Namespace) -> None:
     """Made for nobody, taken, released, taken at once; as this server writes what it was given."""
-    timing = Timing(2, 1.5, 0.3)
+    timing = LeaseTiming(2, 1.5, 0.3)
     members = [Member(MemoryServer(), name, timing=timing, clock=Clock()) for name in "ab"]
     clients = [KubernetesClient(kube.name, connector(kube.kubeconfig())) for _ in members]
     for member, client in zip(members, clients, strict=True):
@@ -85,7 +85,7 @@ async def test_two_electors_hand_over_a_lease_with_correct_spec_fields(kube: Nam
                 nursery.start_soon(member.run)
             first = await wait_holder(*members, within_s=30)
             (heir,) = (member for member in members if member is not first)
-            found = await clients[0].read(Kind.LEASE, NAME)
+            found = await clients[0].read(ObjectKind.LEASE, NAME)
             assert found is not None
             record = from_spec(found.payload)
             assert (record.holder, record.duration_s) == (first.place.identity, 2)

@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from dnslb.election.kubernetes.client import KubernetesClient, connector
-from dnslb.election.kubernetes.codec import Kind
+from dnslb.election.kubernetes.codec import ObjectKind
 from dnslb.election.kubernetes.configmap_codec import STATE
 from dnslb.election.kubernetes.error_advice import next_step
 from dnslb.election.kubernetes.state_store import NOTICE, KubernetesStateStore
@@ -228,7 +228,7 @@ async def test_write_denied_by_rbac_points_to_the_role(kube: Namespace, verb: st
     rules = [{"apiGroups": [""], "resources": ["configmaps"], "verbs": ["get"]}]
     client = KubernetesClient(kube.name, connector(kube.kubeconfig(rules)))
     kube.create("ConfigMap", NAME)
-    found = await client.read(Kind.CONFIG_MAP, NAME)
+    found = await client.read(ObjectKind.CONFIG_MAP, NAME)
     assert found is not None
     write = client.replace(found, {}) if verb == "update" else client.create(found.kind, "x", {})
     with pytest.raises(KubernetesRefusal, match=f"must allow {verb} on configmaps") as refused:
@@ -272,9 +272,11 @@ async def test_empty_configmap_made_by_hand_needs_no_create_permission(kube: Nam
     assert configmap(kube)["metadata"]["labels"] == labels | ours
 
 
-@pytest.mark.parametrize(("kind", "component"), [(Kind.LEASE, "lease"), (Kind.CONFIG_MAP, "state")])
+@pytest.mark.parametrize(
+    ("kind", "component"), [(ObjectKind.LEASE, "lease"), (ObjectKind.CONFIG_MAP, "state")]
+)
 async def test_new_objects_have_the_recommended_labels_except_instance(
-    kube: Namespace, kind: Kind, component: str
+    kube: Namespace, kind: ObjectKind, component: str
 ) -> None:
     client = KubernetesClient(kube.name, connector(kube.kubeconfig()))
     await client.create(kind, NAME, {})

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import pytest
 
-from dnslb.election.kubernetes.lease import LeaseContest
+from dnslb.election.kubernetes.lease import LeaseElection
 from tests.election import kubernetes_ablations as ablations
 from tests.election.kubernetes_town import LONG, SHORT, Plan, Town
 
@@ -31,7 +31,7 @@ def run(plan: Plan, kind: type[Town] = Town) -> Town:
 
 # The first run that fails without the rule. They were searched for, and `SEEDS` holds them all: a
 # rule that gets lost is noticed by the runs below, too.
-CAUGHT: dict[type[LeaseContest], int] = {
+CAUGHT: dict[type[LeaseElection], int] = {
     ablations.CountsFromAnswer: 337,
     ablations.CountsUnknown: 85,
     ablations.TrustsRecorded: 25,
@@ -64,7 +64,7 @@ def test_a_run_repeats_exactly() -> None:
 
 
 @pytest.mark.parametrize("left_out", CAUGHT, ids=lambda kind: kind.__name__)
-def test_omitting_any_lease_rule_violates_write_safety(left_out: type[LeaseContest]) -> None:
+def test_omitting_any_lease_rule_violates_write_safety(left_out: type[LeaseElection]) -> None:
     class Ablated(Town):
         contest = left_out
 

@@ -9,7 +9,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.election.kubernetes.codec import Kind, KubernetesObject
+from dnslb.election.kubernetes.codec import KubernetesObject, ObjectKind
 from dnslb.election.kubernetes.configmap_codec import (
     ADDITIONS,
     CLAIM,
@@ -17,22 +17,22 @@ from dnslb.election.kubernetes.configmap_codec import (
     STATE,
     STATE_BYTES_MAX,
     ClaimedState,
-    from_object,
-    to_data,
+    decode_configmap,
+    encode_configmap,
 )
 from dnslb.election.kubernetes.state_store import NOTICE
-from dnslb.election.state_codec import Saved
+from dnslb.election.state_codec import SavedState
 from dnslb.errors import (
     KubernetesConflict,
-    KubernetesNonsense,
+    KubernetesInvalidResponse,
+    KubernetesOutcomeUnknown,
     KubernetesRefusal,
     KubernetesTemporary,
-    KubernetesUnknown,
     StoreError,
     StoreUncertain,
 )
 from dnslb.model.records import RRsetKey
-from dnslb.model.stored_state import Flaps, GuardMemory, Owned, RecordDecisions, StoredState
+from dnslb.model.stored_state import Flaps, GuardMemory, OwnedRRset, RecordDecisions, StoredState
 from tests.conformance.state_store import (
     APPROVAL,
     DECISIONS,
@@ -48,7 +48,7 @@ from tests.election.kubernetes_ground import NAME, NAMESPACE, Ground, settle
 from tests.election.large_decision import all_withdrawn
 
 GONE = KubernetesTemporary("nothing listens there.")
-CUT = KubernetesUnknown("the line broke.")
+CUT = KubernetesOutcomeUnknown("the line broke.")
 
 
 @pytest.fixture
@@ -275,7 +275,7 @@ async def test_write_without_a_response_before_lease_expiry_is_uncertain(
 
 @pytest.mark.parametrize(
     "error",
-    [GONE, KubernetesRefusal("403."), KubernetesNonsense("of no use.")],
+    [GONE, KubernetesRefusal("403."), KubernetesInvalidResponse("of no use.")],
     ids=lambda error: type(error).__name__,
 )
 async def test_refused_write_has_no_effect(ground: Ground, error: KubernetesTemporary) -> None:
@@ -385,9 +385,9 @@ def test_state_of_20000_flapping_endpoints_fits_in_the_configmap() -> None:
     flaps = {member: Flaps(3, None, jitter.random() * 600) for member in record.guard.flaps}
     lost = {member: jitter.random() * 600 for member in record.guard.lost}
     record = replace(record, guard=replace(record.guard, flaps=flaps, lost=lost))
-    data = to_data(ClaimedState(Saved(StoredState().apply(record)), None), "It")
-    found = KubernetesObject(Kind.CONFIG_MAP, NAME, "u", "1", data)
-    again = from_object(found, "It", NAMESPACE).saved.state.checkpoint
+    data = encode_configmap(ClaimedState(SavedState(StoredState().apply(record)), None), "It")
+    found = KubernetesObject(ObjectKind.CONFIG_MAP, NAME, "u", "1", data)
+    again = decode_configmap(found, "It", NAMESPACE).saved.state.checkpoint
     assert again.owned == record.owned
     assert again.guard.window == record.guard.window
     assert len(again.guard.flaps) == 20_000
@@ -429,7 +429,7 @@ async def test_a_state_that_is_too_large_is_refused(ground: Ground) -> None:
         await holder.take()
         jitter = random.Random(1)
         values = tuple(jitter.randbytes(16).hex() for _ in range(50_000))
-        huge = {RRsetKey("www.example.org", "A"): Owned("example.org", 60, values)}
+        huge = {RRsetKey("www.example.org", "A"): OwnedRRset("example.org", 60, values)}
         calls = len(holder.door.calls)
         with pytest.raises(
             StoreError, match=f"ConfigMap limit of {STATE_BYTES_MAX}; nothing was changed"
@@ -453,7 +453,7 @@ async def test_startup_waits_until_the_state_can_be_read(
     second.door.mishaps = [
         Mishap("get", GONE),
         Mishap("get", KubernetesRefusal("403.")),
-        Mishap("get", KubernetesNonsense("of no use.")),
+        Mishap("get", KubernetesInvalidResponse("of no use.")),
     ]
     async with trio.open_nursery() as nursery:
         nursery.start_soon(second.store.run, published)

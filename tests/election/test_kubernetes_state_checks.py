@@ -6,7 +6,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.election.kubernetes.codec import Kind
+from dnslb.election.kubernetes.codec import ObjectKind
 from dnslb.election.kubernetes.state_store import NOTICE
 from dnslb.errors import KubernetesRefusal, KubernetesTemporary
 from tests.conformance.state_store import DRAIN, PAUSE, applied, running
@@ -68,7 +68,7 @@ async def test_holder_with_the_only_copy_of_the_state_keeps_the_lease(
 async def test_deletion_is_noticed_within_seconds_without_a_watch(
     autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def watch(kind: Kind, name: str) -> None:
+    def watch(kind: ObjectKind, name: str) -> None:
         raise FORBIDDEN
 
     ground = Ground()

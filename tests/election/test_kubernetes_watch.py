@@ -8,8 +8,8 @@ import pytest
 import trio
 
 from dnslb.election.kubernetes.client import WATCHES_MAX
-from dnslb.election.kubernetes.codec import Changes, Kind, KubernetesObject
-from dnslb.errors import KubernetesNonsense, KubernetesTemporary
+from dnslb.election.kubernetes.codec import Changes, KubernetesObject, ObjectKind
+from dnslb.errors import KubernetesInvalidResponse, KubernetesTemporary
 from tests.doubles.kubernetes_api.kinds import CONFIG_MAPS, LEASES, Document, Resource
 from tests.doubles.kubernetes_api.place import NAME, NAMESPACE
 from tests.doubles.kubernetes_api.serving import World, serving
@@ -47,7 +47,7 @@ def requests(world: World) -> list[str]:
 
 
 async def test_watch_yields_the_current_state_and_then_each_change(kube: Namespace) -> None:
-    async with real_client(kube) as client, client.watch(Kind.LEASE, NAME) as changes:
+    async with real_client(kube) as client, client.watch(ObjectKind.LEASE, NAME) as changes:
         assert await anext(changes) is None
         kube.create("Lease", NAME, spec={"leaseTransitions": 1})
         made = await anext(changes)
@@ -64,7 +64,7 @@ async def test_watch_yields_the_current_state_and_then_each_change(kube: Namespa
 async def test_watch_ignores_other_objects(kube: Namespace) -> None:
     async with real_client(kube) as client:
         kube.create("ConfigMap", NAME, data={"state": "x"})
-        async with client.watch(Kind.CONFIG_MAP, NAME) as changes:
+        async with client.watch(ObjectKind.CONFIG_MAP, NAME) as changes:
             first = await anext(changes)
             assert first is not None
             assert first.payload == {"state": "x"}
@@ -79,7 +79,7 @@ async def test_watch_resumes_after_the_server_timeout_without_relisting(tmp_path
     """Nothing is lost between the two, and nothing is listed again."""
     async with serving(tmp_path) as world:
         world.api.watch_s_max = 0.05
-        async with world.client().watch(Kind.LEASE, NAME) as changes:
+        async with world.client().watch(ObjectKind.LEASE, NAME) as changes:
             assert await anext(changes) is None
             with trio.move_on_after(0.4):
                 await anext(changes)
@@ -92,7 +92,7 @@ async def test_watch_resumes_after_the_server_timeout_without_relisting(tmp_path
 async def test_watch_that_closes_immediately_is_reopened_with_a_delay(tmp_path: Path) -> None:
     async with serving(tmp_path) as world:
         world.api.watch_s_max = 0.0
-        async with world.client().watch(Kind.LEASE, NAME) as changes:
+        async with world.client().watch(ObjectKind.LEASE, NAME) as changes:
             assert await anext(changes) is None
             with trio.move_on_after(1.0):
                 await anext(changes)
@@ -103,7 +103,7 @@ async def test_bookmarks_advance_the_resume_version(tmp_path: Path) -> None:
     async with serving(tmp_path) as world:
         world.api.bookmark_s, world.api.watch_s_max = 0.02, 0.5
         async with (
-            world.client().watch(Kind.LEASE, NAME) as changes,
+            world.client().watch(ObjectKind.LEASE, NAME) as changes,
             trio.open_nursery() as nursery,
         ):
             assert await anext(changes) is None
@@ -122,7 +122,7 @@ async def test_bookmarks_advance_the_resume_version(tmp_path: Path) -> None:
 async def test_an_expired_version_lists_again(tmp_path: Path) -> None:
     async with serving(tmp_path) as world:
         put(world, LEASES, leaseTransitions=1)
-        async with world.client().watch(Kind.LEASE, NAME) as changes:
+        async with world.client().watch(ObjectKind.LEASE, NAME) as changes:
             await transitions(changes, 1)
             put(world, LEASES, leaseTransitions=2)
             world.api.objects.compact()
@@ -137,7 +137,7 @@ async def test_a_watch_that_cannot_be_opened_lists_again(tmp_path: Path, status:
     async with serving(tmp_path) as world:
         put(world, LEASES, leaseTransitions=1)
         world.api.faults.append(Fault(verb="watch", status=status, times=2))
-        async with world.client().watch(Kind.LEASE, NAME) as changes:
+        async with world.client().watch(ObjectKind.LEASE, NAME) as changes:
             for _ in range(3):
                 await transitions(changes, 1)
             put(world, LEASES, leaseTransitions=2)
@@ -148,7 +148,7 @@ async def test_a_watch_that_cannot_be_opened_lists_again(tmp_path: Path, status:
 async def test_a_connection_that_breaks_lists_again(tmp_path: Path) -> None:
     async with serving(tmp_path) as world:
         put(world, LEASES, leaseTransitions=1)
-        async with world.client().watch(Kind.LEASE, NAME) as changes:
+        async with world.client().watch(ObjectKind.LEASE, NAME) as changes:
             await transitions(changes, 1)
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(transitions, changes, 2)
@@ -160,7 +160,7 @@ async def test_a_connection_that_breaks_lists_again(tmp_path: Path) -> None:
 
 async def test_watch_fails_when_the_server_is_gone(tmp_path: Path) -> None:
     """Whoever follows has to know: what they saw last may be old."""
-    async with serving(tmp_path) as world, world.client().watch(Kind.LEASE, NAME) as changes:
+    async with serving(tmp_path) as world, world.client().watch(ObjectKind.LEASE, NAME) as changes:
         assert await anext(changes) is None
         await following_in_vain(world, changes)
 
@@ -181,7 +181,7 @@ async def test_lines_that_cannot_be_read_list_again(tmp_path: Path) -> None:
         put(world, LEASES, leaseTransitions=1)
         for line in (b"{}\n", b"nonsense\n", b'{"type":"X","object":{}}\n'):
             world.api.faults.append(Fault(verb="watch", status=200, body=line))
-        async with world.client().watch(Kind.LEASE, NAME) as changes:
+        async with world.client().watch(ObjectKind.LEASE, NAME) as changes:
             for _ in range(4):
                 await transitions(changes, 1)
         assert requests(world)[:7] == ["list", "watch"] * 3 + ["list"]
@@ -191,8 +191,8 @@ async def test_malformed_list_response_raises_an_invalid_response_error(tmp_path
     async with serving(tmp_path) as world:
         for body in (b"{}", b'{"kind":"LeaseList","metadata":{"resourceVersion":"1"}}'):
             world.api.faults.append(Fault(verb="list", status=200, body=body))
-            async with world.client().watch(Kind.LEASE, NAME) as changes:
-                with pytest.raises(KubernetesNonsense):
+            async with world.client().watch(ObjectKind.LEASE, NAME) as changes:
+                with pytest.raises(KubernetesInvalidResponse):
                     await anext(changes)
 
 
@@ -202,7 +202,7 @@ async def test_watches_that_are_given_up_leave_no_thread_behind(tmp_path: Path) 
         client = world.client()
         rounds = WATCHES_MAX * 2
         for _ in range(rounds):
-            async with client.watch(Kind.LEASE, NAME) as changes:
+            async with client.watch(ObjectKind.LEASE, NAME) as changes:
                 assert await anext(changes) is None
                 with trio.move_on_after(0.05):
                     await anext(changes)
@@ -217,7 +217,7 @@ async def test_watches_that_are_given_up_leave_no_thread_behind(tmp_path: Path) 
 async def test_a_watch_that_is_given_up_while_it_opens_is_closed(tmp_path: Path) -> None:
     async with serving(tmp_path) as world:
         world.api.faults.append(Fault(verb="watch", delay_s=0.3))
-        async with world.client().watch(Kind.LEASE, NAME) as changes:
+        async with world.client().watch(ObjectKind.LEASE, NAME) as changes:
             assert await anext(changes) is None
             with trio.move_on_after(0.1) as scope:
                 await anext(changes)

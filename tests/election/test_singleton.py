@@ -57,7 +57,7 @@ async def test_the_lease_is_held_from_the_start_until_resigned(tmp_path: Path) -
     lease = leases[0]
     assert lease is not None
     assert (lease.holder, lease.token.owner_id, lease.term) == ("i1", "ours", 0)
-    assert lease.holds(1e12)
+    assert lease.is_valid_at(1e12)
     assert leases[1:] == [None]
 
 

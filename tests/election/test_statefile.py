@@ -12,19 +12,19 @@ import trio.testing
 
 from dnslb.election import singleton
 from dnslb.election.singleton import RunStart, StateFileStore
-from dnslb.election.state_codec import Saved, to_bytes
+from dnslb.election.state_codec import SavedState, to_bytes
 from dnslb.errors import StoreError
 from dnslb.model.operator_commands import Approval, Approve, Override, Pause, SetOverrides, SetPause
 from dnslb.model.records import RRsetKey
 from dnslb.model.stored_state import (
     Flaps,
     GuardMemory,
-    Held,
-    Owned,
+    HeldWithdrawals,
+    OwnedRRset,
     RecordDecisions,
     StateChange,
     StoredState,
-    Window,
+    WithdrawalWindow,
 )
 from dnslb.net.clock import FakeClock
 from tests.election.large_decision import all_withdrawn
@@ -35,10 +35,12 @@ CHANGES: tuple[StateChange, ...] = (
     SetPause(Pause("", "audit", "kim", 1.0, 9.0)),
     Approve((Approval("abcd", "kim", 1.0),)),
     RecordDecisions(
-        {KEY: Owned("example.org", 60, ("192.0.2.1",), ("192.0.2.2",))},
+        {KEY: OwnedRRset("example.org", 60, ("192.0.2.1",), ("192.0.2.2",))},
         GuardMemory(
-            Window(1.0, {"www.example.org": 2}, frozenset({("www.example.org", "192.0.2.2")})),
-            {KEY: Held(3, 2.0, frozenset({"192.0.2.3"}))},
+            WithdrawalWindow(
+                1.0, {"www.example.org": 2}, frozenset({("www.example.org", "192.0.2.2")})
+            ),
+            {KEY: HeldWithdrawals(3, 2.0, frozenset({"192.0.2.3"}))},
             {("www.example.org", "192.0.2.1"): Flaps(1, 5.0, 6.0)},
             3,
         ),
@@ -76,7 +78,7 @@ async def test_state_of_20000_flapping_endpoints_fits_in_the_file(tmp_path: Path
     path, clock = tmp_path / "state.json", FakeClock()
     state = await StateFileStore(path, clock).propose((all_withdrawn(20_000),))
     assert (await loaded(path, clock))[0] == state
-    assert len(to_bytes(Saved(state))) < singleton.VALUE_BYTES_MAX / 4
+    assert len(to_bytes(SavedState(state))) < singleton.VALUE_BYTES_MAX / 4
 
 
 async def test_state_age_is_not_negative_after_the_clock_is_set_back(tmp_path: Path) -> None:
@@ -118,12 +120,12 @@ async def test_a_damaged_file_refuses_the_start(tmp_path: Path, how: str) -> Non
 async def test_legacy_file_without_slots_is_read(tmp_path: Path) -> None:
     path, clock = tmp_path / "state.json", FakeClock()
     before = StoredState().apply(CHANGES[0])
-    path.write_bytes(to_bytes(Saved(before, epoch=7, clean_stop=True)))
+    path.write_bytes(to_bytes(SavedState(before, epoch=7, clean_stop=True)))
     store = StateFileStore(path, clock)
     assert await store.begin_run() == RunStart(7, clean_start=True)
     after = await store.propose(CHANGES[1:])
     assert (await loaded(path, clock))[0] == after
-    path.write_bytes(to_bytes(Saved(before))[:-30])
+    path.write_bytes(to_bytes(SavedState(before))[:-30])
     with pytest.raises(StoreError, match="damaged"):
         await StateFileStore(path, clock).propose(())
 
@@ -135,7 +137,7 @@ def full(*_: object) -> None:
 @pytest.mark.parametrize("step", ["_write_synced", "rename", "sync_directory"])
 async def test_a_full_disk_at_any_step_leaves_the_old_state(tmp_path: Path, step: str) -> None:
     path = tmp_path / "state.json"
-    path.write_bytes(to_bytes(Saved(StoredState().apply(CHANGES[0]))))
+    path.write_bytes(to_bytes(SavedState(StoredState().apply(CHANGES[0]))))
     store = StateFileStore(path, FakeClock())
     before = (await loaded(path, FakeClock()))[0]
     where = os if step == "rename" else singleton

@@ -11,7 +11,7 @@ import pytest
 
 from dnslb.election.singleton import StateFileStore
 from dnslb.election.state_directory import StateDirectory
-from dnslb.election.store_watch import StoreWatch
+from dnslb.election.store_watch import StateDirectoryMonitor
 from dnslb.errors import CommandRefused, LocalError, StoreError
 from dnslb.model.operator_commands import Pause, SetPause
 from dnslb.net.clock import FakeClock
@@ -26,7 +26,9 @@ class Running:
         self.directory = StateDirectory(self.path)
         self.store = StateFileStore(self.path / "state.json", FakeClock(), self.directory)
         self.daemon = RaftDaemon("one", self.path)
-        self.watch = StoreWatch(self.directory, self.store, self.daemon, self.daemon.note, "wait")
+        self.watch = StateDirectoryMonitor(
+            self.directory, self.store, self.daemon, self.daemon.note, "wait"
+        )
 
     async def pause(self, scope: str) -> None:
         await self.store.propose((SetPause(Pause(scope, "why", "kim", 1.0)),))

@@ -13,16 +13,21 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.election.kubernetes.codec import Kind, KubernetesObject
-from dnslb.election.kubernetes.configmap_codec import ADDITIONS, STATE, from_object, to_data
+from dnslb.election.kubernetes.codec import KubernetesObject, ObjectKind
+from dnslb.election.kubernetes.configmap_codec import (
+    ADDITIONS,
+    STATE,
+    decode_configmap,
+    encode_configmap,
+)
 from dnslb.election.raft.log import COMMAND
 from dnslb.election.raft.sqlite_store import SqliteStore
-from dnslb.election.raft.state_machine import DecisionMachine
+from dnslb.election.raft.state_machine import ReplicatedStateMachine
 from dnslb.election.singleton import StateFileStore
-from dnslb.election.state_codec import Saved, from_bytes, to_bytes
+from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
 from dnslb.errors import StoreError
 from dnslb.model.records import RRsetKey
-from dnslb.model.stored_state import GuardMemory, Owned, RecordDecisions, StoredState
+from dnslb.model.stored_state import GuardMemory, OwnedRRset, RecordDecisions, StoredState
 from dnslb.model.zone_holder import PLACE_OF_ALL
 from dnslb.net.clock import FakeClock
 
@@ -44,7 +49,7 @@ ADDED = RecordDecisions(
 def check(state: StoredState, release: str) -> None:
     """What that release was told and did."""
     assert state.operator.overrides[ENDPOINT].reason == "new kernel"
-    assert state.checkpoint.owned == {KEY: Owned("example.org", 60, ("192.0.2.2",))}
+    assert state.checkpoint.owned == {KEY: OwnedRRset("example.org", 60, ("192.0.2.2",))}
     pauses, guard = state.operator.pauses, state.checkpoint.guard
     if release == "release-0.1.0":
         assert (state.checkpoint.places, guard.lost, pauses) == ({}, {}, {})
@@ -73,7 +78,7 @@ def test_raft_directory_of_an_earlier_release_opens(release: str, tmp_path: Path
     store = SqliteStore(tmp_path)
     stored = store.load()
     store.close()
-    machine = DecisionMachine()
+    machine = ReplicatedStateMachine()
     assert stored.snapshot is not None
     machine.load(stored.snapshot.state)
     for entry in stored.entries:
@@ -83,27 +88,27 @@ def test_raft_directory_of_an_earlier_release_opens(release: str, tmp_path: Path
 
 
 def config_map(data: dict[str, str]) -> KubernetesObject:
-    return KubernetesObject(Kind.CONFIG_MAP, "dnslb", "u1", "1", data, {})
+    return KubernetesObject(ObjectKind.CONFIG_MAP, "dnslb", "u1", "1", data, {})
 
 
 @pytest.mark.parametrize("release", RELEASES)
 def test_a_config_map_opens_and_older_instances_can_read_what_is_written(release: str) -> None:
     data = json.loads((STORED / release / "configmap-data.json").read_text())
-    kept = from_object(config_map(data), "it", "dns")
+    kept = decode_configmap(config_map(data), "it", "dns")
     check(kept.saved.state, release)
-    after = kept._replace(saved=Saved(kept.saved.state.apply(ADDED), epoch=5))
-    written = dict(to_data(after, "it"))
-    assert from_object(config_map(written), "it", "dns") == after
+    after = kept._replace(saved=SavedState(kept.saved.state.apply(ADDED), epoch=5))
+    written = dict(encode_configmap(after, "it"))
+    assert decode_configmap(config_map(written), "it", "dns") == after
     assert json.loads(written[STATE])["format"] == 1
     # An older instance writes the keys that it knows.
     del written[ADDITIONS]
-    assert from_object(config_map(written), "it", "dns").saved.state.checkpoint.places == {}
+    assert decode_configmap(config_map(written), "it", "dns").saved.state.checkpoint.places == {}
 
 
 def test_state_with_a_newer_format_version_is_refused() -> None:
     """Format 1 is all that the release before reads, so it gets that wherever it is enough."""
-    assert json.loads(to_bytes(Saved(epoch=7)))["format"] == 1
-    data = to_bytes(Saved(runs=("n1",)))
+    assert json.loads(to_bytes(SavedState(epoch=7)))["format"] == 1
+    data = to_bytes(SavedState(runs=("n1",)))
     assert json.loads(data)["format"] == 2
     assert from_bytes(data, "it").runs == ("n1",)
     with pytest.raises(StoreError, match="it has format 3, but this dnslb reads only up to 2"):

@@ -1,4 +1,4 @@
-"""Worlds whose controllers are recorded into a journal, as `Recorder` does it, at once."""
+"""Worlds whose controllers are recorded into a journal, as `JournalRecorder` does it, at once."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ from pathlib import Path
 
 from dnslb.decide.controller import Controller
 from dnslb.decide.events import Action, Committed, Event, LeaseChanged, LoopStalled, StateLoaded
-from dnslb.journal.files import JournalFiles
-from dnslb.journal.line_format import FORMAT, Began, to_bytes
-from dnslb.journal.output_codec import logged
-from dnslb.journal.transcript import Transcript
+from dnslb.journal.files import JournalFileWriter
+from dnslb.journal.line_format import FORMAT, HeaderLine, to_bytes
+from dnslb.journal.output_codec import encode_log_entry
+from dnslb.journal.transcript import StepEncoder
 from dnslb.model.decision_settings import Settings
 from dnslb.model.instant import Now
 from dnslb.model.records import Failure
@@ -28,8 +28,8 @@ class Recording:
 
     def __init__(self, directory: Path, run: str, wall: float) -> None:
         self._controller = Controller()
-        self._transcript = Transcript()
-        self._files = JournalFiles(directory, 1 << 30, 365 * DAY_S)
+        self._transcript = StepEncoder()
+        self._files = JournalFileWriter(directory, 1 << 30, 365 * DAY_S)
         self._run = run
         self.is_lost = False
         self._guard = GuardMemory()
@@ -38,16 +38,16 @@ class Recording:
 
     def begin(self, wall: float, *, first: bool = False, jumped_s: float = 0.0) -> None:
         gap, self.is_lost = self.is_lost, False
-        self._files.begin(wall)
-        began = Began(FORMAT, self._run, "fra-1", "0.2.0", wall, first, gap, jumped_s)
-        self._write(began, *(() if first else self._transcript.repeat()))
+        self._files.rotate(wall)
+        began = HeaderLine(FORMAT, self._run, "fra-1", "0.2.0", wall, first, gap, jumped_s)
+        self._write(began, *(() if first else self._transcript.snapshot_lines()))
 
     def _write(self, *lines) -> None:
         self._files.put(b"".join(to_bytes(line) + b"\n" for line in lines))
         self._files.flush()
 
     def note(self, entry: LogEntry) -> None:
-        self._write(logged(entry, controller=False))
+        self._write(encode_log_entry(entry, controller=False))
 
     def step(self, event: Event, now: Now) -> list[Action]:
         match event:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.journal.failover_time import noticing, writing
+from dnslb.journal.failover_time import estimate_detection_time, measure_update_time
 from dnslb.model.loadbalancer import Monitor
 from dnslb.model.records import RRsetKey
 from dnslb.model.status import ChangeView
@@ -26,7 +26,7 @@ def monitor(url: str = "http://192.0.2.1:80", **options) -> Monitor:
 def test_failure_detection_time_is_estimated_from_check_settings(
     monitors, ended, silent, is_held
 ) -> None:
-    found = noticing(monitors)
+    found = estimate_detection_time(monitors)
     assert found.ended == pytest.approx(ended)
     assert found.silent == pytest.approx(silent)
     assert found.is_held == is_held
@@ -52,6 +52,6 @@ def change(decided_to_applied_s: float | None, published_s: float | None = None)
 
 def test_write_time_is_estimated_from_recent_writes_without_outliers() -> None:
     changes = [change(None), change(900.0), *[change(0.1, 0.5)] * 18, change(0.3), change(0.001)]
-    assert writing(changes) == (pytest.approx((0.3, 0.6)), 20)
-    assert writing(changes[:2]) == ((900, 900), 1)
-    assert writing(changes[:1]) is None
+    assert measure_update_time(changes) == (pytest.approx((0.3, 0.6)), 20)
+    assert measure_update_time(changes[:2]) == ((900, 900), 1)
+    assert measure_update_time(changes[:1]) is None

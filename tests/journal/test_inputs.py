@@ -18,21 +18,21 @@ from dnslb.model.operator_commands import Command
 from dnslb.model.readiness import Blocker
 from dnslb.model.records import (
     Change,
-    Expected,
+    ConfirmedRRset,
+    ExpectedRRset,
     Failure,
-    Lag,
     Plan,
     ReadOutcome,
-    Receipt,
     RRset,
     RRsetKey,
-    Seen,
-    Serials,
-    Sighting,
+    SerialComparison,
+    ServerLag,
+    VerificationReport,
     WriteOutcome,
+    WriteReceipt,
     ZoneReading,
 )
-from dnslb.model.stored_state import GuardMemory, Owned, RecordDecisions, StoredState
+from dnslb.model.stored_state import GuardMemory, OwnedRRset, RecordDecisions, StoredState
 from dnslb.model.wildcards import Wildcard
 from tests.decide.world import balancer, settings
 from tests.reasons import decoded
@@ -48,8 +48,8 @@ SETTINGS = settings(balancer(NAME, "192.0.2.1", "192.0.2.2"))
 FOUND = {"srv://_http._tcp.example.org": (Target("192.0.2.7", 80),)}
 EVENTS = (
     events.SettingsChanged(SETTINGS),
-    events.EndpointsFound(FOUND),
-    events.MembersCompared("digest"),
+    events.EndpointsDiscovered(FOUND),
+    events.MemberConfigsCompared("digest"),
     events.ReportArrived(
         Report("a1", SETTINGS.monitors, bytes((UP, DOWN)), 1.0, 2.0, decoded({1: "no"}))
     ),
@@ -75,10 +75,10 @@ EVENTS = (
     events.StateLoaded(StoredState(), 7.5),
     events.Committed(4, StoredState()),
     events.CommitFailed(5, "the disk is full", uncertain=True),
-    events.ZoneFound(NAME, ZONE),
-    events.ZoneFound(NAME, None),
-    events.ZoneFound(NAME, FAILURE),
-    events.FenceTaken(ZONE, TOKEN, FAILURE, ("a", "b")),
+    events.ZoneLookupEnded(NAME, ZONE),
+    events.ZoneLookupEnded(NAME, None),
+    events.ZoneLookupEnded(NAME, FAILURE),
+    events.MarkerClaimEnded(ZONE, TOKEN, FAILURE, ("a", "b")),
     events.MarkerRead(ZONE, TOKEN),
     events.ZoneRead(ReadOutcome(ZONE, FAILURE)),
     events.ZoneRead(
@@ -105,22 +105,33 @@ EVENTS = (
             ),
         )
     ),
-    events.ZonesTouched((ZONE,)),
-    events.WriteEnded(WriteOutcome(PLAN, Receipt((RRSET,), None, ("reload failed",)), 0.25)),
+    events.ZonesPossiblyChanged((ZONE,)),
+    events.WriteEnded(WriteOutcome(PLAN, WriteReceipt((RRSET,), None, ("reload failed",)), 0.25)),
     events.WriteEnded(WriteOutcome(PLAN, FAILURE)),
     events.PublicationChecked(
-        Sighting(
+        VerificationReport(
             ZONE,
-            (Seen(Expected(KEY, RRSET, PLAN.id, 1.0, 2.0), 0.5),),
-            (Lag("ns1", True, "is silent", (NAME,), 1, 2.0, False, serials=Serials(1, 2, "ns2")),),
+            (ConfirmedRRset(ExpectedRRset(KEY, RRSET, PLAN.id, 1.0, 2.0), 0.5),),
+            (
+                ServerLag(
+                    "ns1",
+                    True,
+                    "is silent",
+                    (NAME,),
+                    1,
+                    2.0,
+                    False,
+                    serials=SerialComparison(1, 2, "ns2"),
+                ),
+            ),
             answered=((KEY, ("192.0.2.9",)),),
             silent=True,
             not_serving=("ns3 answers REFUSED",),
         )
     ),
-    events.ZonesAnswered((events.ZoneFound(NAME, ZONE), events.MarkerRead(ZONE, None))),
-    events.CommandGiven(9, Command("drain", ("192.0.2.1",), "kim", "disk")),
-    events.Woke(),
+    events.ZoneResultBatch((events.ZoneLookupEnded(NAME, ZONE), events.MarkerRead(ZONE, None))),
+    events.CommandReceived(9, Command("drain", ("192.0.2.1",), "kim", "disk")),
+    events.DeadlineReached(),
 )
 
 
@@ -131,7 +142,7 @@ def test_event_survives_encoding_round_trip(event) -> None:
     assert is_dataclass(event)
     reader = EventReader(lambda zone, id_: PLAN)
     lines = [from_bytes(to_bytes(line)) for line in EventWriter().lines(event, NOW)]
-    *_, last = (reader.event(line) for line in lines)
+    *_, last = (reader.decode(line) for line in lines)
     assert last == event
     assert lines[-1].at == NOW
 
@@ -158,9 +169,9 @@ def test_examples_cover_every_event_type() -> None:
             ),
         ),
         (RRset, "key ttl values basis"),
-        (Receipt, "rrsets basis notices"),
+        (WriteReceipt, "rrsets basis notices"),
         (WriteOutcome, "plan result took_s"),
-        (Sighting, "zone seen lagging unverified unasked answered silent not_serving"),
+        (VerificationReport, "zone seen lagging unverified unasked answered silent not_serving"),
     ],
 )
 def test_codec_covers_every_field_of_manually_encoded_classes(kind, known) -> None:
@@ -170,13 +181,15 @@ def test_codec_covers_every_field_of_manually_encoded_classes(kind, known) -> No
 
 def test_changed_state_is_written_as_delta_and_read_back_complete() -> None:
     writer, reader = EventWriter(), EventReader(lambda zone, id_: PLAN)
-    owned = {RRsetKey(f"w{i}.example.org", "A"): Owned(ZONE, 60, ("192.0.2.1",)) for i in range(50)}
+    owned = {
+        RRsetKey(f"w{i}.example.org", "A"): OwnedRRset(ZONE, 60, ("192.0.2.1",)) for i in range(50)
+    }
     lengths = []
     for turn in range(3):
         owned = {k: o for k, o in owned.items() if k.name != f"w{turn}.example.org"}
-        owned[KEY] = Owned(ZONE, 60 + turn, ("192.0.2.2",))
+        owned[KEY] = OwnedRRset(ZONE, 60 + turn, ("192.0.2.2",))
         state = StoredState().apply(RecordDecisions(owned, GuardMemory()))
         (line,) = writer.lines(events.StateLoaded(state, 0.0), NOW)
         lengths.append(len(to_bytes(line)))
-        assert reader.event(from_bytes(to_bytes(line))) == events.StateLoaded(state, 0.0)
+        assert reader.decode(from_bytes(to_bytes(line))) == events.StateLoaded(state, 0.0)
     assert lengths[1] < lengths[0] / 3

@@ -12,12 +12,12 @@ import trio
 
 from dnslb.api import messages
 from dnslb.api.codec import to_time
-from dnslb.control.history.availability import available, combined
-from dnslb.control.history.merge import KnownChanges, Recollection, merged_changes, merged_events
-from dnslb.control.history.queries import PastAnswers
+from dnslb.control.history.availability import compute_availability, merge_timelines
+from dnslb.control.history.merge import KnownChanges, MemberEvents, merged_changes, merged_events
+from dnslb.control.history.queries import HistoryQueries
 from dnslb.control.serializers import change_message
 from dnslb.decide.events import LeaseChanged, StateLoaded
-from dnslb.journal.queries import Past
+from dnslb.journal.queries import JournalArchive
 from dnslb.model.cluster import MemberAnswers
 from dnslb.model.records import RRsetKey
 from dnslb.model.status import ChangeView, LogEntry
@@ -57,14 +57,16 @@ class Cluster:
                 world.feed(StateLoaded(self.leader.state, 0.0))
             world.wait(seconds - 8)
 
-    def answers(self, member: str, *others: str) -> PastAnswers:
+    def answers(self, member: str, *others: str) -> HistoryQueries:
         """Those of ``member``, which can ask only these ``others``."""
 
         async def ask(path, parameters) -> MemberAnswers:
-            told = {one: await self.answers(one).own(path, parameters) for one in others}
+            told = {
+                one: await self.answers(one).serve_peer_query(path, parameters) for one in others
+            }
             return MemberAnswers(told, {} if others else {"m1": "it does not answer"})
 
-        return PastAnswers(Past(self.directory / member), ask)
+        return HistoryQueries(JournalArchive(self.directory / member), ask)
 
 
 @pytest.fixture(scope="module")
@@ -118,7 +120,9 @@ def test_unreadable_response_from_older_release_names_the_member(cluster) -> Non
     async def ask(path, parameters) -> MemberAnswers:
         return MemberAnswers({"m1": b'[{"id":"a"}]\n'}, {})
 
-    told = trio.run(PastAnswers(Past(cluster.directory / "m2"), ask).changes, cluster.began_wall)
+    told = trio.run(
+        HistoryQueries(JournalArchive(cluster.directory / "m2"), ask).changes, cluster.began_wall
+    )
     assert told.value
     assert "could not query m1 (unreadable response" in told.missing
 
@@ -177,7 +181,7 @@ def test_the_term_is_known_without_the_leader_but_its_plan_is_not(cluster) -> No
     ],
 )
 def test_merged_timeline_prefers_member_that_knows_the_state(ours, theirs, together) -> None:
-    assert combined([ours, theirs]) == together
+    assert merge_timelines([ours, theirs]) == together
 
 
 def change(at: float, before: str, after: str, plan: str | None = None) -> messages.Change:
@@ -204,7 +208,7 @@ def test_rapid_changes_are_deduplicated_across_members(late_s) -> None:
 
 def test_stall_events_are_kept_per_member() -> None:
     entry = LogEntry(5.0, "stall", "the event loop stood still", {})
-    ours, theirs = Recollection([(0.0, None)], [entry]), Recollection([(0.0, 9.0)], [entry])
+    ours, theirs = MemberEvents([(0.0, None)], [entry]), MemberEvents([(0.0, 9.0)], [entry])
     both = merged_events(ours, {"m2": theirs})
     assert [one.fields for one in both] == [{}, {"member": "m2"}]
 
@@ -215,12 +219,12 @@ def test_history_includes_changes_another_member_cached_from_leader(cluster) -> 
     waits = change_message(operations.change("waits"))
 
     async def ask(path, parameters) -> MemberAnswers:
-        told = await PastAnswers(Past(cluster.directory / "m2")).own(
+        told = await HistoryQueries(JournalArchive(cluster.directory / "m2")).serve_peer_query(
             path, parameters, [done, waits]
         )
         return MemberAnswers({"m2": told}, {"m1": "it does not answer"})
 
-    told = trio.run(PastAnswers(Past(cluster.directory / "m3"), ask).changes, 0.0)
+    told = trio.run(HistoryQueries(JournalArchive(cluster.directory / "m3"), ask).changes, 0.0)
     ids = {one["id"] for one in told.value}
     assert "done" in ids
     assert "waits" not in ids
@@ -229,4 +233,8 @@ def test_history_includes_changes_another_member_cached_from_leader(cluster) -> 
 def test_placeholder_name_used_before_state_load_has_no_availability() -> None:
     known, unknown = {"": [(0.0, "unknown"), (1.0, "up")]}, {"": [(0.0, "unknown")]}
     seen = {"a.org@out": unknown, "a.org": known, "a.org@in": known, "b.org": unknown}
-    assert [one.lb for one in available([seen], [], 9.0)] == ["a.org", "a.org@in", "b.org"]
+    assert [one.lb for one in compute_availability([seen], [], 9.0)] == [
+        "a.org",
+        "a.org@in",
+        "b.org",
+    ]

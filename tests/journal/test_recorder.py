@@ -8,12 +8,12 @@ import pytest
 import trio
 
 from dnslb.decide.events import SettingsChanged
-from dnslb.errors import NotKept
+from dnslb.errors import HistoryUnavailable
 from dnslb.journal import recorder
-from dnslb.journal.files import JournalFiles, files_in
-from dnslb.journal.queries import Past
+from dnslb.journal.files import JournalFileWriter, list_journal_files
+from dnslb.journal.queries import JournalArchive
 from dnslb.journal.reader import all_files
-from dnslb.journal.recorder import Recorder
+from dnslb.journal.recorder import JournalRecorder
 from dnslb.model.instant import Now
 from dnslb.model.status import LogEntry
 from dnslb.net.clock import Clock
@@ -28,13 +28,13 @@ async def wait_for(what) -> None:
             await trio.sleep(0.01)
 
 
-def made(directory, board) -> Recorder:
-    return Recorder(
+def made(directory, board) -> JournalRecorder:
+    return JournalRecorder(
         directory, 1 << 20, 1e9, instance="t1", version="1", clock=Clock(), alerts=board
     )
 
 
-def messages(past: Past) -> list[str]:
+def messages(past: JournalArchive) -> list[str]:
     return [entry.message for entry in past.events(0)]
 
 
@@ -43,10 +43,10 @@ async def test_queued_records_are_flushed_on_shutdown(tmp_path) -> None:
     with trio.CancelScope() as scope:
         async with trio.open_nursery() as working:
             working.start_soon(one.run)
-            one.note(LogEntry(1.0, "notice", "0", {}))
+            one.record_log_entry(LogEntry(1.0, "notice", "0", {}))
             await wait_for(lambda: messages(one.past))
             for number in range(1, 500):
-                one.note(LogEntry(1.0, "notice", str(number), {}))
+                one.record_log_entry(LogEntry(1.0, "notice", str(number), {}))
             scope.cancel()
     assert messages(one.past) == [str(number) for number in range(500)]
 
@@ -64,13 +64,13 @@ async def test_unwritable_directory_raises_alert_and_is_retried(
     await wait_for(lambda: board.rows)
     ((severity, sentence),) = board.rows.values()
     assert severity == "warning"
-    with pytest.raises(NotKept, match="writes have been failing since"):
+    with pytest.raises(HistoryUnavailable, match="writes have been failing since"):
         one.past.status_at(clock.now().wall + 1)
     assert "File exists" in sentence or "Not a directory" in sentence
     assert "Errno" not in sentence
     place.unlink()
     await wait_for(lambda: not board.rows)
-    one.note(LogEntry(1.0, "notice", "back", {}))
+    one.record_log_entry(LogEntry(1.0, "notice", "back", {}))
     await wait_for(lambda: messages(one.past) == ["back"])
     # What was told in the meantime still counts.
     status, _ = one.past.status_at(clock.now().wall)
@@ -81,7 +81,7 @@ async def test_hung_disk_drops_records_to_bound_memory(tmp_path, nursery, monkey
     monkeypatch.setattr(recorder, "WAITING_MAX", 100)
     one = made(tmp_path / "journal", Board())
     for number in range(250):  # nobody writes yet
-        one.note(LogEntry(1.0, "notice", str(number), {}))
+        one.record_log_entry(LogEntry(1.0, "notice", str(number), {}))
     nursery.start_soon(one.run)
     await wait_for(lambda: "249" in messages(one.past))
     assert messages(one.past) == [str(number) for number in range(200, 250)]
@@ -99,9 +99,11 @@ class AdjustedClock(Clock):
 async def test_wall_clock_jump_starts_new_file(tmp_path, nursery, jump_s) -> None:
     """Questions are asked by the new time, and no endpoint was up or down for that long."""
     clock = AdjustedClock()
-    one = Recorder(tmp_path, 1 << 20, 1e9, instance="t1", version="1", clock=clock, alerts=Board())
+    one = JournalRecorder(
+        tmp_path, 1 << 20, 1e9, instance="t1", version="1", clock=clock, alerts=Board()
+    )
     nursery.start_soon(one.run)
-    one.note(LogEntry(1.0, "notice", "before", {}))
+    one.record_log_entry(LogEntry(1.0, "notice", "before", {}))
     await wait_for(lambda: messages(one.past))
     clock.ahead_s = jump_s
     await wait_for(lambda: len(all_files(tmp_path)) == 2)
@@ -112,20 +114,22 @@ async def test_wall_clock_jump_starts_new_file(tmp_path, nursery, jump_s) -> Non
 
 
 async def test_clock_years_ahead_after_boot_does_not_prune_files(tmp_path, nursery) -> None:
-    before = JournalFiles(tmp_path, 1 << 20, 1e9)
+    before = JournalFileWriter(tmp_path, 1 << 20, 1e9)
     for _ in range(2):
-        before.begin(0.0)
+        before.rotate(0.0)
         before.put(b"line\n")
         before.flush()
     clock = AdjustedClock()
     clock.ahead_s = 1e9
-    one = Recorder(tmp_path, 1 << 20, 1.0, instance="t1", version="1", clock=clock, alerts=Board())
+    one = JournalRecorder(
+        tmp_path, 1 << 20, 1.0, instance="t1", version="1", clock=clock, alerts=Board()
+    )
     nursery.start_soon(one.run)
-    one.note(LogEntry(1.0, "notice", "ahead", {}))
+    one.record_log_entry(LogEntry(1.0, "notice", "ahead", {}))
     await wait_for(lambda: messages(one.past))
     for jump_s, count in ((-1e9, 4), (1e9, 5)):
         clock.ahead_s += jump_s
         # The last line may be written just after the clock was set.
-        os.utime(files_in(tmp_path)[-1], (clock.now().wall, clock.now().wall))
+        os.utime(list_journal_files(tmp_path)[-1], (clock.now().wall, clock.now().wall))
         await wait_for(lambda count=count: len(all_files(tmp_path)) == count - 2)
-        assert len(files_in(tmp_path)) == count
+        assert len(list_journal_files(tmp_path)) == count

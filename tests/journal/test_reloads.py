@@ -8,11 +8,11 @@ from itertools import permutations
 import pytest
 
 from dnslb.control.why import why_message
-from dnslb.decide.events import EndpointsFound, SettingsChanged
-from dnslb.journal.outage_simulation import imagine
-from dnslb.journal.queries import Past
+from dnslb.decide.events import EndpointsDiscovered, SettingsChanged
+from dnslb.journal.outage_simulation import simulate_outage
+from dnslb.journal.queries import JournalArchive
 from dnslb.journal.replay import replay
-from dnslb.journal.what_if import retell
+from dnslb.journal.what_if import simulate_what_if
 from dnslb.model.discovery import Target
 from dnslb.model.loadbalancer import ANY_ADDRESS, Endpoint, EndpointSource, LoadBalancer, Monitor
 from tests.decide.world import World, balancer, settings
@@ -40,11 +40,11 @@ def test_history_queries_work_after_every_pair_of_configurations(tmp_path, is_fo
             world.settings = CONFIGURATIONS[name]
             world.feed(SettingsChanged(world.settings))
             if is_found:
-                world.feed(EndpointsFound({PLACE: (Target("192.0.2.2", 80),)}))
+                world.feed(EndpointsDiscovered({PLACE: (Target("192.0.2.2", 80),)}))
             world.vote_all("up")
             world.wait(5)
             walls.append(world.now.wall)
-    past = Past(tmp_path)
+    past = JournalArchive(tmp_path)
     for wall in walls:
         status, now = past.status_at(wall)
         for view in status.loadbalancers.values():
@@ -52,6 +52,6 @@ def test_history_queries_work_after_every_pair_of_configurations(tmp_path, is_fo
     assert past.changes(0)
     assert past.timelines(0)
     assert all(part.again == part.recorded for part in replay(tmp_path))
-    assert imagine(past.picture_at(walls[0]), walls[0], ["agent:a1"]).changes == []
+    assert simulate_outage(past.state_at(walls[0]), walls[0], ["agent:a1"]).changes == []
     for tried in (None, *CONFIGURATIONS.values()):
-        assert retell(past, tried, past.begins())
+        assert simulate_what_if(past, tried, past.earliest_complete_time())

@@ -11,8 +11,8 @@ import pytest
 
 from dnslb.cli import replay as command
 from dnslb.errors import DnslbError
-from dnslb.journal.files import files_in
-from dnslb.journal.replay import Decided, LeftOut, replay
+from dnslb.journal.files import list_journal_files
+from dnslb.journal.replay import ReplayedStep, SkippedFile, replay
 from tests.decide.world import World, balancer, settings
 from tests.journal.recorded import live_through, record, restarted
 
@@ -29,7 +29,7 @@ def world() -> World:
 
 def replayed(directory) -> tuple[list[bytes], list[bytes]]:
     """What was decided, and what a new controller decides."""
-    parts = [part for part in replay(directory) if isinstance(part, Decided)]
+    parts = [part for part in replay(directory) if isinstance(part, ReplayedStep)]
     decided = [line for part in parts for line in part.recorded]
     return decided, [line for part in parts for line in part.again]
 
@@ -58,8 +58,8 @@ def test_journal_without_startup_is_reported_and_compared_by_changes(tmp_path, c
         one.wait(60)
         one.controller.is_lost = number == 1
         one.controller.begin(one.now.wall)
-    files_in(tmp_path)[0].unlink()
-    assert [type(part) for part in replay(tmp_path)] == [LeftOut] * 4
+    list_journal_files(tmp_path)[0].unlink()
+    assert [type(part) for part in replay(tmp_path)] == [SkippedFile] * 4
     with pytest.raises(DnslbError, match="includes a daemon startup"):
         command.run(["--journal", str(tmp_path), "--exact"])
     assert command.run(["--journal", str(tmp_path)]) == 0
@@ -72,7 +72,7 @@ def test_journal_without_startup_is_reported_and_compared_by_changes(tmp_path, c
     assert "would have been the same, byte for byte" in shown.out
     assert shown.err.count("dnslb: skipped ") == 4
 
-    newest = files_in(tmp_path)[-1]
+    newest = list_journal_files(tmp_path)[-1]
     with pytest.raises(DnslbError, match=f"cannot be read.*{newest}"):
         command.run(["--journal", str(newest)])
     newest.write_text(newest.read_text().replace("5 of 5 addresses", "all five addresses"))

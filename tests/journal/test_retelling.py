@@ -6,11 +6,11 @@ import random
 
 import pytest
 
-from dnslb.errors import NotKept
-from dnslb.journal.queries import Past
-from dnslb.journal.simulated_controller import Made
-from dnslb.journal.what_if import retell
-from dnslb.journal.what_if_diff import Compared, compare
+from dnslb.errors import HistoryUnavailable
+from dnslb.journal.queries import JournalArchive
+from dnslb.journal.simulated_controller import SimulatedChange
+from dnslb.journal.what_if import simulate_what_if
+from dnslb.journal.what_if_diff import ChangeComparison, compare
 from dnslb.model.records import Change, RRset, RRsetKey
 from dnslb.model.status import ChangeView
 from tests.decide.world import World, balancer, settings
@@ -21,12 +21,12 @@ HOSTS = {name: [f"192.0.2.{name[1]}{i}" for i in (1, 2, 3)] for name in NAMES}
 KEY = RRsetKey(NAMES[0], "A")
 
 
-def compared(directory, settings) -> list[Compared]:
-    past = Past(directory)
-    begins_wall = past.begins()
-    told = retell(past, settings, begins_wall)
+def compared(directory, settings) -> list[ChangeComparison]:
+    past = JournalArchive(directory)
+    begins_wall = past.earliest_complete_time()
+    told = simulate_what_if(past, settings, begins_wall)
     real = [one for one in past.changes(begins_wall) if one.applied_wall]
-    return compare([one for one in real if not told.was_absent(one)], told.made)
+    return compare([one for one in real if not told.was_inactive_during(one)], told.made)
 
 
 def test_each_member_replays_the_changes_of_all_leaders(tmp_path) -> None:
@@ -67,8 +67,8 @@ def test_gaps_in_journal_are_not_compared(tmp_path) -> None:
     world.wait(30)
     first, back = compared(tmp_path, world.settings)
     assert first.later_s == back.later_s == 0
-    with pytest.raises(NotKept, match="could not be written from"):
-        Past(tmp_path).status_at(world.now.wall - 70)
+    with pytest.raises(HistoryUnavailable, match="could not be written from"):
+        JournalArchive(tmp_path).status_at(world.now.wall - 70)
 
 
 @pytest.mark.parametrize("drift", ["restore", "report"])
@@ -100,8 +100,8 @@ def test_serial_increment_is_replayed_as_such_and_not_as_a_ttl_edit(tmp_path) ->
     world.wait(400)
     (real,) = world.applied[-1].changes
     assert real.renews
-    past = Past(tmp_path)
-    _, replayed = retell(past, world.settings, past.begins()).made
+    past = JournalArchive(tmp_path)
+    _, replayed = simulate_what_if(past, world.settings, past.earliest_complete_time()).made
     assert replayed.change == real
 
 
@@ -122,9 +122,9 @@ def change(wall: float, before: str, after: str) -> ChangeView:
     )
 
 
-def made(wall: float, before: str, after: str) -> Made:
+def made(wall: float, before: str, after: str) -> SimulatedChange:
     rrsets = (RRset(KEY, 60, (*addresses,)) for addresses in (before, after))
-    return Made(wall, Change(KEY, *rrsets, "why", "health"))
+    return SimulatedChange(wall, Change(KEY, *rrsets, "why", "health"))
 
 
 @pytest.mark.parametrize(

@@ -15,7 +15,7 @@ from dnslb.journal import (
     simulated_controller as simulation_module,
 )
 from dnslb.journal.files import DIRECTORY
-from dnslb.journal.queries import Past
+from dnslb.journal.queries import JournalArchive
 from tests.decide.world import World, balancer, settings
 from tests.journal.recorded import have_trouble, record
 
@@ -69,7 +69,10 @@ def test_replay_with_same_configuration_yields_same_changes(tmp_path, world, run
     began_wall = world.now.wall
     directory = tmp_path / "state" / DIRECTORY
     last = have_trouble(world, directory, 35, 6)
-    assert sum("was lost" in change.reason for change in Past(directory).changes(began_wall)) > 3
+    assert (
+        sum("was lost" in change.reason for change in JournalArchive(directory).changes(began_wall))
+        > 3
+    )
     world.now = last.now
     code, text = run(replay, "--since", f"{last.now.wall - began_wall:.0f}s", "--json")
     rows = json.loads(text)
@@ -111,7 +114,7 @@ class Impatient(Controller):
 
 def test_simulated_time_advances_even_if_deadline_is_always_due(world, run, monkeypatch) -> None:
     monkeypatch.setattr(simulation_module, "Controller", Impatient)
-    monkeypatch.setattr(outage_module, "LOOK_S", 0.5)
+    monkeypatch.setattr(outage_module, "OBSERVE_S", 0.5)
     monkeypatch.setattr(outage_module, "SETTLE_S", 0.5)
     code, _ = run(simulate, "--down", "agent:a1")
     assert code == 0

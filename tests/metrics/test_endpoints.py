@@ -8,7 +8,7 @@ import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked
 
-from dnslb.daemon.alerts import Observations
+from dnslb.daemon.alerts import MetricsObserver
 from dnslb.metrics.endpoints import ENDPOINTS_MAX, EndpointTally
 from dnslb.metrics.families import Counters, families
 from dnslb.model.status import LoadBalancerView
@@ -24,7 +24,7 @@ class Daemon:
 
     def __init__(self, wanted: bool | None = None) -> None:
         self.counters = Counters(endpoints=EndpointTally(wanted))
-        self._observations = Observations(self.counters)
+        self._observations = MetricsObserver(self.counters)
         self._now = NOW
 
     async def show(self, seconds: float, *views: LoadBalancerView, changes=()) -> None:

@@ -14,7 +14,7 @@ from dnslb.metrics.exposition import Histogram
 from dnslb.metrics.families import (
     SYNC_MS_BOUNDS,
     BuildInfo,
-    Checks,
+    CheckCounters,
     Counters,
     by_label,
     families,
@@ -23,7 +23,7 @@ from dnslb.metrics.families import (
 from dnslb.model.cluster import ClusterView
 from dnslb.model.lease import FencingToken, Lease
 from dnslb.model.operator_commands import OperatorState, Pause
-from dnslb.model.records import Lag
+from dnslb.model.records import ServerLag
 from dnslb.model.status import Status, ZoneView
 from tests.doubles.operations import ALONE, NOW, WALL, change, ep, lb, picture, row
 
@@ -197,7 +197,7 @@ def test_what_is_not_known_is_absent_and_not_zero() -> None:
 
 
 def test_only_lagging_servers_have_series() -> None:
-    lag = Lag("ns2 (192.0.2.53)", False, "answers 192.0.2.1", ("x A",), 7, WALL - 12, True)
+    lag = ServerLag("ns2 (192.0.2.53)", False, "answers 192.0.2.1", ("x A",), 7, WALL - 12, True)
     zone = ZoneView("example.org", WALL, WALL, False, 0, None, None, lagging=(lag,))
     blind = replace(zone, name="example.net", lagging=(), unverified="nobody is known")
     status = replace(STATUS, zones={zone.name: zone, blind.name: blind})
@@ -260,7 +260,7 @@ def test_daemon_counters_are_exported() -> None:
     counters.refused[("control", "body_size")] += 2
     counters.dns_sync_ms.observe(30)
     counters.decided_to_applied_s.observe(0.004)
-    counters.checks = lambda: Checks(started=90, missed=8, held=7)
+    counters.checks = lambda: CheckCounters(started=90, missed=8, held=7)
     text = "".join(f.text() for f in families(STATUS, ALONE, counters, BUILD, NOW))
     found = samples_of(text)
     assert found["dnslb_loop_stalls_total"] == {(): 4}

@@ -14,7 +14,7 @@ from dnslb.metrics.families import BuildInfo, Counters
 from dnslb.metrics.server import LIMITS, make_handler
 from dnslb.model.lease import Lease
 from dnslb.net.clock import FakeClock
-from dnslb.net.http.messages import Handler, HttpError, Request
+from dnslb.net.http.messages import Handler, HttpError, ServerRequest
 from dnslb.net.http.server import HttpServer
 from dnslb.net.listeners import bound_port, open_tcp
 from tests.doubles.operations import ALONE, NOW, Shown, ep, lb, picture
@@ -41,7 +41,7 @@ class Daemon:
         )
 
     async def ask(self, path: str) -> tuple[int, bytes]:
-        response = await self.handler(Request("GET", path))
+        response = await self.handler(ServerRequest("GET", path))
         assert isinstance(response.body, bytes)
         return response.status, response.body
 
@@ -62,7 +62,7 @@ async def test_healthz_returns_200_even_if_not_ready() -> None:
 
 
 async def test_metrics_route_returns_prometheus_text() -> None:
-    response = await Daemon().handler(Request("GET", "/metrics", "name[]=ignored"))
+    response = await Daemon().handler(ServerRequest("GET", "/metrics", "name[]=ignored"))
     assert response.content_type == CONTENT_TYPE
     assert isinstance(response.body, bytes)
     assert b'etcdcontroller_lb_healthy_endpoints{lb="a.example.org"} 1\n' in response.body
@@ -95,7 +95,7 @@ async def test_lease_metrics_use_live_lease_instead_of_status_snapshot(
 )
 async def test_other_paths_and_methods_are_rejected(method: str, path: str, status: int) -> None:
     with pytest.raises(HttpError) as refused:
-        await Daemon().handler(Request(method, path))
+        await Daemon().handler(ServerRequest(method, path))
     assert refused.value.status == status
 
 

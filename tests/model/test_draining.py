@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.model.draining import rest_of
+from dnslb.model.draining import classify_remainder
 
 
 @pytest.mark.parametrize(
@@ -24,4 +24,4 @@ from dnslb.model.draining import rest_of
 def test_addresses_remaining_after_drain_are_checked_against_minimum(
     living: str, leaving: str, desired: str, least: int, rest: str
 ) -> None:
-    assert rest_of({*living}, {*leaving}, desired, least) == rest
+    assert classify_remainder({*living}, {*leaving}, desired, least) == rest

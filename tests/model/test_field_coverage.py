@@ -13,8 +13,8 @@ from typing import Any, NamedTuple
 import pytest
 
 from dnslb.config.table_keys import ENDPOINT_KEYS, LB_KEYS
-from dnslb.model.discovery import Target, with_found
-from dnslb.model.http_options import HttpOptions, Sourced
+from dnslb.model.discovery import Target, with_discovered_endpoints
+from dnslb.model.http_options import HttpOptions, SourcedValue
 from dnslb.model.loadbalancer import (
     ANY_ADDRESS,
     Endpoint,
@@ -47,9 +47,9 @@ EXAMPLES: dict[str, object] = {
     "Monitor.dead_codes": (1,),
     "HttpOptions.method": "POST",
     # Agents receive values without their source, so only an empty source comes back unchanged.
-    "HttpOptions.headers": (("X-Probe", Sourced("", "dnslb")),),
+    "HttpOptions.headers": (("X-Probe", SourcedValue("", "dnslb")),),
     "HttpOptions.body": "ready",
-    "HttpOptions.ca": Sourced("", "PEM"),
+    "HttpOptions.ca": SourcedValue("", "PEM"),
     "HttpOptions.server_name": "backend.example.org",
     "Endpoint.monitor": replace(HTTP, port=8080),
     "Endpoint.address": "192.0.2.2",
@@ -165,7 +165,7 @@ def survives_discovery(pair: Pair) -> bool:
     pattern = replace(listed, monitor=replace(listed.monitor, host=ANY_ADDRESS))
     source = EndpointSource("web.example.org", (pattern,))
     lb = replace(pair.after, endpoints=(), sources=(source,))
-    (discovered,) = with_found((lb,), {source.place: (Target(HOST),)})
+    (discovered,) = with_discovered_endpoints((lb,), {source.place: (Target(HOST),)})
     return (discovered.endpoints, discovered.policy) == (pair.after.endpoints, pair.after.policy)
 
 

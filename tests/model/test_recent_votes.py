@@ -15,7 +15,7 @@ def told(*minutes: dict[str, bytes], start: float = HOUR) -> RecentVotes:
     """One set of votes at the begin of each minute."""
     recent = RecentVotes()
     for number, votes in enumerate(minutes):
-        recent = recent.after(votes, MONITORS, start + 60 * number)
+        recent = recent.with_votes(votes, MONITORS, start + 60 * number)
     return recent
 
 
@@ -35,7 +35,9 @@ def test_each_minute_has_the_share_of_agents_that_said_up() -> None:
 
 
 def test_votes_hold_until_they_change() -> None:
-    recent = told({"a": bytes([UP, UNKNOWN])}).after({"a": bytes([DOWN, UP])}, MONITORS, HOUR + 605)
+    recent = told({"a": bytes([UP, UNKNOWN])}).with_votes(
+        {"a": bytes([DOWN, UP])}, MONITORS, HOUR + 605
+    )
     assert recent.levels(0).together == "????" + "9999999999" + "5"
     assert recent.at(HOUR + 665).levels(0).together == "???" + "9999999999" + "50"
     assert recent.at(HOUR + 86_400).levels(0).together == "0" * MINUTES
@@ -48,7 +50,7 @@ def test_votes_hold_until_they_change() -> None:
 
 def test_unchanged_votes_return_same_object() -> None:
     recent = told({"a": bytes([UP, UP])})
-    assert recent.after({"a": bytes([UP, UP])}, MONITORS, HOUR + 59) is recent
+    assert recent.with_votes({"a": bytes([UP, UP])}, MONITORS, HOUR + 59) is recent
 
 
 def test_a_clock_that_is_set_back_loses_no_minute() -> None:
@@ -60,7 +62,7 @@ def test_a_clock_that_is_set_back_loses_no_minute() -> None:
 def test_reload_keeps_history_of_monitors_in_both_lists() -> None:
     recent = told({"a": bytes([UP, DOWN]), "gone": bytes([UP, UP])})
     other = MonitorList((THIRD, SECOND))
-    recent = recent.after({"a": bytes([UP, DOWN]), "new": b""}, other, HOUR + 60)
+    recent = recent.with_votes({"a": bytes([UP, DOWN]), "new": b""}, other, HOUR + 60)
     assert recent.levels(0).together == "?" * 14 + "9"
     assert recent.levels(1).together == "?" * 13 + "00"
     assert recent.levels(1).by_agent["new"] == "?" * MINUTES

@@ -6,7 +6,7 @@ from itertools import permutations
 
 import pytest
 
-from dnslb.model.status import renewed
+from dnslb.model.status import changed_views
 from tests.doubles.operations import ep, lb
 
 ENDPOINT = ep("tcp://192.0.2.1:80")
@@ -19,4 +19,6 @@ def test_changed_views_are_detected_by_identity_in_any_order(count: int) -> None
     for names in permutations(NEW, count):
         for changed in ({"d"}, {"a", "d"}, {"b", "c", "d"}, NEW.keys()):
             views = {name: NEW[name] if name in changed else OLD[name] for name in names}
-            assert [view.name for view in renewed(views, OLD)] == [n for n in names if n in changed]
+            assert [view.name for view in changed_views(views, OLD)] == [
+                n for n in names if n in changed
+            ]

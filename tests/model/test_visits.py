@@ -9,22 +9,22 @@ from dnslb.model.auto_checks import (
     HAS_SITE,
     LIVING,
     PAGE,
-    Known,
-    Seen,
-    Way,
+    AutoCheck,
+    DetectionResult,
+    StoredAutoCheck,
+    checks_before_detection,
+    describe_detection_failure,
+    detect_check,
+    detection_checks,
+    detection_failure_advice,
+    detection_result,
     endpoints_of,
-    is_common,
     is_weaker,
-    learn,
-    next_step,
-    questions,
-    seen_by,
-    to_visit,
-    told,
-    unlearned,
-    with_ways,
+    template_endpoint,
+    with_auto_checks,
+    works_for_majority,
 )
-from dnslb.model.http_options import HttpOptions, Sourced
+from dnslb.model.http_options import HttpOptions, SourcedValue
 from dnslb.model.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.reason import Reason
 
@@ -39,135 +39,146 @@ UNMATCHED = "the answer does not match the expression"
 SELF_SIGNED = "certificate: it is self-signed, not issued by our CA"
 
 
-def seen(**answers: tuple[str, str]) -> list[Seen]:
+def seen(**answers: tuple[str, str]) -> list[DetectionResult]:
     """``a=(https, http)``: what agents say of the questions; a bare number is a status code."""
-    servers = [to_visit(NAME, f"192.0.2.{i}") for i, _ in enumerate(answers, 1)]
+    servers = [template_endpoint(NAME, f"192.0.2.{i}") for i, _ in enumerate(answers, 1)]
     told = [message for pair in answers.values() for message in pair]
     told = [f"status code is `{one}`" if one.isdigit() else one for one in told]
     failures = [decode_reason(one) if one else None for one in told]
-    return [seen_by(*pair) for pair in zip(questions(servers), failures, strict=True)]
+    return [
+        detection_result(*pair) for pair in zip(detection_checks(servers), failures, strict=True)
+    ]
 
 
-def checks(server: Endpoint, way: Way) -> list[str]:
+def checks(server: Endpoint, way: AutoCheck) -> list[str]:
     return [one.monitor.url for one in endpoints_of(server, way)]
 
 
 def test_detection_requests_use_https_and_http_with_host_header() -> None:
-    https, http = questions([to_visit(NAME, "192.0.2.1")])
+    https, http = detection_checks([template_endpoint(NAME, "192.0.2.1")])
     assert (https.monitor.url, http.monitor.url) == (
         "https://192.0.2.1:443/",
         "http://192.0.2.1:80/",
     )
     assert https.monitor.host_header == http.monitor.host_header == NAME
-    assert to_visit("*.example.org", "192.0.2.1").monitor.host_header == "www.example.org"
+    assert template_endpoint("*.example.org", "192.0.2.1").monitor.host_header == "www.example.org"
 
 
 @pytest.mark.parametrize(
     ("answers", "way"),
     [
-        ([("200", "200")], Way("https", 443)),
+        ([("200", "200")], AutoCheck("https", 443)),
         (
             [("200", "redirected to https://www.example.org/: status code is `200`")],
-            Way("https", 443),
+            AutoCheck("https", 443),
         ),
-        ([(REFUSED, "200"), (REFUSED, "200")], Way("http", 80)),
+        ([(REFUSED, "200"), (REFUSED, "200")], AutoCheck("http", 80)),
         # https is being rolled out: nobody may count as dead for that
-        ([("200", "200"), (REFUSED, "200")], Way("http", 80)),
+        ([("200", "200"), (REFUSED, "200")], AutoCheck("http", 80)),
         # a site behind a password shows what visitors expect
-        ([("401", "401")], Way("https", 443)),
+        ([("401", "401")], AutoCheck("https", 443)),
         # an API without a page at /
-        ([("404", "404"), ("404", "404")], Way("https", 443, 404)),
+        ([("404", "404"), ("404", "404")], AutoCheck("https", 443, 404)),
         # the second server does not know the name, and has another site on port 80
-        ([("200", "200"), ("certificate: it is for another host name", "404")], Way("https", 443)),
-        ([("200", "200"), ("404", "404"), ("404", "404")], Way("https", 443, 404)),
-        ([(ELSEWHERE, ELSEWHERE)], Way("https", 443, leads_to="https://login.example.com")),
+        (
+            [("200", "200"), ("certificate: it is for another host name", "404")],
+            AutoCheck("https", 443),
+        ),
+        ([("200", "200"), ("404", "404"), ("404", "404")], AutoCheck("https", 443, 404)),
+        ([(ELSEWHERE, ELSEWHERE)], AutoCheck("https", 443, leads_to="https://login.example.com")),
         # these servers do not know the name, are broken, or lead nowhere
         ([("421", "400")], None),
         ([("502", "503")], None),
         ([("304", "302")], None),
         ([(REFUSED, "timed out after 10 s")], None),
         # browsers may know this certificate
-        ([(SELF_SIGNED, REFUSED)], Way("tcp", 443)),
-        ([(SELF_SIGNED, f"redirected to https://{NAME}/: {SELF_SIGNED}")], Way("tcp", 443)),
-        ([(SELF_SIGNED, "200")], Way("http", 80)),
-        ([("", REFUSED)], Way("https", 443)),
+        ([(SELF_SIGNED, REFUSED)], AutoCheck("tcp", 443)),
+        ([(SELF_SIGNED, f"redirected to https://{NAME}/: {SELF_SIGNED}")], AutoCheck("tcp", 443)),
+        ([(SELF_SIGNED, "200")], AutoCheck("http", 80)),
+        ([("", REFUSED)], AutoCheck("https", 443)),
         # the first page of a new web server is no site, but perhaps all that is to be there
-        ([(REFUSED, NO_SITE), (REFUSED, "")], Way("http", 80)),
-        ([(REFUSED, NO_SITE), (REFUSED, UNMATCHED)], Way("http", 80, 404)),
+        ([(REFUSED, NO_SITE), (REFUSED, "")], AutoCheck("http", 80)),
+        ([(REFUSED, NO_SITE), (REFUSED, UNMATCHED)], AutoCheck("http", 80, 404)),
     ],
 )
 def test_detected_check_is_the_one_most_servers_pass(
-    answers: list[tuple[str, str]], way: Way | None
+    answers: list[tuple[str, str]], way: AutoCheck | None
 ) -> None:
-    assert learn(seen(**{f"s{i}": pair for i, pair in enumerate(answers)})) == way
+    assert detect_check(seen(**{f"s{i}": pair for i, pair in enumerate(answers)})) == way
 
 
 def test_missing_page_fails_check_only_if_page_existed_at_detection() -> None:
-    server = to_visit(NAME, "192.0.2.1")
-    page, port = endpoints_of(server, Way("https", 443))
+    server = template_endpoint(NAME, "192.0.2.1")
+    page, port = endpoints_of(server, AutoCheck("https", 443))
     assert page.monitor.expect == PAGE
     assert (port.monitor.url, port.monitor.interval_s) == ("tcp://192.0.2.1:443", 1.0)
-    api, _ = endpoints_of(server, Way("https", 443, 404))
+    api, _ = endpoints_of(server, AutoCheck("https", 443, 404))
     assert api.monitor.expect == LIVING
-    login, _ = endpoints_of(server, Way("http", 80, leads_to="https://login.example.com"))
+    login, _ = endpoints_of(server, AutoCheck("http", 80, leads_to="https://login.example.com"))
     assert login.monitor.expect == (300, 399, *PAGE)
     assert login.monitor.http is not None
     assert login.monitor.http.expression == HAS_SITE
-    private, _ = endpoints_of(server, Way("http", 80, 403))
+    private, _ = endpoints_of(server, AutoCheck("http", 80, 403))
     assert private.monitor.expect == LIVING
     assert private.monitor.http.expression == HAS_SITE
-    new, _ = endpoints_of(server, Way("http", 80, 404))
+    new, _ = endpoints_of(server, AutoCheck("http", 80, 404))
     assert new.monitor.http is None
 
 
 def test_names_on_one_server_share_the_check_of_its_port() -> None:
-    _, first = endpoints_of(to_visit(NAME, "192.0.2.1"), Way("https", 443))
-    _, second = endpoints_of(to_visit("api.example.org", "192.0.2.1"), Way("https", 443, 404))
+    _, first = endpoints_of(template_endpoint(NAME, "192.0.2.1"), AutoCheck("https", 443))
+    _, second = endpoints_of(
+        template_endpoint("api.example.org", "192.0.2.1"), AutoCheck("https", 443, 404)
+    )
     assert first == second
 
 
 def test_configured_settings_override_detected_ones() -> None:
-    server = to_visit(NAME, "192.0.2.1", expect=(200, 204), interval_s=5.0, timeout_s=3.0)
-    page, port = endpoints_of(server, Way("https", 443, 404))
+    server = template_endpoint(NAME, "192.0.2.1", expect=(200, 204), interval_s=5.0, timeout_s=3.0)
+    page, port = endpoints_of(server, AutoCheck("https", 443, 404))
     assert (page.monitor.expect, page.monitor.interval_s) == ((200, 204), 5.0)
     assert page.monitor.timeout_s == port.monitor.timeout_s == 3.0
 
 
 def test_detected_tcp_check_probes_only_the_port() -> None:
-    assert checks(to_visit(NAME, "2001:db8::1"), Way("tcp", 443)) == ["tcp://[2001:db8::1]:443"]
+    assert checks(template_endpoint(NAME, "2001:db8::1"), AutoCheck("tcp", 443)) == [
+        "tcp://[2001:db8::1]:443"
+    ]
 
 
 @pytest.mark.parametrize(
     ("new", "old", "weaker"),
     [
-        (Way("http", 80), Way("https", 443), True),
-        (Way("https", 443, 404), Way("https", 443), True),
-        (Way("https", 443, leads_to="https://sorry.example"), Way("https", 443), True),
-        (Way("tcp", 443), Way("http", 80), True),
-        (Way("https", 443), Way("http", 80), False),
-        (Way("http", 80, 404), Way("tcp", 80), False),
-        (Way("https", 443), Way("https", 443, 404), False),
+        (AutoCheck("http", 80), AutoCheck("https", 443), True),
+        (AutoCheck("https", 443, 404), AutoCheck("https", 443), True),
+        (AutoCheck("https", 443, leads_to="https://sorry.example"), AutoCheck("https", 443), True),
+        (AutoCheck("tcp", 443), AutoCheck("http", 80), True),
+        (AutoCheck("https", 443), AutoCheck("http", 80), False),
+        (AutoCheck("http", 80, 404), AutoCheck("tcp", 80), False),
+        (AutoCheck("https", 443), AutoCheck("https", 443, 404), False),
     ],
 )
-def test_check_that_accepts_a_former_failure_is_weaker(new: Way, old: Way, weaker: bool) -> None:
+def test_check_that_accepts_a_former_failure_is_weaker(
+    new: AutoCheck, old: AutoCheck, weaker: bool
+) -> None:
     assert is_weaker(new, old) is weaker
 
 
 def test_check_is_common_if_most_servers_pass_it() -> None:
-    https = Way("https", 443)
-    assert is_common(https, seen(a=("200", "200"), b=("200", "200"), c=(REFUSED, "200")))
-    assert not is_common(https, seen(a=("200", "200"), b=(REFUSED, "200")))
+    https = AutoCheck("https", 443)
+    assert works_for_majority(https, seen(a=("200", "200"), b=("200", "200"), c=(REFUSED, "200")))
+    assert not works_for_majority(https, seen(a=("200", "200"), b=(REFUSED, "200")))
 
 
 def test_detection_failure_lists_each_response_and_next_step() -> None:
     refused = seen(a=(REFUSED, REFUSED), b=("421", REFUSED))
-    assert told(NAME, refused) == (
+    assert describe_detection_failure(NAME, refused) == (
         "no server returns a working page for www.example.org "
         "(192.0.2.1: https connection refused, "
         "http connection refused; 192.0.2.2: https 421 (unknown host name), "
         "http connection refused)"
     )
-    assert "host-header" in next_step(refused)
+    assert "host-header" in detection_failure_advice(refused)
 
 
 @pytest.mark.parametrize(
@@ -183,15 +194,19 @@ def test_detection_failure_lists_each_response_and_next_step() -> None:
     ],
 )
 def test_each_problem_has_a_next_step(answer: str, helps: str) -> None:
-    assert helps in next_step(seen(a=(answer, REFUSED)))
+    assert helps in detection_failure_advice(seen(a=(answer, REFUSED)))
 
 
 def test_credentials_are_sent_only_over_https() -> None:
-    header = ("Authorization", Sourced("token", "Bearer 1234"))
-    server = to_visit(NAME, "192.0.2.1", http=HttpOptions(headers=(header,)))
-    (asked,) = questions([server])
+    header = ("Authorization", SourcedValue("token", "Bearer 1234"))
+    server = template_endpoint(NAME, "192.0.2.1", http=HttpOptions(headers=(header,)))
+    (asked,) = detection_checks([server])
     assert asked.monitor.protocol == "https"
-    lb = LoadBalancer(NAME, (asked,), visits=unlearned([server]))
-    (unknown,) = with_ways((lb,), {NAME: Known(Way("http", 80), ("192.0.2.1",))}, {})
+    lb = LoadBalancer(NAME, (asked,), visits=checks_before_detection([server]))
+    (unknown,) = with_auto_checks(
+        (lb,), {NAME: StoredAutoCheck(AutoCheck("http", 80), ("192.0.2.1",))}, {}
+    )
     assert unknown.endpoints == (asked,)
-    assert learn([seen_by(asked, Reason("status", status=200))]) == Way("https", 443)
+    assert detect_check([detection_result(asked, Reason("status", status=200))]) == AutoCheck(
+        "https", 443
+    )

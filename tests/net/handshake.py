@@ -7,20 +7,20 @@ import ssl
 import trio
 import trio.testing
 
-from dnslb.net.listeners import Peer, read_peer
-from dnslb.net.tls import handshake_sentence, hung_up_sentence
+from dnslb.net.listeners import PeerIdentity, read_peer
+from dnslb.net.tls import describe_early_disconnect, describe_handshake_error
 
 HOST = "dns-a.example.org"
 
 
 async def meet(
     server: ssl.SSLContext, client: ssl.SSLContext, host: str = HOST
-) -> tuple[Peer, str, str]:
+) -> tuple[PeerIdentity, str, str]:
     """Who the server saw, and what each side says went wrong ('' for nothing)."""
     ours, theirs = trio.testing.memory_stream_pair()
     client_stream = trio.SSLStream(ours, client, server_hostname=host)
     server_stream = trio.SSLStream(theirs, server, server_side=True)
-    peer, sentences = Peer(), {"server": "", "client": ""}
+    peer, sentences = PeerIdentity(), {"server": "", "client": ""}
 
     async def serve() -> None:
         nonlocal peer
@@ -29,7 +29,7 @@ async def meet(
             peer = read_peer(server_stream)
             await server_stream.send_all(b"answer")
         except trio.BrokenResourceError as error:
-            sentences["server"] = handshake_sentence(error)
+            sentences["server"] = describe_handshake_error(error)
         await trio.aclose_forcefully(server_stream)
 
     async def ask() -> None:
@@ -37,9 +37,9 @@ async def meet(
             await client_stream.do_handshake()
             answer = await client_stream.receive_some()
             if answer != b"answer":
-                sentences["client"] = hung_up_sentence()
+                sentences["client"] = describe_early_disconnect()
         except trio.BrokenResourceError as error:
-            sentences["client"] = handshake_sentence(error)
+            sentences["client"] = describe_handshake_error(error)
         await trio.aclose_forcefully(client_stream)
 
     async with trio.open_nursery() as nursery:

@@ -10,7 +10,7 @@ import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
 from dnslb.model.instant import Now
-from dnslb.net.clock import Clock, FakeClock, StallWatch, boot_s, mono_s, wall_jump_s
+from dnslb.net.clock import Clock, FakeClock, StallDetector, boot_s, mono_s, wall_jump_s
 from tests.patience import PATIENCE_S
 
 
@@ -66,7 +66,7 @@ async def watched(*waits: tuple[float, float, float]) -> list[float]:
     so long, and goes on at another instant."""
     stalls: list[float] = []
     reading = 0.0
-    watch = StallWatch(stalls.append, limit_s=0.1, period_s=60, read_s=lambda: reading)
+    watch = StallDetector(stalls.append, limit_s=0.1, period_s=60, read_s=lambda: reading)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(watch.run)
         await wait_all_tasks_blocked()
@@ -102,7 +102,7 @@ async def test_blocked_event_loop_is_reported_as_stall() -> None:
 
     with trio.fail_after(PATIENCE_S):
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(StallWatch(stalled, limit_s=0.02, period_s=0.01).run)
+            nursery.start_soon(StallDetector(stalled, limit_s=0.02, period_s=0.01).run)
             await wait_all_tasks_blocked()
             time.sleep(0.05)  # noqa: ASYNC251 - this very thing
     assert stalls[0] > 0.045
@@ -110,11 +110,11 @@ async def test_blocked_event_loop_is_reported_as_stall() -> None:
 
 def test_stall_watch_rejects_zero_limit() -> None:
     with pytest.raises(ValueError, match="above 0"):
-        StallWatch(print, limit_s=0)
+        StallDetector(print, limit_s=0)
 
 
 class Noting(trio.abc.Instrument):
-    """The longest wait of the event loop, and how often a task of `StallWatch` had a turn."""
+    """The longest wait of the event loop, and how often a task of `StallDetector` had a turn."""
 
     def __init__(self) -> None:
         self.longest_s = 0.0
@@ -130,7 +130,7 @@ class Noting(trio.abc.Instrument):
 async def test_stall_watch_wakes_idle_event_loop_periodically() -> None:
     noting = Noting()
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(StallWatch(print, period_s=0.01).run)
+        nursery.start_soon(StallDetector(print, period_s=0.01).run)
         await wait_all_tasks_blocked()
         trio.lowlevel.add_instrument(noting)
         await trio.sleep(0.1)
@@ -144,7 +144,7 @@ async def test_stall_watch_task_is_not_scheduled_while_loop_is_active(
 ) -> None:
     noting = Noting()
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(StallWatch(print, limit_s=60, period_s=0.05).run)
+        nursery.start_soon(StallDetector(print, limit_s=60, period_s=0.05).run)
         await wait_all_tasks_blocked()
         trio.lowlevel.add_instrument(noting)
         for _ in range(100):
@@ -156,7 +156,7 @@ async def test_stall_watch_task_is_not_scheduled_while_loop_is_active(
 
 async def test_stall_watch_does_not_block_mock_clock_autojump(autojump_clock: MockClock) -> None:
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(StallWatch(print).run)
+        nursery.start_soon(StallDetector(print).run)
         began = trio.current_time()
         with trio.move_on_after(100):
             await trio.sleep(60)

@@ -22,18 +22,18 @@ from dnslb.net.dns.wire import (
     CHAOS,
     IN,
     BadMessage,
+    DnsRequest,
+    DnsResponse,
     NotSigned,
-    Request,
-    Response,
-    RRs,
-    name_text,
-    name_wire,
+    ParsedRRset,
+    decode_name,
+    encode_name,
+    parse_response,
     query,
-    read,
     sign,
 )
 from dnslb.providers.bind.server import TsigKey
-from dnslb.providers.bind.update_messages import Prerequisite, Update
+from dnslb.providers.bind.update_messages import DynamicUpdate, Prerequisite
 from tests.system.named import ADMIN, KEY, Named, NamedZone, StartNamed, dns_key, named
 
 __all__ = ["named"]
@@ -63,7 +63,7 @@ ASKED = [
 ]
 
 
-async def ask(server: Named, request: Request) -> bytes:
+async def ask(server: Named, request: DnsRequest) -> bytes:
     async with await trio.open_tcp_stream(*server.address) as stream:
         await stream.send_all(len(request.wire).to_bytes(2, "big") + request.wire)
         data = b""
@@ -72,13 +72,13 @@ async def ask(server: Named, request: Request) -> bytes:
         return data[2:]
 
 
-def by_dnspython(wire: bytes, request: Request, key: TsigKey | None = None) -> Response:
+def by_dnspython(wire: bytes, request: DnsRequest, key: TsigKey | None = None) -> DnsResponse:
     """Raises its errors."""
     keyring = {dns_key(key).name: dns_key(key)} if key else {}
     message = dns.message.from_wire(wire, keyring=keyring, request_mac=request.mac)
     sections = (
         tuple(
-            RRs(
+            ParsedRRset(
                 rrset.name.to_digestable(),
                 int(rrset.rdtype),
                 rrset.ttl,
@@ -89,7 +89,7 @@ def by_dnspython(wire: bytes, request: Request, key: TsigKey | None = None) -> R
         for section in (message.answer, message.authority)
     )
     signed_at = message.tsig[0].time_signed if message.tsig else None
-    return Response(int(message.flags), message.rcode(), *sections, signed_at)
+    return DnsResponse(int(message.flags), message.rcode(), *sections, signed_at)
 
 
 @pytest.mark.parametrize("key", [None, KEY, ADMIN], ids=["plain", "sha256", "sha512"])
@@ -97,18 +97,18 @@ async def test_bind_responses_parse_the_same_as_with_dnspython(
     named: StartNamed, key: TsigKey | None
 ) -> None:
     server = named(NamedZone(ZONE, RECORDS))
-    update = Update(ZONE)
+    update = DynamicUpdate(ZONE)
     update.replace(WWW, "A", 60, [b"\x01\x02\x03\x04"])
     writes: list[Callable[[int], bytes]] = [partial(query, *asked) for asked in ASKED]
-    writes += [update.to_rehearsal, update.to_wire]
+    writes += [update.to_dry_run_wire, update.to_wire]
     writes.append(lambda id_: query(WWW, "A", id_, edns=True, dnssec=True))
     for write in writes:
         request = sign(write(7), key.signer if key else None, time.time())
         wire = await ask(server, request)
-        assert read(wire, request) == by_dnspython(wire, request, key)
+        assert parse_response(wire, request) == by_dnspython(wire, request, key)
 
 
-def response(request: Request, *rrsets: dns.rrset.RRset, key: TsigKey | None = None) -> bytes:
+def response(request: DnsRequest, *rrsets: dns.rrset.RRset, key: TsigKey | None = None) -> bytes:
     keyring = {dns_key(key).name: dns_key(key)} if key else {}
     asked = dns.message.from_wire(request.wire, keyring=keyring)
     made = dns.message.make_response(asked)
@@ -121,28 +121,28 @@ def response(request: Request, *rrsets: dns.rrset.RRset, key: TsigKey | None = N
 ADDRESSES = dns.rrset.from_text(f"{WWW}.", 60, "IN", "A", "192.0.2.1", "192.0.2.2")
 TEXT = dns.rrset.from_text(f"{WWW}.", 60, "IN", "TXT", '"some words" "more"')
 ALIAS = dns.rrset.from_text(f"{WWW}.", 60, "IN", "CNAME", f"a.{ZONE}.")
-PLAIN = Request(query(WWW, "A", 7))
+PLAIN = DnsRequest(query(WWW, "A", 7))
 
 
 def test_tampering_with_any_byte_of_signed_response_is_detected() -> None:
     now = time.time()
     request = sign(query(WWW, "A", 7), KEY.signer, now)
     wire = response(request, ADDRESSES, TEXT, key=KEY)
-    right = read(wire, request)
+    right = parse_response(wire, request)
     assert right.signed_at is not None
     for at in range(len(wire)):
         for bit in range(8):
             changed = bytearray(wire)
             changed[at] ^= 1 << bit
             try:
-                assert read(bytes(changed), request) == right
+                assert parse_response(bytes(changed), request) == right
             except BadMessage:
                 continue
             # Names are signed in lower case, so that the case of a letter is nothing.
             assert bytes(changed).lower() == wire.lower()
     for end in range(len(wire)):
         with pytest.raises(BadMessage):
-            read(wire[:end], request)
+            parse_response(wire[:end], request)
 
 
 def test_signature_is_valid_only_for_its_request_key_and_time() -> None:
@@ -152,7 +152,7 @@ def test_signature_is_valid_only_for_its_request_key_and_time() -> None:
     other_request = sign(query(WWW, "A", 7), KEY.signer, now - 1)
     other_key = TsigKey(KEY.name, KEY.algorithm, b"another secret").signer
     other_name = TsigKey("other-key", KEY.algorithm, KEY.secret).signer
-    assert read(wire, request)
+    assert parse_response(wire, request)
     for asked in (
         other_request,
         replace(request, signer=other_key),
@@ -161,25 +161,25 @@ def test_signature_is_valid_only_for_its_request_key_and_time() -> None:
         replace(request, wall=now + 400),
     ):
         with pytest.raises(BadMessage):
-            read(wire, asked)
+            parse_response(wire, asked)
     with pytest.raises(NotSigned):
-        read(response(PLAIN, ADDRESSES), request)
+        parse_response(response(PLAIN, ADDRESSES), request)
 
 
 def test_response_that_echoes_the_update_is_accepted() -> None:
-    update = Update(ZONE)
+    update = DynamicUpdate(ZONE)
     update.require(Prerequisite(WWW, "A"))
     update.replace(WWW, "A", 60, [b"\x01\x02\x03\x04"])
-    request = Request(update.to_wire(7))
+    request = DnsRequest(update.to_wire(7))
     reply = request.wire[:2] + b"\xa8\x05" + request.wire[4:]
-    assert read(reply, request) == Response(0xA805, dns.rcode.REFUSED)
+    assert parse_response(reply, request) == DnsResponse(0xA805, dns.rcode.REFUSED)
 
 
 def changed(at: int, data: bytes) -> Callable[[bytes], bytes]:
     return lambda wire: wire[:at] + data + wire[at + len(data) :]
 
 
-QUESTION_END = 12 + len(name_wire(WWW)) + 4
+QUESTION_END = 12 + len(encode_name(WWW)) + 4
 FIRST_TYPE = QUESTION_END + 2
 LONG = b"".join(b"\x3f" + bytes([97 + i]) * 63 for i in range(4)) + b"\0"
 
@@ -219,9 +219,9 @@ def test_corrupt_or_mismatched_response_is_rejected(
     damage: Callable[[bytes], bytes],
 ) -> None:
     wire = response(PLAIN, ADDRESSES)
-    assert read(wire, PLAIN).answer
+    assert parse_response(wire, PLAIN).answer
     with pytest.raises(BadMessage):
-        read(damage(wire), PLAIN)
+        parse_response(damage(wire), PLAIN)
 
 
 def test_long_compression_pointer_chain_is_rejected() -> None:
@@ -231,7 +231,7 @@ def test_long_compression_pointer_chain_is_rejected() -> None:
     text = b"\0" + b"\0\x10\0\1\0\0\0\0" + (len(pointers) + 1).to_bytes(2, "big")
     wire = head + text + bytes([255]) + pointers
     with pytest.raises(BadMessage):
-        read(wire + (0xC000 | len(wire) - 2).to_bytes(2, "big") + bytes(10), PLAIN)
+        parse_response(wire + (0xC000 | len(wire) - 2).to_bytes(2, "big") + bytes(10), PLAIN)
 
 
 KNOWN = {1, 2, 5, 6, 15, 16, 28, 33, 39}
@@ -248,7 +248,7 @@ def test_fuzzed_response_is_rejected_or_parsed_the_same_as_with_dnspython() -> N
                 [0, 1, 4, 12, 0xC0, luck.getrandbits(8)]
             )
         try:
-            found = read(bytes(damaged), PLAIN)
+            found = parse_response(bytes(damaged), PLAIN)
         except BadMessage:
             continue
         if {rrs.rtype for rrs in found.answer + found.authority} <= KNOWN:
@@ -263,7 +263,7 @@ def test_every_name_is_written_as_dnspython_writes_it(labels: list[bytes]) -> No
     text = name.to_text(omit_final_dot=True)
     wire = name.to_wire()
     assert wire is not None
-    assert (name_text(wire), name_wire(text)) == (text, wire)
+    assert (decode_name(wire), encode_name(text)) == (text, wire)
 
 
 @pytest.mark.parametrize("rclass", [IN, CHAOS])

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from dnslb.net import file_access
-from dnslb.net.file_access import in_time, read_file
+from dnslb.net.file_access import call_with_timeout, read_file
 
 
 @pytest.fixture(autouse=True)
@@ -46,4 +46,4 @@ def test_function_error_is_propagated_and_not_reported_as_timeout() -> None:
         raise KeyError("x")
 
     with pytest.raises(KeyError):
-        in_time(fail)
+        call_with_timeout(fail)

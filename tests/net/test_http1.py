@@ -7,8 +7,8 @@ import trio
 import trio.testing
 from trio.testing import MockClock
 
-from dnslb.net.http.server_connection import Refusal
-from dnslb.net.listeners import Peer
+from dnslb.net.http.server_connection import RejectionReason
+from dnslb.net.listeners import PeerIdentity
 from tests.net.visitors import (
     GET,
     GET_CLOSE,
@@ -42,7 +42,7 @@ async def test_response_has_content_length_and_keeps_connection_alive(
 async def test_handler_receives_method_path_parameters_headers_body_and_peer(
     house: House, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
-    peer = Peer(address=("192.0.2.1", 5))
+    peer = PeerIdentity(address=("192.0.2.1", 5))
     await ask(
         house,
         nursery,
@@ -156,7 +156,7 @@ async def test_handler_exception_returns_500_and_keeps_connection_alive(
     (error,) = house.errors
     assert str(error) == "boom in a handler"
     assert error.__notes__ == ["while handling GET /raises for an unnamed peer"]
-    assert house.server.stats.refused[Refusal.HANDLER_FAILED] == 1
+    assert house.server.stats.refused[RejectionReason.HANDLER_FAILED] == 1
 
 
 async def test_handler_timeout_returns_503(
@@ -166,7 +166,7 @@ async def test_handler_timeout_returns_503(
     status, text = await client.ask("/stuck")
     assert (status, trio.current_time()) == (503, house.limits.handler_s)
     assert b"may have taken effect" in text
-    assert house.kinds == [Refusal.HANDLER_TIMEOUT]
+    assert house.kinds == [RejectionReason.HANDLER_TIMEOUT]
     await assert_prompt(client)
 
 
@@ -178,7 +178,7 @@ async def test_exception_in_stream_aborts_only_that_connection(
     assert answer.endswith(b"\r\n\r\n3\r\none\r\n")  # no final chunk: the client sees the cut
     assert [str(error) for error in house.errors] == ["boom in a stream"]
     assert house.kinds == []
-    assert house.server.stats.refused[Refusal.STREAM_FAILED] == 1
+    assert house.server.stats.refused[RejectionReason.STREAM_FAILED] == 1
     await assert_prompt(other)
 
 
@@ -251,11 +251,13 @@ async def test_exceeding_total_body_size_limit_returns_503(
 ) -> None:
     head = b"POST /stuck HTTP/1.1\r\nHost: x\r\nContent-Length: 10000\r\n\r\n"
     for _ in range(5):
-        await connect(house, nursery, Peer(address=("192.0.2.1", 1))).send_all(head + b"x" * 10_000)
+        await connect(house, nursery, PeerIdentity(address=("192.0.2.1", 1))).send_all(
+            head + b"x" * 10_000
+        )
     await trio.testing.wait_all_tasks_blocked()
     answer = await ask(house, nursery, head + b"x")
     assert answer.startswith(b"HTTP/1.1 503 ")
     assert b"retry-after: 1\r\n" in answer
-    assert house.kinds[0] is Refusal.BODIES_SIZE
+    assert house.kinds[0] is RejectionReason.BODIES_SIZE
     await assert_prompt(GoodClient(connect(house, nursery)))
     nursery.cancel_scope.cancel()

@@ -13,13 +13,19 @@ import pytest
 import trio
 
 from dnslb.agent.upstream import Upstream
-from dnslb.daemon.notify.delivery import WebReceiver
+from dnslb.daemon.notify.delivery import WebhookClient
 from dnslb.errors import ProviderTemporary, SourceError
-from dnslb.net.http.client import HttpAnswer, HttpClient, HttpFailure, TooLarge, TooSlow
+from dnslb.net.http.client import (
+    ClientResponse,
+    HttpClient,
+    HttpFailure,
+    ResponseTimeout,
+    ResponseTooLarge,
+)
 from dnslb.net.listeners import bound_port, open_tcp
 from dnslb.net.tls import TlsFiles
-from dnslb.providers.autodns.http import AutoDnsHttp, Call
-from dnslb.providers.autodns.rate_limit import CallBudget, Urgency
+from dnslb.providers.autodns.http import AutoDnsHttp, AutoDnsRequest
+from dnslb.providers.autodns.rate_limit import AutoDnsRateLimiter, RequestPriority
 from dnslb.sources.etcd.client import EtcdHttp
 from tests.patience import PATIENCE_S
 
@@ -31,8 +37,8 @@ async def call_etcd(url: str) -> None:
 
 
 async def call_autodns(url: str) -> None:
-    http = AutoDnsHttp(url, "user", str, 4, budget=CallBudget(1000.0))
-    await http.connection().ask(Call("GET", "/", "a test"), Urgency.CHANGE)
+    http = AutoDnsHttp(url, "user", str, 4, budget=AutoDnsRateLimiter(1000.0))
+    await http.connection().request(AutoDnsRequest("GET", "/", "a test"), RequestPriority.CHANGE)
 
 
 async def call_upstream(url: str) -> None:
@@ -40,7 +46,7 @@ async def call_upstream(url: str) -> None:
 
 
 async def call_webhook(url: str) -> None:
-    await WebReceiver(url).ask("POST", 0.0)
+    await WebhookClient(url).ask("POST", 0.0)
 
 
 @pytest.mark.parametrize("call", [call_etcd, call_autodns, call_upstream, call_webhook])
@@ -143,9 +149,9 @@ async def ask(
     bytes_max: int = 100,
     may_connect: bool = True,
     may_repeat: bool = False,
-) -> HttpAnswer:
-    request = client.request(method, url)
-    return await client.ask(
+) -> ClientResponse:
+    request = client.build_request(method, url)
+    return await client.send(
         request, s_max=s_max, bytes_max=bytes_max, may_connect=may_connect, may_repeat=may_repeat
     )
 
@@ -156,7 +162,7 @@ async def test_client_reuses_connection_without_redirects_or_compression(
     moved = b"HTTP/1.1 302 Found\r\nLocation: /b\r\nContent-Length: 0\r\n\r\n"
     server = Server(OK, moved)
     url, client = await server.start(nursery), HttpClient()
-    assert await ask(client, url) == HttpAnswer(200, {"content-length": "2"}, b"hi")
+    assert await ask(client, url) == ClientResponse(200, {"content-length": "2"}, b"hi")
     assert (await ask(client, url, may_connect=False)).status == 302
     assert server.connections == 1
     assert all(b"accept-encoding: identity" in one.lower() for one in server.requests)
@@ -169,9 +175,9 @@ async def test_response_is_freed_without_garbage_collection(nursery: trio.Nurser
     url, client = await Server(OK).start(nursery), HttpClient()
     gc.disable()
     try:
-        request = client.request("GET", url)
+        request = client.build_request("GET", url)
         async with client.open(request, head_s_max=PATIENCE_S, bytes_max=100) as exchange:
-            await exchange.whole()
+            await exchange.read_all()
         left = weakref.ref(exchange)
         del exchange
         assert left() is None
@@ -216,11 +222,11 @@ async def test_failure_reports_whether_request_was_sent_and_partial_response(
     head = b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n"
     url = await Server(head + b"half", head + b"half", b"SSH-2.0-x\r\n\r\n").start(nursery)
     client = HttpClient()
-    partial = HttpAnswer(200, {"content-length": "9"}, b"half")
-    with pytest.raises(TooSlow, match=r"no complete response within 0\.2 s") as slow:
+    partial = ClientResponse(200, {"content-length": "9"}, b"half")
+    with pytest.raises(ResponseTimeout, match=r"no complete response within 0\.2 s") as slow:
         await ask(client, url, s_max=0.2)
     assert (slow.value.sent, slow.value.partial) == (True, partial)
-    with pytest.raises(TooLarge, match="the response exceeds 3 bytes") as large:
+    with pytest.raises(ResponseTooLarge, match="the response exceeds 3 bytes") as large:
         await ask(client, url, bytes_max=3)
     assert (large.value.sent, large.value.partial) == (True, partial)
     with pytest.raises(HttpFailure, match="illegal status line") as nonsense:

@@ -11,8 +11,8 @@ import trio
 import trio.testing
 from trio.testing import MockClock
 
-from dnslb.net.http.server_connection import Refusal
-from dnslb.net.listeners import Peer
+from dnslb.net.http.server_connection import RejectionReason
+from dnslb.net.listeners import PeerIdentity
 from tests.net.visitors import SMALL, GoodClient, House, assert_prompt, connect, read_all
 
 POST = b"POST /echo HTTP/1.1\r\nHost: x\r\n"
@@ -26,7 +26,7 @@ class Attack:
     name: str
     pieces: Callable[[], Iterator[bytes]]
     answer: bytes  # how it begins; empty: the connection just ends
-    kind: Refusal | None
+    kind: RejectionReason | None
     pause_s: float = 0.0
     over_at: float = 0.0  # when the server has closed the connection
 
@@ -41,12 +41,12 @@ def drip(first: bytes, piece: bytes) -> Callable[[], Iterator[bytes]]:
 
 # A client that goes on sending keeps us listening for `linger_s` after the refusal, no longer.
 ATTACKS = [
-    Attack("silent", once(), b"", Refusal.HEADER_TIMEOUT, over_at=10),
+    Attack("silent", once(), b"", RejectionReason.HEADER_TIMEOUT, over_at=10),
     Attack(
         "header drip",
         drip(b"GET /fine HTTP/1.1\r\n", b"X-a: b\r\n"),
         b"HTTP/1.1 408 ",
-        Refusal.HEADER_TIMEOUT,
+        RejectionReason.HEADER_TIMEOUT,
         pause_s=1,
         over_at=10 + 2,
     ),
@@ -54,7 +54,7 @@ ATTACKS = [
         "header drip, byte by byte",
         drip(b"G", b"E"),
         b"HTTP/1.1 408 ",
-        Refusal.HEADER_TIMEOUT,
+        RejectionReason.HEADER_TIMEOUT,
         pause_s=1,
         over_at=10 + 2,
     ),
@@ -62,7 +62,7 @@ ATTACKS = [
         "body drip",
         drip(POST + b"Content-Length: 1000\r\n\r\n", b"x"),
         b"HTTP/1.1 408 ",
-        Refusal.BODY_TIMEOUT,
+        RejectionReason.BODY_TIMEOUT,
         pause_s=1,
         over_at=30 + 2,
     ),
@@ -70,7 +70,7 @@ ATTACKS = [
         "chunked body drip",
         drip(POST + b"Transfer-Encoding: chunked\r\n\r\n", b"1\r\nx\r\n"),
         b"HTTP/1.1 408 ",
-        Refusal.BODY_TIMEOUT,
+        RejectionReason.BODY_TIMEOUT,
         pause_s=1,
         over_at=30 + 2,
     ),
@@ -78,160 +78,164 @@ ATTACKS = [
         "body that never comes",
         once(POST + b"Content-Length: 1000\r\n\r\n"),
         b"HTTP/1.1 408 ",
-        Refusal.BODY_TIMEOUT,
+        RejectionReason.BODY_TIMEOUT,
         over_at=30 + 2,
     ),
     Attack(
         "oversized length",
         once(POST + b"Content-Length: 100000000\r\n\r\n"),
         b"HTTP/1.1 413 ",
-        Refusal.BODY_SIZE,
+        RejectionReason.BODY_SIZE,
     ),
     Attack(
         "absurd length",
         once(POST + b"Content-Length: " + b"9" * 19 + b"\r\n\r\n"),
         b"HTTP/1.1 413 ",
-        Refusal.BODY_SIZE,
+        RejectionReason.BODY_SIZE,
     ),
     Attack(
         "endless chunked body",
         drip(POST + b"Transfer-Encoding: chunked\r\n\r\n", b"1000\r\n" + b"z" * 4096 + b"\r\n"),
         b"HTTP/1.1 413 ",
-        Refusal.BODY_SIZE,
+        RejectionReason.BODY_SIZE,
     ),
     Attack(
         "endless tiny chunks",
         drip(POST + b"Transfer-Encoding: chunked\r\n\r\n", b"1\r\nz\r\n" * 1000),
         b"HTTP/1.1 413 ",
-        Refusal.BODY_SIZE,
+        RejectionReason.BODY_SIZE,
     ),
     Attack(
         "endless chunk extension",
         drip(POST + b"Transfer-Encoding: chunked\r\n\r\n1;", b"x" * 1000),
         b"HTTP/1.1 431 ",
-        Refusal.HEADER_SIZE,
+        RejectionReason.HEADER_SIZE,
     ),
     Attack(
         "endless trailers",
         drip(POST + b"Transfer-Encoding: chunked\r\n\r\n0\r\n", b"a: b\r\n" * 100),
         b"HTTP/1.1 431 ",
-        Refusal.HEADER_SIZE,
+        RejectionReason.HEADER_SIZE,
     ),
     Attack(
         "huge header",
         drip(b"GET /fine HTTP/1.1\r\nHost: x\r\nA: ", b"a" * 4096),
         b"HTTP/1.1 431 ",
-        Refusal.HEADER_SIZE,
+        RejectionReason.HEADER_SIZE,
     ),
     Attack(
         "huge header in one piece",
         once(b"GET /fine HTTP/1.1\r\nHost: x\r\nA: " + b"a" * 4096 + b"\r\n\r\n"),
         b"HTTP/1.1 431 ",
-        Refusal.HEADER_SIZE,
+        RejectionReason.HEADER_SIZE,
     ),
     Attack(
         "huge target in one piece",
         once(b"GET /" + b"a" * 4096 + b" HTTP/1.1\r\nHost: x\r\n\r\n"),
         b"HTTP/1.1 431 ",
-        Refusal.HEADER_SIZE,
+        RejectionReason.HEADER_SIZE,
     ),
-    Attack("garbage", once(b"\x00\x01\x02 hello\r\n\r\n"), b"HTTP/1.1 400 ", Refusal.MALFORMED),
+    Attack(
+        "garbage", once(b"\x00\x01\x02 hello\r\n\r\n"), b"HTTP/1.1 400 ", RejectionReason.MALFORMED
+    ),
     Attack(
         "TLS to a plain port",
         once(b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03"),
         b"HTTP/1.1 400 ",
-        Refusal.MALFORMED,
+        RejectionReason.MALFORMED,
     ),
     Attack(
         "length and chunked",
         once(POST + b"Content-Length: 5\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\nGET /x"),
         b"HTTP/1.1 400 ",
-        Refusal.MALFORMED,
+        RejectionReason.MALFORMED,
     ),
     Attack(
         "chunked in HTTP/1.0",
         once(b"POST /echo HTTP/1.0\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n"),
         b"HTTP/1.1 400 ",
-        Refusal.MALFORMED,
+        RejectionReason.MALFORMED,
     ),
     Attack(
         "unknown coding",
         once(POST + b"Transfer-Encoding: xchunked\r\n\r\n0\r\n\r\n"),
         b"HTTP/1.1 501 ",
-        Refusal.UNSUPPORTED,
+        RejectionReason.UNSUPPORTED,
     ),
     Attack(
         "two lengths",
         once(POST + b"Content-Length: 5\r\nContent-Length: 6\r\n\r\nhello!"),
         b"HTTP/1.1 400 ",
-        Refusal.MALFORMED,
+        RejectionReason.MALFORMED,
     ),
     Attack(
         "negative length",
         once(POST + b"Content-Length: -1\r\n\r\n"),
         b"HTTP/1.1 400 ",
-        Refusal.MALFORMED,
+        RejectionReason.MALFORMED,
     ),
     Attack(
         "signed length",
         once(POST + b"Content-Length: +5\r\n\r\nhello"),
         b"HTTP/1.1 400 ",
-        Refusal.MALFORMED,
+        RejectionReason.MALFORMED,
     ),
     Attack(
         "bad chunk length",
         once(POST + b"Transfer-Encoding: chunked\r\n\r\n0x5\r\nhello\r\n0\r\n\r\n"),
         b"HTTP/1.1 400 ",
-        Refusal.MALFORMED,
+        RejectionReason.MALFORMED,
     ),
     Attack(
         "space before the colon",
         once(POST + b"Content-Length : 5\r\n\r\nhello"),
         b"HTTP/1.1 400 ",
-        Refusal.MALFORMED,
+        RejectionReason.MALFORMED,
     ),
-    Attack("no host", once(b"GET /fine HTTP/1.1\r\n\r\n"), b"HTTP/1.1 400 ", Refusal.MALFORMED),
+    Attack(
+        "no host", once(b"GET /fine HTTP/1.1\r\n\r\n"), b"HTTP/1.1 400 ", RejectionReason.MALFORMED
+    ),
     Attack(
         "two hosts",
         once(b"GET /fine HTTP/1.1\r\nHost: x\r\nHost: y\r\n\r\n"),
         b"HTTP/1.1 400 ",
-        Refusal.MALFORMED,
+        RejectionReason.MALFORMED,
     ),
     Attack(
         "non-ascii target",
         once(b"GET /\xff\xfe HTTP/1.1\r\nHost: x\r\n\r\n"),
         b"HTTP/1.1 400 ",
-        Refusal.MALFORMED,
+        RejectionReason.MALFORMED,
     ),
     Attack(
         "target that is not UTF-8",
         once(b"GET /%ff%fe HTTP/1.1\r\nHost: x\r\n\r\n"),
         b"HTTP/1.1 400 ",
-        Refusal.MALFORMED,
+        RejectionReason.MALFORMED,
     ),
     Attack(
         "target that is no path",
         once(b"GET fine HTTP/1.1\r\nHost: x\r\n\r\n"),
         b"HTTP/1.1 400 ",
-        Refusal.MALFORMED,
+        RejectionReason.MALFORMED,
     ),
     Attack(
         "unknown expectation",
         once(POST + b"Expect: a miracle\r\nContent-Length: 1\r\n\r\n"),
         b"HTTP/1.1 417 ",
-        Refusal.UNSUPPORTED,
+        RejectionReason.UNSUPPORTED,
     ),
     Attack(
         "proxying",
         once(b"CONNECT x:443 HTTP/1.1\r\nHost: x:443\r\n\r\n"),
         b"HTTP/1.1 501 ",
-        Refusal.UNSUPPORTED,
+        RejectionReason.UNSUPPORTED,
     ),
     Attack(
         "HTTP/2 by prior knowledge",
         once(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"),
         b"HTTP/1.1 505 ",
-        Refusal.UNSUPPORTED,
+        RejectionReason.UNSUPPORTED,
     ),
     Attack(
         "websocket upgrade",
@@ -262,8 +266,8 @@ async def test_malicious_request_is_rejected_without_affecting_other_clients(
     answer = bytearray()
     sent = 0
     async with trio.open_nursery() as nursery:
-        other = GoodClient(connect(house, nursery, Peer(address=("192.0.2.7", 1))))
-        hostile = connect(house, nursery, Peer(address=("192.0.2.66", 1)))
+        other = GoodClient(connect(house, nursery, PeerIdentity(address=("192.0.2.7", 1))))
+        hostile = connect(house, nursery, PeerIdentity(address=("192.0.2.66", 1)))
 
         async def read(*, task_status: trio.TaskStatus[None]) -> None:
             task_status.started()
@@ -308,7 +312,7 @@ async def test_stalled_reader_is_disconnected_after_send_timeout(
 ) -> None:
     house = House()
     async with trio.open_nursery() as nursery:
-        other = GoodClient(connect(house, nursery, Peer(address=("192.0.2.7", 1))))
+        other = GoodClient(connect(house, nursery, PeerIdentity(address=("192.0.2.7", 1))))
         await assert_prompt(other)
         # Nothing is sent on this pair that is not being read at the same moment.
         ours, theirs = trio.testing.lockstep_stream_pair()
@@ -319,7 +323,7 @@ async def test_stalled_reader_is_disconnected_after_send_timeout(
         assert house.server.stats.open == 2
         await trio.sleep(2)
         assert house.server.stats.open == 1
-        assert house.kinds == [Refusal.SEND_TIMEOUT]
+        assert house.kinds == [RejectionReason.SEND_TIMEOUT]
         await other.stream.aclose()
 
 
@@ -337,7 +341,7 @@ async def test_a_stalled_reader_does_not_hold_up_the_shutdown(
         house.server.shutdown()
     assert trio.current_time() == SMALL.grace_s
     assert house.cleaned == [path[1:]]
-    assert house.kinds == [Refusal.GRACE_ENDED]
+    assert house.kinds == [RejectionReason.GRACE_ENDED]
 
 
 async def test_a_buffer_full_of_tiny_chunks_does_not_hold_up_the_loop(

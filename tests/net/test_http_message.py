@@ -8,9 +8,9 @@ import pytest
 
 from dnslb.net.http.messages import (
     HttpError,
-    Request,
     Response,
     Routes,
+    ServerRequest,
     reason_phrase,
     split_target,
 )
@@ -39,19 +39,19 @@ def test_invalid_target_is_rejected(target: bytes) -> None:
 
 
 def test_path_segments_are_decoded_individually() -> None:
-    assert Request("GET", "/v1/why/a%2Fb/%C3%A4").segments == ("v1", "why", "a/b", "ä")
+    assert ServerRequest("GET", "/v1/why/a%2Fb/%C3%A4").segments == ("v1", "why", "a/b", "ä")
 
 
 def test_too_many_or_undecodable_parameters_return_400() -> None:
-    assert Request("GET", "/", "a=1&a=2&b").parameters == {"a": "2", "b": ""}
+    assert ServerRequest("GET", "/", "a=1&a=2&b").parameters == {"a": "2", "b": ""}
     for query in ("a=%ff", "&".join("a=1" for _ in range(65))):
         with pytest.raises(HttpError) as caught:
-            _ = Request("GET", "/", query).parameters
+            _ = ServerRequest("GET", "/", query).parameters
         assert caught.value.status == 400
 
 
 def test_request_repr_hides_secrets() -> None:
-    request = Request("POST", "/", headers={"authorization": "secret"}, body=b"secret")
+    request = ServerRequest("POST", "/", headers={"authorization": "secret"}, body=b"secret")
     assert "secret" not in repr(request)
 
 
@@ -114,22 +114,22 @@ async def test_events_have_heartbeats() -> None:
 # --------------------------------------------------------------------------------------- routes
 
 
-async def _named(name: str, request: Request) -> Response:
+async def _named(name: str, request: ServerRequest) -> Response:
     return Response.text(200, name)
 
 
 @pytest.fixture
 def routes() -> Routes:
-    async def root(request: Request) -> Response:
+    async def root(request: ServerRequest) -> Response:
         return await _named("root", request)
 
-    async def post(request: Request) -> Response:
+    async def post(request: ServerRequest) -> Response:
         return await _named("post", request)
 
-    async def below(request: Request) -> Response:
+    async def below(request: ServerRequest) -> Response:
         return await _named("below", request)
 
-    async def deeper(request: Request) -> Response:
+    async def deeper(request: ServerRequest) -> Response:
         return await _named("deeper", request)
 
     return Routes(
@@ -159,19 +159,19 @@ def routes() -> Routes:
 async def test_request_is_routed_to_matching_handler(
     routes: Routes, method: str, path: str, name: str
 ) -> None:
-    assert (await routes(Request(method, path))).body == f"{name}\n".encode()
+    assert (await routes(ServerRequest(method, path))).body == f"{name}\n".encode()
 
 
 @pytest.mark.parametrize("path", ["/b", "/why", "/a/", "*", "//"])
 async def test_unknown_path_returns_404(routes: Routes, path: str) -> None:
     with pytest.raises(HttpError) as caught:
-        await routes(Request("GET", path))
+        await routes(ServerRequest("GET", path))
     assert caught.value.status == 404
 
 
 async def test_unsupported_method_returns_405_with_allow_header(routes: Routes) -> None:
     with pytest.raises(HttpError) as caught:
-        await routes(Request("DELETE", "/a"))
+        await routes(ServerRequest("DELETE", "/a"))
     assert caught.value.status == 405
     assert caught.value.headers == (("allow", "GET, HEAD, POST"),)
 

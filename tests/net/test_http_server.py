@@ -7,17 +7,17 @@ import trio
 import trio.testing
 from trio.testing import MockClock, wait_all_tasks_blocked
 
-from dnslb.net.http.messages import Request, Response
+from dnslb.net.http.messages import Response, ServerRequest
 from dnslb.net.http.server import HttpServer
-from dnslb.net.http.server_connection import Limits, Refusal
-from dnslb.net.listeners import Peer, UnixCredentials
+from dnslb.net.http.server_connection import HttpLimits, RejectionReason
+from dnslb.net.listeners import PeerIdentity, UnixCredentials
 from tests.net.visitors import GET, SMALL, GoodClient, House, assert_prompt, connect, read_all
 
 STUCK = b"GET /stuck HTTP/1.1\r\nHost: x\r\n\r\n"
 
 
-def at(host: str) -> Peer:
-    return Peer(address=(host, 50_000))
+def at(host: str) -> PeerIdentity:
+    return PeerIdentity(address=(host, 50_000))
 
 
 # ---------------------------------------------------------------------------------- the places
@@ -33,7 +33,7 @@ async def test_connection_flood_from_one_peer_does_not_evict_another(
         crowd = [connect(house, nursery, at("192.0.2.66")) for _ in range(100)]
         await wait_all_tasks_blocked()
         assert house.server.stats.open == 1 + SMALL.connections_per_peer_max
-        assert house.kinds == [Refusal.EVICTED] * 90
+        assert house.kinds == [RejectionReason.EVICTED] * 90
         await assert_prompt(other)
         assert await read_all(crowd[0]) == b""  # the longest idle had to go
         newcomer = GoodClient(connect(house, nursery, at("192.0.2.8")))
@@ -68,13 +68,13 @@ async def test_requests_under_way_are_never_evicted(autojump_clock: MockClock) -
         await wait_all_tasks_blocked()
         refused = connect(house, nursery, at("192.0.2.66"))
         assert (await read_all(refused)).startswith(b"HTTP/1.1 503 ")
-        assert house.kinds == [Refusal.PEER_CONNECTIONS]
+        assert house.kinds == [RejectionReason.PEER_CONNECTIONS]
         for n in range(SMALL.connections_max - SMALL.connections_per_peer_max):
             await connect(house, nursery, at(f"192.0.2.{n}")).send_all(STUCK)
         await wait_all_tasks_blocked()
         refused = connect(house, nursery, at("192.0.2.200"))
         assert (await read_all(refused)).startswith(b"HTTP/1.1 503 ")
-        assert house.kinds[1:] == [Refusal.CONNECTIONS]
+        assert house.kinds[1:] == [RejectionReason.CONNECTIONS]
         nursery.cancel_scope.cancel()
 
 
@@ -82,23 +82,23 @@ async def test_unix_connection_limit_applies_per_user(autojump_clock: MockClock)
     house = House()
     async with trio.open_nursery() as nursery:
         for pid in range(SMALL.connections_per_peer_max + 3):
-            connect(house, nursery, Peer(credentials=UnixCredentials(pid, 1000, 1000)))
+            connect(house, nursery, PeerIdentity(credentials=UnixCredentials(pid, 1000, 1000)))
         await wait_all_tasks_blocked()
         assert house.server.stats.open == SMALL.connections_per_peer_max
         await assert_prompt(
-            GoodClient(connect(house, nursery, Peer(credentials=UnixCredentials(5, 0, 0))))
+            GoodClient(connect(house, nursery, PeerIdentity(credentials=UnixCredentials(5, 0, 0))))
         )
         house.server.shutdown()
 
 
 async def test_throttled_peer_gets_429_with_retry_after(autojump_clock: MockClock) -> None:
-    asked: list[Peer] = []
+    asked: list[PeerIdentity] = []
 
-    def throttle(peer: Peer) -> float:
+    def throttle(peer: PeerIdentity) -> float:
         asked.append(peer)
         return 0.0 if len(asked) < 3 else 1.2
 
-    async def handle(request: Request) -> Response:
+    async def handle(request: ServerRequest) -> Response:
         return Response(204)
 
     house = House()
@@ -163,7 +163,7 @@ async def test_shutdown_aborts_requests_that_exceed_grace_period(
         assert await read_all(stream) == b""
         assert await read_all(half) == b""
     assert trio.current_time() == SMALL.grace_s
-    assert house.kinds == [Refusal.GRACE_ENDED] * 2
+    assert house.kinds == [RejectionReason.GRACE_ENDED] * 2
 
 
 async def test_shutdown_signals_streams_to_finish(autojump_clock: MockClock) -> None:
@@ -281,7 +281,7 @@ async def test_interruption_after_any_request_byte_leaks_nothing(
         assert house.errors == []
         assert house.server.stats.open == 0
         assert house.server.stats.bodies_bytes == 0
-        assert set(house.kinds) <= {Refusal.DISCONNECTED, Refusal.GRACE_ENDED}
+        assert set(house.kinds) <= {RejectionReason.DISCONNECTED, RejectionReason.GRACE_ENDED}
         assert trio.current_time() - began_at <= SMALL.grace_s
 
 
@@ -314,7 +314,7 @@ async def test_error_in_handler_nursery_during_cancellation_is_reported(
         finally:
             raise ValueError("boom while ending")
 
-    async def handle(request: Request) -> Response:
+    async def handle(request: ServerRequest) -> Response:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(fail_late)
             nursery.start_soon(trio.sleep_forever)
@@ -334,13 +334,13 @@ async def test_error_in_handler_nursery_during_cancellation_is_reported(
 @pytest.mark.parametrize("name", ["idle_s", "header_bytes_max", "connections_max", "grace_s"])
 def test_zero_or_negative_limits_are_rejected(name: str) -> None:
     with pytest.raises(ValueError, match=name):
-        Limits(**{name: 0})
+        HttpLimits(**{name: 0})
     with pytest.raises(ValueError, match=name):
-        Limits(**{name: -1})
+        HttpLimits(**{name: -1})
 
 
 async def test_zero_body_limit_allows_only_requests_without_body(autojump_clock: MockClock) -> None:
-    house = House(Limits(body_bytes_max=0))
+    house = House(HttpLimits(body_bytes_max=0))
     async with trio.open_nursery() as nursery:
         client = GoodClient(connect(house, nursery))
         assert (await client.ask("/fine"))[0] == 200

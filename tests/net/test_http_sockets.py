@@ -17,7 +17,7 @@ import trio
 import trio.testing
 from trio.testing import MockClock
 
-from dnslb.net.http.server_connection import Refusal
+from dnslb.net.http.server_connection import RejectionReason
 from dnslb.net.listeners import bound_port, open_tcp, open_unix
 from dnslb.net.tls import ReloadingContext, TlsFiles, TlsListener, client_context, server_context
 from tests.net.certificates import Authority
@@ -117,7 +117,7 @@ async def test_413_is_delivered_while_client_is_still_sending(tmp_path: Path) ->
             await stream.send_eof()
             assert (await read_all(stream)).startswith(b"HTTP/1.1 413 ")
             await stream.aclose()
-    assert house.kinds == [Refusal.BODY_SIZE] * 2
+    assert house.kinds == [RejectionReason.BODY_SIZE] * 2
 
 
 async def test_tls_request_carries_client_certificate_names(
@@ -165,7 +165,7 @@ async def test_garbage_instead_of_tls_handshake_closes_connection(
         assert await GoodClient(good).ask() == (200, b"fine\n")
         assert house.server.stats.open == 1
         await good.aclose()
-    assert house.kinds == [Refusal.HANDSHAKE_FAILED] * 20
+    assert house.kinds == [RejectionReason.HANDSHAKE_FAILED] * 20
     assert house.errors == []
 
 
@@ -185,9 +185,9 @@ async def test_client_without_valid_certificate_is_disconnected(
         assert await GoodClient(good).ask() == (200, b"fine\n")
         await good.aclose()
     assert [(kind, sentence) for kind, _peer, sentence in house.refusals] == [
-        (Refusal.HANDSHAKE_FAILED, "the peer presented no certificate"),
+        (RejectionReason.HANDSHAKE_FAILED, "the peer presented no certificate"),
         (
-            Refusal.HANDSHAKE_FAILED,
+            RejectionReason.HANDSHAKE_FAILED,
             "the peer's certificate was rejected: it comes from an unknown CA",
         ),
     ]
@@ -205,8 +205,8 @@ async def test_many_idle_connections_do_not_block_valid_client(
         await good.aclose()
         for stream in crowd:
             await stream.aclose()
-    assert set(house.kinds) <= {Refusal.EVICTED, Refusal.HANDSHAKE_FAILED}
-    assert house.kinds.count(Refusal.EVICTED) >= 90
+    assert set(house.kinds) <= {RejectionReason.EVICTED, RejectionReason.HANDSHAKE_FAILED}
+    assert house.kinds.count(RejectionReason.EVICTED) >= 90
 
 
 async def test_tls_client_that_sends_nothing_times_out(
@@ -222,7 +222,7 @@ async def test_tls_client_that_sends_nothing_times_out(
         assert await read_all(ours) == b""
         assert trio.current_time() == SMALL.handshake_s
         house.server.shutdown()
-    assert house.kinds == [Refusal.HANDSHAKE_TIMEOUT]
+    assert house.kinds == [RejectionReason.HANDSHAKE_TIMEOUT]
 
 
 async def test_shutdown_aborts_handshake_in_progress(

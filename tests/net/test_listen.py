@@ -72,7 +72,7 @@ async def test_loopback_is_the_default() -> None:
             address = client.socket.getsockname()
             assert read_peer(accepted).address == address
             assert str(read_peer(accepted)) == f"127.0.0.1:{address[1]}"
-            assert read_peer(accepted).account == "127.0.0.1"
+            assert read_peer(accepted).limit_key == "127.0.0.1"
 
 
 async def test_port_in_use_error_names_the_address() -> None:
@@ -173,7 +173,7 @@ async def test_a_unix_socket_is_private(tmp_path: Path) -> None:
         assert credentials is not None
         assert (credentials.pid, credentials.uid) == (os.getpid(), os.getuid())
         assert str(read_peer(accepted)) == f"process {os.getpid()} of user {os.getuid()}"
-        assert read_peer(accepted).account == os.getuid()
+        assert read_peer(accepted).limit_key == os.getuid()
     await listener.aclose()
     await listener.aclose()
     assert list(path.parent.iterdir()) == []

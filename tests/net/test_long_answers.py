@@ -12,7 +12,7 @@ import trio
 
 from dnslb.net.clock import Clock
 from dnslb.net.dns import client, resolver as resolver_module
-from dnslb.net.dns.lookup import Answer, Lookup, LookupFailed
+from dnslb.net.dns.lookup import LookupFailed, LookupResult, RecordTracker
 from dnslb.net.dns.resolv_conf import ResolvConf
 from dnslb.net.dns.resolver import SystemResolver
 from tests.patience import PATIENCE_S
@@ -61,7 +61,7 @@ async def test_large_responses_are_processed_across_event_loop_iterations(
     nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     resolver, read, converted = await resolver_of(nursery, *MANY), Turns(), Turns()
-    real_read, real_convert = client.read, ipaddress.ip_address
+    real_read, real_convert = client.parse_response, ipaddress.ip_address
 
     def noting_read(wire: bytes, *arguments: object, **named: object) -> object:
         if len(wire) > len(MANY):
@@ -73,7 +73,7 @@ async def test_large_responses_are_processed_across_event_loop_iterations(
             converted.note()
         return real_convert(address)
 
-    monkeypatch.setattr(client, "read", noting_read)
+    monkeypatch.setattr(client, "parse_response", noting_read)
     monkeypatch.setattr(ipaddress, "ip_address", noting_convert)
 
     async def find() -> None:
@@ -97,11 +97,11 @@ async def test_only_large_responses_are_processed_sequentially(
 ) -> None:
     turns = Turns()
 
-    async def ask() -> Answer[str]:
-        return Answer(records)
+    async def ask() -> LookupResult[str]:
+        return LookupResult(records)
 
     async def follow() -> None:
-        assert await Lookup(ask, (), Clock()).records() == records
+        assert await RecordTracker(ask, (), Clock()).records() == records
         turns.note()
 
     await turns.together(follow)

@@ -8,7 +8,7 @@ import pytest
 from trio.testing import MockClock
 
 from dnslb.net.clock import Clock
-from dnslb.net.dns.lookup import RECORDS_MAX, Answer, Lookup, LookupFailed
+from dnslb.net.dns.lookup import RECORDS_MAX, LookupFailed, LookupResult, RecordTracker
 
 ALL = tuple(f"192.0.2.{i}" for i in range(1, 101))
 A, B, C = ALL[:3]
@@ -19,18 +19,18 @@ class Name:
 
     def __init__(self, clock: MockClock, *known: str) -> None:
         self._clock = clock
-        self._answer: Answer[str] | LookupFailed = Answer(())
+        self._answer: LookupResult[str] | LookupFailed = LookupResult(())
         self.dead: set[str] = set()
-        self.lookup = Lookup(self._ask, known, Clock(), self.dead.__contains__)
+        self.lookup = RecordTracker(self._ask, known, Clock(), self.dead.__contains__)
 
-    async def _ask(self) -> Answer[str]:
+    async def _ask(self) -> LookupResult[str]:
         if isinstance(self._answer, LookupFailed):
             raise self._answer
         return self._answer
 
     async def after(self, *records: str, failed: str = "", times: int = 1) -> set[str]:
         for _ in range(times):
-            self._answer = Answer(records, 60.0, failed)
+            self._answer = LookupResult(records, 60.0, failed)
             await self.look()
         return set(self.lookup.known)
 

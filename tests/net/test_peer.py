@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.net.listeners import Peer, UnixCredentials
+from dnslb.net.listeners import PeerIdentity, UnixCredentials
 from dnslb.net.tls import CertificateNames
 
 
@@ -20,16 +20,16 @@ from dnslb.net.tls import CertificateNames
     ],
 )
 def test_all_addresses_of_one_host_share_one_account(host: str, account: str) -> None:
-    assert Peer(address=(host, 5)).account == account
+    assert PeerIdentity(address=(host, 5)).limit_key == account
 
 
 def test_local_users_have_separate_accounts() -> None:
-    assert Peer(credentials=UnixCredentials(7, 1000, 100)).account == 1000
-    assert Peer().account == ""
+    assert PeerIdentity(credentials=UnixCredentials(7, 1000, 100)).limit_key == 1000
+    assert PeerIdentity().limit_key == ""
 
 
 def test_certificate_determines_owner_regardless_of_source_address() -> None:
     alice = CertificateNames("alice")
-    one, two = (Peer((host, 1), certificate=alice) for host in ("192.0.2.1", "192.0.2.2"))
-    assert one.owner == two.owner != one.account
-    assert Peer(("192.0.2.1", 9)).owner == "192.0.2.1"
+    one, two = (PeerIdentity((host, 1), certificate=alice) for host in ("192.0.2.1", "192.0.2.2"))
+    assert one.owner == two.owner != one.limit_key
+    assert PeerIdentity(("192.0.2.1", 9)).owner == "192.0.2.1"

@@ -22,7 +22,7 @@ class Guests:
             await trio.testing.wait_all_tasks_blocked()
 
     async def _stay(self, account: str, name: str) -> None:
-        with self._places.held(account):
+        with self._places.occupy(account):
             await trio.lowlevel.wait_task_rescheduled(lambda _: trio.lowlevel.Abort.SUCCEEDED)
         self.gone.append(name)
 
@@ -53,7 +53,7 @@ async def test_full_pool_evicts_oldest_slot_of_peer_with_most_slots() -> None:
 async def test_slot_is_released_on_exit() -> None:
     places = ConnectionSlots(1, 1)
     for _ in range(3):
-        with places.held("m") as scope:
+        with places.occupy("m") as scope:
             await trio.lowlevel.checkpoint()
         assert not scope.cancel_called
     assert len(places) == 0

@@ -13,7 +13,7 @@ import pytest
 import trio
 
 from dnslb.net.dns import resolver as resolver_module
-from dnslb.net.dns.lookup import Answer, LookupFailed, Service
+from dnslb.net.dns.lookup import LookupFailed, LookupResult, SrvRecord
 from dnslb.net.dns.resolv_conf import ResolvConf
 from dnslb.net.dns.resolver import SystemResolver
 from tests.patience import PATIENCE_S
@@ -39,13 +39,13 @@ async def test_records_are_resolved_and_errors_are_not_treated_as_empty(named: S
     server = named(NamedZone("example.org", RECORDS))
     conf = ResolvConf((server.address[0],), timeout_s=PATIENCE_S)
     resolver = SystemResolver(conf, server.port)
-    assert await resolver.find_addresses("lb.example.org") == Answer((A, B, C), 60)
-    assert await resolver.find_addresses("alias.example.org") == Answer((A, B, C), 30)
-    assert await resolver.find_addresses("none.example.org") == Answer(())
-    assert await resolver.find_services("_http._tcp.example.org") == Answer(
-        (Service("alias.example.org", 8082, 2), Service("lb.example.org", 8081, 1)), 60
+    assert await resolver.find_addresses("lb.example.org") == LookupResult((A, B, C), 60)
+    assert await resolver.find_addresses("alias.example.org") == LookupResult((A, B, C), 30)
+    assert await resolver.find_addresses("none.example.org") == LookupResult(())
+    assert await resolver.find_services("_http._tcp.example.org") == LookupResult(
+        (SrvRecord("alias.example.org", 8082, 2), SrvRecord("lb.example.org", 8081, 1)), 60
     )
-    assert await resolver.find_services("_ftp._tcp.example.org") == Answer((), 60)
+    assert await resolver.find_services("_ftp._tcp.example.org") == LookupResult((), 60)
     for name, why in (
         ("blocked.example.org", "unroutable address 0.0.0.0"),
         ("other.example", "REFUSED"),
@@ -53,7 +53,7 @@ async def test_records_are_resolved_and_errors_are_not_treated_as_empty(named: S
         with pytest.raises(LookupFailed, match=why):
             await resolver.find_addresses(name)
     server.change("example.org", lambda update: update.replace("lb", 60, "A", "192.0.2.3"))
-    assert await resolver.find_addresses("lb.example.org") == Answer(("192.0.2.3", C), 60)
+    assert await resolver.find_addresses("lb.example.org") == LookupResult(("192.0.2.3", C), 60)
 
 
 async def test_zone_lookup_does_not_follow_cname(named: StartNamed) -> None:

@@ -15,7 +15,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.net.sdnotify import STATUS_CHARACTERS_MAX, Notifier
+from dnslb.net.sdnotify import STATUS_CHARACTERS_MAX, SystemdNotifier
 
 HANGS = """
 import time
@@ -42,7 +42,7 @@ def supervisor(tmp_path: Path) -> Iterator[socket.socket]:
 
 
 def test_sends_ready_watchdog_and_stopping(supervisor: socket.socket) -> None:
-    notifier = Notifier.from_environment({"NOTIFY_SOCKET": supervisor.getsockname()})
+    notifier = SystemdNotifier.from_environment({"NOTIFY_SOCKET": supervisor.getsockname()})
     assert notifier.ready("serving\ntwo zones")
     assert supervisor.recv(100) == b"READY=1\nSTATUS=serving two zones"
     assert notifier.watchdog()
@@ -52,7 +52,7 @@ def test_sends_ready_watchdog_and_stopping(supervisor: socket.socket) -> None:
 
 
 def test_reloading_includes_monotonic_timestamp(supervisor: socket.socket) -> None:
-    notifier = Notifier(supervisor.getsockname())
+    notifier = SystemdNotifier(supervisor.getsockname())
     before = time.monotonic_ns() // 1000
     assert notifier.reloading()
     head, usec = supervisor.recv(100).split(b"\nMONOTONIC_USEC=")
@@ -61,7 +61,7 @@ def test_reloading_includes_monotonic_timestamp(supervisor: socket.socket) -> No
 
 
 def test_long_status_is_truncated(supervisor: socket.socket) -> None:
-    assert Notifier(supervisor.getsockname()).status("ü" * 5000)
+    assert SystemdNotifier(supervisor.getsockname()).status("ü" * 5000)
     told = supervisor.recv(10_000).decode()
     assert told == f"STATUS={'ü' * (STATUS_CHARACTERS_MAX - 3)}..."
 
@@ -80,7 +80,7 @@ async def test_watchdog_is_pinged_and_status_is_sent_only_on_change(
 ) -> None:
     sentence = "starting"
     async with trio.open_nursery() as nursery:
-        notifier = Notifier(supervisor.getsockname(), watchdog_s=30.0)
+        notifier = SystemdNotifier(supervisor.getsockname(), watchdog_s=30.0)
         nursery.start_soon(notifier.run, lambda: sentence)
         await trio.sleep(0.5)
         assert everything(supervisor) == ["WATCHDOG=1", "STATUS=starting"]
@@ -96,29 +96,32 @@ async def test_a_short_watchdog_is_fed_in_time(
     supervisor: socket.socket, autojump_clock: MockClock
 ) -> None:
     with trio.move_on_after(1.9):
-        await Notifier(supervisor.getsockname(), watchdog_s=0.6).run(str)
+        await SystemdNotifier(supervisor.getsockname(), watchdog_s=0.6).run(str)
     assert everything(supervisor) == ["WATCHDOG=1"] * 10
 
 
 async def test_run_returns_immediately_without_notify_socket() -> None:
     with trio.fail_after(5):
-        await Notifier(None).run(str)
-        assert not await Notifier(None).insist_ready()
+        await SystemdNotifier(None).run(str)
+        assert not await SystemdNotifier(None).ready_with_retry()
 
 
 @pytest.mark.parametrize(
     ("insist", "message"),
-    [(Notifier.insist_ready, b"READY=1"), (Notifier.insist_reloading, b"RELOADING=1")],
+    [
+        (SystemdNotifier.ready_with_retry, b"READY=1"),
+        (SystemdNotifier.reloading_with_retry, b"RELOADING=1"),
+    ],
 )
 async def test_notification_is_retried_until_systemd_accepts_it(
-    insist: Callable[[Notifier], Awaitable[bool]],
+    insist: Callable[[SystemdNotifier], Awaitable[bool]],
     message: bytes,
     tmp_path: Path,
     autojump_clock: MockClock,
 ) -> None:
     path = str(tmp_path / "notify")
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(insist, Notifier(path))
+        nursery.start_soon(insist, SystemdNotifier(path))
         await trio.sleep(0.12)
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as late:
             late.bind(path)
@@ -126,7 +129,7 @@ async def test_notification_is_retried_until_systemd_accepts_it(
             await trio.sleep(0.1)
             assert late.recv(100).split(b"\n")[0] == message
     with trio.fail_after(60):
-        assert not await insist(Notifier(str(tmp_path / "nobody")))
+        assert not await insist(SystemdNotifier(str(tmp_path / "nobody")))
 
 
 def test_blocked_event_loop_stops_watchdog_pings(supervisor: socket.socket) -> None:
@@ -149,18 +152,18 @@ def test_abstract_socket_address_is_supported() -> None:
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock:
         sock.bind(f"\0{name}")
         sock.setblocking(False)
-        assert Notifier(f"@{name}").ready()
+        assert SystemdNotifier(f"@{name}").ready()
         assert sock.recv(100) == b"READY=1"
 
 
 def test_notifier_is_disabled_without_notify_socket() -> None:
-    notifier = Notifier.from_environment({})
+    notifier = SystemdNotifier.from_environment({})
     assert not notifier.ready()
     assert notifier.watchdog_s is None
 
 
 def test_missing_notify_socket_does_not_raise(tmp_path: Path) -> None:
-    assert not Notifier(str(tmp_path / "nobody")).ready()
+    assert not SystemdNotifier(str(tmp_path / "nobody")).ready()
 
 
 @pytest.mark.parametrize(
@@ -179,4 +182,4 @@ def test_watchdog_period_is_read_from_environment(
     environ = {"NOTIFY_SOCKET": "/run/notify", "WATCHDOG_USEC": usec}
     if pid is not None:
         environ["WATCHDOG_PID"] = str(os.getpid()) if pid == "our own" else pid
-    assert Notifier.from_environment(environ).watchdog_s == watchdog_s
+    assert SystemdNotifier.from_environment(environ).watchdog_s == watchdog_s

@@ -14,18 +14,18 @@ import trio
 import trio.testing
 from trio.testing import MockClock
 
-from dnslb.net.http.server_connection import Refusal
-from dnslb.net.listeners import Peer, bound_port, open_tcp
+from dnslb.net.http.server_connection import RejectionReason
+from dnslb.net.listeners import PeerIdentity, bound_port, open_tcp
 from dnslb.net.shared_port import PortLimits, SharedPort
-from dnslb.net.tls import TlsFiles, client_context, handshake_sentence, server_context
+from dnslb.net.tls import TlsFiles, client_context, describe_handshake_error, server_context
 from tests.net.certificates import Authority
 from tests.net.handshake import HOST
 from tests.net.test_tls import PAST
 from tests.net.visitors import GET_CLOSE, House, MemoryStream, read_all
 
 FEW = PortLimits(handshake_s=5, first_byte_s=7, undecided_max=4, undecided_per_peer_max=2)
-ONE = Peer(address=("192.0.2.1", 1))
-TWO = Peer(address=("192.0.2.2", 1))
+ONE = PeerIdentity(address=("192.0.2.1", 1))
+TWO = PeerIdentity(address=("192.0.2.2", 1))
 FRAME = b"\x00\x00\x00\x05hello"
 
 
@@ -36,8 +36,8 @@ class Port:
     limits: PortLimits = FEW
     tls: ssl.SSLContext | None = None
     house: House = field(default_factory=House)
-    refusals: list[tuple[Refusal, Peer, str]] = field(default_factory=list)
-    others: list[tuple[bytes, Peer]] = field(default_factory=list)
+    refusals: list[tuple[RejectionReason, PeerIdentity, str]] = field(default_factory=list)
+    others: list[tuple[bytes, PeerIdentity]] = field(default_factory=list)
 
     def __post_init__(self) -> None:
         context = self.tls
@@ -49,7 +49,7 @@ class Port:
             on_refused=lambda *refusal: self.refusals.append(refusal),
         )
 
-    async def echo(self, stream: trio.abc.Stream, *, received: bytes, peer: Peer) -> None:
+    async def echo(self, stream: trio.abc.Stream, *, received: bytes, peer: PeerIdentity) -> None:
         self.others.append((received, peer))
         data = received + bytes(await stream.receive_some())
         if data == b"\x00raise":
@@ -57,7 +57,7 @@ class Port:
         await stream.send_all(data)
         await stream.aclose()
 
-    def connect(self, nursery: trio.Nursery, peer: Peer = ONE) -> MemoryStream:
+    def connect(self, nursery: trio.Nursery, peer: PeerIdentity = ONE) -> MemoryStream:
         ours, theirs = trio.testing.memory_stream_pair()
 
         async def serve() -> None:
@@ -67,7 +67,7 @@ class Port:
         return ours
 
     @property
-    def kinds(self) -> list[Refusal]:
+    def kinds(self) -> list[RejectionReason]:
         return [kind for kind, _peer, _sentence in self.refusals]
 
 
@@ -121,7 +121,7 @@ async def test_unknown_first_byte_closes_connection(
         stream = port.connect(nursery)
         await stream.send_all(sent)
         assert await read_all(stream) == b""
-    assert port.refusals == [(Refusal.UNSUPPORTED, ONE, sentence)]
+    assert port.refusals == [(RejectionReason.UNSUPPORTED, ONE, sentence)]
     assert trio.current_time() == 0
 
 
@@ -130,7 +130,7 @@ async def test_connection_without_data_times_out(autojump_clock: MockClock) -> N
     async with trio.open_nursery() as nursery:
         assert await read_all(port.connect(nursery)) == b""
     assert trio.current_time() == FEW.first_byte_s
-    assert port.refusals == [(Refusal.HEADER_TIMEOUT, ONE, "it connected but sent no data")]
+    assert port.refusals == [(RejectionReason.HEADER_TIMEOUT, ONE, "it connected but sent no data")]
 
 
 async def test_connect_and_close_is_not_reported_as_refusal(autojump_clock: MockClock) -> None:
@@ -151,11 +151,11 @@ async def test_flood_from_one_peer_does_not_evict_another(autojump_clock: MockCl
             silent.append(port.connect(nursery, ONE))
             await trio.testing.wait_all_tasks_blocked()
         # The flood from one address cost that address its own oldest connections.
-        assert port.kinds == [Refusal.EVICTED] * 8
+        assert port.kinds == [RejectionReason.EVICTED] * 8
         assert {peer for _, peer, _ in port.refusals} == {ONE}
         assert [await read_all(stream) for stream in silent[:8]] == [b""] * 8
         for number in range(3, 9):
-            first.append(port.connect(nursery, Peer(address=(f"192.0.2.{number}", 1))))
+            first.append(port.connect(nursery, PeerIdentity(address=(f"192.0.2.{number}", 1))))
             await trio.testing.wait_all_tasks_blocked()
             assert port.shared.undecided <= FEW.undecided_max
         # The last to come is always looked at.
@@ -279,10 +279,10 @@ async def test_rejected_tls_client_receives_the_reason(
             await stream.send_all(GET_CLOSE * 100)
             with pytest.raises(trio.BrokenResourceError) as broken:
                 await stream.receive_some()
-            assert handshake_sentence(broken.value) == theirs
+            assert describe_handshake_error(broken.value) == theirs
             await trio.aclose_forcefully(stream)
         assert [(kind, sentence) for kind, _, sentence in port.refusals] == [
-            (Refusal.HANDSHAKE_FAILED, ours)
+            (RejectionReason.HANDSHAKE_FAILED, ours)
         ]
         assert port.house.requests == []
 
@@ -306,7 +306,7 @@ async def test_incomplete_tls_handshake_times_out(
         assert await read_all(silent) == b""
         assert await read_all(dripping) == b""
     assert trio.current_time() == FEW.handshake_s
-    assert port.kinds == [Refusal.HANDSHAKE_TIMEOUT] * 2
+    assert port.kinds == [RejectionReason.HANDSHAKE_TIMEOUT] * 2
 
 
 async def test_handshakes_are_rate_limited_newest_first(
@@ -315,9 +315,9 @@ async def test_handshakes_are_rate_limited_newest_first(
     """A hundred at once would hold everything else up for a tenth of a second. The newest goes
     first: a flood sends the oldest away, so whoever waited for long has no time left for more."""
     port = Port(PortLimits(handshakes_per_s=2), context)
-    ends: list[tuple[float, Peer]] = []
+    ends: list[tuple[float, PeerIdentity]] = []
 
-    async def junk(peer: Peer) -> None:
+    async def junk(peer: PeerIdentity) -> None:
         stream = port.connect(nursery, peer)
         await stream.send_all(b"junk that is no handshake")
         await stream.receive_some()
@@ -325,7 +325,7 @@ async def test_handshakes_are_rate_limited_newest_first(
         await stream.aclose()
 
     async with trio.open_nursery() as nursery:
-        peers = [Peer(address=(f"192.0.2.{number}", 1)) for number in range(4)]
+        peers = [PeerIdentity(address=(f"192.0.2.{number}", 1)) for number in range(4)]
         for peer in peers:
             nursery.start_soon(junk, peer)
             await trio.testing.wait_all_tasks_blocked()
@@ -344,7 +344,7 @@ async def test_client_that_sends_nothing_after_handshake_times_out(
         with contextlib.suppress(trio.BrokenResourceError):
             assert await stream.receive_some() == b""
     assert trio.current_time() == FEW.first_byte_s
-    assert port.kinds == [Refusal.HEADER_TIMEOUT]
+    assert port.kinds == [RejectionReason.HEADER_TIMEOUT]
 
 
 async def test_further_data_from_rejected_client_is_discarded(
@@ -371,7 +371,7 @@ async def test_client_that_ignores_tls_alert_is_closed_promptly(
         await stream.send_all(b"junk that is no handshake")
         with trio.fail_after(2):
             await read_all(stream)
-    assert port.kinds == [Refusal.HANDSHAKE_FAILED]
+    assert port.kinds == [RejectionReason.HANDSHAKE_FAILED]
 
 
 async def test_shutdown_closes_only_undispatched_connections(

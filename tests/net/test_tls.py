@@ -15,14 +15,14 @@ import trio
 import trio.testing
 
 from dnslb.net import tls
-from dnslb.net.listeners import Peer
+from dnslb.net.listeners import PeerIdentity
 from dnslb.net.tls import (
     CertificateNames,
     ReloadingContext,
     TlsError,
     TlsFiles,
     client_context,
-    handshake_sentence,
+    describe_handshake_error,
     server_context,
 )
 from dnslbctl.tls import Credentials
@@ -84,7 +84,7 @@ async def test_invalid_client_certificate_is_rejected_with_reason(
         (expired, "the peer's certificate was rejected: it has expired"),
     ):
         peer, ours, theirs = await meet(server, client_context(client))
-        assert peer == Peer()
+        assert peer == PeerIdentity()
         assert ours == sentence
         # TLS 1.3: the client learns of it only after its own handshake has succeeded.
         assert theirs
@@ -146,7 +146,7 @@ async def test_non_tls_client_gets_specific_handshake_error(
     stream = trio.SSLStream(theirs, server_context(server_files), server_side=True)
     with pytest.raises(trio.BrokenResourceError) as caught:
         await stream.do_handshake()
-    assert handshake_sentence(caught.value) == sentence
+    assert describe_handshake_error(caught.value) == sentence
 
 
 def test_client_context_without_files_still_verifies_server() -> None:
@@ -177,7 +177,7 @@ def test_empty_default_trust_store_falls_back_to_system_bundle(
 ) -> None:
     for name in ("SSL_CERT_FILE", "SSL_CERT_DIR", "CURL_CA_BUNDLE"):
         monkeypatch.delenv(name, raising=False)
-    monkeypatch.setattr(tls, "knows_anybody", lambda context: False)
+    monkeypatch.setattr(tls, "trusts_any_ca", lambda context: False)
     monkeypatch.setattr(tls, "_SYSTEM_BUNDLES", ())
     before = trusted()
     monkeypatch.setattr(tls, "_SYSTEM_BUNDLES", ("/none", str(server_files.ca)))
@@ -329,12 +329,12 @@ def test_hung_file_read_blocks_event_loop_only_briefly_and_once(
     first = reloading.context()
     answers.clear()
     touch(server_files.cert, 1)
-    monkeypatch.setattr(tls, "LOOK_S_MAX", 0.05)
+    monkeypatch.setattr(tls, "RELOAD_WAIT_S_MAX", 0.05)
     begun = time.monotonic()
     for _ in range(1000):
         assert reloading.context() is first
     assert time.monotonic() - begun < 5
-    assert reloading.is_looking
+    assert reloading.is_reloading
     assert reloading.problem is None  # so far: the host may be busy
     monkeypatch.setattr(tls, "FILE_S_MAX", 0.0)
     for _ in range(3):
@@ -347,7 +347,7 @@ def test_hung_file_read_blocks_event_loop_only_briefly_and_once(
     while reloading.context() is first:
         time.sleep(0.01)
     assert reloading.problem is None
-    assert not reloading.is_looking
+    assert not reloading.is_reloading
 
 
 def test_invalid_initial_files_raise_error(server_files: TlsFiles) -> None:
@@ -387,9 +387,9 @@ def test_certificate_without_names_has_no_names_or_roles(
 
 def test_unrecognized_handshake_failure_uses_openssl_message() -> None:
     error = ssl.SSLError(1, "[SSL] something odd")
-    assert handshake_sentence(error).startswith("TLS failed: ")
+    assert describe_handshake_error(error).startswith("TLS failed: ")
     assert (
-        handshake_sentence(ConnectionResetError())
+        describe_handshake_error(ConnectionResetError())
         == "the peer closed the connection during the TLS handshake"
     )
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.net.tls import TlsError, read_own
+from dnslb.net.tls import TlsError, read_own_certificate
 from tests.net.certificates import Authority
 from tests.net.handshake import HOST
 from tests.net.test_tls import PAST
@@ -21,16 +21,20 @@ def authority(tmp_path: Path) -> Authority:
 
 def test_names_and_validity_period_are_read_from_own_certificate(authority: Authority) -> None:
     ends = datetime.datetime(2100, 1, 2, 3, 4, 5, tzinfo=datetime.UTC)
-    own = read_own(authority.issue("fra-1", HOST, "192.0.2.1", not_after=ends), "192.0.2.1")
+    own = read_own_certificate(
+        authority.issue("fra-1", HOST, "192.0.2.1", not_after=ends), "192.0.2.1"
+    )
     assert own.ends_wall == ends.timestamp()
     assert own.begins_wall < own.ends_wall
     assert (own.names.common_name, own.names.dns_names) == ("fra-1", (HOST,))
     uri = "urn:dnslb:instance:fra-1"
-    assert read_own(authority.issue_with_uris("b", HOST, uri), HOST).names.uris == (uri,)
+    assert read_own_certificate(authority.issue_with_uris("b", HOST, uri), HOST).names.uris == (
+        uri,
+    )
 
 
 def test_expired_own_certificate_is_read_without_error(authority: Authority) -> None:
-    assert read_own(authority.issue("old", HOST, not_after=PAST), HOST).ends_wall == (
+    assert read_own_certificate(authority.issue("old", HOST, not_after=PAST), HOST).ends_wall == (
         PAST.timestamp()
     )
 
@@ -47,5 +51,5 @@ def test_own_certificate_that_peers_would_reject_raises_error(
         (replace(good, cert=tmp_path / "none"), HOST, "none cannot be read"),
     ):
         with pytest.raises(TlsError, match=why) as refused:
-            read_own(files, host)
+            read_own_certificate(files, host)
         assert str(files.cert) in str(refused.value)

@@ -7,7 +7,7 @@ import socket
 import pytest
 import trio
 
-from dnslb.net.dial_errors import unreached_sentence
+from dnslb.net.dial_errors import describe_connect_error
 
 
 async def test_closed_port_reports_connection_refused_once() -> None:
@@ -16,14 +16,14 @@ async def test_closed_port_reports_connection_refused_once() -> None:
         for host in ("127.0.0.1", "localhost"):
             with pytest.raises(OSError, match="all attempts") as failed:
                 await trio.open_tcp_stream(host, taken.getsockname()[1])
-            assert unreached_sentence(failed.value) == "Connection refused"
+            assert describe_connect_error(failed.value) == "Connection refused"
 
 
 def test_other_connection_errors_use_system_message() -> None:
     unknown = socket.gaierror(socket.EAI_NONAME, "Name or service not known")
-    assert unreached_sentence(unknown) == "Name or service not known"
-    assert unreached_sentence(OSError("odd")) == "odd"
-    assert unreached_sentence(OSError()) == "unknown error"
+    assert describe_connect_error(unknown) == "Name or service not known"
+    assert describe_connect_error(OSError("odd")) == "odd"
+    assert describe_connect_error(OSError()) == "unknown error"
     several = OSError("all attempts failed")
     several.__cause__ = ExceptionGroup("", [OSError(113, "x"), OSError(111, "y"), OSError(111, "")])
-    assert unreached_sentence(several) == "Connection refused; No route to host"
+    assert describe_connect_error(several) == "Connection refused; No route to host"

@@ -10,10 +10,10 @@ import h11
 import trio
 import trio.testing
 
-from dnslb.net.http.messages import HttpError, Request, Response
+from dnslb.net.http.messages import HttpError, Response, ServerRequest
 from dnslb.net.http.server import HttpServer
-from dnslb.net.http.server_connection import Limits, Refusal
-from dnslb.net.listeners import Peer
+from dnslb.net.http.server_connection import HttpLimits, RejectionReason
+from dnslb.net.listeners import PeerIdentity
 
 MemoryStream: TypeAlias = (
     "trio.StapledStream[trio.testing.MemorySendStream, trio.testing.MemoryReceiveStream]"
@@ -22,7 +22,7 @@ MemoryStream: TypeAlias = (
 GET = b"GET /fine HTTP/1.1\r\nHost: x\r\n\r\n"
 GET_CLOSE = b"GET /fine HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"
 
-SMALL = Limits(
+SMALL = HttpLimits(
     header_bytes_max=2048,
     body_bytes_max=10_000,
     bodies_bytes_max=50_000,
@@ -44,10 +44,10 @@ SMALL = Limits(
 class House:
     """A server with a handler for each kind of behaviour, and what it told its owner."""
 
-    limits: Limits = SMALL
+    limits: HttpLimits = SMALL
     errors: list[Exception] = field(default_factory=list)
-    refusals: list[tuple[Refusal, Peer, str]] = field(default_factory=list)
-    requests: list[Request] = field(default_factory=list)
+    refusals: list[tuple[RejectionReason, PeerIdentity, str]] = field(default_factory=list)
+    requests: list[ServerRequest] = field(default_factory=list)
     cleaned: list[str] = field(default_factory=list)
 
     def __post_init__(self) -> None:
@@ -59,10 +59,10 @@ class House:
         )
 
     @property
-    def kinds(self) -> list[Refusal]:
+    def kinds(self) -> list[RejectionReason]:
         return [kind for kind, _peer, _sentence in self.refusals]
 
-    async def handle(self, request: Request) -> Response:
+    async def handle(self, request: ServerRequest) -> Response:
         self.requests.append(request)
         match request.path:
             case "/fine":
@@ -95,7 +95,7 @@ class House:
         finally:
             self.cleaned.append("flood")
 
-    async def _events(self, request: Request) -> AsyncIterator[bytes]:
+    async def _events(self, request: ServerRequest) -> AsyncIterator[bytes]:
         try:
             yield b"data: first\n\n"
             await request.closing.wait()
@@ -113,7 +113,7 @@ class House:
 
 
 def connect(
-    house: House, nursery: trio.Nursery, peer: Peer | None = None, received: bytes = b""
+    house: House, nursery: trio.Nursery, peer: PeerIdentity | None = None, received: bytes = b""
 ) -> MemoryStream:
     """A new client's end of a memory stream whose other end the server serves."""
     ours, theirs = trio.testing.memory_stream_pair()
@@ -133,7 +133,9 @@ async def read_all(stream: trio.abc.ReceiveStream) -> bytes:
     return bytes(found)
 
 
-async def ask(house: House, nursery: trio.Nursery, data: bytes, peer: Peer | None = None) -> bytes:
+async def ask(
+    house: House, nursery: trio.Nursery, data: bytes, peer: PeerIdentity | None = None
+) -> bytes:
     """Sends ``data`` on a new connection and gives all that came until the server closed it."""
     stream = connect(house, nursery, peer)
     await stream.send_all(data)

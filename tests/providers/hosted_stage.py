@@ -67,7 +67,7 @@ class HostedBench(Generic[A]):
         self.fence = self.provider.fence
 
     def mark(self, token: FencingToken) -> None:
-        self.api.put(MARKER, "TXT", 300, [f'"{marker.to_text(token)}"'])
+        self.api.put(MARKER, "TXT", 300, [f'"{marker.format_marker(token)}"'])
 
     async def read(self) -> ZoneReading:
         return await self.provider.read(ZONE, NAMES)

@@ -12,17 +12,21 @@ import trio
 
 from dnslb.errors import DnslbError
 from dnslb.model.lease import FencingToken
-from dnslb.model.records import Capabilities, Change, Plan, Receipt, RRset, RRsetKey
+from dnslb.model.records import Capabilities, Change, Plan, RRset, RRsetKey, WriteReceipt
 from dnslb.ports import PreparedWrite
 from dnslb.providers.octodns import worker_protocol
-from dnslb.providers.octodns.class_loader import ForeignCodeFailed, SecretScrubber, to_failed
+from dnslb.providers.octodns.class_loader import (
+    ProviderClassError,
+    SecretScrubber,
+    failure_from_error,
+)
 from dnslb.providers.octodns.provider import OctodnsProvider, OctodnsService, OctodnsSession
-from dnslb.providers.octodns.worker import Pass
+from dnslb.providers.octodns.worker import TaskExecutor
 from dnslb.providers.octodns.worker_pool import Worker, WorkerPool, to_error
-from dnslb.providers.octodns.worker_protocol import Answer, ProviderClass, Task
+from dnslb.providers.octodns.worker_protocol import ProviderClass, Task, TaskResult
 from dnslb.providers.octodns.write_behaviour import WriteBehaviour
 from dnslb.providers.service import ServiceFence, ServiceProvider
-from dnslb.providers.service_zone import Edit, Record, View
+from dnslb.providers.service_zone import RRsetEdit, ServiceRecord, ZoneSnapshot
 from tests.doubles.octodns_shelf import NAME, Zone, change_zone, read_zone
 
 ZONE = "example.org"
@@ -72,8 +76,8 @@ class Stage:
             ownership=ownership,
         )
 
-    def look(self, *names: str, zone: str = ZONE) -> View:
-        return trio.run(self.local().look, zone, names)
+    def look(self, *names: str, zone: str = ZONE) -> ZoneSnapshot:
+        return trio.run(self.local().read_snapshot, zone, names)
 
     def write(
         self,
@@ -81,11 +85,11 @@ class Stage:
         ownership: bool = True,
         before_look: Callable[[], object] = lambda: None,
         **hooks: Callable[[], object],
-    ) -> Receipt:
+    ) -> WriteReceipt:
         """``before_look``: what happens after the write was prepared."""
         wanted = plan(*(change(before, after) for before, after in changes))
 
-        async def write() -> Receipt:
+        async def write() -> WriteReceipt:
             prepared = await self.local(ownership=ownership, **hooks).prepare(wanted, TOKEN)
             before_look()
             return await prepared.send()
@@ -121,21 +125,21 @@ class LocalJob:
     def __init__(
         self, provider: ProviderClass, *, before_write: Callable[[], object] = lambda: None
     ) -> None:
-        self._pass = Pass(provider)
+        self._pass = TaskExecutor(provider)
         self._before_write = before_write
 
     async def run_task(
-        self, task: Task, expected: type[Answer], *_: object, **__: object
-    ) -> Answer:
-        if isinstance(task, worker_protocol.Change):
+        self, task: Task, expected: type[TaskResult], *_: object, **__: object
+    ) -> TaskResult:
+        if isinstance(task, worker_protocol.ApplyPlanTask):
             self._before_write()
         scrub = SecretScrubber((), {})
         try:
             answer = self._pass.run(task)
-        except ForeignCodeFailed as error:
+        except ProviderClassError as error:
             raise to_error(error.failed, scrub) from error
         except DnslbError as error:
-            raise to_error(to_failed(error), scrub) from error
+            raise to_error(failure_from_error(error), scrub) from error
         assert isinstance(answer, expected)
         return answer
 
@@ -149,11 +153,11 @@ class LocalService(OctodnsService):
         self._provider = provider
         self._hooks = hooks
 
-    async def _ask_class(self) -> frozenset[str]:
+    async def _list_from_worker(self) -> frozenset[str]:
         answer = await LocalJob(self._provider).run_task(
-            worker_protocol.ListZones(), worker_protocol.Zones
+            worker_protocol.ListZonesTask(), worker_protocol.ListZonesResult
         )
-        assert isinstance(answer, worker_protocol.Zones)
+        assert isinstance(answer, worker_protocol.ListZonesResult)
         return answer.zones
 
     def session(self, purpose: str = "") -> OctodnsSession:
@@ -171,9 +175,9 @@ def plan(*changes: Change) -> Plan:
 
 
 PLAN = plan(change(BEFORE, AFTER))
-EDIT = Edit(
+EDIT = RRsetEdit(
     WWW,
-    tuple(Record(WWW.name, "A", BEFORE.ttl, value) for value in BEFORE.values),
+    tuple(ServiceRecord(WWW.name, "A", BEFORE.ttl, value) for value in BEFORE.values),
     AFTER.ttl,
     AFTER.values,
 )
@@ -190,7 +194,7 @@ async def prepared(stage: Stage) -> AsyncIterator[PreparedWrite]:
 
 def worker_of(write: Any) -> Worker:
     """That of a write that was prepared."""
-    worker: Worker = write.work._session._job._worker
+    worker: Worker = write.open_session._session._job._worker
     return worker
 
 

@@ -18,8 +18,8 @@ import dns.tsig
 import trio
 from trio.testing import memory_stream_pair
 
-from dnslb.providers.bind.connections import ServerLink
-from dnslb.providers.bind.server import Server, TsigKey
+from dnslb.providers.bind.connections import DnsServerClient
+from dnslb.providers.bind.server import PrimaryServer, TsigKey
 from tests.system.named import dns_key
 
 HOST, PORT = "ns.test", 53
@@ -45,8 +45,8 @@ class Peer:
     connects: int = 0
     open: int = 0
 
-    def link(self, key: TsigKey | None = None) -> ServerLink:
-        return ServerLink(Server(HOST, PORT, key), connect=self.connect)
+    def link(self, key: TsigKey | None = None) -> DnsServerClient:
+        return DnsServerClient(PrimaryServer(HOST, PORT, key), connect=self.connect)
 
     async def connect(self, host: str, port: int) -> Stream:
         assert (host, port) == (HOST, PORT)

@@ -10,7 +10,7 @@ import trio
 
 from dnslb.model.instant import Now
 from dnslb.model.lease import FencingToken
-from dnslb.model.records import Change, Plan, Receipt, RRset, RRsetKey, ZoneReading
+from dnslb.model.records import Change, Plan, RRset, RRsetKey, WriteReceipt, ZoneReading
 from dnslb.net.clock import Clock
 from dnslb.ports import Fence
 from dnslb.providers.bind.provider import Rfc2136Provider
@@ -37,7 +37,9 @@ def plan(reading: ZoneReading, *wanted: RRset, gone: tuple[RRsetKey, ...] = ()) 
     return Plan(reading.zone, changes, TOKEN.term)
 
 
-async def write(provider: Rfc2136Provider, *wanted: RRset, token: FencingToken = TOKEN) -> Receipt:
+async def write(
+    provider: Rfc2136Provider, *wanted: RRset, token: FencingToken = TOKEN
+) -> WriteReceipt:
     """Reads, plans, prepares and sends, as the daemon does."""
     reading = await provider.read(ZONE, frozenset(rrset.key.name for rrset in wanted))
     return await carry_out(provider, plan(reading, *wanted), token)
@@ -45,7 +47,7 @@ async def write(provider: Rfc2136Provider, *wanted: RRset, token: FencingToken =
 
 async def carry_out(
     provider: Rfc2136Provider, wanted: Plan, token: FencingToken = TOKEN
-) -> Receipt:
+) -> WriteReceipt:
     prepared = await provider.prepare(wanted, token)
     try:
         return await prepared.send()

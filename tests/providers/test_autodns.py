@@ -196,7 +196,7 @@ async def test_marker_taken_over_during_write_raises_fence_lost(stage: Stage) ->
     def take(seen: Seen) -> None:
         if seen.method == "PATCH":
             records = stage.api.zones.records(ZONE)
-            gone = marker.to_text(TOKEN)
+            gone = marker.format_marker(TOKEN)
             records[:] = [r for r in records if r["value"] != gone]
             records.append(marker_record(TOKEN._replace(term=2)))
 

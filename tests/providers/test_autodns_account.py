@@ -10,7 +10,7 @@ import trio
 from dnslb.errors import ProviderRefusal
 from dnslb.model.status import NO_FACTS, AlertFacts, Severity
 from dnslb.net.clock import FakeClock
-from dnslb.providers.autodns.account_alerts import FIRST_LOOK_S, LOOK_AGAIN_S, LOOK_EVERY_S
+from dnslb.providers.autodns.account_alerts import CHECK_INTERVAL_S, CHECK_RETRY_S, FIRST_CHECK_S
 from tests.doubles.autodns.server import PASSWORD
 from tests.providers.autodns_stage import WWW, ZONE, Stage
 
@@ -63,11 +63,11 @@ async def test_password_expiry_is_checked_daily_after_an_initial_delay(
     stage: Stage, board: Board
 ) -> None:
     expires(stage, 31.5)
-    await trio.sleep(FIRST_LOOK_S - 1)
+    await trio.sleep(FIRST_CHECK_S - 1)
     assert logins(stage) == []
     await trio.sleep(5)
     assert board.rows == {}
-    await trio.sleep(3 * (LOOK_EVERY_S + FIRST_LOOK_S + 5))
+    await trio.sleep(3 * (CHECK_INTERVAL_S + FIRST_CHECK_S + 5))
     assert len(logins(stage)) == 4
     severity, sentence, next_step = board.rows["password-expiry"]
     assert (severity, sentence.partition(";")[0]) == (
@@ -82,12 +82,12 @@ async def test_password_expiry_is_checked_daily_after_an_initial_delay(
 
 async def test_password_expiry_is_rechecked_after_reload(stage: Stage, board: Board) -> None:
     expires(stage, 3)
-    await trio.sleep(FIRST_LOOK_S + 5)
+    await trio.sleep(FIRST_CHECK_S + 5)
     assert board.rows["password-expiry"][0] == "critical"
     stage.api.password = "another"
     expires(stage, 365)
     stage.provider.reload(lambda: "another")
-    await trio.sleep(FIRST_LOOK_S + 5)
+    await trio.sleep(FIRST_CHECK_S + 5)
     assert board.rows == {}
 
 
@@ -95,20 +95,20 @@ async def test_failed_password_check_leaves_alerts_unchanged(
     stage: Stage, board: Board, caplog: pytest.LogCaptureFixture
 ) -> None:
     expires(stage, 20)
-    await trio.sleep(FIRST_LOOK_S + 5)
+    await trio.sleep(FIRST_CHECK_S + 5)
     before = dict(board.rows)
     assert before
     stage.api.fail(status=502)
-    await trio.sleep(LOOK_EVERY_S + FIRST_LOOK_S + 5)
+    await trio.sleep(CHECK_INTERVAL_S + FIRST_CHECK_S + 5)
     assert "could not check" in caplog.text
     assert board.rows == before
-    await trio.sleep(LOOK_AGAIN_S + FIRST_LOOK_S)
+    await trio.sleep(CHECK_RETRY_S + FIRST_CHECK_S)
     assert len(logins(stage)) == 3
     stage.api.login_status = 401
-    await trio.sleep(LOOK_EVERY_S + FIRST_LOOK_S + 5)
+    await trio.sleep(CHECK_INTERVAL_S + FIRST_CHECK_S + 5)
     assert len(logins(stage)) == 4
     assert board.rows["password-expiry"][0] == "warning"
-    await trio.sleep(LOOK_AGAIN_S * 2)
+    await trio.sleep(CHECK_RETRY_S * 2)
     assert len(logins(stage)) == 4, "a refused login is not repeated soon: it may lock the account"
 
 

@@ -11,12 +11,12 @@ from hypothesis import given, strategies as st
 from dnslb.errors import OutcomeUnknown, ProviderConflict, ProviderRefusal, ProviderTemporary
 from dnslb.providers.autodns.responses import (
     RETRY_AFTER_S_MAX,
-    Answer,
+    AutoDnsResponse,
     CredentialsRejected,
     RateLimited,
     ZoneMissing,
+    parse_response,
     read_error,
-    to_answer,
     write_error,
 )
 
@@ -40,10 +40,10 @@ def envelope(**fields: Any) -> bytes:
     return json.dumps(fields).encode()
 
 
-def refused(*codes: str, status: int = 400) -> Answer:
+def refused(*codes: str, status: int = 400) -> AutoDnsResponse:
     messages = [{"code": code, "status": "ERROR", "text": "Text"} for code in codes]
     body = envelope(status={"code": "E0202001", "type": "ERROR"}, messages=messages)
-    return to_answer(status, {}, body)
+    return parse_response(status, {}, body)
 
 
 def test_complete_success_response_is_parsed() -> None:
@@ -54,7 +54,7 @@ def test_complete_success_response_is_parsed() -> None:
         data=[{"origin": "example.org"}],
         new={"field": True},
     )
-    answer = to_answer(200, {}, body)
+    answer = parse_response(200, {}, body)
     assert (answer.kind, answer.code, answer.summary) == ("SUCCESS", "S0205", 3)
     assert answer.data == ({"origin": "example.org"},)
     assert read_error(answer, "x") is write_error(answer, "x") is None
@@ -62,18 +62,18 @@ def test_complete_success_response_is_parsed() -> None:
 
 
 def test_legacy_result_code_field_is_accepted() -> None:
-    assert to_answer(200, {}, envelope(status={"resultCode": "E0205"})).code == "E0205"
+    assert parse_response(200, {}, envelope(status={"resultCode": "E0205"})).code == "E0205"
 
 
 def test_codes_of_nested_messages_are_collected() -> None:
     messages = [{"text": "a", "messages": [{"code": "EF02022", "messages": [{"code": "EF1"}]}]}]
-    answer = to_answer(400, {}, envelope(status={"type": "ERROR"}, messages=messages))
+    answer = parse_response(400, {}, envelope(status={"type": "ERROR"}, messages=messages))
     assert answer.details == {"EF02022", "EF1"}
 
 
 @given(STATUSES, st.binary() | ENVELOPES.map(lambda e: json.dumps(e).encode()))
 def test_any_response_parses_and_only_success_yields_no_error(status: int, body: bytes) -> None:
-    answer = to_answer(status, {}, body)
+    answer = parse_response(status, {}, body)
     for error in (read_error(answer, "reading z"), write_error(answer, "writing z")):
         assert error is None or (len(str(error)) < 700 and str(error).isprintable())
     if read_error(answer, "x") is None:
@@ -86,7 +86,7 @@ def test_any_response_parses_and_only_success_yields_no_error(status: int, body:
 
 @given(st.text())
 def test_status_text_does_not_affect_error_type_and_prints_on_one_line(text: str) -> None:
-    answer = to_answer(400, {}, envelope(status={"type": "ERROR", "text": text}))
+    answer = parse_response(400, {}, envelope(status={"type": "ERROR", "text": text}))
     assert type(write_error(answer, "x")) is ProviderRefusal
     assert str(answer).isprintable()
     assert len(str(answer)) < 200
@@ -95,21 +95,21 @@ def test_status_text_does_not_affect_error_type_and_prints_on_one_line(text: str
 @pytest.mark.parametrize(
     ("answer", "reading", "writing"),
     [
-        (Answer(401), CredentialsRejected, CredentialsRejected),
-        (Answer(403), CredentialsRejected, CredentialsRejected),
-        (Answer(404), ZoneMissing, ZoneMissing),
-        (Answer(408), ProviderTemporary, OutcomeUnknown),
-        (Answer(429), RateLimited, RateLimited),
-        (Answer(301), ProviderRefusal, ProviderRefusal),
-        (Answer(400), ProviderRefusal, ProviderRefusal),
-        (Answer(413), ProviderRefusal, ProviderRefusal),
-        (Answer(500), ProviderTemporary, OutcomeUnknown),
-        (Answer(502), ProviderTemporary, OutcomeUnknown),
-        (Answer(200), ProviderTemporary, OutcomeUnknown),
-        (Answer(204), ProviderTemporary, OutcomeUnknown),
-        (Answer(200, "ERROR"), ProviderTemporary, ProviderRefusal),
-        (Answer(500, "SUCCESS"), ProviderTemporary, OutcomeUnknown),
-        (Answer(400, "SUCCESS"), ProviderRefusal, ProviderRefusal),
+        (AutoDnsResponse(401), CredentialsRejected, CredentialsRejected),
+        (AutoDnsResponse(403), CredentialsRejected, CredentialsRejected),
+        (AutoDnsResponse(404), ZoneMissing, ZoneMissing),
+        (AutoDnsResponse(408), ProviderTemporary, OutcomeUnknown),
+        (AutoDnsResponse(429), RateLimited, RateLimited),
+        (AutoDnsResponse(301), ProviderRefusal, ProviderRefusal),
+        (AutoDnsResponse(400), ProviderRefusal, ProviderRefusal),
+        (AutoDnsResponse(413), ProviderRefusal, ProviderRefusal),
+        (AutoDnsResponse(500), ProviderTemporary, OutcomeUnknown),
+        (AutoDnsResponse(502), ProviderTemporary, OutcomeUnknown),
+        (AutoDnsResponse(200), ProviderTemporary, OutcomeUnknown),
+        (AutoDnsResponse(204), ProviderTemporary, OutcomeUnknown),
+        (AutoDnsResponse(200, "ERROR"), ProviderTemporary, ProviderRefusal),
+        (AutoDnsResponse(500, "SUCCESS"), ProviderTemporary, OutcomeUnknown),
+        (AutoDnsResponse(400, "SUCCESS"), ProviderRefusal, ProviderRefusal),
         (refused("EF02021"), ProviderRefusal, ProviderConflict),
         (refused("EF02022", status=200), ProviderTemporary, ProviderConflict),
         (refused("EF01000", "EF02021"), ProviderRefusal, ProviderConflict),
@@ -118,7 +118,7 @@ def test_status_text_does_not_affect_error_type_and_prints_on_one_line(text: str
     ids=[f"{n}" for n in range(19)],
 )
 def test_response_maps_to_expected_read_and_write_error(
-    answer: Answer, reading: type, writing: type
+    answer: AutoDnsResponse, reading: type, writing: type
 ) -> None:
     assert type(read_error(answer, "reading z")) is reading
     assert type(write_error(answer, "writing z")) is writing
@@ -126,7 +126,7 @@ def test_response_maps_to_expected_read_and_write_error(
 
 @pytest.mark.parametrize("status", [302, 401, 404, 429])
 def test_error_for_response_without_envelope_mentions_a_proxy(status: int) -> None:
-    for answer, is_odd in ((Answer(status), True), (refused("E1", status=status), False)):
+    for answer, is_odd in ((AutoDnsResponse(status), True), (refused("E1", status=status), False)):
         for error in (read_error(answer, "reading z"), write_error(answer, "writing z")):
             assert ("a proxy in front of it" in str(error)) == is_odd
 
@@ -149,9 +149,9 @@ def test_known_error_codes_include_advice() -> None:
     ],
 )
 def test_retry_after_header_is_parsed(text: str, seconds: float | None) -> None:
-    assert to_answer(429, {"retry-after": text}, b"").retry_after_s == seconds
+    assert parse_response(429, {"retry-after": text}, b"").retry_after_s == seconds
 
 
 def test_connection_close_header_disables_keep_alive() -> None:
-    assert to_answer(200, {}, b"").lasting
-    assert not to_answer(200, {"connection": "Close"}, b"").lasting
+    assert parse_response(200, {}, b"").lasting
+    assert not parse_response(200, {"connection": "Close"}, b"").lasting

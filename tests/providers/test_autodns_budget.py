@@ -9,27 +9,29 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.providers.autodns.rate_limit import LAPSE_S, CallBudget, Urgency
+from dnslb.providers.autodns.rate_limit import LAPSE_S, AutoDnsRateLimiter, RequestPriority
 
 
 @pytest.fixture
-def budget() -> CallBudget:
-    return CallBudget()
+def budget() -> AutoDnsRateLimiter:
+    return AutoDnsRateLimiter()
 
 
-async def used_at(budget: CallBudget, urgency: Urgency = Urgency.ROUTINE) -> float:
+async def used_at(
+    budget: AutoDnsRateLimiter, urgency: RequestPriority = RequestPriority.ROUTINE
+) -> float:
     with await budget.acquire(urgency) as permit:
         assert permit.use()
     return trio.current_time()
 
 
-async def test_budget_starts_empty(budget: CallBudget, autojump_clock: MockClock) -> None:
+async def test_budget_starts_empty(budget: AutoDnsRateLimiter, autojump_clock: MockClock) -> None:
     await trio.sleep(5)
     assert [await used_at(budget) for _ in range(3)] == pytest.approx([5.4, 5.8, 6.2])
 
 
 async def test_idle_budget_accumulates_at_most_one_call(
-    budget: CallBudget, autojump_clock: MockClock
+    budget: AutoDnsRateLimiter, autojump_clock: MockClock
 ) -> None:
     await used_at(budget)
     await trio.sleep(60)
@@ -37,13 +39,13 @@ async def test_idle_budget_accumulates_at_most_one_call(
 
 
 async def test_concurrent_callers_never_exceed_three_calls_per_second(
-    budget: CallBudget, autojump_clock: MockClock
+    budget: AutoDnsRateLimiter, autojump_clock: MockClock
 ) -> None:
     luck, at = random.Random(7), []
 
     async def caller() -> None:
         await trio.sleep(luck.random() * 20)
-        with await budget.acquire(luck.choice(list(Urgency))) as permit:
+        with await budget.acquire(luck.choice(list(RequestPriority))) as permit:
             await trio.sleep(luck.choice([0, 0, 0.1, 0.5]))
             if luck.random() < 0.8 and permit.use():
                 at.append(trio.current_time())
@@ -57,28 +59,28 @@ async def test_concurrent_callers_never_exceed_three_calls_per_second(
 
 
 async def test_permits_are_granted_in_order_of_urgency(
-    budget: CallBudget, autojump_clock: MockClock
+    budget: AutoDnsRateLimiter, autojump_clock: MockClock
 ) -> None:
-    order: list[Urgency] = []
+    order: list[RequestPriority] = []
 
-    async def caller(urgency: Urgency) -> None:
+    async def caller(urgency: RequestPriority) -> None:
         await used_at(budget, urgency)
         order.append(urgency)
 
     async with trio.open_nursery() as nursery:
-        for urgency in (Urgency.ROUTINE, Urgency.CHANGE, Urgency.FINISH):
+        for urgency in (RequestPriority.ROUTINE, RequestPriority.CHANGE, RequestPriority.FINISH):
             nursery.start_soon(caller, urgency)
-    assert order == [Urgency.FINISH, Urgency.CHANGE, Urgency.ROUTINE]
+    assert order == [RequestPriority.FINISH, RequestPriority.CHANGE, RequestPriority.ROUTINE]
 
 
 async def test_routine_calls_are_not_starved_by_changes(
-    budget: CallBudget, autojump_clock: MockClock
+    budget: AutoDnsRateLimiter, autojump_clock: MockClock
 ) -> None:
     async def changes() -> None:
         while True:
             async with trio.open_nursery() as nursery:
                 for _ in range(4):
-                    nursery.start_soon(used_at, budget, Urgency.CHANGE)
+                    nursery.start_soon(used_at, budget, RequestPriority.CHANGE)
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(changes)
@@ -88,9 +90,9 @@ async def test_routine_calls_are_not_starved_by_changes(
 
 
 async def test_outstanding_permit_blocks_other_callers(
-    budget: CallBudget, autojump_clock: MockClock
+    budget: AutoDnsRateLimiter, autojump_clock: MockClock
 ) -> None:
-    permit = await budget.acquire(Urgency.CHANGE)
+    permit = await budget.acquire(RequestPriority.CHANGE)
     at: list[float] = []
 
     async def other() -> None:
@@ -101,54 +103,58 @@ async def test_outstanding_permit_blocks_other_callers(
         await trio.sleep(1)
         assert permit.use()
         await trio.sleep(0.7)
-        permit.give_back()
+        permit.release()
     assert at == pytest.approx([0.4 + 1 + 0.7 + 0.4])
 
 
 async def test_unused_permit_is_returned_immediately(
-    budget: CallBudget, autojump_clock: MockClock
+    budget: AutoDnsRateLimiter, autojump_clock: MockClock
 ) -> None:
-    with await budget.acquire(Urgency.CHANGE):
+    with await budget.acquire(RequestPriority.CHANGE):
         pass
     assert await used_at(budget) == pytest.approx(0.4)
 
 
-async def test_permit_can_be_used_only_once(budget: CallBudget, autojump_clock: MockClock) -> None:
-    permit = await budget.acquire(Urgency.CHANGE)
+async def test_permit_can_be_used_only_once(
+    budget: AutoDnsRateLimiter, autojump_clock: MockClock
+) -> None:
+    permit = await budget.acquire(RequestPriority.CHANGE)
     assert permit.use()
     assert not permit.use()
-    permit.give_back()
+    permit.release()
     assert await used_at(budget) == pytest.approx(0.8)
 
 
-async def test_abandoned_permit_expires(budget: CallBudget, autojump_clock: MockClock) -> None:
-    forgotten = await budget.acquire(Urgency.CHANGE)
+async def test_abandoned_permit_expires(
+    budget: AutoDnsRateLimiter, autojump_clock: MockClock
+) -> None:
+    forgotten = await budget.acquire(RequestPriority.CHANGE)
     assert await used_at(budget) == pytest.approx(0.4 + LAPSE_S)
     assert not forgotten.use()
 
 
 async def test_expired_permit_is_unusable_even_without_waiters(
-    budget: CallBudget, autojump_clock: MockClock
+    budget: AutoDnsRateLimiter, autojump_clock: MockClock
 ) -> None:
-    forgotten = await budget.acquire(Urgency.CHANGE)
+    forgotten = await budget.acquire(RequestPriority.CHANGE)
     await trio.sleep(LAPSE_S)
     assert not forgotten.use()
 
 
 async def test_cancelled_waiter_consumes_no_budget(
-    budget: CallBudget, autojump_clock: MockClock
+    budget: AutoDnsRateLimiter, autojump_clock: MockClock
 ) -> None:
     with trio.move_on_after(0.3):
-        await budget.acquire(Urgency.FINISH)
+        await budget.acquire(RequestPriority.FINISH)
     assert await used_at(budget) == pytest.approx(0.4)
 
 
 async def test_next_waiter_is_woken_when_the_first_is_cancelled(
-    budget: CallBudget, autojump_clock: MockClock
+    budget: AutoDnsRateLimiter, autojump_clock: MockClock
 ) -> None:
     async def impatient() -> None:
         with trio.move_on_after(0.1):
-            await budget.acquire(Urgency.FINISH)
+            await budget.acquire(RequestPriority.FINISH)
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(impatient)
@@ -157,21 +163,21 @@ async def test_next_waiter_is_woken_when_the_first_is_cancelled(
 
 
 async def test_hold_delays_even_the_most_urgent_call(
-    budget: CallBudget, autojump_clock: MockClock
+    budget: AutoDnsRateLimiter, autojump_clock: MockClock
 ) -> None:
     await used_at(budget)
-    budget.hold(6)
-    assert await used_at(budget, Urgency.FINISH) == pytest.approx(6.4)
+    budget.pause_for(6)
+    assert await used_at(budget, RequestPriority.FINISH) == pytest.approx(6.4)
 
 
 async def test_hold_applies_before_the_first_call(
-    budget: CallBudget, autojump_clock: MockClock
+    budget: AutoDnsRateLimiter, autojump_clock: MockClock
 ) -> None:
-    budget.hold(6)
+    budget.pause_for(6)
     assert await used_at(budget) == pytest.approx(6)
 
 
 @pytest.mark.parametrize("rate", [0, -1])
 def test_non_positive_rate_is_rejected(rate: float) -> None:
     with pytest.raises(ValueError, match="above 0"):
-        CallBudget(rate)
+        AutoDnsRateLimiter(rate)

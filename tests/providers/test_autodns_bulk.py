@@ -22,7 +22,7 @@ from dnslb.errors import (
     ProviderTemporary,
 )
 from dnslb.model.lease import FencingToken
-from dnslb.model.records import Change, Plan, Receipt, RRsetKey
+from dnslb.model.records import Change, Plan, RRsetKey, WriteReceipt
 from dnslb.providers.autodns.provider import AutoDnsProvider
 from tests.doubles.autodns.server import HTML, Seen
 from tests.doubles.autodns.zones import record
@@ -35,7 +35,7 @@ NEWER = TOKEN._replace(term=2)
 
 @dataclass
 class News:
-    """`dnslb.ports.ZoneNews`."""
+    """`dnslb.ports.ZoneChangeListener`."""
 
     names: Collection[str]
     heard: list[str] = field(default_factory=list)
@@ -43,7 +43,7 @@ class News:
     def zones(self) -> Collection[str]:
         return self.names
 
-    def touched(self, zones: Collection[str]) -> None:
+    def report_changed(self, zones: Collection[str]) -> None:
         self.heard += zones
 
 
@@ -75,9 +75,9 @@ class Hoster:
 
     async def write(
         self, *zones: str, token: FencingToken = TOKEN
-    ) -> dict[str, Receipt | ProviderError]:
+    ) -> dict[str, WriteReceipt | ProviderError]:
         """All at once, as the workers of these zones do."""
-        results: dict[str, Receipt | ProviderError] = {}
+        results: dict[str, WriteReceipt | ProviderError] = {}
 
         async def write_one(zone: str) -> None:
             try:
@@ -107,7 +107,7 @@ class Hoster:
         ]
 
     async def wait_confirmed(self) -> None:
-        while self.provider.unconfirmed:  # noqa: ASYNC110 - the provider tells nobody
+        while self.provider.unconfirmed_zone_count:  # noqa: ASYNC110 - the provider tells nobody
             await trio.sleep(0.1)
 
 
@@ -126,7 +126,7 @@ async def test_zones_that_were_read_are_changed_in_one_call_and_read_back(hoster
     assert hoster.calls == ["GET", "5"]
     for zone in hoster.zones:
         receipt = results[zone]
-        assert isinstance(receipt, Receipt)
+        assert isinstance(receipt, WriteReceipt)
         assert receipt.rrsets == (a(f"www.{zone}", ALIVE),)
         assert hoster.values(zone) == {ALIVE}
     await hoster.wait_confirmed()
@@ -173,7 +173,7 @@ async def test_bulk_results_are_evaluated_per_zone(hoster: Hoster, nested: bool)
     assert isinstance(results[changed], ProviderConflict)
     assert isinstance(results[gone], ProviderRefusal)
     for zone in others:
-        assert isinstance(results[zone], Receipt)
+        assert isinstance(results[zone], WriteReceipt)
         assert hoster.values(zone) == {ALIVE}
 
 
@@ -195,7 +195,7 @@ async def test_bulk_call_without_response_has_unknown_outcome_for_every_zone(
     results = await hoster.write()
     assert {type(result) for result in results.values()} == {OutcomeUnknown}
     assert len(results) == 5
-    assert hoster.provider.unconfirmed == 0
+    assert hoster.provider.unconfirmed_zone_count == 0
 
 
 async def test_rate_limited_bulk_call_is_a_temporary_error_for_every_zone(hoster: Hoster) -> None:
@@ -216,7 +216,7 @@ async def test_rejected_bulk_call_falls_back_to_per_zone_writes(
     assert {type(result) for result in results.values()} == {OutcomeUnknown}
     hoster.api.seen.clear()
     results = await hoster.write()
-    assert {type(result) for result in results.values()} == {Receipt}
+    assert {type(result) for result in results.values()} == {WriteReceipt}
     assert "/bulk/zone" not in {seen.path for seen in hoster.api.seen}
 
 
@@ -253,7 +253,7 @@ async def test_zone_last_read_under_another_lease_is_reread_before_write(
     for zone in hoster.zones:
         hoster.api.zones.records(zone)[-1] = marker_record(NEWER)
     results = await hoster.write(token=NEWER)
-    assert {type(result) for result in results.values()} == {Receipt}
+    assert {type(result) for result in results.values()} == {WriteReceipt}
     assert hoster.calls == ["GET"] * 5 + ["5"]
 
 
@@ -269,7 +269,7 @@ async def test_a_zone_that_was_written_is_read_before_it_is_written_again(hoster
     await hoster.write()
     hoster.api.seen.clear()
     for zone in hoster.zones[:2]:
-        assert hoster.provider.unconfirmed
+        assert hoster.provider.unconfirmed_zone_count
         with pytest.raises(ProviderConflict):
             await hoster.provider.prepare(hoster.plan(zone, ALIVE), TOKEN)
     assert set(hoster.calls) == {"GET"}
@@ -313,7 +313,7 @@ async def test_read_back_stops_when_zones_are_no_longer_watched(hoster: Hoster) 
 
 async def test_zone_prepared_but_not_sent_is_excluded_from_bulk_call(hoster: Hoster) -> None:
     shut, *others = hoster.zones
-    results: dict[str, Receipt] = {}
+    results: dict[str, WriteReceipt] = {}
 
     async def write_one(zone: str) -> None:
         prepared = await hoster.provider.prepare(hoster.plan(zone, ALIVE), TOKEN)
@@ -352,7 +352,7 @@ async def test_lease_loss_cancels_the_bulk_call_for_all_zones(hoster: Hoster) ->
         for scope in scopes:
             scope.cancel()
     assert len(results) == 5
-    assert hoster.provider.unconfirmed == 0
+    assert hoster.provider.unconfirmed_zone_count == 0
 
 
 async def test_bulk_call_is_sent_as_soon_as_all_zones_are_ready(hoster: Hoster) -> None:
@@ -378,7 +378,7 @@ async def test_batch_size_grows_while_calls_are_fast(stage: Stage, nursery: trio
     nursery.start_soon(hoster.provider.watch, hoster.news)
     await trio.testing.wait_all_tasks_blocked()
     results = await hoster.write()
-    assert {type(result) for result in results.values()} == {Receipt}
+    assert {type(result) for result in results.values()} == {WriteReceipt}
     carried = [int(call) for call in hoster.calls if call.isdigit()]
     assert sum(carried) == 100
     assert carried[0] == 10
@@ -418,7 +418,7 @@ async def test_markers_are_taken_in_one_call(hoster: Hoster) -> None:
         assert markers(hoster, zone) == [marker_record(NEWER)["value"]]
         await hoster.provider.read(zone, frozenset({f"www.{zone}"}))
     results = await hoster.write(token=NEWER)
-    assert {type(result) for result in results.values()} == {Receipt}
+    assert {type(result) for result in results.values()} == {WriteReceipt}
 
 
 async def test_single_marker_is_taken_without_bulk_call(hoster: Hoster) -> None:

@@ -35,9 +35,9 @@ async def test_rejected_credentials_stop_all_calls_until_a_reload(
             await stage.provider.read(ZONE, NAMES)
         await trio.sleep(3600)
     assert len(stage.api.seen) == calls
-    assert "rejected the credentials" in str(stage.provider.rejection)
+    assert "rejected the credentials" in str(stage.provider.credentials_error)
     stage.provider.reload()
-    assert stage.provider.rejection is None
+    assert stage.provider.credentials_error is None
     await stage.provider.read(ZONE, NAMES)
 
 
@@ -105,7 +105,7 @@ async def test_changed_password_file_is_picked_up_without_reload(stage: Stage) -
         def zones(self) -> list[str]:
             return [ZONE]
 
-        def touched(self, zones: Collection[str]) -> None:
+        def report_changed(self, zones: Collection[str]) -> None:
             touched.set()
 
     def renew() -> bool:
@@ -140,7 +140,7 @@ async def test_secrets_are_absent_from_dumps_logs_and_errors(
     echo = f'{{"status":{{"type":"ERROR","text":"Basic {basic} / {PASSWORD[:6]}"}}}}'.encode()
     sentences: list[str] = []
     await stage.write(WANTED)
-    await stage.provider.look_at_password()
+    await stage.provider.fetch_password_expiry()
     faults: list[dict[str, Any]] = [
         {"status": 400, "body": echo},
         {"status": 502, "body": f"<html>{PASSWORD} {basic}</html>".encode()},

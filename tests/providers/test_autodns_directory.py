@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from dnslb.errors import ProviderRefusal, ProviderTemporary
-from dnslb.providers.service import HIT_S_MAX, MISS_S_MAX
+from dnslb.providers.service import ZONE_HIT_AGE_S_MAX, ZONE_MISS_AGE_S_MAX
 from tests.doubles.autodns.zones import record
 from tests.providers.autodns_stage import TOKEN, WWW, ZONE, Stage, a, marker_record
 
@@ -75,9 +75,9 @@ async def test_new_zone_is_found_after_the_cache_expires(stage: Stage) -> None:
     assert await stage.provider.find_zone("www.sub.example.org") == ZONE
     stage.api.zones.add("new.example")
     stage.api.zones.add("sub.example.org")
-    await trio.sleep(MISS_S_MAX + 1)
+    await trio.sleep(ZONE_MISS_AGE_S_MAX + 1)
     assert await stage.provider.find_zone("www.new.example") == "new.example"
-    await trio.sleep(HIT_S_MAX + 1)
+    await trio.sleep(ZONE_HIT_AGE_S_MAX + 1)
     assert await stage.provider.find_zone("www.sub.example.org") == "sub.example.org"
 
 

@@ -7,14 +7,14 @@ from urllib.parse import quote
 
 from hypothesis import given, strategies as st
 
-from dnslb.providers.http_dump import BODY_LENGTH_MAX, Redactor
+from dnslb.providers.http_dump import BODY_LENGTH_MAX, HttpDumpFormatter
 from dnslb.providers.redaction import HIDDEN
 
 SECRETS = st.text(min_size=6, max_size=20).filter(lambda text: "*" not in text)
 
 
 def test_dump_shows_request_and_response_with_sensitive_headers_masked() -> None:
-    redactor = Redactor(["s3cret!"])
+    redactor = HttpDumpFormatter(["s3cret!"])
     headers = {"Authorization": "Basic x", "User-Agent": "dnslb/1", "X-New": "what"}
     assert redactor.request("PATCH", "https://h/v1/zone", headers, b'{"a":1}').splitlines() == [
         "> PATCH https://h/v1/zone",
@@ -28,14 +28,14 @@ def test_dump_shows_request_and_response_with_sensitive_headers_masked() -> None
 
 
 def test_bodies_of_private_calls_are_hidden_whole() -> None:
-    redactor = Redactor(["s3cret!"], private=True)
+    redactor = HttpDumpFormatter(["s3cret!"], private=True)
     assert redactor.request("POST", "u", {}, b"anything").splitlines()[-1] == "> ***"
     assert redactor.response(200, {}, b"anything").splitlines()[-1] == "< ***"
 
 
 @given(SECRETS, st.text(max_size=10))
 def test_echoed_secret_is_redacted_in_every_encoding(secret: str, around: str) -> None:
-    redactor = Redactor([secret])
+    redactor = HttpDumpFormatter([secret])
     for form in (secret, json.dumps(secret)[1:-1], quote(secret, safe="")):
         body = f"{around}<{form}>".encode(errors="replace")
         if form.encode(errors="replace").decode() != form:
@@ -46,16 +46,16 @@ def test_echoed_secret_is_redacted_in_every_encoding(secret: str, around: str) -
 
 def test_secret_at_truncation_point_is_not_partly_shown() -> None:
     body = b"x" * (BODY_LENGTH_MAX - 3) + b"s3cret-and-long" + b"y" * 100
-    shown = Redactor(["s3cret-and-long"]).response(200, {}, body)
+    shown = HttpDumpFormatter(["s3cret-and-long"]).response(200, {}, body)
     assert "s3c" not in shown
     assert f"({len(body)} bytes in total)" in shown
 
 
 def test_control_characters_in_body_cannot_forge_dump_lines() -> None:
-    shown = Redactor([]).response(200, {}, b"one\n< 200 forged\x1b[31m\xff")
+    shown = HttpDumpFormatter([]).response(200, {}, b"one\n< 200 forged\x1b[31m\xff")
     assert len(shown.splitlines()) == 2
     assert "\x1b" not in shown
 
 
 def test_an_empty_secret_hides_nothing() -> None:
-    assert Redactor([""]).clean("text") == "text"
+    assert HttpDumpFormatter([""]).redact("text") == "text"

@@ -38,7 +38,7 @@ async def test_missing_marker_is_read_as_none(stage: Stage) -> None:
 
 async def test_the_marker_is_read_with_and_without_quotes(stage: Stage) -> None:
     assert await fence_of(stage).read(ZONE) == TOKEN
-    stage.api.zones.records(ZONE)[-1]["value"] = f'"{marker.to_text(TOKEN)}"'
+    stage.api.zones.records(ZONE)[-1]["value"] = f'"{marker.format_marker(TOKEN)}"'
     assert await fence_of(stage).read(ZONE) == TOKEN
 
 
@@ -57,7 +57,7 @@ async def test_take_reads_writes_and_reads_back_the_marker(
     records[-1:] = [marker_record(held)] if held else []
     await fence_of(stage).take(ZONE, NEXT)
     assert stage.api.methods == ["POST", "GET", "PATCH", "GET"]
-    assert markers(stage) == [marker.to_text(NEXT)]
+    assert markers(stage) == [marker.format_marker(NEXT)]
     assert await fence_of(stage).read(ZONE) == NEXT
 
 
@@ -89,7 +89,7 @@ async def test_take_fails_if_marker_has_newer_or_equal_term(
 ) -> None:
     with pytest.raises(FenceLost):
         await fence_of(stage).take(ZONE, token)
-    assert markers(stage) == [marker.to_text(TOKEN)]
+    assert markers(stage) == [marker.format_marker(TOKEN)]
 
 
 async def test_foreign_owner_is_refused_unless_named_in_takeover(stage: Stage) -> None:
@@ -100,7 +100,7 @@ async def test_foreign_owner_is_refused_unless_named_in_takeover(stage: Stage) -
     with pytest.raises(ProviderRefusal, match="'theirs'"):
         await fence_of(stage).take(ZONE, TOKEN, Takeover(over="others"))
     await fence_of(stage).take(ZONE, TOKEN, Takeover(over="theirs"))
-    assert markers(stage) == [marker.to_text(TOKEN)]
+    assert markers(stage) == [marker.format_marker(TOKEN)]
 
 
 async def test_another_owners_token_is_not_written(stage: Stage) -> None:
@@ -150,7 +150,7 @@ async def test_newer_of_two_markers_wins_and_take_removes_the_older(stage: Stage
         await stage.write(a(WWW, "192.0.2.1"), token=TOKEN)
     await stage.write(a(WWW, "192.0.2.1"), token=NEXT)
     await fence_of(stage).take(ZONE, NEXT)
-    assert markers(stage) == [marker.to_text(NEXT)]
+    assert markers(stage) == [marker.format_marker(NEXT)]
 
 
 async def test_take_overwritten_by_newer_term_raises_fence_lost(stage: Stage) -> None:
@@ -170,7 +170,7 @@ async def test_take_with_unknown_outcome_can_be_retried(stage: Stage, lands: boo
     with pytest.raises(OutcomeUnknown):
         await fence_of(stage).take(ZONE, NEXT)
     await fence_of(stage).take(ZONE, NEXT)
-    assert markers(stage) == [marker.to_text(NEXT)]
+    assert markers(stage) == [marker.format_marker(NEXT)]
 
 
 async def test_a_take_that_cannot_be_read_back_is_unknown(stage: Stage) -> None:

@@ -20,7 +20,7 @@ async def test_password_check_logs_in_reads_expiry_and_logs_out(stage: Stage) ->
         "passwordExpires": "2027-01-31T12:00:00.000+0100",
         "passwordExpired": False,
     }
-    expiry = await stage.provider.look_at_password()
+    expiry = await stage.provider.fetch_password_expiry()
     assert expiry.expires_wall == datetime(2027, 1, 31, 11, tzinfo=UTC).timestamp()
     assert not expiry.expired
     login, logout = stage.api.seen
@@ -46,19 +46,19 @@ async def test_missing_expiry_fields_are_treated_as_unknown(
     stage: Stage, data: dict[str, Any], expiry: PasswordExpiry
 ) -> None:
     stage.api.login_data = data
-    assert await stage.provider.look_at_password() == expiry
+    assert await stage.provider.fetch_password_expiry() == expiry
 
 
 async def test_no_logout_is_sent_without_a_session(stage: Stage) -> None:
     stage.api.session_sent = False
-    await stage.provider.look_at_password()
+    await stage.provider.fetch_password_expiry()
     assert [seen.path for seen in stage.api.seen] == ["/login"]
 
 
 async def test_failed_logout_is_only_logged(stage: Stage, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level("INFO", logger="dnslb")
     stage.api.fail(status=502, method="DELETE")
-    await stage.provider.look_at_password()
+    await stage.provider.fetch_password_expiry()
     assert "could not log out" in caplog.text
 
 
@@ -66,8 +66,8 @@ async def test_failed_logout_is_only_logged(stage: Stage, caplog: pytest.LogCapt
 async def test_a_refused_login_stops_no_other_call(stage: Stage, status: int) -> None:
     stage.api.login_status = status
     with pytest.raises(ProviderError, match="DNS updates are not affected"):
-        await stage.provider.look_at_password()
-    assert stage.provider.rejection is None
+        await stage.provider.fetch_password_expiry()
+    assert stage.provider.credentials_error is None
     assert (await stage.provider.read(ZONE, frozenset({WWW}))).rrsets
 
 
@@ -89,4 +89,4 @@ def test_severity_and_message_depend_on_time_to_expiry(
     expiry: PasswordExpiry, severity: str | None, sentence: str
 ) -> None:
     assert expiry.severity(0.0) == severity
-    assert sentence in expiry.sentence(0.0)
+    assert sentence in expiry.message(0.0)

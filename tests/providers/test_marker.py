@@ -20,13 +20,15 @@ OURS = FencingToken("ours", 10, 5, "aa")
 
 def test_text_is_as_documented() -> None:
     token = FencingToken("example-eu", 1767225600, 7, "9f1c2a")
-    assert marker.to_text(token) == "dnslb owner=example-eu epoch=1767225600 term=7 nonce=9f1c2a"
+    assert (
+        marker.format_marker(token) == "dnslb owner=example-eu epoch=1767225600 term=7 nonce=9f1c2a"
+    )
 
 
 @given(TOKENS)
 def test_every_token_round_trips_and_needs_no_escaping(token: FencingToken) -> None:
-    text = marker.to_text(token)
-    assert marker.from_text(text) == token
+    text = marker.format_marker(token)
+    assert marker.parse_marker(text) == token
     assert text.isascii()
     assert text.isprintable()
     assert not set(text) & set('"\\;()@$')
@@ -53,22 +55,22 @@ def test_every_token_round_trips_and_needs_no_escaping(token: FencingToken) -> N
 )
 def test_malformed_marker_text_is_rejected(text: str) -> None:
     with pytest.raises(InvalidValue, match="invalid ownership marker"):
-        marker.from_text(text)
+        marker.parse_marker(text)
 
 
 def test_owner_id_too_long_for_a_txt_string_is_rejected() -> None:
     with pytest.raises(InvalidValue, match="shorter owner-id"):
-        marker.to_text(OURS._replace(owner_id="é" * 100))
+        marker.format_marker(OURS._replace(owner_id="é" * 100))
 
 
 @pytest.mark.parametrize("token", [OURS._replace(owner_id=""), OURS._replace(nonce="")])
 def test_token_with_empty_field_is_rejected(token: FencingToken) -> None:
     with pytest.raises(InvalidValue, match="is empty"):
-        marker.to_text(token)
+        marker.format_marker(token)
 
 
 def test_only_the_very_same_token_may_write() -> None:
-    marker.check_write(ZONE, OURS, OURS)
+    marker.check_can_write(ZONE, OURS, OURS)
     for held in (
         None,
         OURS._replace(nonce="bb"),
@@ -76,9 +78,9 @@ def test_only_the_very_same_token_may_write() -> None:
         OURS._replace(epoch=11, term=0),
     ):
         with pytest.raises(FenceLost, match=r"example\.org"):
-            marker.check_write(ZONE, held, OURS)
+            marker.check_can_write(ZONE, held, OURS)
     with pytest.raises(ProviderRefusal, match=r"'theirs'.*adopt"):
-        marker.check_write(ZONE, OURS._replace(owner_id="theirs"), OURS)
+        marker.check_can_write(ZONE, OURS._replace(owner_id="theirs"), OURS)
 
 
 @pytest.mark.parametrize(
@@ -86,7 +88,7 @@ def test_only_the_very_same_token_may_write() -> None:
     [None, OURS, OURS._replace(term=4, nonce="b"), OURS._replace(epoch=9, term=99, nonce="b")],
 )
 def test_missing_or_older_marker_can_be_taken_over(held: FencingToken | None) -> None:
-    marker.check_take(ZONE, held, OURS)
+    marker.check_can_acquire(ZONE, held, OURS)
 
 
 @pytest.mark.parametrize(
@@ -95,30 +97,30 @@ def test_missing_or_older_marker_can_be_taken_over(held: FencingToken | None) ->
 )
 def test_newer_or_rival_marker_cannot_be_taken_over(held: FencingToken) -> None:
     with pytest.raises(FenceLost, match="fence reset"):
-        marker.check_take(ZONE, held, OURS)
+        marker.check_can_acquire(ZONE, held, OURS)
 
 
 def test_another_installation_is_recognized_by_its_listed_names() -> None:
     held, how = OURS._replace(term=6), Takeover(names=("www.example.org", "api.example.org"))
     with pytest.raises(FenceLost, match=r"eu\.example\.org.*another installation seems to use"):
-        marker.check_take(ZONE, held, OURS, how, ("eu.example.org",))
+        marker.check_can_acquire(ZONE, held, OURS, how, ("eu.example.org",))
     with pytest.raises(FenceLost, match="fence reset"):
-        marker.check_take(ZONE, held, OURS, how, ("eu.example.org", "api.example.org"))
+        marker.check_can_acquire(ZONE, held, OURS, how, ("eu.example.org", "api.example.org"))
 
 
 def test_standalone_instance_takes_over_from_its_earlier_run() -> None:
     alone = OURS._replace(term=0)
-    marker.check_take(ZONE, alone._replace(nonce="b"), alone)
+    marker.check_can_acquire(ZONE, alone._replace(nonce="b"), alone)
     with pytest.raises(FenceLost):
-        marker.check_take(ZONE, alone._replace(epoch=11), alone)
+        marker.check_can_acquire(ZONE, alone._replace(epoch=11), alone)
 
 
 def test_foreign_owner_is_taken_over_only_when_named() -> None:
     theirs = FencingToken("theirs", 99, 99, "b")
     for over in (None, "others", "ours"):
         with pytest.raises(ProviderRefusal, match="adopt"):
-            marker.check_take(ZONE, theirs, OURS, Takeover(over))
-    marker.check_take(ZONE, theirs, OURS, Takeover("theirs"))
+            marker.check_can_acquire(ZONE, theirs, OURS, Takeover(over))
+    marker.check_can_acquire(ZONE, theirs, OURS, Takeover("theirs"))
 
 
 RUNS = ("r3.aa", "r4.bb")
@@ -128,33 +130,37 @@ RUNS = ("r3.aa", "r4.bb")
 def test_marker_of_known_or_older_run_can_be_taken_over(nonce: str) -> None:
     """Releases that counted no runs left nonces without a number."""
     alone = FencingToken("ours", 10, 0, next_run(RUNS, "dd"))
-    marker.check_take(ZONE, alone._replace(nonce=nonce), alone, Takeover(runs=frozenset(RUNS)))
+    marker.check_can_acquire(
+        ZONE, alone._replace(nonce=nonce), alone, Takeover(runs=frozenset(RUNS))
+    )
 
 
 @pytest.mark.parametrize("nonce", ["r3.xx", "r4.xx", "r5.xx", "r99.xx"])
 def test_marker_from_cloned_state_directory_is_not_taken_over(nonce: str) -> None:
     alone = FencingToken("ours", 10, 0, next_run(RUNS, "dd"))
     with pytest.raises(FenceLost, match=r"copy of the directory.*fence reset example\.org"):
-        marker.check_take(ZONE, alone._replace(nonce=nonce), alone, Takeover(runs=frozenset(RUNS)))
+        marker.check_can_acquire(
+            ZONE, alone._replace(nonce=nonce), alone, Takeover(runs=frozenset(RUNS))
+        )
     with pytest.raises(MarkerChanged):
-        marker.check_write(ZONE, alone._replace(nonce=nonce), alone)
+        marker.check_can_write(ZONE, alone._replace(nonce=nonce), alone)
 
 
 def test_runs_are_numbered_and_fit_into_a_marker() -> None:
     assert next_run((), "aa") == "r1.aa"
     assert next_run(RUNS, "cc") == "r5.cc"
     token = FencingToken("ours", 10, 0, next_run(RUNS, "cc"))
-    assert marker.from_text(marker.to_text(token)) == token
+    assert marker.parse_marker(marker.format_marker(token)) == token
 
 
 def test_names_are_appended_to_the_marker_up_to_the_size_limit() -> None:
     names = (ZONE, "www.example.org", "*.a_b.example.org")
-    text = marker.to_text(OURS, ZONE, names)
+    text = marker.format_marker(OURS, ZONE, names)
     assert text == "dnslb owner=ours epoch=10 term=5 nonce=aa~names~%40~www~%2A.a_b"
-    assert marker.from_text(text) == OURS
+    assert marker.parse_marker(text) == OURS
     assert marker.listed_names(ZONE, [text]) == names
     many = tuple(f"host-{i}.example.org" for i in range(60))
-    text = marker.to_text(OURS, ZONE, many)
+    text = marker.format_marker(OURS, ZONE, many)
     assert marker.TEXT_BYTES_MAX - 10 < len(text) <= marker.TEXT_BYTES_MAX
     listed = marker.listed_names(ZONE, [text])
     assert listed == many[: len(listed)]
@@ -162,7 +168,7 @@ def test_names_are_appended_to_the_marker_up_to_the_size_limit() -> None:
 
 def test_name_list_parses_as_part_of_the_nonce_in_release_0_1_0() -> None:
     """0.1.0 takes any nonce that is spelled as it would spell it."""
-    nonce = marker.to_text(OURS, ZONE, ("www.example.org", ZONE)).partition("nonce=")[2]
+    nonce = marker.format_marker(OURS, ZONE, ("www.example.org", ZONE)).partition("nonce=")[2]
     assert re.fullmatch("[A-Za-z0-9._~%-]+", nonce)
     assert quote(unquote(nonce), safe="") == nonce
 
@@ -175,18 +181,18 @@ def test_missing_or_invalid_name_list_yields_no_names(text: str) -> None:
 def test_seen_returns_none_for_missing_invalid_or_ambiguous_marker() -> None:
     ours = FencingToken("owner", 1, 2, "x")
     theirs = ours._replace(owner_id="others")
-    texts = [marker.to_text(ours), marker.to_text(theirs)]
-    assert marker.seen("example.org", texts[:1]) == ours
-    assert marker.seen("example.org", []) is None
-    assert marker.seen("example.org", texts) is None
-    assert marker.seen("example.org", ["something else"]) is None
+    texts = [marker.format_marker(ours), marker.format_marker(theirs)]
+    assert marker.newest_token_or_none("example.org", texts[:1]) == ours
+    assert marker.newest_token_or_none("example.org", []) is None
+    assert marker.newest_token_or_none("example.org", texts) is None
+    assert marker.newest_token_or_none("example.org", ["something else"]) is None
 
 
 def test_error_for_multiple_txt_records_is_independent_of_their_order() -> None:
-    texts = [marker.to_text(OURS), "site-verification=1", "v=spf1 -all"]
+    texts = [marker.format_marker(OURS), "site-verification=1", "v=spf1 -all"]
     said = set()
     for begin in range(3):
         with pytest.raises(ProviderRefusal) as refused:
-            marker.newest(ZONE, texts[begin:] + texts[:begin])
+            marker.newest_token(ZONE, texts[begin:] + texts[:begin])
         said.add(str(refused.value))
     assert len(said) == 1

@@ -18,7 +18,13 @@ from dnslb.errors import (
 from dnslb.net.clock import FakeClock
 from dnslb.providers.octodns import provider, worker_pool
 from dnslb.providers.octodns.worker_pool import Worker
-from dnslb.providers.octodns.worker_protocol import Change, Changed, PlanChange, Planned, Task
+from dnslb.providers.octodns.worker_protocol import (
+    ApplyPlanResult,
+    ApplyPlanTask,
+    PlanEditsResult,
+    PlanEditsTask,
+    Task,
+)
 from tests.patience import PATIENCE_S
 from tests.providers.octodns_stage import (
     BEFORE,
@@ -172,9 +178,11 @@ async def test_nothing_is_written_when_lease_is_lost_before_commit(tmp_path: Pat
     async with prepared(stage) as write:
         worker = worker_of(write)
         with trio.CancelScope() as scope:
-            await worker.run_task(PlanChange((EDIT,)), Planned, PATIENCE_S, "Trying")
+            await worker.run_task(PlanEditsTask((EDIT,)), PlanEditsResult, PATIENCE_S, "Trying")
             scope.cancel()
-            await worker.run_task(Change(), Changed, PATIENCE_S, "Trying", writes=True)
+            await worker.run_task(
+                ApplyPlanTask(), ApplyPlanResult, PATIENCE_S, "Trying", writes=True
+            )
         assert scope.cancelled_caught
     assert has_ended(worker._process)
     assert not [call for call in stage.calls if call.startswith("apply")]
@@ -188,7 +196,7 @@ async def test_nothing_is_written_when_host_was_suspended_before_commit(
 
     async def sleep_in_between(self: Worker, task: Task, *more: Any, **words: Any) -> Any:
         answer = await ask(self, task, *more, **words)
-        if isinstance(task, PlanChange):
+        if isinstance(task, PlanEditsTask):
             clock.suspend(30)
         return answer
 

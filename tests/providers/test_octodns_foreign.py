@@ -12,9 +12,9 @@ import pytest
 
 from dnslb.errors import ProviderRefusal, ProviderTemporary
 from dnslb.providers.octodns import class_loader
-from dnslb.providers.octodns.class_loader import PACKAGED_PLACE, ForeignCodeFailed
-from dnslb.providers.octodns.worker import Pass
-from dnslb.providers.octodns.worker_protocol import ListZones, ProviderClass
+from dnslb.providers.octodns.class_loader import PACKAGED_CLASS_DIR, ProviderClassError
+from dnslb.providers.octodns.worker import TaskExecutor
+from dnslb.providers.octodns.worker_protocol import ListZonesTask, ProviderClass
 from tests.doubles.octodns_shelf import NAME
 from tests.providers.octodns_stage import WWW, Stage
 
@@ -22,10 +22,10 @@ PIP = f"{sys.executable} -m pip install"
 
 
 def refusal(name: str, **settings: Any) -> str:
-    with pytest.raises((ProviderRefusal, ForeignCodeFailed)) as raised:
-        Pass(ProviderClass(name, settings, "zone")).run(ListZones())
+    with pytest.raises((ProviderRefusal, ProviderClassError)) as raised:
+        TaskExecutor(ProviderClass(name, settings, "zone")).run(ListZonesTask())
     error = raised.value
-    if isinstance(error, ForeignCodeFailed):
+    if isinstance(error, ProviderClassError):
         assert error.failed.kind == "refused"
         return f"{error.failed.sentence}: {error.failed.detail}"
     return str(error)
@@ -57,9 +57,9 @@ def test_missing_octodns_error_shows_the_install_command(monkeypatch: pytest.Mon
     assert refusal("octodns.provider.yaml.YamlProvider") == (
         f"octoDNS is not installed: {PIP} 'dnslb[octodns]'."
     )
-    monkeypatch.setattr(sys, "path", [*sys.path, PACKAGED_PLACE])
+    monkeypatch.setattr(sys, "path", [*sys.path, PACKAGED_CLASS_DIR])
     assert refusal("octodns_route53.Route53Provider").endswith(
-        f" --target {PACKAGED_PLACE} octodns octodns-route53."
+        f" --target {PACKAGED_CLASS_DIR} octodns octodns-route53."
     )
 
 
@@ -101,7 +101,10 @@ def test_exceptions_are_classified_as_permanent_or_temporary(
     name: str, status: int | None, kind: str
 ) -> None:
     error = type(name, (Exception,), {"response": SimpleNamespace(status_code=status)})
-    with pytest.raises(ForeignCodeFailed) as raised, class_loader.foreign_call("It failed"):
+    with (
+        pytest.raises(ProviderClassError) as raised,
+        class_loader.convert_provider_errors("It failed"),
+    ):
         raise error
     assert raised.value.failed.kind == kind
 
@@ -111,6 +114,9 @@ def test_unprintable_exception_is_reported_by_its_type() -> None:
         def __str__(self) -> str:
             raise ValueError
 
-    with pytest.raises(ForeignCodeFailed) as raised, class_loader.foreign_call("It failed"):
+    with (
+        pytest.raises(ProviderClassError) as raised,
+        class_loader.convert_provider_errors("It failed"),
+    ):
         raise Mute
     assert (raised.value.failed.sentence, raised.value.failed.detail) == ("It failed", "Mute")

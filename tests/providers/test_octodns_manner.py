@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from dnslb.errors import ProviderRefusal
-from dnslb.providers.octodns.class_loader import load_class, writer_of
+from dnslb.providers.octodns.class_loader import apply_implementer, load_class
 from dnslb.providers.octodns.write_behaviour import (
     KNOWN,
     WRITE_BEHAVIOURS,
@@ -71,7 +71,7 @@ def test_refusal_explains_the_risk_and_the_setting_that_accepts_it() -> None:
     ],
 )
 def test_class_is_identified_by_the_class_that_defines_its_apply(name: str, writer: str) -> None:
-    assert writer_of(load_class(name)) == writer
+    assert apply_implementer(load_class(name)) == writer
     assert writer in KNOWN
 
 
@@ -79,8 +79,8 @@ def test_subclass_that_overrides_apply_is_unknown() -> None:
     base = load_class("octodns_bind.Rfc2136Provider")
     quiet = type("Quiet", (base,), {})
     other = type("Other", (base,), {"_apply": lambda self, plan: None})
-    assert writer_of(quiet) == "octodns_bind.Rfc2136Provider"
-    assert writer_of(other) not in KNOWN
+    assert apply_implementer(quiet) == "octodns_bind.Rfc2136Provider"
+    assert apply_implementer(other) not in KNOWN
 
 
 def test_documentation_lists_the_reviewed_package_versions() -> None:

@@ -20,8 +20,8 @@ from dnslb.errors import (
 from dnslb.providers.octodns import worker_pool as process
 from dnslb.providers.octodns.class_loader import SecretScrubber
 from dnslb.providers.octodns.provider import OctodnsProvider
-from dnslb.providers.octodns.worker_pool import PROCESSES_MAX, Job, Worker, WorkerPool
-from dnslb.providers.octodns.worker_protocol import ListZones, ProviderClass, Zones
+from dnslb.providers.octodns.worker_pool import PROCESSES_MAX, Worker, WorkerJob, WorkerPool
+from dnslb.providers.octodns.worker_protocol import ListZonesResult, ListZonesTask, ProviderClass
 from tests.patience import PATIENCE_S
 from tests.providers.octodns_stage import (
     AFTER,
@@ -87,7 +87,7 @@ async def ask_instead(
     worker = await Worker.start(SecretScrubber((), {}))
     try:
         with pytest.raises(ProviderError) as raised:
-            await worker.run_task(ListZones(), Zones, deadline_s, "Trying")
+            await worker.run_task(ListZonesTask(), ListZonesResult, deadline_s, "Trying")
     finally:
         await worker.aclose()
     assert has_ended(worker._process)
@@ -97,9 +97,9 @@ async def ask_instead(
 async def test_hanging_worker_is_killed_by_its_own_timer(monkeypatch: pytest.MonkeyPatch) -> None:
     code = (
         "import signal\n"
-        "from dnslb.providers.octodns.worker import Channel, settle\n"
+        "from dnslb.providers.octodns.worker import DaemonChannel, configure_process\n"
         "signal.signal(signal.SIGALRM, signal.SIG_IGN)\n"
-        "settle(); channel = Channel(); channel.end_after(1)\n"
+        "configure_process(); channel = DaemonChannel(); channel.end_after(1)\n"
         "while True: pass"
     )
     assert "timed out and was killed" in await ask_instead(monkeypatch, code)
@@ -135,11 +135,11 @@ async def test_failure_to_start_the_worker_is_a_temporary_error(
 async def test_number_of_concurrent_workers_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(process, "COMMAND", ("sh", "-c", 'while read line; do echo "{}"; done'))
     pool = WorkerPool(ProviderClass("a.B", {}), SecretScrubber((), {}))
-    jobs = [Job(pool) for _ in range(PROCESSES_MAX + 1)]
+    jobs = [WorkerJob(pool) for _ in range(PROCESSES_MAX + 1)]
 
-    async def work(job: Job) -> None:
+    async def work(job: WorkerJob) -> None:
         with pytest.raises(ProviderError, match="sent an invalid response"):
-            await job.run_task(ListZones(), Zones, PATIENCE_S, "Trying")
+            await job.run_task(ListZonesTask(), ListZonesResult, PATIENCE_S, "Trying")
 
     for job in jobs[:-1]:
         await work(job)

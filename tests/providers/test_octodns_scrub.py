@@ -10,7 +10,7 @@ from urllib.parse import quote, quote_plus
 import pytest
 from hypothesis import given, strategies as st
 
-from dnslb.providers.octodns.class_loader import SecretScrubber, to_sentence
+from dnslb.providers.octodns.class_loader import SecretScrubber, to_single_line
 from dnslb.providers.redaction import HIDDEN
 
 SECRET = 'gehe/im\'s "wort"\\+ä'
@@ -105,5 +105,5 @@ def test_partial_secret_at_start_of_truncated_text_is_hidden(cut: int) -> None:
 
 
 def test_to_sentence_collapses_text_to_one_line_and_truncates_it() -> None:
-    assert to_sentence("a\n\tb\x1b[31m  c", 80) == "a b [31m c"
-    assert to_sentence("x" * 100, 10) == "xxxxxxx..."
+    assert to_single_line("a\n\tb\x1b[31m  c", 80) == "a b [31m c"
+    assert to_single_line("x" * 100, 10) == "xxxxxxx..."

@@ -20,20 +20,20 @@ from dnslb.model.lease import FencingToken
 from dnslb.model.records import Change, Plan, RRset, RRsetKey
 from dnslb.net.file_access import SecretFile
 from dnslb.providers import marker
-from dnslb.providers.powerdns.provider import PowerDns, PowerDnsProvider
+from dnslb.providers.powerdns.provider import PowerDnsProvider, PowerDnsService
 from dnslb.providers.redaction import HIDDEN
 from tests.system.pdns import KEY, Pdns, pdns, pdns_server, rrset
 
 __all__ = ["pdns", "pdns_server"]
 ZONE, WWW = "example.org", "www.example.org"
 TOKEN = FencingToken("tests", 1, 1, "nonce")
-MARKER = rrset(f"_dnslb.{ZONE}", "TXT", f'"{marker.to_text(TOKEN)}"', ttl=300)
+MARKER = rrset(f"_dnslb.{ZONE}", "TXT", f'"{marker.format_marker(TOKEN)}"', ttl=300)
 BEFORE = RRset(RRsetKey(WWW, "A"), 60, ("192.0.2.1", "192.0.2.2"))
 AFTER = RRset(BEFORE.key, 60, ("192.0.2.1",))
 
 
 def provider(url: str, **more: Any) -> PowerDnsProvider:
-    return PowerDnsProvider(PowerDns(url, **{"key": lambda: KEY, **more}), TOKEN.owner_id)
+    return PowerDnsProvider(PowerDnsService(url, **{"key": lambda: KEY, **more}), TOKEN.owner_id)
 
 
 async def write(it: PowerDnsProvider, before: RRset | None, after: RRset | None) -> None:
@@ -65,7 +65,7 @@ async def test_disabled_records_and_comments_are_preserved(pdns: Pdns) -> None:
 async def test_plan_is_applied_atomically(pdns: Pdns) -> None:
     new = RRset(RRsetKey("new.example.org", "A"), 60, AFTER.values)
 
-    class Overtaken(PowerDns):
+    class Overtaken(PowerDnsService):
         async def change(self, *arguments: Any) -> None:
             pdns.change(ZONE, rrset("new.example.org", "CNAME", "elsewhere.example.net."))
             await super().change(*arguments)
@@ -252,4 +252,4 @@ async def test_write_missing_from_read_back_has_unknown_outcome(serve: Serve) ->
 
 def test_plain_http_to_a_remote_host_is_rejected() -> None:
     with pytest.raises(ConfigError, match="use https"):
-        PowerDns("http://192.0.2.53:8081", lambda: KEY)
+        PowerDnsService("http://192.0.2.53:8081", lambda: KEY)

@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 import trio
 
-from dnslb.cli.check.provider_readonly import Examination, Finding
+from dnslb.cli.check.provider_readonly import ProviderFinding, ReadOnlyProviderCheck
 from dnslb.cli.main import run
 from dnslb.config.config import Config
 from dnslb.config.load import load_config
-from dnslb.daemon.factory import make_publication
+from dnslb.daemon.factory import make_provider_bundle
 from dnslb.errors import ProviderRefusal
 from dnslb.model.records import Change, Plan, RRsetKey
 from dnslb.net.clock import Clock
@@ -29,7 +29,7 @@ RECORD = "www A 192.0.2.1\n"
 
 
 class News:
-    """Implements `ZoneNews` for one zone."""
+    """Implements `ZoneChangeListener` for one zone."""
 
     def __init__(self) -> None:
         self._send, self._receive = trio.open_memory_channel[str](100)
@@ -37,11 +37,11 @@ class News:
     def zones(self) -> Collection[str]:
         return [ZONE]
 
-    def touched(self, zones: Collection[str]) -> None:
+    def report_changed(self, zones: Collection[str]) -> None:
         for zone in zones:
             self._send.send_nowait(zone)
 
-    def silent(self, why: str | None) -> None:
+    def report_unresponsive(self, why: str | None) -> None:
         assert why is None
 
     async def wait_touched(self) -> None:
@@ -106,9 +106,11 @@ def file_config(server: Named, home: Path, *more: str) -> Config:
     return load_config([*flags, "-lb", f"{WWW}=http://127.0.0.1:9"], {"HOME": str(home)})
 
 
-async def check_provider(config: Config, clock: Clock) -> list[Finding]:
-    findings: list[Finding] = []
-    await Examination(config, make_publication(config, clock, beside=True), findings.append).run()
+async def check_provider(config: Config, clock: Clock) -> list[ProviderFinding]:
+    findings: list[ProviderFinding] = []
+    await ReadOnlyProviderCheck(
+        config, make_provider_bundle(config, clock, beside=True), findings.append
+    ).run()
     return [finding for finding in findings if finding.level != "ok"]
 
 
@@ -127,7 +129,7 @@ async def test_zone_file_is_blocked_unless_named_serves_the_test_record(
     assert (untested.level, file.read_text()) == ("info" if command else "warning", before)
     assert "was not tested" in untested.sentence
 
-    publication = make_publication(config, clock, beside=True)
+    publication = make_provider_bundle(config, clock, beside=True)
     provider = publication.provider
     assert publication.run is not None
     assert publication.watch is not None

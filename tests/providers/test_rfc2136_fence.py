@@ -24,8 +24,8 @@ from dnslb.ports import Fence
 from dnslb.providers import marker
 from dnslb.providers.bind.fence import Rfc2136Fence
 from dnslb.providers.bind.provider import Rfc2136Provider
-from dnslb.providers.bind.reader import ZoneReader
-from dnslb.providers.bind.update_messages import Update
+from dnslb.providers.bind.reader import PrimaryZoneReader
+from dnslb.providers.bind.update_messages import DynamicUpdate
 from tests.providers.rfc2136_peer import Peer
 from tests.providers.rfc2136_stage import (
     API,
@@ -70,7 +70,7 @@ def is_change(wire: bytes) -> bool:
 
 
 def shown(token: FencingToken) -> list[str]:
-    return [f'TXT "{marker.to_text(token)}"']
+    return [f'TXT "{marker.format_marker(token)}"']
 
 
 async def test_a_marker_is_taken_read_and_reset(named: StartNamed) -> None:
@@ -174,7 +174,7 @@ def gatecrash(fence: Fence, deed: Deed, monkeypatch: pytest.MonkeyPatch) -> None
     monkeypatch.setattr(fence, "_take_fast_path", not_at_once)
     carry_out = fence._try_update
 
-    async def late(zone: str, update: Update) -> bool:
+    async def late(zone: str, update: DynamicUpdate) -> bool:
         await deed()
         return await carry_out(zone, update)
 
@@ -215,7 +215,7 @@ async def test_marker_changed_between_query_and_update_is_reevaluated(
     later = NEXT._replace(term=3)
     async with provider_on(server, owner_id=rival.owner_id, takes=TOKEN) as theirs:
         link = Peer(nursery, behave).link(KEY)
-        fence = Rfc2136Fence(link, ZoneReader(link))
+        fence = Rfc2136Fence(link, PrimaryZoneReader(link))
         if rival == NEXT:
             await fence.take(ZONE, later)
         else:
@@ -235,7 +235,7 @@ async def test_a_marker_is_taken_in_two_exchanges(nursery: trio.Nursery, named: 
     peer = Peer(nursery, behave)
     link = peer.link(KEY)
     for count, token in ((2, TOKEN), (4, NEXT)):
-        await Rfc2136Fence(link, ZoneReader(link)).take(ZONE, token)
+        await Rfc2136Fence(link, PrimaryZoneReader(link)).take(ZONE, token)
         assert len(peer.seen) == count
         assert await markers(server) == shown(token)
     await link.aclose()
@@ -287,7 +287,7 @@ NO_TOKENS = [
     ["v=spf1 -all"],
     [""],
     ["dnslb owner=tests epoch=1"],
-    [marker.to_text(TOKEN), marker.to_text(NEXT)],
+    [marker.format_marker(TOKEN), marker.format_marker(NEXT)],
 ]
 
 
@@ -369,7 +369,7 @@ async def test_lost_response_to_marker_update_has_unknown_outcome(
 
     link = Peer(nursery, behave).link(KEY)
     with pytest.raises(OutcomeUnknown, match="will be read again"):
-        await Rfc2136Fence(link, ZoneReader(link)).take(ZONE, TOKEN)
+        await Rfc2136Fence(link, PrimaryZoneReader(link)).take(ZONE, TOKEN)
     assert await markers(server) == shown(TOKEN)
 
 

@@ -17,10 +17,10 @@ from dnslb.providers.bind.connections import (
     CONNECT_S_MAX,
     IDLE_S_MAX,
     UPDATE_S_MAX,
-    ServerLink,
+    DnsServerClient,
 )
-from dnslb.providers.bind.server import Server, TsigKey
-from dnslb.providers.bind.update_messages import Update
+from dnslb.providers.bind.server import PrimaryServer, TsigKey
+from dnslb.providers.bind.update_messages import DynamicUpdate
 from tests.providers.rfc2136_peer import (
     HOST,
     PORT,
@@ -41,7 +41,7 @@ from tests.system.ports import free_port
 
 ZONE = "example.org"
 ASK = partial(query, ZONE, "SOA")
-UPDATE = Update(ZONE).to_wire
+UPDATE = DynamicUpdate(ZONE).to_wire
 OTHER = TsigKey(KEY.name, KEY.algorithm, b"another secret, of anybody at all")
 
 
@@ -53,18 +53,18 @@ def peer(mock_time: None, nursery: trio.Nursery) -> Peer:
 async def test_sequential_queries_reuse_one_connection(peer: Peer) -> None:
     link = peer.link()
     for _ in range(5):
-        assert (await link.ask(ASK)).rcode == dns.rcode.NOERROR
-    assert (peer.connects, len(peer.seen), link.idle) == (1, 5, 1)
+        assert (await link.query(ASK)).rcode == dns.rcode.NOERROR
+    assert (peer.connects, len(peer.seen), link.idle_count) == (1, 5, 1)
     await link.aclose()
     await trio.testing.wait_all_tasks_blocked()
-    assert (peer.open, link.idle) == (0, 0)
+    assert (peer.open, link.idle_count) == (0, 0)
 
 
 async def test_fragmented_response_is_reassembled(peer: Peer) -> None:
     peer.behave = answer_in_pieces
     link = peer.link()
-    await link.ask(ASK)
-    await link.ask(ASK)
+    await link.query(ASK)
+    await link.query(ASK)
     assert peer.connects == 1
     await link.aclose()
 
@@ -72,8 +72,8 @@ async def test_fragmented_response_is_reassembled(peer: Peer) -> None:
 async def test_query_is_retried_on_new_connection_if_server_closed_the_idle_one(peer: Peer) -> None:
     peer.behave = answer_and_close
     link = peer.link()
-    await link.ask(ASK)
-    await link.ask(ASK)
+    await link.query(ASK)
+    await link.query(ASK)
     assert (peer.connects, len(peer.seen)) == (2, 2)
     await link.aclose()
 
@@ -87,7 +87,7 @@ async def test_connection_is_assumed_alive_shortly_after_a_response(
 ) -> None:
     peer.behave, peer.pair = behave, socket_stream_pair
     link = peer.link()
-    await link.ask(ASK)
+    await link.query(ASK)
     await trio.testing.wait_all_tasks_blocked()
     await trio.sleep(rests_s)
     async with link.checkout() as checkout:
@@ -99,18 +99,18 @@ async def test_query_that_fails_on_a_new_connection_is_not_retried(peer: Peer) -
     peer.behave = close
     link = peer.link()
     with pytest.raises(ProviderTemporary, match="gave no answer: it closed the connection"):
-        await link.ask(ASK)
-    assert (peer.connects, link.idle) == (1, 0)
+        await link.query(ASK)
+    assert (peer.connects, link.idle_count) == (1, 0)
 
 
 async def test_connection_idle_for_too_long_is_not_reused(peer: Peer) -> None:
     link = peer.link()
-    await link.ask(ASK)
+    await link.query(ASK)
     await trio.sleep(IDLE_S_MAX - 1)
-    await link.ask(ASK)
+    await link.query(ASK)
     assert peer.connects == 1
     await trio.sleep(IDLE_S_MAX + 1)
-    await link.ask(ASK)
+    await link.query(ASK)
     assert peer.connects == 2
     await trio.testing.wait_all_tasks_blocked()
     assert peer.open == 1
@@ -121,12 +121,12 @@ async def test_connection_idle_for_too_long_is_not_reused(peer: Peer) -> None:
 async def test_an_update_is_never_sent_twice(peer: Peer, worn: bool) -> None:
     link = peer.link()
     if worn:
-        await link.ask(ASK)
+        await link.query(ASK)
     peer.behave = close
     async with link.checkout() as checkout:
         with pytest.raises(OutcomeUnknown, match="did not respond to an update"):
-            await checkout.send(link.sign(UPDATE))
-    assert (peer.updates, peer.connects, link.idle) == (1, 1, 0)
+            await checkout.send_update(link.sign(UPDATE))
+    assert (peer.updates, peer.connects, link.idle_count) == (1, 1, 0)
 
 
 async def test_update_that_times_out_has_unknown_outcome(peer: Peer) -> None:
@@ -135,9 +135,9 @@ async def test_update_that_times_out_has_unknown_outcome(peer: Peer) -> None:
     began = trio.current_time()
     async with link.checkout() as checkout:
         with pytest.raises(OutcomeUnknown, match=r"after 10 s.*will be read again"):
-            await checkout.send(link.sign(UPDATE))
+            await checkout.send_update(link.sign(UPDATE))
     assert trio.current_time() - began == pytest.approx(UPDATE_S_MAX)
-    assert (peer.updates, link.idle) == (1, 0)
+    assert (peer.updates, link.idle_count) == (1, 0)
 
 
 async def test_query_without_response_times_out(peer: Peer) -> None:
@@ -145,26 +145,26 @@ async def test_query_without_response_times_out(peer: Peer) -> None:
     link = peer.link()
     began = trio.current_time()
     with pytest.raises(ProviderTemporary, match="timed out after 5 s"):
-        await link.ask(ASK)
+        await link.query(ASK)
     assert trio.current_time() - began == pytest.approx(ANSWER_S_MAX)
-    assert link.idle == 0
+    assert link.idle_count == 0
 
 
 @pytest.mark.parametrize("method", ["ask", "send"])
 async def test_connection_of_a_cancelled_query_is_discarded(peer: Peer, method: str) -> None:
     link = peer.link()
-    await link.ask(ASK)
+    await link.query(ASK)
     peer.behave = keep_silent
     with trio.move_on_after(1) as scope:
         async with link.checkout() as checkout:
             if method == "ask":
-                await checkout.ask(ASK)
+                await checkout.query(ASK)
             else:
-                await checkout.send(link.sign(UPDATE))
+                await checkout.send_update(link.sign(UPDATE))
     assert scope.cancelled_caught
-    assert link.idle == 0
+    assert link.idle_count == 0
     peer.behave = answer
-    await link.ask(ASK)
+    await link.query(ASK)
     assert peer.connects == 2
     await link.aclose()
 
@@ -173,8 +173,8 @@ async def test_leftover_data_is_not_mistaken_for_the_next_response(peer: Peer) -
     peer.behave = answer_twice
     link = peer.link()
     for _ in range(3):
-        await link.ask(ASK)
-    assert (peer.connects, link.idle) == (3, 0)
+        await link.query(ASK)
+    assert (peer.connects, link.idle_count) == (3, 0)
 
 
 LIES: list[Behave] = [
@@ -190,11 +190,11 @@ async def test_response_that_does_not_match_the_request_is_discarded(
     peer.behave = behave
     link = peer.link()
     with pytest.raises(ProviderTemporary, match="it does not match the request"):
-        await link.ask(ASK)
+        await link.query(ASK)
     async with link.checkout() as checkout:
         with pytest.raises(OutcomeUnknown, match="it does not match the request"):
-            await checkout.send(link.sign(UPDATE))
-    assert (link.idle, peer.updates) == (0, 1)
+            await checkout.send_update(link.sign(UPDATE))
+    assert (link.idle_count, peer.updates) == (0, 1)
 
 
 async def raw(data: bytes, peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
@@ -206,10 +206,10 @@ async def test_malformed_response_is_discarded(peer: Peer, data: bytes) -> None:
     peer.behave = partial(raw, data)
     link = peer.link()
     with pytest.raises(ProviderTemporary, match="Discarded an untrusted response"):
-        await link.ask(ASK)
+        await link.query(ASK)
     async with link.checkout() as checkout:
         with pytest.raises(OutcomeUnknown):
-            await checkout.send(link.sign(UPDATE))
+            await checkout.send_update(link.sign(UPDATE))
 
 
 async def unsigned(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
@@ -234,12 +234,12 @@ async def test_unsigned_notauth_is_reported_as_a_rejected_key(peer: Peer) -> Non
 
     link, peer.behave = peer.link(KEY), of_powerdns
     with pytest.raises(ProviderRefusal, match="an unknown key or a wrong secret"):
-        await link.ask(ASK)
+        await link.query(ASK)
 
 
 async def test_response_is_accepted_only_with_a_valid_signature(peer: Peer) -> None:
     link, peer.key = peer.link(KEY), KEY
-    assert (await link.ask(ASK)).signed_at
+    assert (await link.query(ASK)).signed_at
     for behave, why in (
         (unsigned, r"not signed \(rcode REFUSED"),
         (of_nsd, r"rcode NOTIMP: .* --provider file"),
@@ -247,11 +247,11 @@ async def test_response_is_accepted_only_with_a_valid_signature(peer: Peer) -> N
     ):
         peer.behave = behave
         with pytest.raises(ProviderTemporary, match=why):
-            await link.ask(ASK)
+            await link.query(ASK)
         async with link.checkout() as checkout:
             with pytest.raises(OutcomeUnknown, match=why):
-                await checkout.send(link.sign(UPDATE))
-    assert link.idle == 0
+                await checkout.send_update(link.sign(UPDATE))
+    assert link.idle_count == 0
 
 
 async def test_response_signed_with_another_secret_is_discarded(peer: Peer) -> None:
@@ -260,7 +260,7 @@ async def test_response_signed_with_another_secret_is_discarded(peer: Peer) -> N
 
     peer.behave = forge
     with pytest.raises(ProviderTemporary, match="Discarded an untrusted response"):
-        await peer.link(KEY).ask(ASK)
+        await peer.link(KEY).query(ASK)
 
 
 async def test_badkey_response_to_an_update_has_unknown_outcome(peer: Peer) -> None:
@@ -268,10 +268,10 @@ async def test_badkey_response_to_an_update_has_unknown_outcome(peer: Peer) -> N
     link, peer.key = peer.link(KEY), KEY
     peer.behave = say(tsig_error=dns.rcode.BADKEY)
     with pytest.raises(ProviderRefusal, match="does not know the key"):
-        await link.ask(ASK)
+        await link.query(ASK)
     async with link.checkout() as checkout:
         with pytest.raises(OutcomeUnknown, match="does not know the key"):
-            await checkout.send(link.sign(UPDATE))
+            await checkout.send_update(link.sign(UPDATE))
 
 
 async def test_connect_timeout_is_reported_as_unreachable(mock_time: None) -> None:
@@ -279,27 +279,27 @@ async def test_connect_timeout_is_reported_as_unreachable(mock_time: None) -> No
         await trio.sleep_forever()
         raise AssertionError
 
-    link = ServerLink(Server(HOST, PORT, None), connect=connect)
+    link = DnsServerClient(PrimaryServer(HOST, PORT, None), connect=connect)
     began = trio.current_time()
     with pytest.raises(ProviderTemporary, match=r"ns\.test:53 cannot be reached.*after 3 s"):
-        await link.ask(ASK)
+        await link.query(ASK)
     assert trio.current_time() - began == pytest.approx(CONNECT_S_MAX)
 
 
 async def test_a_closed_port_is_unreachable() -> None:
     with pytest.raises(ProviderTemporary, match=r"Connection refused; check that named is running"):
-        await ServerLink(Server("127.0.0.1", free_port(), None)).ask(ASK)
+        await DnsServerClient(PrimaryServer("127.0.0.1", free_port(), None)).query(ASK)
 
 
 async def test_a_restart_of_named_between_requests_is_not_noticed(named: StartNamed) -> None:
     server = named(NamedZone(ZONE))
-    link = ServerLink(Server(*server.address, KEY))
-    first = await link.ask(ASK)
-    assert link.idle == 1
+    link = DnsServerClient(PrimaryServer(*server.address, KEY))
+    first = await link.query(ASK)
+    assert link.idle_count == 1
     await trio.to_thread.run_sync(server.stop)
     await trio.to_thread.run_sync(server.start)
-    assert (await link.ask(ASK)).answer == first.answer
+    assert (await link.query(ASK)).answer == first.answer
     await trio.to_thread.run_sync(server.stop)
     with pytest.raises(ProviderTemporary, match="cannot be reached"):
-        await link.ask(ASK)
-    assert link.idle == 0
+        await link.query(ASK)
+    assert link.idle_count == 0

@@ -46,7 +46,7 @@ async def test_reads_use_the_new_server_after_a_server_change(
     moving: Rfc2136Provider, servers: Servers
 ) -> None:
     assert await values(moving) == ["192.0.2.1"]
-    moving.move(servers[1].address, KEY)
+    moving.switch_server(servers[1].address, KEY)
     assert await values(moving) == ["192.0.2.9"]
     assert moving.server == servers[1].address
 
@@ -55,9 +55,9 @@ async def test_read_that_spans_a_server_or_key_change_is_a_temporary_error(
     moving: Rfc2136Provider, servers: Servers
 ) -> None:
     async def read_during(server: Named, key: TsigKey) -> None:
-        async with moving._link.at_one_server():
+        async with moving._link.guard_server_switch():
             await moving.read(ZONE, frozenset({WWW}))
-            moving.move(server.address, key)
+            moving.switch_server(server.address, key)
 
     with pytest.raises(ProviderTemporary, match=r"A reload changed the name server from .* to 127"):
         await read_during(servers[1], KEY)
@@ -125,7 +125,7 @@ async def test_write_prepared_before_a_server_change_is_not_sent(
     reading = await moving.read(ZONE, frozenset({WWW}))
     prepared = await moving.prepare(plan(reading, a(WWW, "192.0.2.2")), TOKEN)
     before = [server.records(ZONE) for server in servers]
-    moving.move(servers[1].address, KEY)
+    moving.switch_server(servers[1].address, KEY)
     with pytest.raises(ProviderTemporary):
         await prepared.send()
     await prepared.aclose()
@@ -138,7 +138,7 @@ async def test_update_that_spans_a_server_change_has_unknown_outcome(
 ) -> None:
     async def behave(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
         if peer.updates == 2:  # the first one is the rehearsal
-            provider.move(("192.0.2.53", 53), None)
+            provider.switch_server(("192.0.2.53", 53), None)
         await answer(peer, stream, wire)
 
     peer = Peer(nursery, behave)

@@ -8,10 +8,10 @@ import trio
 
 from dnslb.errors import ProviderError, ProviderRefusal, ProviderTemporary
 from dnslb.model.records import RRsetKey
-from dnslb.providers.bind.connections import QUERIES_MAX, ServerLink
+from dnslb.providers.bind.connections import QUERIES_MAX, DnsServerClient
 from dnslb.providers.bind.provider import TRANSFER_NAMES_MIN, Rfc2136Provider
-from dnslb.providers.bind.reader import ZoneReader
-from dnslb.providers.bind.server import Server, TsigKey
+from dnslb.providers.bind.reader import PrimaryZoneReader
+from dnslb.providers.bind.server import PrimaryServer, TsigKey
 from tests.providers.rfc2136_stage import TOKEN, a, change, fence_of, plan
 from tests.system.named import ADMIN, KEY, POLICY, Named, NamedZone, StartNamed
 
@@ -197,10 +197,10 @@ async def test_error_for_wrong_key_names_the_cause(
 async def test_many_names_share_few_connections(named: StartNamed) -> None:
     names = [f"n{i}.{ZONE}" for i in range(300)]
     server = named(NamedZone(ZONE, "".join(f"{n}. A 192.0.2.1\n" for n in names)))
-    link = ServerLink(Server(*server.address, ADMIN))
-    observed = await ZoneReader(link).observe(ZONE, dict.fromkeys(names, ("A", "AAAA")))
+    link = DnsServerClient(PrimaryServer(*server.address, ADMIN))
+    observed = await PrimaryZoneReader(link).read_records(ZONE, dict.fromkeys(names, ("A", "AAAA")))
     assert all(observed.records(name, "A").rdatas == (bytes([192, 0, 2, 1]),) for name in names)
-    assert 1 <= link.idle <= QUERIES_MAX
+    assert 1 <= link.idle_count <= QUERIES_MAX
     await link.aclose()
 
 

@@ -12,10 +12,16 @@ import trio
 from dnslb.errors import OutcomeUnknown, ProviderError, ProviderRefusal, ProviderTemporary
 from dnslb.model.records import Change, Plan, RRset
 from dnslb.providers.bind import connections
-from dnslb.providers.bind.connections import ServerLink
+from dnslb.providers.bind.connections import DnsServerClient
 from dnslb.providers.bind.provider import Rfc2136Provider
-from dnslb.providers.bind.server import Server, TsigKey, query_error, transfer_error, update_error
-from dnslb.providers.bind.update_messages import Update, address_rdata
+from dnslb.providers.bind.server import (
+    PrimaryServer,
+    TsigKey,
+    query_error,
+    transfer_error,
+    update_error,
+)
+from dnslb.providers.bind.update_messages import DynamicUpdate, address_rdata
 from tests.providers.rfc2136_peer import Peer, say
 from tests.providers.rfc2136_stage import (
     NEXT,
@@ -179,11 +185,11 @@ async def test_oversized_rrset_is_refused_with_max_records_per_type_hint(named: 
 async def test_notzone_error_says_the_name_is_outside_the_zone(named: StartNamed) -> None:
     """No plan can hold one; should the zone be cut otherwise some day, this is what is said."""
     server = named(NamedZone(ZONE))
-    link = ServerLink(Server(*server.address, KEY))
-    update = Update(ZONE)
+    link = DnsServerClient(PrimaryServer(*server.address, KEY))
+    update = DynamicUpdate(ZONE)
     update.replace("www.example.net", "A", 60, [address_rdata("192.0.2.1")])
     async with link.checkout() as checkout:
-        rcode = (await checkout.send(link.sign(update.to_wire))).rcode
+        rcode = (await checkout.send_update(link.sign(update.to_wire))).rcode
     await link.aclose()
     assert rcode == dns.rcode.NOTZONE
     error = update_error(link.server, ZONE, rcode, marked=True)
@@ -282,12 +288,12 @@ async def test_clock_jump_after_prepare_fails_only_later_requests(named: StartNa
 
 # ---------------------------------------------------------------------------- every rcode there is
 
-SERVER = Server("ns.test", 53, KEY)
+SERVER = PrimaryServer("ns.test", 53, KEY)
 
 
 @pytest.mark.parametrize("rcode", [r for r in dns.rcode.Rcode if r != dns.rcode.NOERROR])
 def test_error_for_every_rcode_names_the_server_and_zone(rcode: dns.rcode.Rcode) -> None:
-    for server in (SERVER, Server("2001:db8::1", 5353, None)):
+    for server in (SERVER, PrimaryServer("2001:db8::1", 5353, None)):
         for error in (
             query_error(server, ZONE, rcode),
             transfer_error(server, ZONE, rcode),

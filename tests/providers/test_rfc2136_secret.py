@@ -12,9 +12,9 @@ import trio
 
 from dnslb.errors import ProviderError
 from dnslb.net.dns.wire import query, sign
-from dnslb.providers.bind.connections import ServerLink
+from dnslb.providers.bind.connections import DnsServerClient
 from dnslb.providers.bind.provider import Rfc2136Provider
-from dnslb.providers.bind.server import Server, TsigKey, parse_key
+from dnslb.providers.bind.server import PrimaryServer, TsigKey, parse_key
 from tests.providers.rfc2136_peer import Behave, Peer, close, keep_silent, say
 from tests.providers.rfc2136_stage import NEXT, TOKEN, WWW, ZONE, a, fence_of, provider_on, write
 from tests.system.named import KEY, NamedZone, StartNamed
@@ -38,8 +38,8 @@ def shown(error: BaseException) -> str:
 
 
 def test_secret_is_absent_from_reprs() -> None:
-    server = Server("ns.test", 53, WRONG)
-    link = ServerLink(server)
+    server = PrimaryServer("ns.test", 53, WRONG)
+    link = DnsServerClient(server)
     provider = Rfc2136Provider(("ns.test", 53), WRONG, "tests")
     parsed = parse_key(
         f'key dnslb-key {{ algorithm {ALGORITHM}; secret "{base64.b64encode(SECRET).decode()}"; }};'
@@ -93,9 +93,9 @@ async def test_secret_is_absent_from_errors_of_failed_exchanges(
     link = peer.link(WRONG)
     async with link.checkout() as checkout:
         with pytest.raises(ProviderError) as asked:
-            await checkout.ask(partial(query, ZONE, "SOA"))
+            await checkout.query(partial(query, ZONE, "SOA"))
     async with link.checkout() as checkout:
         with pytest.raises(ProviderError) as sent:
-            await checkout.send(link.sign(partial(query, ZONE, "SOA")))
+            await checkout.send_update(link.sign(partial(query, ZONE, "SOA")))
     for error in (asked.value, sent.value):
         assert_silent(shown(error))

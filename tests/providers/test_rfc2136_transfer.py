@@ -19,16 +19,16 @@ import trio
 
 from dnslb.errors import ProviderRefusal, ProviderTemporary
 from dnslb.model.records import RRsetKey
-from dnslb.net.dns.wire import BadMessage, Request, name_wire, query, sign
+from dnslb.net.dns.wire import BadMessage, DnsRequest, encode_name, query, sign
 from dnslb.providers.bind import provider as rfc2136
-from dnslb.providers.bind.connections import ServerLink
+from dnslb.providers.bind.connections import DnsServerClient
 from dnslb.providers.bind.provider import (
     TRANSFER_AGAIN_S,
     TRANSFER_BYTES_A_NAME,
     TRANSFER_NAMES_MIN,
 )
-from dnslb.providers.bind.reader import Observed, TransferReader, read_by_axfr
-from dnslb.providers.bind.server import Server, TsigKey
+from dnslb.providers.bind.reader import ObservedRecords, TransferReader, read_by_axfr
+from dnslb.providers.bind.server import PrimaryServer, TsigKey
 from tests.providers.rfc2136_peer import Peer
 from tests.providers.rfc2136_stage import WWW, ZONE, ShiftedClock, change, provider_on
 from tests.system.named import ADMIN, KEY, POLICY, Named, NamedZone, StartNamed, dns_key
@@ -43,7 +43,7 @@ RECORDS = "".join(
 SMALLER = "".join(RECORDS.splitlines(keepends=True)[:5000])
 SMALL = "".join(RECORDS.splitlines(keepends=True)[:300])
 MORE = "WWW A 192.0.2.1\n* A 192.0.2.9\ncut NS ns1\na.cut A 192.0.2.4\n@ A 192.0.2.5\n@ MX 1 www\n"
-WANTED = {name_wire(name): name for name in NAMES}
+WANTED = {encode_name(name): name for name in NAMES}
 NO_TRANSFER = 'allow-transfer { key "admin-key."; };'
 
 
@@ -52,7 +52,7 @@ async def test_a_large_zone_is_read_as_dnspython_reads_it(named: StartNamed) -> 
     server = named(NamedZone(ZONE, SMALLER + MORE, options))
     aliased = [f"c{i}.{ZONE}" for i in range(1000)]
     names = frozenset([*NAMES[:1000], *aliased, ZONE, WWW, f"*.{ZONE}"])
-    link = ServerLink(Server(*server.address, KEY))
+    link = DnsServerClient(PrimaryServer(*server.address, KEY))
     asked = asked_for([*names, f"a.cut.{ZONE}", f"no.{ZONE}"])
     observed = await read_by_axfr(link, ZONE, asked)
     whole = await trio.to_thread.run_sync(server.transfer, ZONE)
@@ -71,7 +71,7 @@ async def test_a_large_zone_is_read_as_dnspython_reads_it(named: StartNamed) -> 
     assert aliases == cnames
     assert len(rrsets) == 2 * 1000 + 3
     assert len(cnames) == 1000
-    assert [name for name in asked if observed.elsewhere(name)] == [f"a.cut.{ZONE}"]
+    assert [name for name in asked if observed.other_zone_message(name)] == [f"a.cut.{ZONE}"]
     await link.aclose()
 
 
@@ -85,7 +85,7 @@ def asked_for(names: Iterable[str]) -> dict[str, tuple[str, ...]]:
 class Recorded:
     """One transfer as it came: its request and its messages."""
 
-    def __init__(self, request: Request, messages: list[bytes]) -> None:
+    def __init__(self, request: DnsRequest, messages: list[bytes]) -> None:
         self.request, self.messages = request, messages
 
     def read(self, messages: Iterable[bytes]) -> TransferReader:
@@ -97,7 +97,7 @@ class Recorded:
 
 
 async def record(server: Named, key: TsigKey | None = KEY) -> Recorded:
-    link = ServerLink(Server(*server.address, key))
+    link = DnsServerClient(PrimaryServer(*server.address, key))
     request = link.sign(partial(query, ZONE, "AXFR"))
     connection = await link.connect()
     await connection.send(request.wire, limit_s=5)
@@ -154,7 +154,7 @@ async def test_transfer_with_unsigned_last_message_is_rejected(named: StartNamed
 
 
 def made(
-    *sections: list[str], request: Request, signed: Collection[int] = frozenset()
+    *sections: list[str], request: DnsRequest, signed: Collection[int] = frozenset()
 ) -> list[bytes]:
     """Messages with these records. ``signed``: numbers of those with a signature, which is then
     also about the messages before it (RFC 8945 5.3.1)."""
@@ -195,13 +195,13 @@ HOST = f"n1.{ZONE}. A 192.0.2.1"
 def test_transfer_of_invalid_structure_or_mixed_versions_is_rejected(
     sections: list[list[str]], why: str
 ) -> None:
-    request = Request(query(ZONE, "AXFR", 7))
+    request = DnsRequest(query(ZONE, "AXFR", 7))
     with pytest.raises(BadMessage, match=why):
         Recorded(request, []).read(made(*sections, request=request))
 
 
 def test_a_whole_transfer_may_come_in_one_message_or_in_many() -> None:
-    request = Request(query(ZONE, "AXFR", 7))
+    request = DnsRequest(query(ZONE, "AXFR", 7))
     for sections in ([[SOA, HOST, SOA]], [[SOA], [HOST], [SOA]]):
         reader = Recorded(request, []).read(made(*sections, request=request))
         assert reader.done
@@ -236,7 +236,7 @@ def test_not_each_message_has_to_be_signed() -> None:
     ids=["cut", "forward pointer", "own pointer", "long label", "more records", "empty"],
 )
 def test_a_malformed_message_is_dropped(damage: object) -> None:
-    request = Request(query(ZONE, "AXFR", 7))
+    request = DnsRequest(query(ZONE, "AXFR", 7))
     (wire,) = made([SOA, HOST, SOA], request=request)
     with pytest.raises(BadMessage):
         Recorded(request, []).read([damage(wire)])  # type: ignore[operator]
@@ -249,7 +249,7 @@ async def test_truncated_transfer_reports_the_closed_connection(
     mock_time: None, nursery: trio.Nursery
 ) -> None:
     async def behave(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
-        (message,) = made([SOA, HOST], request=Request(wire))
+        (message,) = made([SOA, HOST], request=DnsRequest(wire))
         await stream.send_all(len(message).to_bytes(2, "big") + message)
         await stream.aclose()
 
@@ -260,7 +260,7 @@ async def test_truncated_transfer_reports_the_closed_connection(
 
 async def test_slow_transfer_times_out(mock_time: None, nursery: trio.Nursery) -> None:
     async def behave(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
-        first, more = made([SOA], [HOST], request=Request(wire))
+        first, more = made([SOA], [HOST], request=DnsRequest(wire))
         while True:
             await stream.send_all(len(first).to_bytes(2, "big") + first)
             first = more
@@ -285,7 +285,9 @@ async def test_a_refused_transfer_says_what_is_missing(
 ) -> None:
     server = named(NamedZone(ZONE), zone_defaults=NO_TRANSFER)
     with pytest.raises(ProviderRefusal) as caught:
-        await read_by_axfr(ServerLink(Server(*server.address, key)), zone, asked_for([WWW]))
+        await read_by_axfr(
+            DnsServerClient(PrimaryServer(*server.address, key)), zone, asked_for([WWW])
+        )
     assert sentence in str(caught.value)
 
 
@@ -321,7 +323,7 @@ async def test_stale_transfer_is_corrected(
         await change(server, lambda update: update.replace(NAMES[3] + ".", 60, "A", "192.0.2.77"))
         await change(server, lambda update: update.delete(NAMES[4] + ".", "AAAA"))
 
-        async def stale(*_: object) -> Observed:
+        async def stale(*_: object) -> ObservedRecords:
             return old
 
         monkeypatch.setattr(rfc2136, "read_by_axfr", stale)

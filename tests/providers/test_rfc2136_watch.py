@@ -18,18 +18,18 @@ from dnslb.errors import ProviderError
 from dnslb.model.lease import Takeover
 from dnslb.model.records import RRsetKey
 from dnslb.net.clock import Backoff, Clock
-from dnslb.net.dns.wire import name_wire
+from dnslb.net.dns.wire import encode_name
 from dnslb.providers.bind import soa_polling as watch_module
-from dnslb.providers.bind.connections import UPDATES_MAX, ServerLink
+from dnslb.providers.bind.connections import UPDATES_MAX, DnsServerClient
 from dnslb.providers.bind.provider import Rfc2136Provider
-from dnslb.providers.bind.server import Server
+from dnslb.providers.bind.server import PrimaryServer
 from dnslb.providers.bind.soa_polling import (
     PAUSE_S_MAX,
     ROUND_S,
-    Glance,
+    SoaPoller,
+    SoaPollResult,
     WatchedZone,
-    ZoneWatch,
-    glance_at,
+    parse_soa_response,
 )
 from tests.providers.rfc2136_stage import (
     API,
@@ -45,11 +45,11 @@ from tests.providers.rfc2136_stage import (
 )
 from tests.system.named import NamedZone, StartNamed
 
-APEX = name_wire(ZONE)
+APEX = encode_name(ZONE)
 
 
 class News:
-    """`dnslb.ports.ZoneNews`."""
+    """`dnslb.ports.ZoneChangeListener`."""
 
     def __init__(self) -> None:
         self.told: list[str] = []
@@ -60,10 +60,10 @@ class News:
         self.rounds += 1
         return [ZONE]
 
-    def touched(self, zones: Collection[str]) -> None:
+    def report_changed(self, zones: Collection[str]) -> None:
         self.told += zones
 
-    def silent(self, error: ProviderError | None) -> None:
+    def report_unresponsive(self, error: ProviderError | None) -> None:
         self.silence = error
 
     async def several_rounds(self) -> list[str]:
@@ -176,13 +176,13 @@ async def test_polling_yields_to_pending_updates(mock_time: None, nursery: trio.
         asked_at.append(trio.current_time() - began)
         raise ConnectionRefusedError
 
-    link = ServerLink(Server("ns.test", 53, None), connect=connect)
+    link = DnsServerClient(PrimaryServer("ns.test", 53, None), connect=connect)
     began = trio.current_time()
     for update in range(UPDATES_MAX):
         await link.updates.acquire_on_behalf_of(update)
     nursery.start_soon(link.updates.acquire_on_behalf_of, "one that waits")
     await trio.testing.wait_all_tasks_blocked()
-    nursery.start_soon(ZoneWatch(link, Clock()).run, News())
+    nursery.start_soon(SoaPoller(link, Clock()).run, News())
     await trio.sleep(1)
     assert not asked_at
     link.updates.release_on_behalf_of(0)
@@ -198,7 +198,7 @@ def noted(*steps: tuple[int, int, int]) -> list[bool]:
     whether somebody else changed the zone."""
     zone, found = WatchedZone(APEX, (WWW,)), []
     for serial, before, now in steps:
-        zone.note(WWW, Glance(APEX, serial), before, now)
+        zone.record_poll(WWW, SoaPollResult(APEX, serial), before, now)
         found.append(zone.records.waits)
         zone.records.waits = False
     return found
@@ -220,8 +220,8 @@ def test_update_without_serial_increase_does_not_mask_external_change() -> None:
 def test_constantly_changing_zone_is_reread_with_backoff() -> None:
     zone, told = WatchedZone(APEX, (WWW,)), []
     for at in range(600):
-        zone.note(WWW, Glance(APEX, at), 0, 0)
-        if zone.is_news(float(at)):
+        zone.record_poll(WWW, SoaPollResult(APEX, at), 0, 0)
+        if zone.needs_reread(float(at)):
             told.append(at)
     gaps = [after - before for before, after in itertools.pairwise(told)]
     assert gaps[0] <= 2 * ROUND_S
@@ -246,17 +246,19 @@ def soa(owner: str) -> dns.rrset.RRset:
 
 def test_zone_and_serial_are_extracted_from_soa_responses() -> None:
     inside = answer(lambda m: m.authority.append(soa(ZONE)), "NXDOMAIN")
-    assert glance_at(inside) == Glance(APEX, 42)
-    assert glance_at(answer(lambda m: m.answer.append(soa(WWW)))) == Glance(name_wire(WWW), 42)
+    assert parse_soa_response(inside) == SoaPollResult(APEX, 42)
+    assert parse_soa_response(answer(lambda m: m.answer.append(soa(WWW)))) == SoaPollResult(
+        encode_name(WWW), 42
+    )
     alias = dns.rrset.from_text(f"{WWW}.", 60, "IN", "CNAME", "elsewhere.example.net.")
-    assert glance_at(answer(lambda m: m.answer.append(alias))) == Glance()
+    assert parse_soa_response(answer(lambda m: m.answer.append(alias))) == SoaPollResult()
     cut = dns.rrset.from_text(f"{WWW}.", 60, "IN", "NS", "ns1.example.net.")
-    assert glance_at(answer(lambda m: m.authority.append(cut))) == Glance()
-    assert glance_at(answer(lambda m: None, "REFUSED")) == Glance(error="REFUSED")
+    assert parse_soa_response(answer(lambda m: m.authority.append(cut))) == SoaPollResult()
+    assert parse_soa_response(answer(lambda m: None, "REFUSED")) == SoaPollResult(error="REFUSED")
 
 
 @given(st.binary(max_size=80), st.integers(0, 80))
 def test_arbitrary_response_bytes_parse_without_error(noise: bytes, at: int) -> None:
     wire = answer(lambda m: m.authority.append(soa(ZONE)))
     for bytes_ in (noise, struct.pack("!6H", 1, 0x8400, 1, 1, 1, 0) + noise, wire[:at] + noise):
-        assert isinstance(glance_at(bytes_), Glance)
+        assert isinstance(parse_soa_response(bytes_), SoaPollResult)

@@ -16,9 +16,9 @@ from hypothesis import given, strategies as st
 from dnslb.net.dns.wire import query, sign
 from dnslb.providers.bind.server import ALGORITHMS, TsigKey
 from dnslb.providers.bind.update_messages import (
+    DynamicUpdate,
     MessageTooLarge,
     Prerequisite,
-    Update,
     address_rdata,
     text_rdata,
 )
@@ -52,7 +52,7 @@ def test_query_asks_for_no_recursion() -> None:
 def test_update_is_equivalent_to_the_one_dnspython_builds(
     changes: list[tuple[str, list[str], list[str]]],
 ) -> None:
-    ours, theirs = Update(ZONE), dns.update.UpdateMessage(ZONE, id=1)
+    ours, theirs = DynamicUpdate(ZONE), dns.update.UpdateMessage(ZONE, id=1)
     for name, before, after in changes:
         old = [a for a in before if rtype_of(a) == rtype_of(before[0])]
         new = [a for a in after if rtype_of(a) == rtype_of(after[0])]
@@ -66,7 +66,7 @@ def test_update_is_equivalent_to_the_one_dnspython_builds(
     other = read(theirs.to_wire(max_size=65_535))
     for section in range(3):
         assert flat(mine, section) == flat(other, section)
-    rehearsal = read(ours.to_rehearsal(1))
+    rehearsal = read(ours.to_dry_run_wire(1))
     assert flat(rehearsal, 1) == flat(mine, 1)
     assert rehearsal.update == []
 
@@ -80,8 +80,8 @@ def flat(message: dns.update.UpdateMessage, section: int) -> list[str]:
 
 
 def test_rrset_deletion_and_txt_record_are_encoded_correctly() -> None:
-    update = Update(ZONE)
-    update.delete("www.example.org", "A")
+    update = DynamicUpdate(ZONE)
+    update.delete_rrset("www.example.org", "A")
     update.replace("_dnslb.example.org", "TXT", 60, [text_rdata("a b;c")])
     message = read(update.to_wire(7))
     shown = [str(rrset) for rrset in message.update]
@@ -106,7 +106,7 @@ def test_without_a_key_nothing_is_signed() -> None:
 
 
 def test_names_beyond_compression_pointer_range_are_encoded_correctly() -> None:
-    update = Update(ZONE)
+    update = DynamicUpdate(ZONE)
     names = [f"{'n' * 50}{i}.{'m' * 60}.{ZONE}" for i in range(250)]
     for name in names:
         update.replace(name, "A", 60, [address_rdata("192.0.2.1")])
@@ -116,9 +116,9 @@ def test_names_beyond_compression_pointer_range_are_encoded_correctly() -> None:
 
 
 def test_oversized_update_raises_message_too_large() -> None:
-    update = Update(ZONE)
+    update = DynamicUpdate(ZONE)
     fill = partial(update.replace, "www.example.org", "AAAA", 60)
     fill(address_rdata(f"2001:db8::{i:x}") for i in range(2500))
     with pytest.raises(MessageTooLarge):
         update.to_wire(1)
-    assert update.to_rehearsal(1)
+    assert update.to_dry_run_wire(1)

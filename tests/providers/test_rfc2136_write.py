@@ -250,7 +250,7 @@ async def test_number_of_concurrent_updates_is_limited(
     await trio.testing.wait_all_tasks_blocked()
     assert len(prepared) == UPDATES_MAX
     # Reading goes on meanwhile.
-    assert (await provider._link.ask(partial(query, ZONE, "SOA"))).rcode == dns.rcode.NOERROR
+    assert (await provider._link.query(partial(query, ZONE, "SOA"))).rcode == dns.rcode.NOERROR
     await prepared.pop().aclose()
     await prepared[0].send()
     await prepared.pop(0).aclose()
@@ -310,7 +310,7 @@ async def test_cancelled_write_leaks_no_connection(
         finally:
             await prepared.aclose()
     assert scope.cancelled_caught
-    assert provider._link.idle == 0
+    assert provider._link.idle_count == 0
     await trio.testing.wait_all_tasks_blocked()
     assert peer.open == 0
     await assert_nothing_is_held(provider)
@@ -325,7 +325,7 @@ async def test_refused_write_releases_its_concurrency_slot(named: StartNamed) ->
             with pytest.raises(ProviderConflict):
                 await carry_out(provider, stale)
         await write(provider, a(WWW, "192.0.2.1"))
-        assert provider._link.idle >= 1
+        assert provider._link.idle_count >= 1
 
 
 async def test_many_writers_of_one_rrset_never_lose_a_change(named: StartNamed) -> None:

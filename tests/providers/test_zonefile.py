@@ -33,7 +33,7 @@ from dnslb.providers.zonefile import (
     reload as reload_module,
 )
 from dnslb.providers.zonefile.provider import FULL_CHECK_BYTES_MAX, ZoneFileProvider
-from dnslb.providers.zonefile.versions import IgnoredFiles
+from dnslb.providers.zonefile.versions import StaleSerialMonitor
 from tests.providers.board import Board
 
 # ruff: noqa: ASYNC240 -- a test may block its own loop for a small file
@@ -333,7 +333,7 @@ async def test_serial_that_was_not_increased_raises_a_warning(
 ) -> None:
     board, in_the_way = Board(), {ZONE: 7}
     zones = [ZONE, "good.example"]
-    ignored = IgnoredFiles(lambda: zones, in_the_way.get, Path("zones").joinpath, Clock())
+    ignored = StaleSerialMonitor(lambda: zones, in_the_way.get, Path("zones").joinpath, Clock())
     async with trio.open_nursery() as nursery:
         nursery.start_soon(ignored.run, board)
         await trio.sleep(12)
@@ -794,7 +794,7 @@ async def test_startup_reload_runs_once_if_the_command_covers_all_zones(
 
 
 class News:
-    """`dnslb.ports.ZoneNews`."""
+    """`dnslb.ports.ZoneChangeListener`."""
 
     def __init__(self) -> None:
         self.told: list[str] = []
@@ -804,7 +804,7 @@ class News:
         self.looks += 1
         return [ZONE]
 
-    def touched(self, zones: Collection[str]) -> None:
+    def report_changed(self, zones: Collection[str]) -> None:
         self.told += zones
 
 

@@ -7,12 +7,16 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.providers.zonefile.permissions import Server, running_named_processes, who_cannot_read
+from dnslb.providers.zonefile.permissions import (
+    NamedProcess,
+    find_denied_process,
+    running_named_processes,
+)
 
 ME, MINE = os.getuid(), os.getgid()
-OTHER = Server(ME + 1, frozenset({MINE + 1}))
-COLLEAGUE = Server(ME + 1, frozenset({MINE + 1, MINE}))
-SELF = Server(ME, frozenset({MINE}))
+OTHER = NamedProcess(ME + 1, frozenset({MINE + 1}))
+COLLEAGUE = NamedProcess(ME + 1, frozenset({MINE + 1, MINE}))
+SELF = NamedProcess(ME, frozenset({MINE}))
 
 
 @pytest.fixture
@@ -35,20 +39,20 @@ def file(reachable: Path) -> Path:
     ],
 )
 def test_file_mode_determines_which_server_cannot_read_it(
-    file: Path, mode: int, servers: list[Server], refused: Server | None
+    file: Path, mode: int, servers: list[NamedProcess], refused: NamedProcess | None
 ) -> None:
     file.chmod(mode)
-    assert who_cannot_read(servers, file) == refused
+    assert find_denied_process(servers, file) == refused
 
 
 def test_server_without_access_to_the_directory_is_ignored(file: Path) -> None:
     file.chmod(0o600)
     file.parent.chmod(0o700)
-    assert who_cannot_read([OTHER], file) is None
+    assert find_denied_process([OTHER], file) is None
 
 
 def test_missing_file_is_not_a_permission_problem(tmp_path: Path) -> None:
-    assert who_cannot_read([OTHER], tmp_path / "missing") is None
+    assert find_denied_process([OTHER], tmp_path / "missing") is None
 
 
 def test_containerized_and_privileged_named_processes_are_ignored(tmp_path: Path) -> None:
@@ -65,7 +69,7 @@ def test_containerized_and_privileged_named_processes_are_ignored(tmp_path: Path
             f"Name:\t{name}\nUid:\t0\t53\t53\t53\nGid:\t0\t54\t54\t54\nGroups:\t54 99 \n"
             f"NSpid:\t{spaces}\nCapEff:\t{rights}\n"
         )
-    assert list(running_named_processes(tmp_path)) == [Server(53, frozenset({54, 99}))]
+    assert list(running_named_processes(tmp_path)) == [NamedProcess(53, frozenset({54, 99}))]
 
 
 def test_the_real_processes_can_be_read() -> None:

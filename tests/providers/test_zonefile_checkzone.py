@@ -15,9 +15,9 @@ from dnslb.model.lease import FencingToken
 from dnslb.model.records import Change, Plan, RRset, RRsetKey, ServerSerial
 from dnslb.net.clock import FakeClock
 from dnslb.providers.zonefile import checkzone as checkzone_module
-from dnslb.providers.zonefile.checkzone import KIND, ROWS_MAX, ZoneCheck
-from dnslb.providers.zonefile.lint import crowded_rrsets, faults_of
-from dnslb.providers.zonefile.permissions import Server
+from dnslb.providers.zonefile.checkzone import KIND, ROWS_MAX, NewZoneFileCheck
+from dnslb.providers.zonefile.lint import find_limit_violations, find_zone_errors
+from dnslb.providers.zonefile.permissions import NamedProcess
 from dnslb.providers.zonefile.provider import ZoneFileProvider
 from dnslb.providers.zonefile.reload_verification import Ask
 from tests.patience import PATIENCE_S
@@ -38,7 +38,7 @@ UNDERSCORE = TEXT + "my_app A 192.0.2.5\n"
 
 
 class Kept:
-    """`dnslb.ports.ZoneNews` of an instance that keeps ``zones``."""
+    """`dnslb.ports.ZoneChangeListener` of an instance that keeps ``zones``."""
 
     def __init__(self, *zones: str) -> None:
         self.kept = list(zones)
@@ -46,7 +46,7 @@ class Kept:
     def zones(self) -> list[str]:
         return self.kept
 
-    def touched(self, zones: object) -> None:
+    def report_changed(self, zones: object) -> None:
         pass
 
 
@@ -184,7 +184,7 @@ def test_our_own_reader_agrees_with_the_tools(tmp_path: Path, line: str, is_brok
     command = ["named-checkzone", "-k", "fail", "-i", "local", ZONE, str(file)]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert (done.returncode != 0) == is_broken, done.stdout
-    assert bool(list(faults_of(text, ZONE, "the file"))) == is_broken
+    assert bool(list(find_zone_errors(text, ZONE, "the file"))) == is_broken
 
 
 @pytest.mark.skipif(shutil.which("named-checkzone") is None, reason="there is no named-checkzone")
@@ -219,8 +219,8 @@ async def test_rrset_above_the_record_limit_raises_alert(stage: Stage) -> None:
 def test_name_above_the_type_limit_is_reported() -> None:
     """Its tools do not count them either."""
     types = "".join(f"lots TYPE{65300 + i} \\# 1 00\n" for i in range(101))
-    assert list(crowded_rrsets(TEXT + types[: types.rindex("lots")], ZONE, "the file")) == []
-    ((line, reason),) = crowded_rrsets(TEXT + types, ZONE, "the file")
+    assert list(find_limit_violations(TEXT + types[: types.rindex("lots")], ZONE, "the file")) == []
+    ((line, reason),) = find_limit_violations(TEXT + types, ZONE, "the file")
     assert line == TEXT.count("\n") + 101
     assert reason == f"lots.{ZONE} has more than 100 record types (max-types-per-name)"
 
@@ -228,7 +228,7 @@ def test_name_above_the_type_limit_is_reported() -> None:
 async def test_file_unreadable_by_named_raises_alert(
     stage: Stage, reachable: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    other = Server(os.getuid() + 1, frozenset({os.getgid() + 1}))
+    other = NamedProcess(os.getuid() + 1, frozenset({os.getgid() + 1}))
     monkeypatch.setattr(checkzone_module, "running_named_processes", lambda: [other])
     stage.directory = reachable
     file = stage.directory / f"{ZONE}.zone"
@@ -390,14 +390,14 @@ async def test_valid_file_is_not_revalidated_after_own_writes(
 async def test_new_files_are_validated_in_a_batch_and_the_broken_one_is_reported(
     tmp_path: Path,
 ) -> None:
-    check, told = ZoneCheck(), dict[str, str | None]()
+    check, told = NewZoneFileCheck(), dict[str, str | None]()
     old = tmp_path / "old"
     old.write_text(TEXT)
 
     async def look(number: int) -> None:
         zone, new = f"z{number}.example", tmp_path / f"new{number}"
         new.write_text(BROKEN if number == 5 else TEXT)
-        told[zone] = await check.complaint(zone, new, old, tmp_path, any_name=False)
+        told[zone] = await check.find_new_error(zone, new, old, tmp_path, any_name=False)
 
     async with trio.open_nursery() as nursery:
         for number in range(9):

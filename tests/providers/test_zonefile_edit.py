@@ -11,7 +11,7 @@ import pytest
 
 from dnslb.errors import ProviderConflict, ProviderRefusal
 from dnslb.model.records import Change, Plan, RRset, RRsetKey
-from dnslb.providers.zonefile.edit import locate, raised_serial, revise, rrsets_of
+from dnslb.providers.zonefile.edit import apply_plan, locate_entries, next_serial, rrsets_of
 from dnslb.providers.zonefile.parser import ZoneText, parse
 
 ZONE = "example.org"
@@ -27,13 +27,13 @@ def zone_of(body: str, head: str = HEAD) -> ZoneText:
 
 def change(zone: ZoneText, name: str, *values: str, rtype: str = "A", ttl: int = 60) -> Change:
     key = RRsetKey(f"{name}.{ZONE}", rtype)
-    before = rrsets_of(zone, locate(zone, [key.name])).get(key)
+    before = rrsets_of(zone, locate_entries(zone, [key.name])).get(key)
     after = RRset(key, ttl, tuple(sorted(values))) if values else None
     return Change(key, before, after, "a test", "health", "a test empties it")
 
 
 def revised(zone: ZoneText, *changes: Change) -> str:
-    zone = revise(zone, Plan(ZONE, changes, 0), "the zone")
+    zone = apply_plan(zone, Plan(ZONE, changes, 0), "the zone")
     text = zone.text
     assert parse(text, ZONE, "the zone", NAMES).records == zone.records
     return text.removeprefix(RAISED)
@@ -52,7 +52,7 @@ def test_rrset_with_mixed_ttls_has_the_ttl_that_named_serves(
     body: str, ttl: int, tmp_path: Path
 ) -> None:
     zone = zone_of(body)
-    (rrset,) = rrsets_of(zone, locate(zone, [f"www.{ZONE}"])).values()
+    (rrset,) = rrsets_of(zone, locate_entries(zone, [f"www.{ZONE}"])).values()
     assert rrset.ttl == ttl
     if CHECKZONE is None:
         pytest.skip("there is no named-checkzone here (Debian: bind9-utils)")
@@ -78,14 +78,14 @@ def test_rrset_with_mixed_ttls_has_the_ttl_that_named_serves(
     ],
 )
 def test_serial_goes_up_by_one(serial: int, raised: int) -> None:
-    assert raised_serial(serial) == raised
+    assert next_serial(serial) == raised
     assert 0 < (raised - serial) % 2**32 < 2**31  # RFC 1982: newer
 
 
 def test_only_the_digits_of_the_serial_change() -> None:
     head = "$TTL 300\n@ 1d IN SOA soa. 9.9. (\n\t9\t; serial 9\n 9 9 9 9 ) ; 9\n@ NS ns1\n"
     zone = zone_of("www 60 A 192.0.2.1\n", head)
-    text = revise(zone, Plan(ZONE, (change(zone, "www", "192.0.2.2"),), 0), "the zone").text
+    text = apply_plan(zone, Plan(ZONE, (change(zone, "www", "192.0.2.2"),), 0), "the zone").text
     assert text.startswith(head.replace("\t9\t;", "\t10\t;"))
 
 

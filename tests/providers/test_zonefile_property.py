@@ -16,9 +16,9 @@ from hypothesis import event, given, settings, strategies as st
 
 from dnslb.errors import ProviderRefusal
 from dnslb.model.records import Change, Plan, RRset, RRsetKey
-from dnslb.providers.zonefile.edit import locate, revise, rrsets_of
-from dnslb.providers.zonefile.lint import faults_of
-from dnslb.providers.zonefile.parser import Entry, ZoneText, parse
+from dnslb.providers.zonefile.edit import apply_plan, locate_entries, rrsets_of
+from dnslb.providers.zonefile.lint import find_zone_errors
+from dnslb.providers.zonefile.parser import ZoneFileEntry, ZoneText, parse
 from tests.providers.zones import ADDRESSES, UNREADABLE, ZONE, zone_texts
 
 NAMES = tuple(f"{label}{ZONE}" for label in ("www.", "api.", "new.", "deep.sub.", "www.sub.", ""))
@@ -39,7 +39,7 @@ def wishes(draw: st.DrawFn) -> dict[RRsetKey, RRset | None]:
 
 
 def plan_for(zone: ZoneText, wanted: dict[RRsetKey, RRset | None]) -> Plan | None:
-    existing = rrsets_of(zone, locate(zone, NAMES))
+    existing = rrsets_of(zone, locate_entries(zone, NAMES))
     changes = tuple(
         Change(key, existing.get(key), after, "a test", "health", "a test empties it")
         for key, after in wanted.items()
@@ -65,7 +65,7 @@ def meaning_of(text: str) -> Meaning:
     return found
 
 
-def foreign_text(entries: Iterable[Entry]) -> str:
+def foreign_text(entries: Iterable[ZoneFileEntry]) -> str:
     """All that is not an address at one of NAMES; the last line end left out, and the SOA with its
     serial blanked."""
     text = "".join(e.text for e in entries if not (e.owner in NAMES and e.rtype in ADDRESSES))
@@ -74,7 +74,7 @@ def foreign_text(entries: Iterable[Entry]) -> str:
 
 def revise_or_refusal(zone: ZoneText, plan: Plan) -> ZoneText | str:
     try:
-        return revise(zone, plan, "the zone")
+        return apply_plan(zone, plan, "the zone")
     except ProviderRefusal as refusal:
         return str(refusal)
 
@@ -115,7 +115,7 @@ def test_only_what_the_plan_names_changes(
 def reading_of(text: str) -> Meaning:
     """The addresses at NAMES as dnslb reads them."""
     zone = parse(text, ZONE, "the zone", NAMES)
-    rrsets = rrsets_of(zone, locate(zone, NAMES)).values()
+    rrsets = rrsets_of(zone, locate_entries(zone, NAMES)).values()
     return {(r.key.name, r.key.rtype): (r.ttl, frozenset(r.values)) for r in rrsets}
 
 
@@ -145,7 +145,9 @@ def test_our_names_are_read_as_named_reads_them(text: str, foreign: list[str]) -
     text = newline.join([head, *foreign, *(f"www{block}" for block in blocks)])
     # `named` refuses a zone whose name server has no address, and a directive without a line end.
     text = text.replace("  NS ns1", "  NS ns.example.net.") + newline
-    faults = [why for _, why in faults_of(text, ZONE, "the zone") if "(check-names)" not in why]
+    faults = [
+        why for _, why in find_zone_errors(text, ZONE, "the zone") if "(check-names)" not in why
+    ]
     assert faults == []
     assert {key: set(values) for key, (_, values) in reading_of(text).items()} == named_reads(text)
 
@@ -228,9 +230,9 @@ def test_truncated_or_garbled_file_is_parsed_or_refused_without_crashing(
     with suppress(ProviderRefusal):
         zone = parse("".join(words), ZONE, "the zone", NAMES)
         if (plan := plan_for(zone, wanted)) is not None:
-            revise(zone, plan, "the zone")
+            apply_plan(zone, plan, "the zone")
     with suppress(ProviderRefusal):
-        list(faults_of("".join(words), ZONE, "the zone"))
+        list(find_zone_errors("".join(words), ZONE, "the zone"))
 
 
 @given(zone_texts())

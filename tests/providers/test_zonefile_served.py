@@ -10,11 +10,15 @@ import trio.lowlevel
 import trio.testing
 
 from dnslb.model.lease import FencingToken
-from dnslb.model.records import Change, Plan, RRset, RRsetKey, ServerSerial, TakeBack
+from dnslb.model.records import Change, Plan, Rollback, RRset, RRsetKey, ServerSerial
 from dnslb.net.clock import Clock
 from dnslb.providers.zonefile import reload_verification as served_module
 from dnslb.providers.zonefile.provider import ZoneFileProvider
-from dnslb.providers.zonefile.reload_verification import LoadedWatch, RefusalRows, ServedCheck
+from dnslb.providers.zonefile.reload_verification import (
+    LoadedSerialMonitor,
+    RollbackAlerts,
+    ZoneLoadCheck,
+)
 from tests.providers.board import Board
 
 ZONE = "example.org"
@@ -48,8 +52,8 @@ class Servers:
 
 async def verdict(*answers: list[ServerSerial]) -> str | None:
     """On serial 8 after 7."""
-    check = ServedCheck(Servers(*answers).ask, Clock())
-    return await check.why_unserved(ZONE, 8, 0, await check.judges(ZONE, 7))
+    check = ZoneLoadCheck(Servers(*answers).ask, Clock())
+    return await check.wait_until_loaded(ZONE, 8, 0, await check.up_to_date_local_servers(ZONE, 7))
 
 
 @pytest.mark.parametrize(
@@ -105,7 +109,7 @@ def at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(served_module, "LOAD_S_MAX", 0.0)
 
 
-async def review(file: Path, servers: Servers, *changes: Change) -> TakeBack | None:
+async def review(file: Path, servers: Servers, *changes: Change) -> Rollback | None:
     provider = ZoneFileProvider(file.parent, "true", ask=servers.ask)
     token, plan = FencingToken("tests", 1, 0, "nonce"), Plan(ZONE, changes, 0)
     prepared = await provider.prepare(plan, token)
@@ -151,7 +155,7 @@ async def test_failover_waits_for_no_server(tmp_path: Path) -> None:
 async def test_rejection_alert_lasts_until_the_name_is_loaded_with_any_ttl(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
-    board, rows = Board(), RefusalRows(Clock())
+    board, rows = Board(), RollbackAlerts(Clock())
     async with trio.open_nursery() as nursery:
         nursery.start_soon(rows.run, board)
         await trio.testing.wait_all_tasks_blocked()
@@ -173,7 +177,7 @@ async def test_file_not_loaded_by_the_server_raises_alert_whoever_changed_it(
     )
     zones = {ZONE, "good.example", "late.example"}
     file_of = "/zones/{}".format
-    watch = LoadedWatch(lambda: zones, servers.ask, file_of, waiting.__contains__, Clock())
+    watch = LoadedSerialMonitor(lambda: zones, servers.ask, file_of, waiting.__contains__, Clock())
     async with trio.open_nursery() as nursery:
         nursery.start_soon(watch.run, board)
         watch.expect(ZONE, 8, 60.0)
@@ -205,7 +209,9 @@ async def test_alert_clears_when_the_zone_is_no_longer_managed(
     board, ours, unreadable = Board(), {ZONE}, set()
     servers = Servers([says(HERE, None)])
     file_of = "/zones/{}".format
-    watch = LoadedWatch(lambda: ours, servers.ask, file_of, unreadable.__contains__, Clock())
+    watch = LoadedSerialMonitor(
+        lambda: ours, servers.ask, file_of, unreadable.__contains__, Clock()
+    )
     async with trio.open_nursery() as nursery:
         nursery.start_soon(watch.run, board)
         watch.expect(ZONE, 7, 0.0)

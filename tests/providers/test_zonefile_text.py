@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dnslb.errors import ProviderRefusal
-from dnslb.providers.zonefile.parser import Include, Record, ZoneText, parse
+from dnslb.providers.zonefile.parser import Include, IndirectRecord, ZoneText, parse
 
 SOA = "@ 60 SOA ns1 hostmaster 7 3600 900 1w 300\n@ 60 NS ns1\n"
 WWW = "www 60 A 192.0.2.1\n"
@@ -181,7 +181,9 @@ def test_generated_records_at_our_names_are_known() -> None:
     text = SOA + "$GENERATE 1-3 ap$ A 10.0.0.$\n$GENERATE 18-18 ${0,0,x}pi A 10.0.0.$\n"
     assert read(text).made == ()
     text = SOA + "$GENERATE 10-11 ${0,0,x}pi 60 A 10.0.0.$\n"
-    assert read(text).made == (Record("api.example.org", "A", 60, "10.0.0.10", "$GENERATE"),)
+    assert read(text).made == (
+        IndirectRecord("api.example.org", "A", 60, "10.0.0.10", "$GENERATE"),
+    )
 
 
 def test_included_files_are_searched_for_our_names() -> None:

@@ -15,8 +15,13 @@ from pathlib import Path
 import pytest
 
 from dnslb.control.serializers import change_message, status_message, to_json
-from dnslb.decide.events import LoopStalled, MembersCompared, SettingsChanged, ZonesTouched
-from dnslb.journal.line_format import AlertLine, Changed, Listed, to_bytes
+from dnslb.decide.events import (
+    LoopStalled,
+    MemberConfigsCompared,
+    SettingsChanged,
+    ZonesPossiblyChanged,
+)
+from dnslb.journal.line_format import AlertLine, AlertListLine, DnsChangeLine, to_bytes
 from dnslb.journal.output_codec import OPEN
 from dnslb.model.decision_settings import Settings
 from dnslb.model.instant import Now
@@ -116,7 +121,7 @@ class Play:
 
     def do_members(self, digest: str = "") -> None:
         """All voters say that they have this configuration; without one: they differ."""
-        self.world.feed(MembersCompared(digest))
+        self.world.feed(MemberConfigsCompared(digest))
 
     def do_reload(self, *names: str) -> None:
         """Keeps only these load balancers; the latest definition of a name counts."""
@@ -167,7 +172,7 @@ class Play:
 
     def do_notice(self, *zones: str) -> None:
         """The provider says that something else may stand there."""
-        self.world.feed(ZonesTouched(zones))
+        self.world.feed(ZonesPossiblyChanged(zones))
 
     def do_cname(self, name: str, target: str) -> None:
         self.world.cnames[name] = target
@@ -212,7 +217,7 @@ class Play:
         open_ = [change for change in status.changes if change.state in OPEN]
         answer = status_message(INFO, status, ALONE, self.world.now)
         rows = [*answer["attention"], *map(change_message, open_)]
-        lines = [Listed([*map(AlertLine.of, status.attention)]), *map(Changed, open_)]
+        lines = [AlertListLine([*map(AlertLine.of, status.attention)]), *map(DnsChangeLine, open_)]
         return [text.decode() for text in (*map(to_json, rows), *map(to_bytes, lines))]
 
 

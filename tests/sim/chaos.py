@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 
 from dnslb.election.raft.core import Effects, RaftMember
 from dnslb.election.raft.lease import LAN, WAN
-from dnslb.election.raft.log import Configuration, Journal, regular_command
+from dnslb.election.raft.log import RaftConfiguration, RaftLog, regular_command
 from dnslb.errors import CommandRefused
 from dnslb.model.instant import Now
 from tests.election.raft.memory_store import MemoryStore
@@ -41,7 +41,7 @@ class Plan:
     lost_disks: int = 0
     takes_copies: bool = False
     member: type[RaftMember] = RaftMember
-    journal: type[Journal] = Journal
+    journal: type[RaftLog] = RaftLog
 
 
 class Chaos:
@@ -156,9 +156,9 @@ class Chaos:
             return
         self.change_to(member, new)
 
-    def change_to(self, member: RaftMember, new: Configuration) -> None:
+    def change_to(self, member: RaftMember, new: RaftConfiguration) -> None:
         def change(leader: RaftMember, now: Now) -> Effects:
-            ticket, effects = leader.change(new, now)
+            ticket, effects = leader.propose_configuration(new, now)
             node = self.cluster.nodes[leader.id]
             # Not a number: it only has to be known to the oracle when it ends.
             self.cluster.oracle.proposed[leader.id, node.starts, ticket] = -1
@@ -297,7 +297,7 @@ class Chaos:
 
     def _hand_over(self, member: RaftMember, target: str | None) -> None:
         def hand_over(one: RaftMember, now: Now) -> Effects:
-            return one.transfer(target, now)[1]
+            return one.transfer_leadership(target, now)[1]
 
         self.ask(member, hand_over, f"{member.id} hands over")
 
@@ -354,7 +354,7 @@ class Chaos:
         (`docs/operations/disaster-recovery.md`).
         """
         rng, cluster = self.copy_luck, self.cluster
-        voters = Journal(copy.reopened()).configuration.voters
+        voters = RaftLog(copy.reopened()).configuration.voters
         others = [node.member for node in cluster.nodes.values() if node.id != one]
         is_old = all(
             other is not None

@@ -15,10 +15,16 @@ import random
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from dnslb.election.raft.core import Effects, RaftMember, Settings
-from dnslb.election.raft.handshake import Identity, why_refused
-from dnslb.election.raft.lease import DRIFT, LAN, Timings
-from dnslb.election.raft.log import AcceptedRun, Configuration, Journal, Member, bootstrap_entry
+from dnslb.election.raft.core import Effects, RaftMember, RaftSettings
+from dnslb.election.raft.handshake import LocalIdentity, why_refused
+from dnslb.election.raft.lease import DRIFT, LAN, RaftTimings
+from dnslb.election.raft.log import (
+    AcceptedRun,
+    RaftConfiguration,
+    RaftLog,
+    RaftServer,
+    bootstrap_entry,
+)
 from dnslb.election.raft.messages import from_bytes, to_bytes
 from dnslb.errors import StoreError
 from dnslb.model.instant import Now
@@ -57,7 +63,7 @@ class Node:
     offset: float
     store: MemoryStore
     rng: random.Random
-    timings: Timings
+    timings: RaftTimings
     slept: float = 0.0
     member: RaftMember | None = None
     machine: Numbers = field(default_factory=Numbers)
@@ -97,10 +103,10 @@ class Cluster:
         size: int,
         voters: int,
         *,
-        timings: Timings = LAN,
+        timings: RaftTimings = LAN,
         compact_every: int = 40,
         member: type[RaftMember] = RaftMember,
-        journal: type[Journal] = Journal,
+        journal: type[RaftLog] = RaftLog,
         lazy_disks: int = 0,
         forgets_names: bool = False,
         takes_copies: bool = False,
@@ -131,19 +137,19 @@ class Cluster:
             offset = self.rng.uniform(0, 99)
             self.nodes[one] = Node(one, rate, offset, store, rng, timings)
         entries = tuple(self.entry(one, "voter") for one in ids[:voters])
-        self.first = Configuration(CLUSTER_ID, 7, entries)
+        self.first = RaftConfiguration(CLUSTER_ID, 7, entries)
         for one in ids[:voters]:
-            ground = Journal(self.nodes[one].store)
+            ground = RaftLog(self.nodes[one].store)
             ground.append(bootstrap_entry(self.first))
             ground.sync()
         for one in ids:
             self.start(one)
         self._connect_missing()
 
-    def entry(self, one: str, suffrage: str) -> Member:
+    def entry(self, one: str, suffrage: str) -> RaftServer:
         port = 1000 + int(one[1:])
         incarnation = self.nodes[one].store.durable.incarnation
-        return Member(one, f"host:{port}", suffrage, incarnation)  # type: ignore[arg-type]
+        return RaftServer(one, f"host:{port}", suffrage, incarnation)  # type: ignore[arg-type]
 
     # ----------------------------------------------------------------------------------- time
 
@@ -185,7 +191,7 @@ class Cluster:
         node.paused_until = 0.0
         node.is_refused = False
         rng = random.Random(node.rng.random())
-        settings = Settings(node.timings, compact_every=self.compact_every, keep=8)
+        settings = RaftSettings(node.timings, compact_every=self.compact_every, keep=8)
         try:
             journal, now = self.read(node.store), node.now(self.true_s)
             self._count += 1
@@ -382,9 +388,9 @@ class Cluster:
         self.crash(one, down_s)
         return before
 
-    def _identity(self, member: RaftMember) -> Identity:
+    def _identity(self, member: RaftMember) -> LocalIdentity:
         journal = member.journal
-        return Identity(
+        return LocalIdentity(
             member.id,
             journal.incarnation,
             journal.hard_state.cluster_id,

@@ -13,7 +13,7 @@ import trio
 from dnslb.daemon.alerts import ActiveAlerts
 from dnslb.daemon.handover.context import HandoverContext
 from dnslb.daemon.handover.leader import Handover
-from dnslb.daemon.publish.provider_bundle import Publication
+from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.decide.events import WriteEnded, ZoneRead
 from dnslb.errors import CommandRefused, ProviderError, ProviderRefusal, ProviderTemporary
 from dnslb.model.decision_settings import ProviderSettings, Settings
@@ -22,8 +22,8 @@ from dnslb.model.records import (
     Capabilities,
     Failure,
     ReadOutcome,
-    Receipt,
     WriteOutcome,
+    WriteReceipt,
     ZoneReading,
 )
 
@@ -82,7 +82,7 @@ class Member:
             digest="other" if name in world.misconfigured else "same",
         )
         self.publications = {
-            n: Publication(p, p, is_watched=world.is_watched) for n, p in self.providers.items()
+            n: ProviderBundle(p, p, is_watched=world.is_watched) for n, p in self.providers.items()
         }
         context = HandoverContext(
             name,
@@ -100,7 +100,7 @@ class Member:
     def others(self):
         return len(self.world.members) - 1
 
-    async def ask(self, request):
+    async def request_probes(self, request):
         replies = {}
 
         async def ask_one(member):
@@ -155,7 +155,7 @@ class Member:
         self.changes[provider] = plan
         failure = await self._call(provider, "write")
         del self.changes[provider]
-        outcome = WriteOutcome(plan, failure or Receipt(), trio.current_time() - began)
+        outcome = WriteOutcome(plan, failure or WriteReceipt(), trio.current_time() - began)
         self.handover.observe(WriteEnded(outcome))
         return failure is None
 

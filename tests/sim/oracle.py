@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from dnslb.election.raft.core import Effects, RaftMember
-from dnslb.election.raft.log import Entry
+from dnslb.election.raft.log import RaftEntry
 from dnslb.election.raft.messages import (
     AppendEntries,
     AppendEntriesReply,
@@ -76,7 +76,7 @@ class Oracle:
             if finished.outcome == "applied" and number >= 0:
                 self.acknowledged[number] = finished.index
 
-    def _check_log(self, node: Node, member: RaftMember, entries: Sequence[Entry]) -> None:
+    def _check_log(self, node: Node, member: RaftMember, entries: Sequence[RaftEntry]) -> None:
         """Log matching: who has the same entry has the same before it; by induction all of it."""
         journal = member.journal
         for command, index, term in entries:

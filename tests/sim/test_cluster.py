@@ -13,7 +13,7 @@ from functools import partial
 import pytest
 
 from dnslb.election.raft.core import RaftMember
-from dnslb.election.raft.log import BrokenLog, Journal
+from dnslb.election.raft.log import RaftInvariantError, RaftLog
 from tests.sim import ablations
 from tests.sim.chaos import Chaos, Plan
 from tests.sim.oracle import Broken
@@ -139,10 +139,10 @@ CAUGHT = {
 
 @pytest.mark.parametrize("rule", CAUGHT)
 def test_omitting_any_safety_rule_breaks_an_invariant(rule: str) -> None:
-    with pytest.raises((Broken, BrokenLog)):
+    with pytest.raises((Broken, RaftInvariantError)):
         Chaos(CAUGHT[rule]).run()
     # The same run with the rule finds nothing: it is the rule that counts.
-    whole = replace(CAUGHT[rule], member=RaftMember, journal=Journal)
+    whole = replace(CAUGHT[rule], member=RaftMember, journal=RaftLog)
     run(replace(whole, lazy_disks=0, forgets_names=False, takes_copies=False))
 
 

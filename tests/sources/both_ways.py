@@ -7,15 +7,15 @@ from collections.abc import Collection
 import trio
 
 from dnslb.model.loadbalancer import Monitor
-from dnslb.sources.prober.check_runner import Checker
+from dnslb.sources.prober.check_runner import CheckRunner
 from dnslb.sources.prober.checks import http
-from dnslb.sources.prober.checks.http import Trust
+from dnslb.sources.prober.checks.http import TrustStore
 from dnslb.sources.prober.result import CheckResult
 from tests.patience import PATIENCE_S
 
 
 async def check(
-    monitor: Monitor, trust: Trust | None = None, names: Collection[str] = ()
+    monitor: Monitor, trust: TrustStore | None = None, names: Collection[str] = ()
 ) -> CheckResult:
     """What both say."""
     result = await http.check(monitor, trust, names)
@@ -24,20 +24,20 @@ async def check(
 
 
 async def check_without_task(
-    monitor: Monitor, trust: Trust | None = None, names: Collection[str] = ()
+    monitor: Monitor, trust: TrustStore | None = None, names: Collection[str] = ()
 ) -> CheckResult:
     (result,) = await check_all([monitor], trust, names)
     return result
 
 
 async def check_all(
-    monitors: Collection[Monitor], trust: Trust | None = None, names: Collection[str] = ()
+    monitors: Collection[Monitor], trust: TrustStore | None = None, names: Collection[str] = ()
 ) -> list[CheckResult]:
     """As the prober makes them, all at once."""
     found: list[CheckResult] = []
     async with trio.open_nursery() as nursery:
         nap = trio.CancelScope()
-        with Checker[str](nursery, trust or Trust(), lambda: nap.cancel()) as checker:
+        with CheckRunner[str](nursery, trust or TrustStore(), lambda: nap.cancel()) as checker:
             for monitor in monitors:
                 started = checker.start(monitor.url, monitor, names)
                 if isinstance(started, CheckResult):

@@ -17,7 +17,7 @@ from dnslb.daemon.alerts import ActiveAlerts
 from dnslb.model.health import Report
 from dnslb.model.loadbalancer import Monitor, MonitorList
 from dnslb.net.clock import Clock
-from dnslb.net.http.server_connection import Limits, Refusal
+from dnslb.net.http.server_connection import HttpLimits, RejectionReason
 from dnslb.net.tls import TlsFiles, client_context
 from dnslb.net.watchable import Watchable
 from dnslb.sources.receiver.receiver import LIMITS, HealthdReceiver
@@ -42,7 +42,7 @@ def status(monitor: Monitor, healthy: bool, **more: object) -> dict[str, object]
 class Stage:
     """A receiver, what it delivers, and what it needs to be spoken to."""
 
-    def __init__(self, directory: Path, *monitors: Monitor, limits: Limits = LIMITS) -> None:
+    def __init__(self, directory: Path, *monitors: Monitor, limits: HttpLimits = LIMITS) -> None:
         self.authority = Authority(directory / "ca")
         self.stranger = Authority(directory / "stranger")
         self.server_files = self.authority.issue("127.0.0.1", "localhost", name="server")
@@ -84,7 +84,7 @@ class Stage:
             timeout=60,
         )
 
-    async def wait_refused(self, kind: Refusal) -> None:
+    async def wait_refused(self, kind: RejectionReason) -> None:
         while not self.receiver.http.refused[kind]:  # noqa: ASYNC110  # a counter has no event
             await trio.sleep(0.001)
 

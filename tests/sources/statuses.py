@@ -7,7 +7,7 @@ import json
 from hypothesis import strategies as st
 
 from dnslb.model.loadbalancer import Monitor, MonitorList
-from dnslb.sources.receiver.codec import Matched, WireMonitors
+from dnslb.sources.receiver.codec import MatchedVotes, WireMonitors
 
 HTTP = Monitor("http", "10.0.0.1", 80)
 TCP = Monitor("tcp", "10.0.0.1", 80)
@@ -57,10 +57,10 @@ def status(monitor: Monitor, healthy: bool, message: str = "", **more: object) -
 
 def legacy(
     monitors: WireMonitors, *statuses: dict[str, object], trust_position: bool = True
-) -> Matched:
+) -> MatchedVotes:
     body = json.dumps(statuses).encode()
     return monitors.match(body, rich=False, trust_position=trust_position)
 
 
-def rich(monitors: WireMonitors, *statuses: dict[str, object]) -> Matched:
+def rich(monitors: WireMonitors, *statuses: dict[str, object]) -> MatchedVotes:
     return monitors.match(json.dumps(statuses).encode(), rich=True)

@@ -11,12 +11,12 @@ import trio
 import trustme
 
 from dnslb.model.health import DOWN, Report
-from dnslb.model.http_options import HttpOptions, Sourced
+from dnslb.model.http_options import HttpOptions, SourcedValue
 from dnslb.model.loadbalancer import Monitor, MonitorList
 from dnslb.net.tls import TlsFiles
 from dnslb.net.watchable import Watchable
 from dnslb.sources.prober.checks import http, http_diagnosis
-from dnslb.sources.prober.checks.http import Trust
+from dnslb.sources.prober.checks.http import TrustStore
 from dnslb.sources.prober.checks.http_codec import NOT_HTTP
 from dnslb.sources.prober.prober import Prober
 from tests.patience import PATIENCE_S
@@ -49,12 +49,12 @@ def serving(answers: Callable[[str, str], bytes]) -> endpoints.Serve:
     return serve
 
 
-async def explained(monitor: Monitor, trust: Trust | None = None, **options: bool) -> str:
+async def explained(monitor: Monitor, trust: TrustStore | None = None, **options: bool) -> str:
     lived = {"has_lived": False, **options}
     with trio.fail_after(PATIENCE_S):
         why = (await http.check(monitor, trust, NAMES)).reason
         return str(why) + await http_diagnosis.explain(
-            monitor, NAMES, trust or Trust(), why, **lived
+            monitor, NAMES, trust or TrustStore(), why, **lived
         )
 
 
@@ -88,7 +88,7 @@ async def test_advice_suggests_https_and_host_header_from_certificate(
     authority = trustme.CA()
     authority.cert_pem.write_to_path(tmp_path / "ca.pem")
     context = endpoints.shown(authority.issue_cert("www.example.org"))
-    trust = Trust(TlsFiles(ca=tmp_path / "ca.pem"))
+    trust = TrustStore(TlsFiles(ca=tmp_path / "ca.pem"))
     async with endpoints.serving(serving(lambda *_: GOOD), context) as port:
         said = await explained(Monitor(protocol, "127.0.0.1", port, "/"), trust)
     place = "" if protocol == "https" else f"https://127.0.0.1:{port}/ and "
@@ -97,7 +97,7 @@ async def test_advice_suggests_https_and_host_header_from_certificate(
 
 async def test_advice_suggests_plain_http_unless_headers_are_configured() -> None:
     """With headers it is not tried: they would go over the network in the open."""
-    options = HttpOptions(headers=(("Authorization", Sourced("env:TOKEN", "1234")),))
+    options = HttpOptions(headers=(("Authorization", SourcedValue("env:TOKEN", "1234")),))
     async with endpoints.serving(serving(lambda *_: GOOD)) as port:
         monitor = Monitor("https", "127.0.0.1", port)
         assert (await explained(monitor)).endswith(f"with http://127.0.0.1:{port}")
@@ -140,7 +140,7 @@ async def test_advice_for_401_suggests_credentials_or_expected_status() -> None:
         said = await explained(monitor)
         assert said.endswith("; it wants a login: set user and password, or let expect include 401")
         assert (await http.check(replace(monitor, expect=(200, 299, 401, 401)))).healthy
-        options = HttpOptions(headers=(("Authorization", Sourced("env:TOKEN", "1234")),))
+        options = HttpOptions(headers=(("Authorization", SourcedValue("env:TOKEN", "1234")),))
         said = await explained(replace(monitor, http=options))
         assert said.endswith("; it refuses the configured login")
 

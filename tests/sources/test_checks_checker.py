@@ -13,8 +13,8 @@ from trio.testing import MockClock
 
 from dnslb.errors import LocalError
 from dnslb.model.loadbalancer import Monitor
-from dnslb.sources.prober.check_runner import Checker
-from dnslb.sources.prober.checks.http import Trust
+from dnslb.sources.prober.check_runner import CheckRunner
+from dnslb.sources.prober.checks.http import TrustStore
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
 from dnslb.sources.prober.result import NOTHING_ASKED, SUCCESS, CheckResult, RunningCheck, failed
 from tests.patience import PATIENCE_S
@@ -40,14 +40,14 @@ class Waker:
 
 
 @contextlib.asynccontextmanager
-async def checking() -> AsyncIterator[tuple[Checker[str], Waker]]:
+async def checking() -> AsyncIterator[tuple[CheckRunner[str], Waker]]:
     waker = Waker()
     async with trio.open_nursery() as nursery:
-        with Checker[str](nursery, Trust(), waker.wake) as checker:
+        with CheckRunner[str](nursery, TrustStore(), waker.wake) as checker:
             yield checker, waker
 
 
-async def collected(checker: Checker[str], count: int) -> dict[str, CheckResult]:
+async def collected(checker: CheckRunner[str], count: int) -> dict[str, CheckResult]:
     found: dict[str, CheckResult] = {}
     with trio.fail_after(PATIENCE_S):
         while len(found) < count:
@@ -108,7 +108,7 @@ async def test_checks_that_are_redirected_wake_their_collector() -> None:
         assert checker.collect() == []
 
 
-async def woken(checker: Checker[str], waker: Waker) -> None:
+async def woken(checker: CheckRunner[str], waker: Waker) -> None:
     """Until a check that has become a task ends."""
 
     async def collect() -> None:
@@ -237,7 +237,7 @@ async def test_epoll_creation_failure_raises_local_error(monkeypatch: pytest.Mon
     monkeypatch.setattr(select, "epoll", refuse)
     async with trio.open_nursery() as nursery:
         with pytest.raises(LocalError, match="cannot start: Too many open files"):
-            Checker[str](nursery, Trust(), Waker().wake)
+            CheckRunner[str](nursery, TrustStore(), Waker().wake)
 
 
 @pytest.mark.parametrize("protocol", ["tcp", "http", "https"])
@@ -245,7 +245,9 @@ async def test_a_whole_check_is_bounded_by_its_time_out(
     protocol: str, autojump_clock: MockClock
 ) -> None:
     with endpoints.silent() as port:
-        result = await check_once(monitor(protocol, port, timeout_s=0.5), CheckContext(Trust()))
+        result = await check_once(
+            monitor(protocol, port, timeout_s=0.5), CheckContext(TrustStore())
+        )
     assert outcome(result) == (False, "timed out after 0.5 s")
     assert trio.current_time() == pytest.approx(0.5)
 
@@ -255,7 +257,9 @@ async def test_endpoint_that_accepts_and_hangs_times_out(
     protocol: str, autojump_clock: MockClock
 ) -> None:
     async with endpoints.serving(endpoints.hang) as port:
-        result = await check_once(monitor(protocol, port, timeout_s=2.0), CheckContext(Trust()))
+        result = await check_once(
+            monitor(protocol, port, timeout_s=2.0), CheckContext(TrustStore())
+        )
     assert outcome(result) == (False, "timed out after 2 s")
     assert trio.current_time() == pytest.approx(2.0)
 
@@ -270,12 +274,12 @@ async def test_an_endpoint_that_trickles_cannot_outlast_the_time_out(
             await trio.sleep(0.1)
 
     async with endpoints.serving(trickle) as port:
-        result = await check_once(monitor("http", port, timeout_s=1.0), CheckContext(Trust()))
+        result = await check_once(monitor("http", port, timeout_s=1.0), CheckContext(TrustStore()))
     assert outcome(result) == (False, "timed out after 1 s")
 
 
 async def test_check_once_passes_for_tcp_http_and_none() -> None:
     async with endpoints.serving(endpoints.answering(OK)) as port:
         for protocol in ("tcp", "http", "none"):
-            result = await check_once(monitor(protocol, port), CheckContext(Trust()))
+            result = await check_once(monitor(protocol, port), CheckContext(TrustStore()))
             assert result.healthy

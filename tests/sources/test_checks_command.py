@@ -13,7 +13,7 @@ from dnslb.compat.reasons import decode_reason
 from dnslb.errors import InvalidValue
 from dnslb.model.loadbalancer import Endpoint, Monitor
 from dnslb.sources.prober.checks import exec as exec_check
-from dnslb.sources.prober.checks.http import Trust
+from dnslb.sources.prober.checks.http import TrustStore
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
 from dnslb.sources.receiver.codec import read_monitors
 from tests.reasons import outcome
@@ -57,7 +57,7 @@ async def test_additional_exit_codes_can_be_configured_as_down(plugin: Path) -> 
     """Debian's check_dig says WARNING and its check_time UNKNOWN when nothing answers."""
     for code, healthy in ((0, True), (1, False), (2, False), (3, False), (4, None)):
         one = replace(monitor(f"exec://192.0.2.1{plugin} a b {code}"), dead_codes=(1, 3))
-        assert (await check_once(one, CheckContext(Trust()))).healthy is healthy
+        assert (await check_once(one, CheckContext(TrustStore()))).healthy is healthy
 
 
 async def test_missing_command_yields_unknown(tmp_path: Path) -> None:
@@ -68,7 +68,7 @@ async def test_missing_command_yields_unknown(tmp_path: Path) -> None:
 
 async def test_slow_command_times_out() -> None:
     one = Monitor.from_url("exec://192.0.2.1/bin/sleep 1000", may_run=True, timeout_s=0.5)
-    assert (await check_once(one, CheckContext(Trust()))).message == "timed out after 0.5 s"
+    assert (await check_once(one, CheckContext(TrustStore()))).message == "timed out after 0.5 s"
 
 
 async def test_concurrent_commands_are_limited(
@@ -98,7 +98,7 @@ def test_exec_url_yields_label_id_and_expanded_arguments() -> None:
         one = Endpoint(monitor(url), "192.0.2.9")
         assert one.label == url
         assert Endpoint.from_id(one.id).id == one.id
-        assert one.is_called(url)
+        assert one.matches_selector(url)
     assert monitor(url).arguments == ("/usr/lib/check_x", "-H", "2001:db8::1")
 
 

@@ -12,7 +12,7 @@ import trustme
 from dnslb.model.loadbalancer import Monitor
 from dnslb.net.tls import TlsFiles
 from dnslb.sources.prober.checks import http
-from dnslb.sources.prober.checks.http import Trust
+from dnslb.sources.prober.checks.http import TrustStore
 from dnslb.sources.prober.result import CheckFailed, CheckResult
 from tests.reasons import outcome
 from tests.sources import endpoints
@@ -24,14 +24,14 @@ ANSWER = endpoints.answering(OK)
 
 
 @pytest.fixture(scope="module")
-def trust(tmp_path_factory: pytest.TempPathFactory) -> Trust:
+def trust(tmp_path_factory: pytest.TempPathFactory) -> TrustStore:
     path = tmp_path_factory.mktemp("trust") / "ca.pem"
     AUTHORITY.cert_pem.write_to_path(path)
-    return Trust(TlsFiles(ca=path))
+    return TrustStore(TlsFiles(ca=path))
 
 
 async def checked(
-    trust: Trust,
+    trust: TrustStore,
     certificate: trustme.LeafCert,
     host_header: str | None = None,
     serve: endpoints.Serve = ANSWER,
@@ -41,18 +41,18 @@ async def checked(
         return await http.check(monitor, trust)
 
 
-async def test_certificate_for_ip_address_is_accepted(trust: Trust) -> None:
+async def test_certificate_for_ip_address_is_accepted(trust: TrustStore) -> None:
     result = await checked(trust, AUTHORITY.issue_cert("127.0.0.1"))
     assert outcome(result) == (True, "success")
 
 
-async def test_certificate_for_host_header_is_accepted(trust: Trust) -> None:
+async def test_certificate_for_host_header_is_accepted(trust: TrustStore) -> None:
     certificate = AUTHORITY.issue_cert("www.example.org")
     assert (await checked(trust, certificate, "www.example.org")).healthy
     assert (await checked(trust, certificate, "www.example.org:8443")).healthy
 
 
-async def test_the_host_header_is_the_server_name_sent(trust: Trust) -> None:
+async def test_the_host_header_is_the_server_name_sent(trust: TrustStore) -> None:
     context = endpoints.shown(AUTHORITY.issue_cert("www.example.org", "127.0.0.1"))
     names: list[str | None] = []
     context.sni_callback = lambda _, name, __: names.append(name)
@@ -84,14 +84,14 @@ async def test_the_host_header_is_the_server_name_sent(trust: Trust) -> None:
     ],
 )
 async def test_invalid_certificate_fails_check_with_reason(
-    trust: Trust, certificate: trustme.LeafCert, host_header: str | None, why: str
+    trust: TrustStore, certificate: trustme.LeafCert, host_header: str | None, why: str
 ) -> None:
     assert outcome(await checked(trust, certificate, host_header)) == (False, f"certificate: {why}")
 
 
 @pytest.mark.parametrize("wall", [0.0, 2e9])
 async def test_certificate_error_with_clock_years_behind_yields_unknown(
-    trust: Trust, wall: float, monkeypatch: pytest.MonkeyPatch
+    trust: TrustStore, wall: float, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """After a boot with an empty battery, every https endpoint would be dead."""
     monkeypatch.setattr(http, "wall_s", lambda: wall)
@@ -105,7 +105,7 @@ async def test_certificate_error_with_clock_years_behind_yields_unknown(
     [(60, 30, False), (80, 10, True), (3, 3, False), (5.5, 0.5, True)],
 )
 async def test_certificate_that_expires_soon_is_recorded(
-    trust: Trust, lasted_days: float, left_days: float, is_soon: bool
+    trust: TrustStore, lasted_days: float, left_days: float, is_soon: bool
 ) -> None:
     now = datetime.datetime.now(datetime.UTC)
     ends = now + datetime.timedelta(days=left_days)
@@ -118,7 +118,7 @@ async def test_certificate_that_expires_soon_is_recorded(
     assert not trust.expiring
 
 
-async def test_endpoint_without_tls_fails_check(trust: Trust) -> None:
+async def test_endpoint_without_tls_fails_check(trust: TrustStore) -> None:
     async def serve(stream: trio.abc.Stream) -> None:
         await stream.receive_some(10)
         await stream.send_all(b"HTTP/1.1 400 Bad Request\r\n\r\n")
@@ -129,7 +129,9 @@ async def test_endpoint_without_tls_fails_check(trust: Trust) -> None:
 
 
 @pytest.mark.parametrize("before_handshake", [True, False])
-async def test_disconnect_before_response_fails_check(trust: Trust, before_handshake: bool) -> None:
+async def test_disconnect_before_response_fails_check(
+    trust: TrustStore, before_handshake: bool
+) -> None:
     certificate = AUTHORITY.issue_cert("127.0.0.1")
 
     async def leave(stream: trio.abc.Stream) -> None:
@@ -140,7 +142,7 @@ async def test_disconnect_before_response_fails_check(trust: Trust, before_hands
     assert outcome(result) == (False, "hung up before answering")
 
 
-async def test_host_header_invalid_as_server_name_yields_unknown(trust: Trust) -> None:
+async def test_host_header_invalid_as_server_name_yields_unknown(trust: TrustStore) -> None:
     result = await checked(trust, AUTHORITY.issue_cert("127.0.0.1"), ".example.org")
     assert result.healthy is None
     assert result.message == "not checked: '.example.org' cannot be a TLS server name"
@@ -148,7 +150,7 @@ async def test_host_header_invalid_as_server_name_yields_unknown(trust: Trust) -
 
 def test_unreadable_ca_file_yields_unknown(tmp_path: Path) -> None:
     with pytest.raises(CheckFailed) as caught:
-        Trust(TlsFiles(ca=tmp_path / "missing.pem")).context()
+        TrustStore(TlsFiles(ca=tmp_path / "missing.pem")).context()
     assert caught.value.result.healthy is None
     assert "missing.pem cannot be read" in caught.value.result.message
 
@@ -160,7 +162,7 @@ def test_empty_system_trust_store_yields_unknown(
     monkeypatch.setenv("SSL_CERT_DIR", str(tmp_path))
     monkeypatch.delenv("CURL_CA_BUNDLE", raising=False)
     with pytest.raises(CheckFailed) as caught:
-        Trust().context()
+        TrustStore().context()
     assert outcome(caught.value.result) == (
         None,
         "not checked: this machine has no CA certificates",
@@ -169,7 +171,7 @@ def test_empty_system_trust_store_yields_unknown(
 
 async def test_prepare_reloads_ca_files(tmp_path: Path) -> None:
     path = tmp_path / "ca.pem"
-    trust = Trust(TlsFiles(ca=path))
+    trust = TrustStore(TlsFiles(ca=path))
     await trust.prepare()
     with pytest.raises(CheckFailed):
         trust.context()

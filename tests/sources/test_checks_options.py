@@ -7,20 +7,22 @@ from dataclasses import replace
 import pytest
 import trustme
 
-from dnslb.model.auto_checks import NO_SITE, questions, to_visit
-from dnslb.model.http_options import HttpOptions, Sourced
+from dnslb.model.auto_checks import NO_SITE, detection_checks, template_endpoint
+from dnslb.model.http_options import HttpOptions, SourcedValue
 from dnslb.model.loadbalancer import Monitor
 from dnslb.sources.prober.checks import http
-from dnslb.sources.prober.checks.http import Trust
+from dnslb.sources.prober.checks.http import TrustStore
 from tests.sources import both_ways, endpoints
 
 OK = b"HTTP/1.1 200 OK\r\n"
 CHUNKED = OK + b"Transfer-Encoding: chunked\r\n\r\n"
-TOKEN = Sourced("env:TOKEN", "Bearer 1234")
+TOKEN = SourcedValue("env:TOKEN", "Bearer 1234")
 
 
 async def test_configured_method_and_headers_are_sent() -> None:
-    options = HttpOptions("POST", (("Authorization", TOKEN), ("user-agent", Sourced("x", "x"))))
+    options = HttpOptions(
+        "POST", (("Authorization", TOKEN), ("user-agent", SourcedValue("x", "x")))
+    )
     asked: list[bytes] = []
     async with endpoints.serving(endpoints.answering(OK + b"\r\n", asked=asked)) as port:
         monitor = Monitor("http", "127.0.0.1", port, host_header="h", hold=False, http=options)
@@ -101,7 +103,7 @@ async def test_web_server_default_page_fails_check(title: str) -> None:
     body = f"<!DOCTYPE html>\n<html><head>\n<title>{title}</title>".encode()
     head = OK + b"Content-Length: %d\r\n\r\n" % len(body)
     async with endpoints.serving(endpoints.answering(head + body)) as port:
-        _, asked = questions([to_visit("www.example.org", "127.0.0.1")])
+        _, asked = detection_checks([template_endpoint("www.example.org", "127.0.0.1")])
         monitor = replace(asked.monitor, port=port)
         result = await both_ways.check_without_task(monitor)
         assert await http.check(monitor) == result
@@ -111,7 +113,7 @@ async def test_web_server_default_page_fails_check(title: str) -> None:
 async def test_private_ca_and_custom_server_name_are_used_for_verification() -> None:
     authority = trustme.CA()
     context = endpoints.shown(authority.issue_cert("inside.example.org"))
-    ca = Sourced("ca.pem", authority.cert_pem.bytes().decode())
+    ca = SourcedValue("ca.pem", authority.cert_pem.bytes().decode())
     async with endpoints.serving(endpoints.answering(OK + b"\r\n"), context) as port:
         for options, why in (
             (HttpOptions(ca=ca, server_name="inside.example.org"), "success"),
@@ -122,7 +124,7 @@ async def test_private_ca_and_custom_server_name_are_used_for_verification() -> 
             ),
         ):
             monitor = Monitor("https", "127.0.0.1", port, host_header="www", http=options)
-            assert (await http.check(monitor, Trust())).message == why
+            assert (await http.check(monitor, TrustStore())).message == why
 
 
 async def test_headers_are_not_sent_after_redirect_to_plain_http() -> None:
@@ -132,7 +134,7 @@ async def test_headers_are_not_sent_after_redirect_to_plain_http() -> None:
         there = b"HTTP/1.1 302 X\r\nLocation: http://127.0.0.1:%d/\r\n\r\n" % plain
         context = endpoints.shown(authority.issue_cert("127.0.0.1"))
         async with endpoints.serving(endpoints.answering(there, asked=asked), context) as port:
-            ca = Sourced("ca.pem", authority.cert_pem.bytes().decode())
+            ca = SourcedValue("ca.pem", authority.cert_pem.bytes().decode())
             options = HttpOptions(headers=(("Authorization", TOKEN),), ca=ca)
             assert (await http.check(Monitor("https", "127.0.0.1", port, http=options))).healthy
     assert [b"Bearer" in request for request in asked] == [True, False]
@@ -140,7 +142,9 @@ async def test_headers_are_not_sent_after_redirect_to_plain_http() -> None:
 
 def test_id_fingerprint_and_repr_exclude_secret_values() -> None:
     here, there = (
-        Monitor("http", "192.0.2.1", 80, http=HttpOptions(headers=(("A", Sourced("env:T", v)),)))
+        Monitor(
+            "http", "192.0.2.1", 80, http=HttpOptions(headers=(("A", SourcedValue("env:T", v)),))
+        )
         for v in ("1234", "5678")
     )
     assert here != there  # so that a new secret is used

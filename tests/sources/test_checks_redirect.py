@@ -14,7 +14,7 @@ from dnslb.model.http_options import HttpOptions, Method
 from dnslb.model.loadbalancer import Endpoint, LoadBalancer, Monitor, MonitorList
 from dnslb.net.tls import TlsFiles
 from dnslb.sources.prober.checks import http
-from dnslb.sources.prober.checks.http import Trust
+from dnslb.sources.prober.checks.http import TrustStore
 from dnslb.sources.prober.result import CheckResult
 from tests.reasons import outcome
 from tests.sources import both_ways, endpoints
@@ -63,13 +63,13 @@ async def open_site(
 
 
 @pytest.fixture(scope="module")
-def trust(tmp_path_factory: pytest.TempPathFactory) -> Trust:
+def trust(tmp_path_factory: pytest.TempPathFactory) -> TrustStore:
     path = tmp_path_factory.mktemp("trust") / "ca.pem"
     AUTHORITY.cert_pem.write_to_path(path)
-    return Trust(TlsFiles(ca=path))
+    return TrustStore(TlsFiles(ca=path))
 
 
-async def checked(site: Site, trust: Trust | None = None, **options: object) -> CheckResult:
+async def checked(site: Site, trust: TrustStore | None = None, **options: object) -> CheckResult:
     monitor = Monitor("http", "127.0.0.1", site.port, **options)  # type: ignore[arg-type]
     before, site.asked = site.asked, []
     result = await http.check(monitor, trust, NAMES)
@@ -211,7 +211,7 @@ async def test_redirect_limit_matches_go_http_client() -> None:
         assert len(site.asked) == 10
 
 
-async def test_redirect_to_https_verifies_certificate_for_target_host(trust: Trust) -> None:
+async def test_redirect_to_https_verifies_certificate_for_target_host(trust: TrustStore) -> None:
     """The certificate has to be for the host that the redirect names, as for any https check."""
     async with open_site({"/": 200}, "www.example.org", "127.0.0.1") as secure:
         for host in ("127.0.0.1", "www.example.org"):
@@ -229,7 +229,7 @@ async def test_redirect_to_https_verifies_certificate_for_target_host(trust: Tru
 async def test_redirect_to_https_without_ca_certificates_yields_unknown(
     tmp_path: Path,
 ) -> None:
-    nobody = Trust(TlsFiles(ca=tmp_path / "missing.pem"))
+    nobody = TrustStore(TlsFiles(ca=tmp_path / "missing.pem"))
     async with open_site({"/healthz": "https://127.0.0.1:PORT/"}) as site:
         result = await checked(site, nobody)
     assert result.healthy is None

@@ -10,8 +10,8 @@ import trio
 from dnslb.cli.check import endpoints as endpoint_trial
 from dnslb.compat.reasons import decode_reason
 from dnslb.model.loadbalancer import Endpoint, LoadBalancer, Monitor
-from dnslb.sources.prober.check_runner import Checker
-from dnslb.sources.prober.checks.http import Trust
+from dnslb.sources.prober.check_runner import CheckRunner
+from dnslb.sources.prober.checks.http import TrustStore
 from dnslb.sources.prober.checks.registry import CHECK_TYPES, CheckContext
 from dnslb.sources.prober.result import CheckResult
 from tests.sources import both_ways, endpoints
@@ -43,13 +43,13 @@ async def test_dnslb_check_runs_the_registered_check(checked: list[Monitor]) -> 
     async with endpoints.serving(endpoints.hang) as port:
         monitor = Monitor("tcp", "127.0.0.1", port)
         lb = LoadBalancer("ns.example.org", (Endpoint(monitor, monitor.host),))
-        trial = await endpoint_trial.try_endpoints([lb])
+        trial = await endpoint_trial.check_endpoints_once([lb])
     assert [failure.sentence for failure in trial.failed] == [FAILURE.message]
     assert checked == [monitor]
 
 
 async def test_type_without_a_diagnosis_gets_no_http_diagnosis() -> None:
     async with endpoints.serving(endpoints.hang) as port, trio.open_nursery() as nursery:
-        with Checker[str](nursery, Trust(), lambda: None) as checker:
+        with CheckRunner[str](nursery, TrustStore(), lambda: None) as checker:
             monitor = Monitor("tcp", "127.0.0.1", port)
             assert await checker.explain(monitor, (), FAILURE.reason, has_lived=True) == ""

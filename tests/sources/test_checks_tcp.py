@@ -78,7 +78,7 @@ def test_checks_at_high_volume_leave_no_port_in_time_wait(leaves_port: bool) -> 
         sock.connect(listener.getsockname())
         own = sock.getsockname()
         accepted, _ = listener.accept()
-        tcp.close_in_order(sock, leaves_port=leaves_port)
+        tcp.close_gracefully(sock, leaves_port=leaves_port)
         assert accepted.recv(1) == b""
         accepted.close()
         with pytest.raises(OSError, match="in use") if leaves_port else contextlib.nullcontext():

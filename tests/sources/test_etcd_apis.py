@@ -16,19 +16,19 @@ from trio.testing import MockClock
 from dnslb.daemon.alerts import ActiveAlerts
 from dnslb.errors import SourceError
 from dnslb.net.clock import FakeClock
-from dnslb.net.http.client import HttpAnswer
+from dnslb.net.http.client import ClientResponse
 from dnslb.sources.etcd import source
 from dnslb.sources.etcd.apis import EtcdV2, EtcdV3
-from dnslb.sources.etcd.client import NOBODY, AnswerTooLarge, EtcdHttp, Login
-from dnslb.sources.etcd.codec import Held, Reading
-from dnslb.sources.etcd.source import LEFT_OUT, Listing
+from dnslb.sources.etcd.client import NOBODY, EtcdHttp, EtcdResponseTooLarge, Login
+from dnslb.sources.etcd.codec import KeyReading, KeyVersion
+from dnslb.sources.etcd.source import LEFT_OUT, EtcdMonitorList
 from tests.sources.statuses import HTTP, READY
 from tests.sources.test_etcd_codec import LOGIN_HELPS
 from tests.sources.test_etcd_listing import OURS, listing
 
 URL = "http://192.0.2.53:2379"
 HEAD = {"x-etcd-index": "9", "x-etcd-cluster-id": "c"}
-Call = Callable[[str, str, bytes | None], HttpAnswer]
+Call = Callable[[str, str, bytes | None], ClientResponse]
 
 
 class Opened:
@@ -38,11 +38,11 @@ class Opened:
         self.status, self.headers = 200, {**HEAD, "x-etcd-index": str(index)}
         self._wait = wait
 
-    async def line(self) -> bytes | None:
+    async def read_line(self) -> bytes | None:
         return cast("bytes | None", await self._wait())
 
-    async def whole(self) -> HttpAnswer:
-        return cast("HttpAnswer", await self._wait())
+    async def read_all(self) -> ClientResponse:
+        return cast("ClientResponse", await self._wait())
 
 
 class Scripted:
@@ -63,7 +63,7 @@ class Scripted:
         *,
         content: bytes | None = None,
         headers: Mapping[str, str] | None = None,
-    ) -> HttpAnswer:
+    ) -> ClientResponse:
         await trio.lowlevel.checkpoint()
         self.called_with = headers or {}
         return self._on_call(method, path, content)
@@ -90,43 +90,43 @@ def as_http(scripted: Scripted) -> EtcdHttp:
 # ------------------------------------------------------------------------------------------ v2
 
 
-def v2_value(value: str, index: int = 9) -> HttpAnswer:
+def v2_value(value: str, index: int = 9) -> ClientResponse:
     body = {"action": "set", "node": {"key": "/k", "value": value, "modifiedIndex": index}}
-    return HttpAnswer(200, HEAD, json.dumps(body).encode())
+    return ClientResponse(200, HEAD, json.dumps(body).encode())
 
 
 async def test_long_poll_returns_value_only_for_change_during_the_poll() -> None:
-    async def poll() -> HttpAnswer:
+    async def poll() -> ClientResponse:
         await trio.lowlevel.checkpoint()
         return v2_value("new", changed_at)
 
     http = Scripted(lambda method, path, content: v2_value("old"), poll)
     api = EtcdV2(as_http(http), NOBODY)
     changed_at = 10
-    assert await api.wait(URL, "ams", 7) == Held("ams", b"new", 10)
+    assert await api.wait(URL, "ams", 7) == KeyVersion("ams", b"new", 10)
     assert http.opened == ["/v2/keys/ams?wait=true&waitIndex=8"]
     # It had changed before the second poll began, so it may have changed again.
     assert await api.wait(URL, "ams", 7) is None
 
 
 async def test_oversized_long_poll_response_signals_change_without_value() -> None:
-    async def poll() -> HttpAnswer:
+    async def poll() -> ClientResponse:
         await trio.lowlevel.checkpoint()
-        raise AnswerTooLarge("too large", HEAD)
+        raise EtcdResponseTooLarge("too large", HEAD)
 
-    def answer(method: str, path: str, content: bytes | None) -> HttpAnswer:
-        raise AnswerTooLarge("too large", HEAD)
+    def answer(method: str, path: str, content: bytes | None) -> ClientResponse:
+        raise EtcdResponseTooLarge("too large", HEAD)
 
     api = EtcdV2(as_http(Scripted(answer, poll)), NOBODY)
     assert await api.wait(URL, "ams", 7) is None
     # What stands there is no report, whatever it is, and the next poll waits behind it.
-    assert await api.read(URL, "ams") == Reading(Held("ams", b"", 9), 9, "c")
+    assert await api.read(URL, "ams") == KeyReading(KeyVersion("ams", b"", 9), 9, "c")
 
 
 async def test_a_poll_that_ends_without_an_event_is_a_failure() -> None:
-    async def poll() -> HttpAnswer:
+    async def poll() -> ClientResponse:
         await trio.lowlevel.checkpoint()
-        return HttpAnswer(200, HEAD, b"")
+        return ClientResponse(200, HEAD, b"")
 
     http = Scripted(lambda method, path, content: v2_value("old"), poll)
     with pytest.raises(SourceError, match="ended without an event"):
@@ -136,7 +136,7 @@ async def test_a_poll_that_ends_without_an_event_is_a_failure() -> None:
 async def test_v2_reads_request_quorum() -> None:
     asked: list[str] = []
 
-    def answer(method: str, path: str, content: bytes | None) -> HttpAnswer:
+    def answer(method: str, path: str, content: bytes | None) -> ClientResponse:
         asked.append(path)
         return v2_value("fine")
 
@@ -155,21 +155,21 @@ class Giant:
         self.full_readings = 0
         self._well_at = well_at
 
-    def __call__(self, method: str, path: str, content: bytes | None) -> HttpAnswer:
+    def __call__(self, method: str, path: str, content: bytes | None) -> ClientResponse:
         asked = json.loads(content or b"")
         kv = {"key": asked["key"], "mod_revision": "3"}
         if not asked["keys_only"]:
             self.full_readings += 1
             if self.full_readings != self._well_at:
-                raise AnswerTooLarge("too large", {})
+                raise EtcdResponseTooLarge("too large", {})
             kv["value"] = b64encode(b"fine").decode()
         body = {"header": {"cluster_id": "7", "revision": "9"}, "kvs": [kv], "count": "1"}
-        return HttpAnswer(200, {}, json.dumps(body).encode())
+        return ClientResponse(200, {}, json.dumps(body).encode())
 
 
 async def test_oversized_value_reads_as_empty_unless_replaced_meanwhile() -> None:
     api = EtcdV3(as_http(Scripted(Giant())), NOBODY)
-    assert await api.read(URL, "ams") == Reading(Held("ams", b"", 3), 9, "7")
+    assert await api.read(URL, "ams") == KeyReading(KeyVersion("ams", b"", 3), 9, "7")
     api = EtcdV3(as_http(Scripted(Giant(well_at=2))), NOBODY)
     assert (await api.read(URL, "ams")).held.value == b"fine"
 
@@ -200,9 +200,9 @@ def put(key: str, revision: int) -> dict[str, Any]:
     return news(revision, events=[{"kv": kv}])
 
 
-async def waited(api: EtcdV3, **indices: int) -> dict[str, Held | None]:
+async def waited(api: EtcdV3, **indices: int) -> dict[str, KeyVersion | None]:
     """What is told of each key after its index within 1,000 s, while it is waited for."""
-    told: dict[str, Held | None] = {}
+    told: dict[str, KeyVersion | None] = {}
 
     async def wait(key: str, index: int) -> None:
         told[key] = await api.wait(URL, key, index)
@@ -222,7 +222,7 @@ async def test_watch_delivers_changes_per_key(autojump_clock: MockClock) -> None
     stream = Stream(begun, begun, put("ams", 11), news(10, created=True), put("fra", 12))
     api = EtcdV3(as_http(stream.http), NOBODY)
     told = await waited(api, ams=9, fra=10, waw=10)
-    assert told == {"ams": Held("ams", b"x", 11), "fra": Held("fra", b"x", 12)}
+    assert told == {"ams": KeyVersion("ams", b"x", 11), "fra": KeyVersion("fra", b"x", 12)}
     # Ends a watch at a member that has lost the others, which would be silent for ever.
     assert stream.http.headers[0]["Grpc-Metadata-hasleader"] == "true"
     # The next connection may lead to another store, whose revisions are lower.
@@ -244,7 +244,7 @@ async def test_change_that_may_predate_the_wait_requires_a_read(autojump_clock: 
 async def test_after_a_message_that_is_too_large_every_key_has_to_be_read(
     autojump_clock: MockClock,
 ) -> None:
-    begun, large = news(9, created=True), AnswerTooLarge("too large", {})
+    begun, large = news(9, created=True), EtcdResponseTooLarge("too large", {})
     stream = Stream(begun, begun, large, news(10, created=True), news(10, created=True))
     api = EtcdV3(as_http(stream.http), NOBODY)
     assert await waited(api, ams=9, fra=9) == {"ams": None, "fra": None}
@@ -259,18 +259,18 @@ class Locked:
         self.http = Scripted(self)
         self.sentence, self.token = sentence, "first"
 
-    def __call__(self, method: str, path: str, content: bytes | None) -> HttpAnswer:
+    def __call__(self, method: str, path: str, content: bytes | None) -> ClientResponse:
         if path == "/v3/auth/authenticate":
             if not self.token:
                 return self._refused("etcdserver: authentication is not enabled", 9)
-            return HttpAnswer(200, {}, json.dumps({"token": self.token}).encode())
+            return ClientResponse(200, {}, json.dumps({"token": self.token}).encode())
         if self.http.called_with.get("Authorization", "") != self.token:
             return self._refused(self.sentence, 3)
         body = {"header": {"cluster_id": "7", "revision": "9"}}
-        return HttpAnswer(200, {}, json.dumps(body).encode())
+        return ClientResponse(200, {}, json.dumps(body).encode())
 
-    def _refused(self, sentence: str, code: int) -> HttpAnswer:
-        return HttpAnswer(400, {}, json.dumps({"error": sentence, "code": code}).encode())
+    def _refused(self, sentence: str, code: int) -> ClientResponse:
+        return ClientResponse(400, {}, json.dumps({"error": sentence, "code": code}).encode())
 
 
 @pytest.mark.parametrize("sentence", LOGIN_HELPS)
@@ -279,7 +279,7 @@ async def test_client_logs_in_again_when_token_is_rejected(sentence: str) -> Non
     dialect = EtcdV3(as_http(etcd.http), Login("dnslb", lambda: "geheim-1"))
     for token in ("first", "after a change of users", "", "login needed again"):
         etcd.token = token
-        assert (await dialect.read(URL, "ams")).held == Held("ams", None, 0)
+        assert (await dialect.read(URL, "ams")).held == KeyVersion("ams", None, 0)
 
 
 # ------------------------------------------------------------------------------ the monitor list
@@ -289,7 +289,7 @@ async def test_monitor_list_above_etcd_size_limit_is_not_sent(
     autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     alerts = ActiveAlerts(float, lambda: None)
-    one = Listing(FakeClock(), alerts, "warning")
+    one = EtcdMonitorList(FakeClock(), alerts, "warning")
     await one.set_wanted(OURS)
     http = Scripted(lambda method, path, content: v2_value("another"))
     one.connect(EtcdV2(as_http(http), NOBODY), URL)
@@ -304,7 +304,7 @@ async def test_omitted_monitors_alert_has_configured_severity(
     autojump_clock: MockClock, severity: Any
 ) -> None:
     alerts = ActiveAlerts(float, lambda: None)
-    one = Listing(FakeClock(), alerts, severity)
+    one = EtcdMonitorList(FakeClock(), alerts, severity)
     await one.set_wanted(listing(HTTP.url, READY.url))
     row = alerts._rows[LEFT_OUT, "monitors"]
     assert row.severity == severity

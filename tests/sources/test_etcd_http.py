@@ -11,7 +11,7 @@ from trio.testing import MockClock
 from dnslb.errors import SourceError
 from dnslb.net.tls import TlsFiles
 from dnslb.sources.etcd import client
-from dnslb.sources.etcd.client import AnswerTooLarge, EtcdHttp
+from dnslb.sources.etcd.client import EtcdHttp, EtcdResponseTooLarge
 from tests.patience import PATIENCE_S
 
 SECRET = {"Authorization": "Basic c2VjcmV0"}
@@ -86,12 +86,12 @@ async def test_oversized_response_is_aborted(
 ) -> None:
     monkeypatch.setattr(client, "ANSWER_BYTES_MAX", 100_000)
     endless = await serve(b"HTTP/1.1 200 OK\r\nX-Etcd-Index: 9\r\n\r\n" + b" " * 1_000_000)
-    with pytest.raises(AnswerTooLarge, match="the response exceeds 100000 bytes") as caught:
+    with pytest.raises(EtcdResponseTooLarge, match="the response exceeds 100000 bytes") as caught:
         await http.call(endless.url, "GET", "/v2/keys/ams")
     assert caught.value.headers["x-etcd-index"] == "9"
-    with pytest.raises(AnswerTooLarge):
+    with pytest.raises(EtcdResponseTooLarge):
         async with http.open(endless.url, "POST", "/v3/watch", content=b"{}") as watch:
-            await watch.line()
+            await watch.read_line()
 
 
 async def test_stream_is_read_by_line_and_partial_line_is_dropped(
@@ -99,11 +99,11 @@ async def test_stream_is_read_by_line_and_partial_line_is_dropped(
 ) -> None:
     server = await serve(b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\none\n\ntwo\n")
     async with http.open(server.url, "POST", "/v3/watch", content=b"{}") as watch:
-        assert [await watch.line() for _ in range(3)] == [b"one", b"", b"two"]
-        assert await watch.line() is None
+        assert [await watch.read_line() for _ in range(3)] == [b"one", b"", b"two"]
+        assert await watch.read_line() is None
     server = await serve(b"HTTP/1.1 200 OK\r\nContent-Length: 7\r\n\r\none\nhal")
     async with http.open(server.url, "POST", "/v3/watch", content=b"{}") as watch:
-        assert [await watch.line() for _ in range(2)] == [b"one", None]
+        assert [await watch.read_line() for _ in range(2)] == [b"one", None]
 
 
 @pytest.mark.parametrize(

@@ -8,8 +8,8 @@ from trio.testing import MockClock
 from dnslb.daemon.alerts import ActiveAlerts
 from dnslb.model.loadbalancer import Monitor, MonitorList
 from dnslb.net.clock import FakeClock
-from dnslb.sources.etcd.codec import Held
-from dnslb.sources.etcd.source import POSITION_SETTLES_S, Listing
+from dnslb.sources.etcd.codec import KeyVersion
+from dnslb.sources.etcd.source import POSITION_SETTLES_S, EtcdMonitorList
 
 
 def listing(*urls: str) -> MonitorList:
@@ -21,9 +21,9 @@ BODY = b'["http://192.0.2.1:80","tcp://192.0.2.1:80"]'
 SWAPPED = b'["tcp://192.0.2.1:80","http://192.0.2.1:80"]'
 
 
-async def made() -> Listing:
+async def made() -> EtcdMonitorList:
     clock = FakeClock()
-    one = Listing(clock, ActiveAlerts(lambda: clock.now().wall, lambda: None), "warning")
+    one = EtcdMonitorList(clock, ActiveAlerts(lambda: clock.now().wall, lambda: None), "warning")
     await one.set_wanted(OURS)
     return one
 
@@ -34,9 +34,9 @@ async def test_positions_are_trusted_after_list_is_stable_for_settle_time(
     one = await made()
     await trio.sleep(POSITION_SETTLES_S * 2)
     assert not one.wire_of()[1], "nobody has seen yet what stands there"
-    one.see(Held("monitors", BODY, 1))
+    one.set_stored(KeyVersion("monitors", BODY, 1))
     await trio.sleep(POSITION_SETTLES_S - 1)
-    one.see(Held("monitors", BODY, 1))
+    one.set_stored(KeyVersion("monitors", BODY, 1))
     assert not one.wire_of()[1]
     await trio.sleep(1)
     assert one.wire_of()[1]
@@ -44,12 +44,12 @@ async def test_positions_are_trusted_after_list_is_stable_for_settle_time(
 
 async def test_intervening_list_restarts_settle_time(autojump_clock: MockClock) -> None:
     one = await made()
-    one.see(Held("monitors", BODY, 1))
+    one.set_stored(KeyVersion("monitors", BODY, 1))
     await trio.sleep(POSITION_SETTLES_S)
     assert one.wire_of()[1]
-    one.see(Held("monitors", SWAPPED, 2))
+    one.set_stored(KeyVersion("monitors", SWAPPED, 2))
     assert not one.wire_of()[1]
-    one.see(Held("monitors", BODY, 3))
+    one.set_stored(KeyVersion("monitors", BODY, 3))
     await trio.sleep(POSITION_SETTLES_S - 1)
     assert not one.wire_of()[1]
     await trio.sleep(1)
@@ -58,7 +58,7 @@ async def test_intervening_list_restarts_settle_time(autojump_clock: MockClock) 
 
 async def test_reload_restarts_settle_time(autojump_clock: MockClock) -> None:
     one = await made()
-    one.see(Held("monitors", BODY, 1))
+    one.set_stored(KeyVersion("monitors", BODY, 1))
     await trio.sleep(POSITION_SETTLES_S)
     newer = listing("http://192.0.2.2:80", "tcp://192.0.2.2:80")
     await one.set_wanted(newer)

@@ -28,8 +28,8 @@ from dnslb.sources.receiver.receiver import (
     POSITION_SETTLES_S,
     POSTS_BURST,
     POSTS_PER_S,
-    DoubtQueue,
     HealthdReceiver,
+    RecheckQueue,
 )
 from tests.reasons import texts
 from tests.sources.receiver_stage import BLANK, HTTP, SIX, TCP, Stage, monitor_list, running, status
@@ -65,15 +65,15 @@ async def test_agent_receives_failures_seen_by_other_agents(stage: Stage) -> Non
     async with stage.client() as client:
         lists = await client.get("", headers={"Accept": MONITORS_TYPE})
         assert DOUBTS_HEADER in lists.headers
-        stage.receiver.doubt([SIX], "fra-1")
-        stage.receiver.doubt([HTTP, TCP], "ams-1.example.org")
+        stage.receiver.recheck_if_up([SIX], "fra-1")
+        stage.receiver.recheck_if_up([HTTP, TCP], "ams-1.example.org")
         answer = await client.get("", headers={"Accept": DOUBTS_TYPE})
     assert answer.headers["content-type"] == DOUBTS_TYPE
     assert answer.json() == [HTTP.id, TCP.id]
 
 
 async def test_newer_recheck_poll_supersedes_older(stage: Stage) -> None:
-    queue, clock, never = DoubtQueue(), Clock(), trio.Event()
+    queue, clock, never = RecheckQueue(), Clock(), trio.Event()
     answers: dict[int, list[str]] = {}
 
     async def ask(number: int) -> None:

@@ -11,7 +11,7 @@ from dnslb.errors import SourceError
 from dnslb.model.bounded_text import MESSAGE_LENGTH_MAX
 from dnslb.model.health import DOWN, UNKNOWN, UP
 from dnslb.model.loadbalancer import Monitor
-from dnslb.sources.receiver.codec import CONTRADICTION, UNPRINTABLE, Matched
+from dnslb.sources.receiver.codec import CONTRADICTION, UNPRINTABLE, MatchedVotes
 from tests.reasons import decoded, texts
 from tests.sources.statuses import (
     BLANK,
@@ -97,7 +97,7 @@ def test_an_empty_configuration_is_an_empty_list() -> None:
 
 def test_report_in_list_order_is_matched_by_position() -> None:
     found = legacy(wire(HTTP, OTHER), status(HTTP, True, "success"), status(OTHER, False, "no"))
-    assert found == Matched(bytes([UP, DOWN]), decoded({1: "no"}), True, "position")
+    assert found == MatchedVotes(bytes([UP, DOWN]), decoded({1: "no"}), True, "position")
 
 
 def test_position_tells_two_monitors_of_one_address_apart() -> None:
@@ -119,7 +119,7 @@ def test_position_means_nothing_to_an_agent_that_did_not_fetch_this_list() -> No
 def test_without_position_statuses_of_one_address_count_where_they_agree(healthy: bool) -> None:
     found = legacy(wire(HTTP, TCP, OTHER), status(HTTP, healthy), status(TCP, healthy))
     vote = UP if healthy else DOWN
-    assert found == Matched(bytes([vote, vote, UNKNOWN]), {}, True, "address")
+    assert found == MatchedVotes(bytes([vote, vote, UNKNOWN]), {}, True, "address")
 
 
 def test_one_misplaced_status_falls_back_to_matching_by_address() -> None:
@@ -132,27 +132,27 @@ def test_one_misplaced_status_falls_back_to_matching_by_address() -> None:
 
 def test_a_blank_status_is_no_vote_and_makes_the_report_incomplete() -> None:
     found = legacy(wire(HTTP, OTHER), BLANK, status(OTHER, True))
-    assert found == Matched(bytes([UNKNOWN, UP]), {}, False, "position")
+    assert found == MatchedVotes(bytes([UNKNOWN, UP]), {}, False, "position")
 
 
 def test_a_blank_status_out_of_place_is_no_vote_either() -> None:
     found = legacy(wire(HTTP, OTHER), status(OTHER, True), BLANK, BLANK)
-    assert found == Matched(bytes([UNKNOWN, UP]), {}, False, "address")
+    assert found == MatchedVotes(bytes([UNKNOWN, UP]), {}, False, "address")
 
 
 def test_blank_status_marked_healthy_is_no_vote() -> None:
     found = legacy(wire(HTTP), {**BLANK, "Healthy": True})
-    assert found == Matched(bytes([UNKNOWN]), {}, False, "position")
+    assert found == MatchedVotes(bytes([UNKNOWN]), {}, False, "position")
 
 
 def test_monitors_that_the_agents_list_lacked_are_unknown_but_leave_the_report_complete() -> None:
     found = legacy(wire(HTTP, OTHER, SIX), status(HTTP, True))
-    assert found == Matched(bytes([UP, UNKNOWN, UNKNOWN]), {}, True, "address")
+    assert found == MatchedVotes(bytes([UP, UNKNOWN, UNKNOWN]), {}, True, "address")
 
 
 def test_statuses_of_what_we_do_not_monitor_are_counted_and_dropped() -> None:
     found = legacy(wire(HTTP), status(OTHER, False), status(HTTP, True))
-    assert found == Matched(bytes([UP]), {}, True, "address", strangers=1)
+    assert found == MatchedVotes(bytes([UP]), {}, True, "address", strangers=1)
 
 
 def test_legacy_status_is_never_matched_to_rich_only_monitor() -> None:
@@ -166,7 +166,7 @@ def test_legacy_status_is_never_matched_to_rich_only_monitor() -> None:
 def test_a_monitor_in_several_slots_has_one_vote_when_they_agree() -> None:
     monitors = wire(HTTP, OTHER, slots=(0, 1, 0))
     found = legacy(monitors, status(HTTP, True), status(OTHER, True), status(HTTP, True))
-    assert found == Matched(bytes([UP, UP]), {}, True, "position")
+    assert found == MatchedVotes(bytes([UP, UP]), {}, True, "position")
 
 
 def test_a_monitor_in_several_slots_is_unknown_when_they_disagree() -> None:
@@ -180,11 +180,11 @@ def test_a_monitor_in_several_slots_is_unknown_when_they_disagree() -> None:
     ):
         first, second, third = statuses
         found = legacy(monitors, first, status(OTHER, True), second, third)
-        assert found == Matched(bytes([UNKNOWN, UP]), {0: CONTRADICTION}, True, "position")
+        assert found == MatchedVotes(bytes([UNKNOWN, UP]), {0: CONTRADICTION}, True, "position")
 
 
 def test_an_empty_report_is_no_vote() -> None:
-    assert legacy(wire(HTTP)) == Matched(bytes([UNKNOWN]), {}, True, "address")
+    assert legacy(wire(HTTP)) == MatchedVotes(bytes([UNKNOWN]), {}, True, "address")
 
 
 @given(st.data())
@@ -214,14 +214,14 @@ def test_rich_statuses_are_matched_by_id_in_any_order() -> None:
         status(HTTP, True, id=HTTP.id),
         status(TCP, False, id=TCP.id),
     ]
-    expected = Matched(bytes([UP, DOWN, DOWN]), decoded({2: "refused"}), True, "id")
+    expected = MatchedVotes(bytes([UP, DOWN, DOWN]), decoded({2: "refused"}), True, "id")
     assert rich(monitors, *statuses) == expected
     assert rich(monitors, statuses[1], statuses[2], statuses[0]) == expected
 
 
 def test_rich_statuses_of_removed_monitors_are_ignored() -> None:
     found = rich(wire(HTTP), status(OTHER, False, id=OTHER.id), status(HTTP, True, id=HTTP.id))
-    assert found == Matched(bytes([UP]), {}, True, "id", strangers=1)
+    assert found == MatchedVotes(bytes([UP]), {}, True, "id", strangers=1)
 
 
 def test_status_for_old_monitor_id_does_not_match_changed_monitor() -> None:
@@ -232,7 +232,7 @@ def test_status_for_old_monitor_id_does_not_match_changed_monitor() -> None:
 def test_rich_blank_statuses_make_the_report_incomplete() -> None:
     monitors = wire(HTTP, OTHER)
     found = rich(monitors, {**BLANK, "id": HTTP.id}, status(OTHER, True, id=OTHER.id))
-    assert found == Matched(bytes([UNKNOWN, UP]), {}, False, "id")
+    assert found == MatchedVotes(bytes([UNKNOWN, UP]), {}, False, "id")
 
 
 def test_duplicate_id_is_one_vote_if_consistent_and_otherwise_unknown() -> None:

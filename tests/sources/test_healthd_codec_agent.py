@@ -10,12 +10,12 @@ from hypothesis import given, strategies as st
 from dnslb.errors import SourceError
 from dnslb.model.bounded_text import MESSAGE_LENGTH_MAX
 from dnslb.model.health import DOWN, UNKNOWN, UP
-from dnslb.model.http_options import HttpOptions, Sourced
+from dnslb.model.http_options import HttpOptions, SourcedValue
 from dnslb.model.loadbalancer import Monitor, MonitorList
 from dnslb.model.reason import Reason
 from dnslb.sources.receiver.codec import (
     STATUSES_BYTES_MAX,
-    Announced,
+    FetchedMonitorList,
     WireMonitors,
     read_monitors,
     write_statuses,
@@ -24,7 +24,7 @@ from tests.reasons import decoded, texts
 from tests.sources.statuses import BLANK, BODIES, HTTP, OTHER, SIX, TCP, wire
 
 
-def both_ends(monitors: WireMonitors, *, rich: bool) -> Announced:
+def both_ends(monitors: WireMonitors, *, rich: bool) -> FetchedMonitorList:
     return read_monitors(monitors.rich_body if rich else monitors.legacy_body, rich=rich)
 
 
@@ -61,8 +61,8 @@ def test_hold_setting_survives_round_trip_and_default_keeps_digests() -> None:
 
 
 def test_http_options_survive_round_trip_and_older_agents_skip_such_checks() -> None:
-    ca = Sourced("ca.pem", "-----BEGIN CERTIFICATE-----")
-    token = Sourced("env:TOKEN", "1234")
+    ca = SourcedValue("ca.pem", "-----BEGIN CERTIFICATE-----")
+    token = SourcedValue("env:TOKEN", "1234")
     first, second = (
         Monitor(
             "https",
@@ -80,8 +80,8 @@ def test_http_options_survive_round_trip_and_older_agents_skip_such_checks() -> 
     for got, meant in zip(announced.monitors.monitors[1:3], (first, second), strict=True):
         assert got.url == meant.url
         assert got.http is not None
-        assert got.http.ca == Sourced("", ca.value)
-        assert got.http.headers == (("Authorization", Sourced("", "1234")),)
+        assert got.http.ca == SourcedValue("", ca.value)
+        assert got.http.headers == (("Authorization", SourcedValue("", "1234")),)
         assert got.http.body == "regex:ok"
     assert announced.monitors.monitors[3] == ranges
     assert sent.rich_body.count(b"BEGIN CERTIFICATE") == 1

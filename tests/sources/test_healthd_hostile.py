@@ -10,7 +10,7 @@ import trio
 from trio.testing import MockClock
 
 from dnslb.model.health import UP
-from dnslb.net.http.server_connection import Refusal
+from dnslb.net.http.server_connection import RejectionReason
 from dnslb.net.tls import client_context
 from dnslb.sources.receiver.receiver import LIMITS
 from tests.sources.receiver_stage import HTTP, Stage, running, status
@@ -102,7 +102,10 @@ async def test_non_tls_client_is_disconnected(
         async with stage.client() as client:
             assert (await client.get("")).status_code == 200
         refused = stage.receiver.http.refused
-        assert refused[Refusal.HANDSHAKE_FAILED] + refused[Refusal.HANDSHAKE_TIMEOUT] == 1
+        assert (
+            refused[RejectionReason.HANDSHAKE_FAILED] + refused[RejectionReason.HANDSHAKE_TIMEOUT]
+            == 1
+        )
 
 
 async def test_idle_connections_do_not_exhaust_connection_limit(tmp_path: Path) -> None:

@@ -22,8 +22,8 @@ from dnslb.sources.receiver.receiver import (
     WAITING_MAX,
     AgentPosts,
     Post,
-    RateLimit,
-    TooFast,
+    PostRateExceeded,
+    RequestRateLimiter,
 )
 
 ONE = Monitor("tcp", "10.0.0.1", 80)
@@ -122,7 +122,7 @@ async def test_post_beyond_queue_limit_is_throttled_but_latest_is_kept(
         for _ in range(WAITING_MAX):
             late.start_soon(stage.take, nursery, stage.post(True, True))
         await trio.testing.wait_all_tasks_blocked()
-        with pytest.raises(TooFast):
+        with pytest.raises(PostRateExceeded):
             await stage.take(nursery, stage.post(False, True))
     assert stage.reports[-1].votes == bytes([DOWN, UP])
     assert len(stage.reports) == BURST + 1
@@ -204,7 +204,7 @@ async def test_an_unchanged_body_is_read_again_when_its_order_is_no_longer_trust
 
 @given(st.lists(st.floats(0, 1), max_size=200))
 def test_rate_limit_is_never_exceeded(gaps: list[float]) -> None:
-    allowance, now, taken = RateLimit(5.0, 10.0), 0.0, 0
+    allowance, now, taken = RequestRateLimiter(5.0, 10.0), 0.0, 0
     for gap in gaps:
         now += gap
         taken += allowance.take(now)

@@ -11,9 +11,9 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.cli.ca import Authority as OwnAuthority, CertificateRequest, make_authority
+from dnslb.cli.ca import CertificateAuthority as OwnAuthority, CertificateRequest, create_ca
 from dnslb.cli.certificate_profile import Role
-from dnslb.net.http.server_connection import Refusal
+from dnslb.net.http.server_connection import RejectionReason
 from dnslb.net.tls import TlsFiles, client_context
 from dnslb.sources.receiver import refusals
 from tests.patience import PATIENCE_S
@@ -118,12 +118,12 @@ async def test_certificate_from_dnslb_ca_needs_agent_role_to_vote(
 ) -> None:
     """Each role has an owner who is called like a configured agent."""
     stage = Stage(tmp_path, HTTP)
-    make_authority(tmp_path / "pki", 30, time.time())
+    create_ca(tmp_path / "pki", 30, time.time())
     trusted = stage.authority.ca_file
     trusted.write_bytes(trusted.read_bytes() + (tmp_path / "pki" / "ca.crt").read_bytes())
     authority = OwnAuthority(tmp_path / "pki", time.time())
-    other = authority.issue(CertificateRequest("fra-1", role, ("127.0.0.1",)))
-    agent = authority.issue(CertificateRequest("ams-1.example.org", "agent"))
+    other = authority.issue_to_files(CertificateRequest("fra-1", role, ("127.0.0.1",)))
+    agent = authority.issue_to_files(CertificateRequest("ams-1.example.org", "agent"))
     async with running(stage):
         async with stage.client(TlsFiles(trusted, other.cert, other.key), "fra-1") as client:
             for answer in (await client.get(""), await client.post("", json=[])):
@@ -172,7 +172,7 @@ async def test_invalid_client_certificate_fails_handshake(
     async with stage.client(files(stage)) as client:
         with pytest.raises(httpx.TransportError):
             await client.get("")
-    await stage.wait_refused(Refusal.HANDSHAKE_FAILED)
+    await stage.wait_refused(RejectionReason.HANDSHAKE_FAILED)
     assert stage.receiver.http.requests == 0
     (record,) = caplog.records
     assert record.getMessage().endswith(f": {sentence}")

@@ -27,7 +27,7 @@ from dnslb.model.loadbalancer import Monitor, MonitorList
 from dnslb.net.tls import TlsFiles
 from dnslb.net.watchable import Watchable
 from dnslb.sources.prober import graceful_close, idle_connections
-from dnslb.sources.prober.checks.http import Trust
+from dnslb.sources.prober.checks.http import TrustStore
 from dnslb.sources.prober.idle_connections import (
     CLOSINGS_MAX,
     DROPPED_MAX,
@@ -35,7 +35,7 @@ from dnslb.sources.prober.idle_connections import (
     REST_S,
     SPARE,
     TRIAL_S,
-    HeldConnections,
+    IdleConnections,
 )
 from dnslb.sources.prober.prober import Prober
 from tests.patience import PATIENCE_S as TEST_S
@@ -106,7 +106,7 @@ class Watching:
 
 @contextlib.asynccontextmanager
 async def watching(
-    *monitors: Monitor, trust: Trust | None = None, patience_s: float = TEST_S
+    *monitors: Monitor, trust: TrustStore | None = None, patience_s: float = TEST_S
 ) -> AsyncIterator[Watching]:
     """``patience_s``: long, since these servers are slow when the machine is busy."""
     it = Watching(Prober("fra-1", trust=trust))
@@ -327,12 +327,12 @@ async def test_server_can_finish_response_after_check_is_decided(
                 await wrote.wait()
 
 
-def certified(directory: Path) -> tuple[ssl.SSLContext, Trust]:
+def certified(directory: Path) -> tuple[ssl.SSLContext, TrustStore]:
     """A server's context, and the trust in it."""
     authority = trustme.CA()
     authority.cert_pem.write_to_path(directory / "ca.pem")
     context = endpoints.shown(authority.issue_cert("127.0.0.1"))
-    return context, Trust(TlsFiles(ca=directory / "ca.pem"))
+    return context, TrustStore(TlsFiles(ca=directory / "ca.pem"))
 
 
 @pytest.mark.parametrize(
@@ -386,7 +386,7 @@ class Bench:
         monkeypatch.setattr(graceful_close, "PORTS_RATE", math.inf)  # these sockets have no ports
         monkeypatch.setattr(idle_connections, "SPARE", 0)
         self.epoll = select.epoll()
-        self.held = HeldConnections[str](self.epoll, count_max)
+        self.held = IdleConnections[str](self.epoll, count_max)
         self.theirs: list[socket.socket] = []
 
     def check(self, monitor: Monitor, key: str = "a", healthy: bool = True) -> socket.socket | None:
@@ -405,10 +405,10 @@ class Bench:
         """Time goes by, and the event loop runs."""
         for _ in range(10):
             self.now += seconds / 10
-            self.held.make_room()
+            self.held.close_blocking_connections()
 
     def look(self) -> list[str]:
-        found = [self.held.look(fd) for fd, _ in self.epoll.poll(0)]
+        found = [self.held.handle_readable(fd) for fd, _ in self.epoll.poll(0)]
         return [key for key in found if key is not None]
 
     def close(self) -> None:
@@ -628,23 +628,23 @@ def test_backoff_grows_when_second_check_is_cancelled(bench: Bench) -> None:
 def test_local_stall_does_not_close_idle_connection(bench: Bench) -> None:
     monitor = http(80)
     assert bench.check(monitor)
-    bench.held.make_room()
+    bench.held.close_blocking_connections()
     visit = bench.held.begin("a", monitor, 80)
     bench.now += 3 * PATIENCE_S
-    bench.held.make_room()  # Nobody has had time to read its answer.
+    bench.held.close_blocking_connections()  # Nobody has had time to read its answer.
     bench.held.end(visit, True)
     bench.now += PATIENCE_S
-    bench.held.make_room()
+    bench.held.close_blocking_connections()
     assert len(bench.held) == 1
 
 
 def test_local_stall_does_not_prove_that_server_has_spare_slots(bench: Bench) -> None:
     monitor = http(80)
     assert bench.check(monitor)
-    bench.held.make_room()
+    bench.held.close_blocking_connections()
     visit = bench.held.begin("a", monitor, 80)
     bench.now += 3 * TRIAL_S
-    bench.held.make_room()  # It closes what took the places.
+    bench.held.close_blocking_connections()  # It closes what took the places.
     bench.held.end(visit, True)
     visit = bench.held.begin("a", monitor, 80)
     bench.run(TRIAL_S * 2)
@@ -659,5 +659,5 @@ def test_stalls_do_not_keep_a_check_waiting_until_it_fails(bench: Bench) -> None
     bench.held.begin("a", monitor, 80)
     for _ in range(2):
         bench.now += monitor.timeout_s / 4
-        bench.held.make_room()
+        bench.held.close_blocking_connections()
     assert len(bench.held) == 0

@@ -18,7 +18,7 @@ from dnslb.model.health import DOWN, UP, Report
 from dnslb.model.loadbalancer import Monitor, MonitorList
 from dnslb.net.tls import TlsFiles
 from dnslb.net.watchable import Watchable
-from dnslb.sources.prober.checks.http import Trust
+from dnslb.sources.prober.checks.http import TrustStore
 from dnslb.sources.prober.prober import Prober
 from tests.sources import endpoints
 
@@ -44,7 +44,7 @@ async def test_rule_3_2_cpu_overload_from_https_checks_causes_no_down_votes(
     authority = trustme.CA()
     authority.cert_pem.write_to_path(tmp_path / "ca.pem")
     context = endpoints.shown(authority.issue_cert("www.example.org"))
-    prober = Prober("fra-1", trust=Trust(TlsFiles(ca=tmp_path / "ca.pem")))
+    prober = Prober("fra-1", trust=TrustStore(TlsFiles(ca=tmp_path / "ca.pem")))
     everybody_lives = trio.Event()
 
     async def deliver(report: Report) -> None:

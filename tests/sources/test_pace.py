@@ -6,7 +6,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.sources.prober.https_limiter import AT_ONCE_MIN, Pace, Place
+from dnslb.sources.prober.https_limiter import AT_ONCE_MIN, HandshakeLimiter, Place
 
 TIMEOUT_S = 1.0
 CLIENTS = 2000
@@ -27,7 +27,7 @@ class Server:
             await trio.sleep(self.busy_s)
 
 
-async def ask_for_ever(pace: Pace, server: Server) -> None:
+async def ask_for_ever(pace: HandshakeLimiter, server: Server) -> None:
     while True:
         whose = object()
         request = await pace.enter(whose, PLACE, TIMEOUT_S)
@@ -43,7 +43,7 @@ async def test_pacing_prevents_timeouts_on_overloaded_server(
     rate: int, autojump_clock: MockClock
 ) -> None:
     """All at once would wait for 2 to 25 s, and time out."""
-    pace, server = Pace(), Server(1 / rate)
+    pace, server = HandshakeLimiter(), Server(1 / rate)
     async with trio.open_nursery() as nursery:
         for _ in range(CLIENTS):
             nursery.start_soon(ask_for_ever, pace, server)
@@ -55,7 +55,7 @@ async def test_pacing_prevents_timeouts_on_overloaded_server(
 
 
 async def test_high_latency_servers_are_requested_concurrently(autojump_clock: MockClock) -> None:
-    pace, answers = Pace(), 0
+    pace, answers = HandshakeLimiter(), 0
 
     async def ask() -> None:
         nonlocal answers
@@ -74,7 +74,7 @@ async def test_high_latency_servers_are_requested_concurrently(autojump_clock: M
 
 
 async def test_endpoints_that_always_take_long_are_not_held_up(autojump_clock: MockClock) -> None:
-    pace, answers = Pace(), 0
+    pace, answers = HandshakeLimiter(), 0
 
     async def ask_for_ever(place: Place) -> None:
         nonlocal answers
@@ -95,7 +95,7 @@ async def test_endpoints_that_always_take_long_are_not_held_up(autojump_clock: M
 
 
 async def test_one_request_is_admitted_per_event_loop_iteration(autojump_clock: MockClock) -> None:
-    pace, turns, passed = Pace(), 0, []
+    pace, turns, passed = HandshakeLimiter(), 0, []
 
     async def take() -> None:
         await pace.take_turn()

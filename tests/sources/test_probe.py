@@ -28,8 +28,8 @@ def probe(**options: float) -> Probe:
 
 def checked(it: Probe, result: CheckResult, at: float, took_s: float = 0.0) -> None:
     it.start(at, at)
-    it.land(at + took_s)
-    it.judge(result, at + took_s)
+    it.finish_check(at + took_s)
+    it.apply_result(result, at + took_s)
 
 
 def test_first_check_is_scheduled_at_its_phase_in_the_interval() -> None:
@@ -104,9 +104,9 @@ def test_check_due_during_running_check_starts_when_that_ends() -> None:
     it = probe(timeout_s=3.0)
     at = it.next_at
     it.start(at, at)
-    assert it.pass_turn(at + 1.0) == 0
-    assert it.pass_turn(at + 2.0) == 1
-    it.land(103.2)
+    assert it.defer_slot(at + 1.0) == 0
+    assert it.defer_slot(at + 2.0) == 1
+    it.finish_check(103.2)
     assert it.next_at == 103.2
     assert it.start(103.2, 103.2) == 0
     assert it.next_at == pytest.approx(at + 3.0)
@@ -117,7 +117,7 @@ def test_probe_is_in_flight_with_deadline_until_result() -> None:
     told = [(it.in_flight, it.deadline_at)]
     it.start(100.5, 100.5)
     told.append((it.in_flight, it.deadline_at))
-    it.land(101.0)
+    it.finish_check(101.0)
     told.append((it.in_flight, it.deadline_at))
     assert told == [(False, NEVER), (True, 102.5), (False, NEVER)]
 

@@ -18,8 +18,8 @@ from dnslb.model.health import DOWN, UNKNOWN, UP, Report
 from dnslb.model.loadbalancer import Monitor, MonitorList
 from dnslb.net.clock import FakeClock
 from dnslb.net.watchable import Watchable
-from dnslb.sources.prober.check_runner import Checker
-from dnslb.sources.prober.checks.http import Trust
+from dnslb.sources.prober.check_runner import CheckRunner
+from dnslb.sources.prober.checks.http import TrustStore
 from dnslb.sources.prober.monitor_state import NOT_CHECKED_LATELY, NOT_CHECKED_YET, Probe
 from dnslb.sources.prober.prober import KEEP_ALIVE_S, NEWS_RATE, Prober
 from dnslb.sources.prober.result import SUCCESS, CheckResult, RunningCheck, not_checked
@@ -91,7 +91,7 @@ class FakeFlight:
 
 
 class FakeChecks:
-    """A twin of `Checker` that asks a scene."""
+    """A twin of `CheckRunner` that asks a scene."""
 
     held = backlog = 0
     is_busy = False
@@ -200,7 +200,7 @@ async def test_reports_are_renewed_before_they_expire(
     scene = Scene(tcp(1))
     async with scene.probed(age_s_max=3) as prober:
         for age_s_max in (3.0, 1.5):
-            prober.count_for(age_s_max)
+            prober.set_report_max_age(age_s_max)
             await trio.sleep(age_s_max)
             scene.reports.clear()
             await trio.sleep(20)
@@ -251,7 +251,7 @@ async def test_failure_seen_by_other_agent_triggers_immediate_recheck(
     async with scene.probed() as prober:
         await trio.sleep(5)
         scene.starts.clear()
-        prober.doubt([tcp(5000), *monitors])
+        prober.recheck_if_up([tcp(5000), *monitors])
         await trio.sleep(0.01)
         assert RECHECKS_AT_ONCE <= len(scene.starts) < RECHECKS_AT_ONCE * 1.2
         await trio.sleep(0.99)
@@ -259,7 +259,7 @@ async def test_failure_seen_by_other_agent_triggers_immediate_recheck(
         scene.answers = dict.fromkeys(monitors, REFUSED)
         await trio.sleep(70)
         scene.starts.clear()
-        prober.doubt(monitors)
+        prober.recheck_if_up(monitors)
         await trio.sleep(0.01)
         assert len(scene.starts) < 10, "it knows by itself"
 
@@ -276,7 +276,7 @@ async def test_requested_recheck_returns_when_new_checks_have_decided(
         assert scene.last.votes == bytes([vote])
         scene.answers[monitor] = answer
         began_at = trio.current_time()
-        await prober.look([monitor, tcp(5000)])
+        await prober.recheck_and_wait([monitor, tcp(5000)])
         assert trio.current_time() - began_at < 0.2
         with trio.fail_after(0.1):
             while scene.last.votes != bytes([DOWN if vote == UP else UP]):
@@ -354,7 +354,7 @@ async def test_reported_stall_discards_checks_in_flight(autojump_clock: MockCloc
         assert prober.in_flight == 1
         scene.reports.clear()
         scene.answers[monitor] = REFUSED
-        prober.void_in_flight()
+        prober.discard_in_flight()
         await trio.sleep(0.01)
         assert monitor in [checked for at, checked in scene.starts if at >= 20.5]
         assert prober.counts.voided == 1
@@ -457,11 +457,11 @@ async def test_certificates_are_read_when_https_is_in_the_list(
 ) -> None:
     prepared: list[int] = []
 
-    async def prepare(_: Trust) -> None:
+    async def prepare(_: TrustStore) -> None:
         await trio.lowlevel.checkpoint()
         prepared.append(len(scene.starts))
 
-    monkeypatch.setattr(Trust, "prepare", prepare)
+    monkeypatch.setattr(TrustStore, "prepare", prepare)
     scene = Scene(tcp(1))
     async with scene.probed():
         await trio.sleep(1)
@@ -473,10 +473,12 @@ async def test_certificates_are_read_when_https_is_in_the_list(
 
 
 async def test_failure_and_recovery_are_detected_on_real_sockets() -> None:
-    opened: list[Checker[Probe]] = []
+    opened: list[CheckRunner[Probe]] = []
 
-    def opening(nursery: trio.Nursery, trust: Trust, wake: Callable[[], None]) -> Checker[Probe]:
-        opened.append(Checker(nursery, trust, wake))
+    def opening(
+        nursery: trio.Nursery, trust: TrustStore, wake: Callable[[], None]
+    ) -> CheckRunner[Probe]:
+        opened.append(CheckRunner(nursery, trust, wake))
         return opened[-1]
 
     async def wait_votes(scene: Scene, votes: list[int]) -> None:

@@ -46,7 +46,7 @@ def test_instant_result_or_local_error_has_no_round_trip() -> None:
 def test_round_trip_survives_stall_and_expires_with_vote() -> None:
     schedule: Schedule = (world := World(monitor_list(tcp(1)), good)).schedule
     world.run_until(3.0)
-    schedule.void(world.now)
+    schedule.discard_in_flight(world.now)
     assert schedule.round_trip_s(tcp(1)) == pytest.approx(0.01)
     schedule.forget_older(5.0, world.now + 1000)
     assert schedule.round_trip_s(tcp(1)) is None

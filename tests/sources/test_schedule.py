@@ -31,7 +31,7 @@ from dnslb.sources.prober.schedule import (
     RECHECK_RATE,
     RECHECKS_AT_ONCE,
     ROUND_RATE,
-    Lateness,
+    LatenessDetector,
     ProberCounts,
     Schedule,
 )
@@ -84,7 +84,7 @@ class World:
         self._answer = answer
         self._landings: list[tuple[float, int, Probe, CheckResult, FakeFlight]] = []
         self._numbers = itertools.count()
-        self.schedule.adopt(monitors, at)
+        self.schedule.set_monitors(monitors, at)
         self._tell()
 
     def run_until(self, end: float) -> None:
@@ -98,8 +98,8 @@ class World:
         while self._landings and self._landings[0][0] <= self.now:
             _, _, probe, result, flight = heapq.heappop(self._landings)
             if not flight.cancelled:
-                schedule.ended(probe, result, self.now)
-        expired, starting = schedule.turn(self.now)
+                schedule.record_result(probe, result, self.now)
+        expired, starting = schedule.process_due(self.now)
         for abandoned in expired:
             abandoned.cancel()
         for probe in starting:
@@ -117,7 +117,7 @@ class World:
         if answered is None:
             probe.flight = flight
         elif answered[1] == 0:
-            self.schedule.ended(probe, answered[0], self.now)
+            self.schedule.record_result(probe, answered[0], self.now)
         else:
             probe.flight = flight
             at = self.now + answered[1]
@@ -167,7 +167,7 @@ def test_few_endpoints_wake_the_event_loop_four_times_a_second(share: float | No
     monitors = [tcp(n) for n in range(1, 67)]
     world = World(monitor_list(*monitors), good, at=0.03)
     if share is not None:
-        world.schedule.share_turns(share, 0.0, world.now)
+        world.schedule.stagger(share, 0.0, world.now)
     moments = moments_of(world, 10.015)
     assert len(moments) == 4
     assert max(moments.values()) < 20
@@ -188,7 +188,7 @@ def test_agents_stagger_their_checks_of_each_endpoint(interval_s: float) -> None
     for number, ahead_s in enumerate((1_767_225_600.3, 1_767_225_000.71, 1_767_000_000.0)):
         world = World(monitor_list(*monitors), good, at=1_767_225_700.0 - ahead_s)
         world.run_until(world.now + 1.4 * interval_s)
-        world.schedule.share_turns(number / 3, ahead_s, world.now)
+        world.schedule.stagger(number / 3, ahead_s, world.now)
         world.run_until(world.now + 3 * interval_s)
         for monitor, at in world.starts.items():
             assert max(b - a for a, b in itertools.pairwise(at)) <= interval_s + EARLY_S
@@ -430,7 +430,7 @@ def test_starts_come_in_bounded_batches() -> None:
     world.now = 5.0
     sizes = []
     while world.schedule.next_at() <= world.now:
-        _, starting = world.schedule.turn(world.now)
+        _, starting = world.schedule.process_due(world.now)
         for probe in starting:
             probe.flight = FakeFlight()
         sizes.append(len(starting))
@@ -447,9 +447,9 @@ def test_checks_skipped_for_slow_endpoint_are_not_counted_as_missed() -> None:
 
 
 def test_missed_checks_are_reported_only_if_sustained() -> None:
-    lateness = Lateness()
+    lateness = LatenessDetector()
     told = [
-        lateness.look(ProberCounts(started=started, missed=missed))
+        lateness.evaluate(ProberCounts(started=started, missed=missed))
         for started, missed in [
             (0, 0),
             (300, 100),
@@ -467,7 +467,7 @@ def test_monitor_kept_in_new_list_keeps_vote_and_schedule() -> None:
     world = World(monitor_list(tcp(1), tcp(2)), good)
     world.run_until(5.2)
     first = world.starts[tcp(2)][0]
-    assert not world.schedule.adopt(monitor_list(tcp(3), tcp(2)), world.now)
+    assert not world.schedule.set_monitors(monitor_list(tcp(3), tcp(2)), world.now)
     assert world.schedule.votes == bytes([UNKNOWN, UP])
     assert world.schedule.reasons == {0: NOT_CHECKED_YET}
     assert not world.is_complete()
@@ -483,7 +483,7 @@ def test_running_check_of_removed_monitor_is_cancelled() -> None:
     world = World(monitor_list(tcp(1), tcp(2)), silent)
     world.run_until(0.1)
     assert world.schedule.in_flight == 1
-    flights = world.schedule.adopt(monitor_list(tcp(2)), world.now)
+    flights = world.schedule.set_monitors(monitor_list(tcp(2)), world.now)
     assert len(flights) == 1
     assert world.schedule.in_flight == 0
     world.run_until(9.0)
@@ -494,7 +494,7 @@ def test_queued_check_of_removed_monitor_never_starts() -> None:
     world = World(monitor_list(tcp(1, timeout_s=5.0), tcp(2)), silent, concurrency=1)
     world.run_until(2.0)
     assert tcp(2) not in world.starts
-    world.schedule.adopt(monitor_list(tcp(1, timeout_s=5.0)), world.now)
+    world.schedule.set_monitors(monitor_list(tcp(1, timeout_s=5.0)), world.now)
     world.run_until(9.0)
     assert tcp(2) not in world.starts
 
@@ -502,19 +502,19 @@ def test_queued_check_of_removed_monitor_never_starts() -> None:
 def test_preparing_monitors_in_advance_does_not_change_schedule() -> None:
     plain, prepared = Schedule(10), Schedule(10)
     monitors = monitor_list(*(tcp(n) for n in range(1, 50)))
-    prepared.expect(monitors.monitors[:30], 0.0)
+    prepared.prepare_probes(monitors.monitors[:30], 0.0)
     for schedule in (plain, prepared):
-        schedule.adopt(monitors, 0.0)
+        schedule.set_monitors(monitors, 0.0)
     starts = []
     for schedule in (plain, prepared):
-        _, starting = schedule.turn(0.1)
+        _, starting = schedule.process_due(0.1)
         starts.append([probe.monitor for probe in starting])
     assert starts[0] == starts[1] != []
 
 
 def test_an_empty_list_is_complete_and_never_due() -> None:
     schedule = Schedule(10)
-    schedule.adopt(MonitorList(), 0.0)
+    schedule.set_monitors(MonitorList(), 0.0)
     assert schedule.is_complete
     assert schedule.has_news
     assert schedule.next_at() == float("inf")
@@ -535,7 +535,7 @@ def test_protocol_none_is_always_up_and_never_checked() -> None:
 def test_round_without_real_checks_is_complete_immediately() -> None:
     world = World(monitor_list(Monitor("none", "192.0.2.1", 80)), good)
     assert world.news == [(0.0, bytes([UP]), True)]
-    world.schedule.void(5.0)
+    world.schedule.discard_in_flight(5.0)
     assert world.schedule.next_at() == float("inf")
     assert world.schedule.has_news
     assert world.is_complete()
@@ -552,7 +552,7 @@ def test_checks_discarded_by_stall_are_rerun_and_round_restarts() -> None:
     assert world.schedule.votes == bytes([DOWN, UP])
     assert world.is_complete()
     world.run_until(10.0)
-    (flight,) = world.schedule.void(10.0)
+    (flight,) = world.schedule.discard_in_flight(10.0)
     flight.cancel()
     assert not world.is_complete()
     assert world.schedule.votes == bytes([DOWN, UP])  # what was known stays
@@ -566,13 +566,13 @@ def test_checks_discarded_by_stall_are_rerun_and_round_restarts() -> None:
 
 def test_rule_3_2_local_processing_delay_does_not_count_toward_timeout() -> None:
     schedule = Schedule(10)
-    schedule.adopt(monitor_list(tcp(1, timeout_s=0.5)), 0.0)
-    _, (probe,) = schedule.turn(0.0)
+    schedule.set_monitors(monitor_list(tcp(1, timeout_s=0.5)), 0.0)
+    _, (probe,) = schedule.process_due(0.0)
     probe.flight = flight = FakeFlight()
     flight.delayed_s = 0.5
-    schedule.turn(0.9)
+    schedule.process_due(0.9)
     assert schedule.counts.timed_out == 0
-    schedule.turn(1.1)
+    schedule.process_due(1.1)
     assert schedule.counts.timed_out == 1
 
 
@@ -583,7 +583,7 @@ def test_rule_3_2_second_stall_does_not_restart_round_again() -> None:
     assert world.is_complete()
     for stalled_until in (10.0, 10.55):
         world.run_until(stalled_until)
-        world.schedule.void(stalled_until)
+        world.schedule.discard_in_flight(stalled_until)
         assert not world.is_complete()
     world.run_until(10.7)
     assert world.is_complete()
@@ -592,9 +592,9 @@ def test_rule_3_2_second_stall_does_not_restart_round_again() -> None:
 def test_check_discarded_by_stall_does_not_change_vote() -> None:
     world = World(monitor_list(tcp(1, fall=1)), good)
     world.run_until(4.5)
-    world.schedule.turn(5.0)
+    world.schedule.process_due(5.0)
     assert world.schedule.in_flight == 1
-    world.schedule.void(8.0)
+    world.schedule.discard_in_flight(8.0)
     assert world.schedule.in_flight == 0
     assert world.schedule.votes == bytes([UP])
 
@@ -603,7 +603,7 @@ def test_rule_3_2_after_a_stall_a_check_gets_at_least_a_second_more() -> None:
     """A packet that was lost meanwhile is sent again after a second."""
     world = World(monitor_list(tcp(1, timeout_s=0.5)), silent)
     world.run_until(0.1)
-    world.schedule.stand_still(0.1, 0.1)
+    world.schedule.record_stall(0.1, 0.1)
     world.run_until(1.49)
     assert world.schedule.counts.timed_out == 0
     world.run_until(1.6)
@@ -623,14 +623,14 @@ def test_stale_votes_become_unknown() -> None:
 
 def test_rescheduled_timers_use_bounded_memory() -> None:
     schedule = Schedule(10)
-    schedule.adopt(monitor_list(tcp(1, interval_s=3600.0, fall=100)), 0.0)
+    schedule.set_monitors(monitor_list(tcp(1, interval_s=3600.0, fall=100)), 0.0)
     now = 0.0
     for _ in range(20_000):
         now = max(now, schedule.next_at())
-        for probe in schedule.turn(now)[1]:
+        for probe in schedule.process_due(now)[1]:
             result = SUCCESS if schedule.counts.started % 2 else REFUSED
-            schedule.ended(probe, result, now)
-        schedule.void(now)
+            schedule.record_result(probe, result, now)
+        schedule.discard_in_flight(now)
         now += 0.3
     assert len(schedule._alarms) < 2000
 
@@ -716,7 +716,7 @@ def test_rule_4_11_recheck_hint_does_not_count_as_failure(hint: str) -> None:
     )
     world.run_until(5.0)
     if hint == "another agent":
-        world.schedule.doubt(monitor, 5.0)
+        world.schedule.recheck_if_up(monitor, 5.0)
     else:
         world.schedule.suspect(world.schedule._probes[monitor], 5.0)
     world.run_until(10.0)
@@ -771,7 +771,7 @@ def test_healthy_host_that_stops_responding_gets_two_overlapping_checks(fall: in
 def test_failure_suspected_by_other_agent_is_not_reported_early_again(answers: Answer) -> None:
     world = dying_world(answers)
     world.run_until(10.6)
-    world.schedule.doubt(tcp(1), world.now)
+    world.schedule.recheck_if_up(tcp(1), world.now)
     world.run_until(12.5)
     assert [votes for at, votes, _ in world.news if at > 10.5] == [bytes([DOWN])]
 
@@ -821,9 +821,9 @@ def test_scheduler_step_just_before_timeout_terminates() -> None:
     """Near a power of two, adding `EARLY_S` makes the two instants equal."""
     began_at, just_before = 6.999999897652189, 7.999999897652188
     schedule = Schedule(10)
-    schedule.adopt(monitor_list(tcp(1)), began_at)
+    schedule.set_monitors(monitor_list(tcp(1)), began_at)
     for now in (began_at, began_at + 0.5, just_before, just_before + EARLY_S):
-        schedule.turn(now)
+        schedule.process_due(now)
     assert schedule.counts.timed_out == 1
 
 
@@ -856,9 +856,9 @@ def test_every_check_that_began_is_ended_or_cancelled(seed: int) -> None:
         world.run_until(float(second))
         assert 0 <= world.schedule.in_flight <= 20
         if second % 7 == 0:
-            for flight in world.schedule.void(world.now):
+            for flight in world.schedule.discard_in_flight(world.now):
                 flight.cancel()
-    for flight in world.schedule.adopt(monitor_list(), world.now):
+    for flight in world.schedule.set_monitors(monitor_list(), world.now):
         flight.cancel()
     world.step()
     assert world.schedule.in_flight == 0

@@ -17,7 +17,7 @@ import trio
 from trio.testing import MockClock
 
 from dnslb.compat.reasons import decode_reason
-from dnslb.decide.events import LoopStalled, ReportArrived, Woke
+from dnslb.decide.events import DeadlineReached, LoopStalled, ReportArrived
 from dnslb.model.health import DOWN, LONG_STALL_S, STALL_S, Report
 from dnslb.model.loadbalancer import Monitor
 from dnslb.net.clock import FakeClock
@@ -173,7 +173,7 @@ class Site:
         self.losses += self._machine.loses_packets
         if stalled_s > STALL_S:
             if stalled_s >= LONG_STALL_S:
-                self._prober.void_in_flight()
+                self._prober.discard_in_flight()
             self._feed(LoopStalled(stalled_s, self._clock.now().mono))
         self.ran_s += (runs_s + min(stalled_s, 0.05)) * self.has_died
         assert set(LIVING) <= set(self.world.dns(NAME)) or not self.has_died
@@ -190,9 +190,9 @@ class Site:
             due_mono = self.world.controller.deadline()
             with trio.move_on_after(0.5):
                 await trio.sleep_until(trio.current_time() + 0.5 if due_mono is None else due_mono)
-            self._feed(Woke())
+            self._feed(DeadlineReached())
 
-    def _feed(self, event: LoopStalled | ReportArrived | Woke) -> None:
+    def _feed(self, event: LoopStalled | ReportArrived | DeadlineReached) -> None:
         self.world.now = self._clock.now()
         self.world.feed(event)
 

@@ -5,16 +5,16 @@ from __future__ import annotations
 import pytest
 
 from dnslb.model.health import DOWN, UNKNOWN, UP
-from dnslb.sources.prober.monitor_state import Streak
+from dnslb.sources.prober.monitor_state import RiseFallCounter
 
 
 def votes(results: str, *, rise: int = 2, fall: int = 2) -> str:
     """``+`` good, ``-`` bad, ``?`` proves nothing; back come u(p), d(own), ``?`` after each."""
-    streak = Streak(rise, fall)
+    streak = RiseFallCounter(rise, fall)
     words = {UP: "u", DOWN: "d", UNKNOWN: "?"}
     told = ""
     for result in results:
-        {"+": streak.good, "-": streak.bad, "?": streak.lost}[result]()
+        {"+": streak.good, "-": streak.bad, "?": streak.reset_to_unknown}[result]()
         told += words[streak.vote]
     return told
 
@@ -60,11 +60,11 @@ def test_rise_or_fall_of_four_needs_four_consecutive_results() -> None:
 
 
 def test_is_failing_while_the_next_check_may_tip_the_vote() -> None:
-    streak = Streak(rise=2, fall=3)
+    streak = RiseFallCounter(rise=2, fall=3)
     told = []
     for turn in (streak.bad, streak.good, streak.bad, streak.bad, streak.bad, streak.bad):
         turn()
         told.append(streak.is_failing)
     assert told == [True, False, True, True, False, False]
-    streak.lost()
+    streak.reset_to_unknown()
     assert not streak.is_failing

@@ -235,7 +235,7 @@ def steady() -> None:
     machine a living one is."""
     from dnslb.election.raft import lease
 
-    lease.PROFILES["wan"] = lease.Timings(
+    lease.PROFILES["wan"] = lease.RaftTimings(
         election_s_min=4.0, election_s_max=6.0, heartbeat_s=0.25, lease_s=4.0
     )
 

@@ -127,7 +127,7 @@ class Observer:
         if answer.question[0].rdtype == dns.rdatatype.A:
             self._judge_addresses({rdata.to_text() for rdata in rdatas})
         elif rdatas:
-            self._judge_marker(marker.from_text(rdatas[0].strings[0].decode()))
+            self._judge_marker(marker.parse_marker(rdatas[0].strings[0].decode()))
 
     def _judge_addresses(self, addresses: set[str]) -> None:
         now = time.monotonic()

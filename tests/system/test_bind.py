@@ -25,7 +25,7 @@ from tests.system.named import HOST, KEY, Named, NamedZone, StartNamed, key_stat
 from tests.system.stage import Stage
 
 WWW = "www.example.org"
-RIVAL = marker.to_text(FencingToken("tests", 10**12, 1, "rival"))
+RIVAL = marker.format_marker(FencingToken("tests", 10**12, 1, "rival"))
 
 
 def bind_toml(server: Named, directory: Path, port: int = 0) -> str:
@@ -86,7 +86,7 @@ def test_new_instance_publishes_and_withdraws_a_failed_endpoint(scene: Scene) ->
     status = scene.stage.json("status")
     assert (status["provider"], status["fenced"]) == ("bind", True)
     (text,) = scene.ground.markers()
-    assert marker.from_text(text).owner_id == "tests"
+    assert marker.parse_marker(text).owner_id == "tests"
     scene.stage.endpoints[0].down()
     scene.wait_answer("2")
     scene.stage.endpoints[0].up()

@@ -13,7 +13,7 @@ import pytest
 import trio
 
 from dnslb.cli.check import provider, provider_canary as canary
-from dnslb.cli.check.provider_canary import Canary
+from dnslb.cli.check.provider_canary import CanaryTest
 from dnslb.cli.main import run
 from dnslb.errors import ProviderRefusal, ProviderTemporary
 from dnslb.model.lease import FencingToken
@@ -26,8 +26,8 @@ from tests.system.named import POLICY, StartNamed
 pytestmark = pytest.mark.usefixtures("unhurried")
 Captured = pytest.CaptureFixture[str]
 WWW, CANARY = f"www.{ZONE}", f"canary.{ZONE}"
-OURS = marker.to_text(FencingToken("tests", 1_700_000_000, 0, "n1"))
-THEIRS = marker.to_text(FencingToken("them", 1_700_000_000, 3, "n0"))
+OURS = marker.format_marker(FencingToken("tests", 1_700_000_000, 0, "n1"))
+THEIRS = marker.format_marker(FencingToken("them", 1_700_000_000, 3, "n0"))
 
 
 class Check:
@@ -245,14 +245,14 @@ def test_an_interrupted_canary_is_removed(
 ) -> None:
     """Ctrl-C after each step: nothing is left, and the exit code says that it failed."""
     foreign = check.ground.foreign()
-    whole = getattr(Canary, step)
+    whole = getattr(CanaryTest, step)
 
-    async def interrupted(canary: Canary, *arguments: object) -> None:
+    async def interrupted(canary: CanaryTest, *arguments: object) -> None:
         await whole(canary, *arguments)
         os.kill(os.getpid(), signal.SIGINT)
         await trio.sleep_forever()
 
-    monkeypatch.setattr(Canary, step, interrupted)
+    monkeypatch.setattr(CanaryTest, step, interrupted)
     errors = check.errors("--canary", CANARY)
     assert errors == [f"{CANARY}: the canary test was interrupted before it finished"]
     assert check.ground.values(CANARY) == set()
@@ -263,14 +263,14 @@ def test_an_interrupted_canary_is_removed(
 def test_refused_canary_ttl_is_reported_and_a_higher_one_is_tried(
     check: Check, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    write = Canary._write
+    write = CanaryTest._write
 
-    async def refuse(canary: Canary, wanted: RRset | None, token: Any = None) -> float:
+    async def refuse(canary: CanaryTest, wanted: RRset | None, token: Any = None) -> float:
         if wanted is not None and wanted.ttl < 30:
             raise ProviderRefusal("at least 30 s")
         return await write(canary, wanted, token)
 
-    monkeypatch.setattr(Canary, "_write", refuse)
+    monkeypatch.setattr(CanaryTest, "_write", refuse)
     code, shown = check.json("--canary", CANARY)
     assert code == 0
     assert shown["canary"]["ttl_stands"] == 60
@@ -294,10 +294,10 @@ def test_a_canary_that_the_policy_refuses_says_so_once(
 def test_a_canary_that_takes_too_long_is_removed(
     check: Check, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def hang(canary: Canary) -> None:
+    async def hang(canary: CanaryTest) -> None:
         await trio.sleep_forever()
 
-    monkeypatch.setattr(Canary, "_try_fence", hang)
+    monkeypatch.setattr(CanaryTest, "_try_fence", hang)
     monkeypatch.setattr(provider, "LOOK_S_MAX", 1.0)
     code, out = check.text("--canary", CANARY)
     assert code == 1
@@ -310,10 +310,10 @@ def test_a_canary_that_takes_too_long_is_removed(
 def test_failed_canary_cleanup_reports_the_leftover_records(
     check: Check, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def fails(canary: Canary) -> float:
+    async def fails(canary: CanaryTest) -> float:
         raise ProviderTemporary("the disk is full")
 
-    monkeypatch.setattr(Canary, "_delete", fails)
+    monkeypatch.setattr(CanaryTest, "_delete", fails)
     monkeypatch.setattr(canary, "CLEAN_S_MAX", 0.5)
     code, shown = check.json("--canary", CANARY)
     assert (code, shown["canary"]["left"]) == (1, CANARY)
@@ -328,10 +328,10 @@ def test_failed_canary_cleanup_reports_the_leftover_records(
 def test_canary_cleanup_keeps_an_address_written_by_another_writer(
     check: Check, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def meddle(canary: Canary) -> None:
+    async def meddle(canary: CanaryTest) -> None:
         await trio.to_thread.run_sync(check.ground.set_values, CANARY, "198.51.100.9")
 
-    monkeypatch.setattr(Canary, "_try_fence", meddle)
+    monkeypatch.setattr(CanaryTest, "_try_fence", meddle)
     monkeypatch.setattr(canary, "CLEAN_S_MAX", 0.5)
     errors = check.errors("--canary", CANARY)
     assert f"another writer changed {CANARY} A" in errors[0]
@@ -341,10 +341,10 @@ def test_canary_cleanup_keeps_an_address_written_by_another_writer(
 def test_an_instance_that_takes_the_zone_meanwhile_keeps_it(
     check: Check, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def take(canary: Canary) -> None:
+    async def take(canary: CanaryTest) -> None:
         await trio.to_thread.run_sync(check.ground.set_marker, OURS)
 
-    monkeypatch.setattr(Canary, "_try_fence", take)
+    monkeypatch.setattr(CanaryTest, "_try_fence", take)
     code, shown = check.json("--canary", CANARY)
     assert (code, shown["canary"]["left"]) == (1, None)
     assert "a running dnslb has claimed the marker" in shown["findings"][-2]["sentence"]

@@ -14,8 +14,8 @@ from typing import IO
 import pytest
 import trio
 
-from dnslb.cli.demo.environment import DemoFiles, Endpoint
-from dnslb.cli.demo.members import Member
+from dnslb.cli.demo.environment import DemoFiles, DemoWebServer
+from dnslb.cli.demo.members import DemoMember
 from dnslb.errors import DnslbError
 from tests.patience import PATIENCE_S, looks
 from tests.system import daemons
@@ -154,7 +154,7 @@ def test_invalid_usage_gives_one_error(arguments: list[str], expected: str) -> N
 async def test_member_startup_failure_is_reported_immediately_with_its_cause(
     tmp_path: Path,
 ) -> None:
-    member = Member(DemoFiles(tmp_path), "frankfurt", 1)
+    member = DemoMember(DemoFiles(tmp_path), "frankfurt", 1)
     (tmp_path / "frankfurt.toml").write_text("election = \n")
     member.start()
     with pytest.raises(DnslbError, match=r"^frankfurt exited during startup: .*frankfurt.toml"):
@@ -167,10 +167,10 @@ async def test_endpoint_can_be_made_unreachable_for_a_single_agent(nursery: trio
             await stream.send_all(b"GET / HTTP/1.1\r\nX-Agent: %d\r\n\r\n" % agent)
             return b"".join([part async for part in stream])
 
-    endpoint = Endpoint("192.0.2.1", free_port(), {3})
+    endpoint = DemoWebServer("192.0.2.1", free_port(), {3})
     await endpoint.start(nursery)
     assert await answer(3) == b""
     assert (await answer(1)).startswith(b"HTTP/1.1 200 ")
     endpoint.unreached_by.clear()
     assert (await answer(3)).startswith(b"HTTP/1.1 200 ")
-    endpoint.die()
+    endpoint.crash()

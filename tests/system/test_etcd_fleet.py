@@ -15,7 +15,7 @@ import httpx
 import pytest
 import trio
 
-from dnslb.net.http.messages import Request, Response
+from dnslb.net.http.messages import Response, ServerRequest
 from dnslb.net.tls import TlsFiles, client_context
 from tests.doubles.healthd import GoHealthd
 from tests.doubles.pki import Authority
@@ -33,7 +33,7 @@ class StoringHealthd(GoHealthd):
         super().__init__(files, [])
         self._server = server
 
-    async def _handle(self, request: Request) -> Response:
+    async def _handle(self, request: ServerRequest) -> Response:
         listed = await trio.to_thread.run_sync(self._server.get, "monitors")
         self.monitors = json.loads(listed or "[]")
         agent = request.headers.get("x-agent-name", "")

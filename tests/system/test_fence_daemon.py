@@ -19,7 +19,7 @@ from tests.system.stage import Stage
 
 WWW = f"www.{ZONE}"
 BOTH = {"192.0.2.1", "192.0.2.2"}
-THEIRS = marker.to_text(FencingToken("them", 9_000_000_000, 3, "n0"))
+THEIRS = marker.format_marker(FencingToken("them", 9_000_000_000, 3, "n0"))
 
 
 class Scene:
@@ -61,7 +61,7 @@ def test_an_adopted_zone_is_taken_by_the_instance_that_waits_for_it(scene: Scene
     assert stage.ctl("sync").returncode == 0
     scene.wait_values(BOTH)
     (text,) = scene.ground.markers()
-    token = marker.from_text(text)
+    token = marker.parse_marker(text)
     assert token.owner_id == "tests"
     assert token.epoch > 0
     assert stage.stop() == 0
@@ -166,7 +166,7 @@ def test_records_at_a_new_provider_are_unmanaged_without_our_marker(
     assert stage.stop() == 0
     scene.ground.set_values(WWW, "192.0.2.99")
     if copied:
-        scene.ground.set_marker(marker.to_text(FencingToken("tests", 1, 0, "n0")))
+        scene.ground.set_marker(marker.format_marker(FencingToken("tests", 1, 0, "n0")))
     stage.publisher = bind
     stage.configure()
     stage.start()

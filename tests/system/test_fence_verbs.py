@@ -16,8 +16,8 @@ from tests.system.named import POLICY, NamedZone, StartNamed
 
 pytestmark = pytest.mark.usefixtures("unhurried")
 Captured = pytest.CaptureFixture[str]
-THEIRS = marker.to_text(FencingToken("them", 1_700_000_000, 3, "n0"))
-OURS = marker.to_text(FencingToken("tests", 1_700_000_000, 0, "n1"))
+THEIRS = marker.format_marker(FencingToken("them", 1_700_000_000, 3, "n0"))
+OURS = marker.format_marker(FencingToken("tests", 1_700_000_000, 0, "n1"))
 
 
 class Verbs:
@@ -54,7 +54,7 @@ def typed(text: str, monkeypatch: pytest.MonkeyPatch) -> None:
 
 def token(ground: Ground) -> FencingToken:
     (text,) = ground.markers()
-    return marker.from_text(text)
+    return marker.parse_marker(text)
 
 
 def test_adopt_requires_the_current_owner_in_from(verbs: Verbs) -> None:

@@ -53,7 +53,7 @@ class Scene:
 
     def token(self) -> FencingToken:
         (text,) = self.ground.markers()
-        return marker.from_text(text)
+        return marker.parse_marker(text)
 
     def other(self, name: str) -> str:
         (other,) = self.fleet.replicas.keys() - {name}

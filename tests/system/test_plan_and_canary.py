@@ -19,10 +19,10 @@ from tests.system.raft_stage import Cluster
 from tests.system.stage import Stage
 
 WWW = f"www.{ZONE}"
-OURS = marker.to_text(FencingToken("tests", 1_700_000_000, 0, "n1"))
+OURS = marker.format_marker(FencingToken("tests", 1_700_000_000, 0, "n1"))
 STALLED = "after an event loop stall"
 """A busy machine does that, and a plan then says that it cannot know."""
-THEIRS = marker.to_text(FencingToken("them", 1_700_000_000, 3, "n0"))
+THEIRS = marker.format_marker(FencingToken("them", 1_700_000_000, 3, "n0"))
 
 
 def run(stage: Stage, *argv: str) -> subprocess.CompletedProcess[str]:

@@ -46,11 +46,11 @@ def test_a_cluster_of_one_does_not_take_its_zone_back_from_a_copy(
     first.form()
     first.wait(lambda: ground.values(WWW) == BOTH)
     before = ground.markers()
-    ours = marker.from_text(*before)
+    ours = marker.parse_marker(*before)
     shutil.copytree(first.directory / "m1", copy.directory / "m1")
     copy.start("m1")
     copy.wait(lambda: ground.markers() not in ([], before))
-    theirs = marker.from_text(*ground.markers())
+    theirs = marker.parse_marker(*ground.markers())
     assert (theirs.owner_id, theirs.epoch) == (ours.owner_id, ours.epoch)
     assert theirs.nonce != ours.nonce
     first.endpoints[0].down()
@@ -59,7 +59,7 @@ def test_a_cluster_of_one_does_not_take_its_zone_back_from_a_copy(
     log = first["m1"]
     first.wait(lambda: log.log.count("gave up the lease") > 1)
     assert "a copy of its directory" in log.log
-    assert marker.from_text(*ground.markers()) == theirs
+    assert marker.parse_marker(*ground.markers()) == theirs
 
 
 def test_snapshot_restores_a_cluster_after_total_loss(ground: BindGround, tmp_path: Path) -> None:
@@ -78,7 +78,7 @@ def test_snapshot_restores_a_cluster_after_total_loss(ground: BindGround, tmp_pa
         refused = daemons.run(*restore)
         assert "already contains a member's Raft state" in refused.stderr
         shutil.rmtree(tmp_path / "m1")
-        before = marker.from_text(*ground.markers())
+        before = marker.parse_marker(*ground.markers())
         assert "and 1 override." in (done := daemons.run(*restore)).stdout, done.stderr
         cluster.start("m1")
         cluster.wait_ready("m1")
@@ -92,4 +92,4 @@ def test_snapshot_restores_a_cluster_after_total_loss(ground: BindGround, tmp_pa
 
 
 def token_of(ground: BindGround) -> FencingToken:
-    return marker.from_text(*ground.markers())
+    return marker.parse_marker(*ground.markers())

@@ -31,7 +31,7 @@ def recover(cluster: Cluster, one: str, *more: str) -> subprocess.CompletedProce
 
 def token(ground: BindGround) -> FencingToken:
     (text,) = ground.markers()
-    return marker.from_text(text)
+    return marker.parse_marker(text)
 
 
 def told(cluster: Cluster, name: str, kind: str) -> str:
@@ -104,7 +104,7 @@ def test_cluster_takes_over_from_a_single_instance_only_on_request(
     ground = BindGround(tmp_path, named)
     cluster = make_cluster(publisher=ground.toml, endpoints=2, size=1)
     (tmp_path / "single").mkdir(mode=0o700)
-    ahead = state_codec.to_bytes(state_codec.Saved(epoch=AHEAD))
+    ahead = state_codec.to_bytes(state_codec.SavedState(epoch=AHEAD))
     (tmp_path / "single" / STATE_NAME).write_bytes(ahead)
     single = ("-election", "singleton", "-state-dir", str(tmp_path / "single"))
     cluster.start("m1", *single)

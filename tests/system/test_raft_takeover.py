@@ -37,7 +37,7 @@ class Scene:
 
     def token(self) -> FencingToken:
         (text,) = self.ground.markers()
-        return marker.from_text(text)
+        return marker.parse_marker(text)
 
 
 def test_dns_stays_correct_across_leader_changes(

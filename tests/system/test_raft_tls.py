@@ -8,13 +8,13 @@ import ssl
 from collections.abc import Callable
 from pathlib import Path
 
-from dnslb.cli.ca import Authority, CertificateRequest
+from dnslb.cli.ca import CertificateAuthority, CertificateRequest
 from dnslb.election.raft.handshake import (
     HELLO_BYTES_MAX,
     MAGIC,
     FrameReader,
+    HandshakeRefusal,
     Hello,
-    Refusal,
     greeting_frame,
     greeting_from_bytes,
 )
@@ -51,7 +51,7 @@ def make_pki(directory: Path, *members: str, **hosts: str) -> dict[str, Path]:
     return {name: directory / name for name in members}
 
 
-def greet(address: str, pair: Path, hello: Hello) -> Refusal | Hello:
+def greet(address: str, pair: Path, hello: Hello) -> HandshakeRefusal | Hello:
     """What a member answers to whoever shows this certificate and says this."""
     context = ssl.create_default_context(cafile=str(pair.parent / "ca.crt"))
     context.load_cert_chain(f"{pair}.crt", f"{pair}.key")
@@ -94,7 +94,7 @@ def test_tls_cluster_works_and_rejects_invalid_certificates(
     for private in expired.glob("*.key"):
         private.chmod(0o600)
     old = CertificateRequest("m3", "member", ("localhost",), 10)
-    Authority(expired, wall_s() - 20 * DAY_S).issue(old)
+    CertificateAuthority(expired, wall_s() - 20 * DAY_S).issue_to_files(old)
     refused(cluster, {"m3": expired / "m3"}, "expired")
     cured(cluster, right)
 
@@ -135,7 +135,7 @@ def another_members_certificate(cluster: Cluster, right: dict[str, Path]) -> Non
     """Of the right CA: found by its owner at the start, and by the others in the greeting."""
     claims = Hello("m3", "m1", "", "ab", 1)
     answer = greet(cluster["m1"].address, right["m2"], claims)
-    assert isinstance(answer, Refusal)
+    assert isinstance(answer, HandshakeRefusal)
     assert "m2" in answer.sentence
     assert "m3" in answer.sentence
     assert cluster.stop("m3") == 0

@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 import trio
 
-from dnslb.verify.dns_query import Server
+from dnslb.verify.dns_query import NameServer
 from tests.system.named import named
 from tests.verify.stage import Stage
 
@@ -18,7 +18,7 @@ StartStage = Callable[..., Stage]
 
 @pytest.fixture
 def start_stage(nursery: trio.Nursery) -> StartStage:
-    def start(*servers: Server, timeout_s: float = 60.0) -> Stage:
+    def start(*servers: NameServer, timeout_s: float = 60.0) -> Stage:
         stage = Stage(*servers, timeout_s=timeout_s)
         nursery.start_soon(stage.watch.run, stage.tell)
         return stage

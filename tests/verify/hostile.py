@@ -8,7 +8,7 @@ from collections.abc import Callable
 import dns.message
 import trio
 
-from dnslb.verify.dns_query import Server
+from dnslb.verify.dns_query import NameServer
 
 Reply = Callable[[bytes], list[bytes]]
 """What is sent back, message by message."""
@@ -23,7 +23,7 @@ class Hostile:
         self.ids: list[int] = []
         self.most_at_once = 0
 
-    async def start(self, nursery: trio.Nursery) -> Server:
+    async def start(self, nursery: trio.Nursery) -> NameServer:
         while True:
             (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
             port = int(listener.socket.getsockname()[1])
@@ -36,7 +36,7 @@ class Hostile:
                 await listener.aclose()
         nursery.start_soon(self._serve_udp)
         nursery.start_soon(trio.serve_listeners, self._serve_tcp, [listener])
-        return Server("127.0.0.1", port, "ns.example.org")
+        return NameServer("127.0.0.1", port, "ns.example.org")
 
     async def _serve_udp(self) -> None:
         with self._udp:

@@ -6,8 +6,8 @@ import dns.message
 import dns.name
 import pytest
 
-from dnslb.net.dns.wire import Request, Response, query, read
-from dnslb.verify.dns_query import Answer, Question, Records, Silence, to_answer, to_targets
+from dnslb.net.dns.wire import DnsRequest, DnsResponse, parse_response, query
+from dnslb.verify.dns_query import Answer, QueryFailure, Question, Records, to_answer, to_targets
 
 NAME = "www.example.org"
 
@@ -17,15 +17,17 @@ def answered(*records: str, rcode: str = "NOERROR", aa: bool = True, rtype: str 
     return to_answer(asked, response(asked, *records, rcode=rcode, aa=aa))
 
 
-def response(asked: Question, *records: str, rcode: str = "NOERROR", aa: bool = True) -> Response:
+def response(
+    asked: Question, *records: str, rcode: str = "NOERROR", aa: bool = True
+) -> DnsResponse:
     """As a server with these records sends it."""
-    request = Request(query(asked.name, asked.rtype, 7, asked.rclass))
+    request = DnsRequest(query(asked.name, asked.rtype, 7, asked.rclass))
     question = dns.message.from_wire(request.wire).question[0].to_text()
     text = f"id 7\nopcode QUERY\nrcode {rcode}\nflags QR {'AA' if aa else ''}\n;QUESTION\n"
     text += f"{question}\n;ANSWER\n" + "\n".join(records) + "\n"
     wire = dns.message.from_text(text, origin=dns.name.root, relativize=False).to_wire()
     assert wire is not None
-    return read(wire, request)
+    return parse_response(wire, request)
 
 
 def test_addresses_are_returned_in_canonical_form_with_ttl() -> None:
@@ -44,14 +46,14 @@ def test_nxdomain_and_nodata_yield_empty_records(rcode: str) -> None:
 
 @pytest.mark.parametrize("rcode", ["SERVFAIL", "REFUSED", "NOTIMP", "FORMERR"])
 def test_error_rcode_is_a_query_failure(rcode: str) -> None:
-    assert answered(rcode=rcode) == Silence(f"answers {rcode}")
+    assert answered(rcode=rcode) == QueryFailure(f"answers {rcode}")
 
 
 def test_non_authoritative_response_is_a_query_failure() -> None:
     found = answered(f"{NAME}. 60 IN A 192.0.2.1", aa=False)
-    assert isinstance(found, Silence)
+    assert isinstance(found, QueryFailure)
     assert "without authority" in found.sentence
-    assert isinstance(answered(rcode="NXDOMAIN", aa=False), Silence)
+    assert isinstance(answered(rcode="NXDOMAIN", aa=False), QueryFailure)
 
 
 def test_cname_is_reported_as_alias() -> None:

@@ -18,11 +18,11 @@ from dnslb.verify import dns_query
 from dnslb.verify.dns_query import (
     SERVER_SOCKETS_MAX,
     Answer,
-    Exchange,
+    DnsQueryClient,
+    NameServer,
+    QueryFailure,
     Question,
     Records,
-    Server,
-    Silence,
 )
 from tests.system.named import dns_key
 from tests.verify.hostile import Hostile, good
@@ -30,8 +30,8 @@ from tests.verify.hostile import Hostile, good
 RECORDS = Records(("192.0.2.1",), 60)
 
 
-async def ask(server: Server, limit_s: float = 5.0) -> Answer:
-    return await Exchange().ask(server, Question("www.example.org", "A"), limit_s)
+async def ask(server: NameServer, limit_s: float = 5.0) -> Answer:
+    return await DnsQueryClient().ask(server, Question("www.example.org", "A"), limit_s)
 
 
 def other_question(wire: bytes) -> bytes:
@@ -86,13 +86,15 @@ async def test_signed_response_is_accepted_only_with_valid_signature(nursery: tr
     async def answer(reply: Callable[[bytes], bytes]) -> Answer:
         server = await Hostile(lambda wire: [reply(wire)]).start(nursery)
         server = server._replace(has_key=True)
-        return await Exchange(lambda: KEY.signer).ask(server, Question("www.example.org", "A"), 0.5)
+        return await DnsQueryClient(lambda: KEY.signer).ask(
+            server, Question("www.example.org", "A"), 0.5
+        )
 
     assert await answer(signed) == RECORDS
     # The upper bits of this one stand behind the answer section.
-    assert await answer(partial(signed, rcode=dns.rcode.BADVERS)) == Silence("answers BADVERS")
+    assert await answer(partial(signed, rcode=dns.rcode.BADVERS)) == QueryFailure("answers BADVERS")
     for forged in (changed, partial(signed, key=OTHER_KEY)):
-        assert isinstance(await answer(forged), Silence)
+        assert isinstance(await answer(forged), QueryFailure)
 
 
 async def test_each_query_uses_random_source_port_and_id(nursery: trio.Nursery) -> None:
@@ -111,7 +113,9 @@ async def test_truncated_response_is_retried_over_tcp(nursery: trio.Nursery) -> 
 
 async def test_mismatched_tcp_response_is_rejected(nursery: trio.Nursery) -> None:
     cut = Hostile(lambda wire: [good(wire, "QR AA TC", "")], lambda wire: [other_id(wire)])
-    assert await ask(await cut.start(nursery)) == Silence("returns an invalid response over TCP")
+    assert await ask(await cut.start(nursery)) == QueryFailure(
+        "returns an invalid response over TCP"
+    )
 
 
 NO_TCP = "sends a truncated response and does not answer over TCP"
@@ -119,7 +123,7 @@ NO_TCP = "sends a truncated response and does not answer over TCP"
 
 async def test_closed_tcp_connection_is_a_query_failure(nursery: trio.Nursery) -> None:
     cut = Hostile(lambda wire: [good(wire, "QR AA TC", "")], lambda _: [])
-    assert await ask(await cut.start(nursery)) == Silence(f"{NO_TCP} (closes the connection)")
+    assert await ask(await cut.start(nursery)) == QueryFailure(f"{NO_TCP} (closes the connection)")
 
 
 @pytest.mark.parametrize("by_tcp", [False, True])
@@ -129,14 +133,16 @@ async def test_query_without_response_times_out(
     replies = (lambda wire: [good(wire, "QR AA TC", "")]) if by_tcp else (lambda _: [])
     server = await Hostile(replies, hangs=True).start(nursery)
     said = NO_TCP if by_tcp else "does not answer within 0.05 s"
-    assert await ask(server, 1.0 if by_tcp else 0.05) == Silence(said)
+    assert await ask(server, 1.0 if by_tcp else 0.05) == QueryFailure(said)
 
 
 async def test_a_closed_port_is_noticed_at_once(nursery: trio.Nursery) -> None:
     with trio.socket.socket(trio.socket.AF_INET, trio.socket.SOCK_DGRAM) as socket:
         await socket.bind(("127.0.0.1", 0))
         port = socket.getsockname()[1]
-    assert await ask(Server("127.0.0.1", port)) == Silence("does not answer: connection refused")
+    assert await ask(NameServer("127.0.0.1", port)) == QueryFailure(
+        "does not answer: connection refused"
+    )
 
 
 async def test_unreachable_network_is_not_blamed_on_server(
@@ -146,37 +152,37 @@ async def test_unreachable_network_is_not_blamed_on_server(
         raise OSError(errno.ENETUNREACH, "Network is unreachable")
 
     monkeypatch.setattr(dns_query, "_exchange", no_way)
-    found = await ask(Server("2001:db8::53"))
-    assert found == Silence("cannot be reached from here: network is unreachable", True)
+    found = await ask(NameServer("2001:db8::53"))
+    assert found == QueryFailure("cannot be reached from here: network is unreachable", True)
 
 
 async def test_concurrent_queries_per_server_are_limited(nursery: trio.Nursery) -> None:
     open_now, most = 0, 0
     gate = trio.Event()
 
-    async def slow(*_: object) -> Silence:
+    async def slow(*_: object) -> QueryFailure:
         nonlocal open_now, most
         open_now += 1
         most = max(most, open_now)
         await gate.wait()
         open_now -= 1
-        return Silence("done")
+        return QueryFailure("done")
 
-    shared = Exchange()
+    shared = DnsQueryClient()
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(dns_query, "_exchange", slow)
         async with trio.open_nursery() as askers:
             for port in (53, 54):
                 for _ in range(2 * SERVER_SOCKETS_MAX):
                     asked = Question("www.example.org", "A")
-                    askers.start_soon(shared.ask, Server("192.0.2.1", port), asked, 60.0)
+                    askers.start_soon(shared.ask, NameServer("192.0.2.1", port), asked, 60.0)
             await trio.testing.wait_all_tasks_blocked()
             gate.set()
     assert most == 2 * SERVER_SOCKETS_MAX
 
 
 def test_server_is_formatted_with_name_address_and_non_default_port() -> None:
-    assert str(Server("192.0.2.53", 53, "ns1.example.org")) == "ns1.example.org (192.0.2.53)"
-    assert str(Server("192.0.2.53", 5353)) == "192.0.2.53:5353"
-    assert str(Server("2001:db8::53", 5353, "ns1")) == "ns1 ([2001:db8::53]:5353)"
-    assert str(Server("2001:db8::53")) == "2001:db8::53"
+    assert str(NameServer("192.0.2.53", 53, "ns1.example.org")) == "ns1.example.org (192.0.2.53)"
+    assert str(NameServer("192.0.2.53", 5353)) == "192.0.2.53:5353"
+    assert str(NameServer("2001:db8::53", 5353, "ns1")) == "ns1 ([2001:db8::53]:5353)"
+    assert str(NameServer("2001:db8::53")) == "2001:db8::53"

@@ -7,9 +7,9 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.net.dns.wire import Response
-from dnslb.verify.dns_query import Question, Server, Silence
-from dnslb.verify.https_hints import DEAD_HINT, Hints, hints_in
+from dnslb.net.dns.wire import DnsResponse
+from dnslb.verify.dns_query import NameServer, QueryFailure, Question
+from dnslb.verify.https_hints import DEAD_HINT, HttpsHintChecker, hints_in
 from tests.providers.board import Board
 from tests.verify.stage import ZONE, key
 from tests.verify.test_answer import response
@@ -26,18 +26,20 @@ class World(Records):
         super().__init__(WWW)
         self.lost: dict[str, set[str]] = {}
 
-    def dead(self) -> dict[str, set[str]]:
+    def withdrawn_as_down(self) -> dict[str, set[str]]:
         return self.lost
 
-    async def find(self, zone: str) -> tuple[Server, ...]:
+    async def find(self, zone: str) -> tuple[NameServer, ...]:
         await trio.lowlevel.checkpoint()
         assert zone == ZONE
-        return Server("10.0.0.1"), Server("10.0.0.2")
+        return NameServer("10.0.0.1"), NameServer("10.0.0.2")
 
-    async def exchange(self, server: Server, asked: Question, limit_s: float) -> Response | Silence:
+    async def exchange(
+        self, server: NameServer, asked: Question, limit_s: float
+    ) -> DnsResponse | QueryFailure:
         await trio.lowlevel.checkpoint()
         if server.address == "10.0.0.1":
-            return Silence("does not answer")
+            return QueryFailure("does not answer")
         return response(asked, *([f"{WWW}. 60 IN HTTPS {self.hints}"] if self.hints else []))
 
 
@@ -45,7 +47,7 @@ async def test_down_address_in_https_hint_alerts_until_recovered_or_removed(
     nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
     world, board = World(), Board()
-    nursery.start_soon(Hints(world.find, world, world, board).run)  # type: ignore[arg-type]
+    nursery.start_soon(HttpsHintChecker(world.find, world, world, board).run)  # type: ignore[arg-type]
     await trio.sleep(30)
     assert board.rows == {}
     world.lost = {WWW: {"192.0.2.2", "192.0.2.9"}}

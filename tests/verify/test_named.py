@@ -10,11 +10,11 @@ import dns.update
 import pytest
 import trio
 
-from dnslb.model.records import Expected, RRset, RRsetKey, Sighting
+from dnslb.model.records import ExpectedRRset, RRset, RRsetKey, VerificationReport
 from dnslb.net.clock import Clock
 from dnslb.verify import propagation
-from dnslb.verify.dns_query import Exchange
-from dnslb.verify.propagation import Watch
+from dnslb.verify.dns_query import DnsQueryClient
+from dnslb.verify.propagation import PropagationWatcher
 from dnslb.verify.servers import ServerFinder
 from tests.patience import PATIENCE_S
 from tests.system.named import Named, NamedZone, StartNamed
@@ -43,22 +43,22 @@ class Watching:
         self,
         nursery: trio.Nursery,
         finder: ServerFinder,
-        exchange: Exchange | None = None,
+        exchange: DnsQueryClient | None = None,
         timeout_s: float = 60.0,
     ) -> None:
-        self.told: list[Sighting] = []
-        self.watch = Watch(finder, exchange or Exchange(), Clock(), timeout_s)
+        self.told: list[VerificationReport] = []
+        self.watch = PropagationWatcher(finder, exchange or DnsQueryClient(), Clock(), timeout_s)
         self._news = trio.Event()
         nursery.start_soon(self.watch.run, self._take)
 
-    def _take(self, sighting: Sighting) -> None:
+    def _take(self, sighting: VerificationReport) -> None:
         self.told.append(sighting)
         self._news.set()
 
     def expect(self, *values: str, name: str = WWW) -> None:
         key, now = RRsetKey(name, "A"), Clock().now()
         rrset = RRset(key, 60, values) if values else None
-        self.watch.expect_nowait(ZONE, {key: Expected(key, rrset, "plan", now.mono, now.wall)})
+        self.watch.expect_nowait(ZONE, {key: ExpectedRRset(key, rrset, "plan", now.mono, now.wall)})
 
     @property
     def seen(self) -> list[RRsetKey]:
@@ -77,7 +77,7 @@ class Watching:
 
 
 def at(*servers: Named) -> ServerFinder:
-    return ServerFinder(Exchange(), named=tuple(server.address for server in servers))
+    return ServerFinder(DnsQueryClient(), named=tuple(server.address for server in servers))
 
 
 def told_as(server: Named) -> str:
@@ -149,7 +149,7 @@ async def test_name_servers_and_addresses_are_discovered_from_primary(
     records = "www A 192.0.2.1\n@ NS ns9.example.net.\n"
     primary = named(NamedZone(ZONE, records))
     finder = ServerFinder(
-        Exchange(), primary=lambda: primary.address, addresses=no_addresses, port=primary.port
+        DnsQueryClient(), primary=lambda: primary.address, addresses=no_addresses, port=primary.port
     )
     watching = Watching(nursery, finder)
     watching.expect("192.0.2.1")
@@ -165,7 +165,7 @@ async def test_zone_without_known_name_servers_is_unverified(
 ) -> None:
     primary = named(NamedZone("example.net"))
     finder = ServerFinder(
-        Exchange(),
+        DnsQueryClient(),
         primary=lambda: primary.address,
         addresses=no_addresses,
         name_servers=no_addresses,
@@ -173,7 +173,9 @@ async def test_zone_without_known_name_servers_is_unverified(
     watching = Watching(nursery, finder)
     watching.expect("192.0.2.1")
     await watching.until(lambda: bool(watching.told))
-    assert watching.told == [Sighting(ZONE, unverified="no name servers are known for example.org")]
+    assert watching.told == [
+        VerificationReport(ZONE, unverified="no name servers are known for example.org")
+    ]
 
 
 async def test_a_name_that_is_delegated_away_is_not_answered_with_authority(

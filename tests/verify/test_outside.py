@@ -7,15 +7,15 @@ import trio
 from trio.testing import MockClock
 
 from dnslb.net.clock import FakeClock
-from dnslb.net.dns.wire import Response
-from dnslb.verify.delegation import DELEGATED, EVERY_S, FIRST_S, SIGNATURES, Outside
-from dnslb.verify.dns_query import Question, Server
+from dnslb.net.dns.wire import DnsResponse
+from dnslb.verify.delegation import DELEGATED, EVERY_S, FIRST_S, SIGNATURES, DelegationChecker
+from dnslb.verify.dns_query import NameServer, Question
 from tests.providers.board import Board
 from tests.verify.stage import NEW, OLD, ZONE, key
 from tests.verify.test_answer import response
 from tests.verify.test_patrol import Records
 
-OURS = Server("10.0.0.1", name="ns1.example.org")
+OURS = NameServer("10.0.0.1", name="ns1.example.org")
 WALL = 1_767_225_600
 DS = f"{ZONE}. 60 IN DS 1 13 2 {'ab' * 32}"
 
@@ -38,7 +38,7 @@ class World:
         self.asked: list[str] = []
         self.board = Board()
 
-    async def find(self, zone: str) -> tuple[Server, ...]:
+    async def find(self, zone: str) -> tuple[NameServer, ...]:
         await trio.lowlevel.checkpoint()
         return self.servers
 
@@ -52,7 +52,7 @@ class World:
             return self.resolved
         return ("10.0.0.8",) if host == "a.org-servers.test" else ("10.0.0.9",)
 
-    async def ask(self, address: str, asked: Question) -> Response | None:
+    async def ask(self, address: str, asked: Question) -> DnsResponse | None:
         await trio.lowlevel.checkpoint()
         self.asked.append(address)
         if address == "10.0.0.8":
@@ -65,7 +65,7 @@ class World:
 @pytest.fixture
 def world(nursery: trio.Nursery) -> World:
     made = World(f"{ZONE}. 60 IN NS ns1.elsewhere.test.")
-    outside = Outside(
+    outside = DelegationChecker(
         made.find,
         Records(key().name),
         made.board,  # type: ignore[arg-type]
@@ -104,7 +104,7 @@ async def test_legitimate_other_name_servers_raise_no_alert(
     elif why == "not delegated":
         world.parent = ()
     else:
-        world.servers = (Server("127.0.0.1"),)
+        world.servers = (NameServer("127.0.0.1"),)
     await trio.sleep(FIRST_S + 1)
     assert world.board.rows == {}
     assert (world.asked == []) == (why == "loopback"), "nothing leaves a machine that is alone"

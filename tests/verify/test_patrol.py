@@ -10,7 +10,7 @@ from trio.testing import MockClock
 
 from dnslb.model.records import RRsetKey
 from dnslb.net.clock import FakeClock
-from dnslb.verify.periodic import NAME_S_MIN, QUICK_ROUND_S, ROUND_S, Patrol
+from dnslb.verify.periodic import NAME_S_MIN, QUICK_ROUND_S, ROUND_S, PeriodicChecker
 from tests.verify.stage import DOWN, NEW, NS1, NS2, OLD, ZONE, Stage, key
 
 WWW = key().name
@@ -31,10 +31,10 @@ class Records:
     def records(self, name: str) -> tuple[str, Mapping[RRsetKey, tuple[str, ...]]] | None:
         return (ZONE, self.known[name]) if name in self.known else None
 
-    def dead(self) -> dict[str, set[str]]:
+    def withdrawn_as_down(self) -> dict[str, set[str]]:
         return {}
 
-    def doubt(self, zone: str) -> None:
+    def report_mismatch(self, zone: str) -> None:
         self.doubted.append(zone)
 
 
@@ -48,7 +48,7 @@ def stage(nursery: trio.Nursery, standing: Records) -> Stage:
     made = Stage(NS1, NS2)
     made.servers.hold(NEW)
     nursery.start_soon(made.watch.run, made.tell)
-    nursery.start_soon(Patrol(made.watch, made.servers, standing, FakeClock()).run)
+    nursery.start_soon(PeriodicChecker(made.watch, made.servers, standing, FakeClock()).run)
     return made
 
 
@@ -85,7 +85,7 @@ async def test_unresponsive_primary_is_reported(
     stage = Stage(primary)
     stage.servers.hold(NEW)
     nursery.start_soon(stage.watch.run, stage.tell)
-    nursery.start_soon(Patrol(stage.watch, stage.servers, standing, FakeClock()).run)
+    nursery.start_soon(PeriodicChecker(stage.watch, stage.servers, standing, FakeClock()).run)
     await trio.sleep(ROUND_S + 1)
     stage.servers.always[primary] = DOWN
     await trio.sleep(ROUND_S + 5)
@@ -99,7 +99,7 @@ async def test_external_change_is_detected_within_seconds(
     """Where the provider cannot be asked that often. A server that lags costs it few readings."""
     stage = Stage(NS1, NS2)
     stage.servers.hold(NEW)
-    patrol = Patrol(stage.watch, stage.servers, standing, FakeClock(), is_quick=True)
+    patrol = PeriodicChecker(stage.watch, stage.servers, standing, FakeClock(), is_quick=True)
     nursery.start_soon(stage.watch.run, stage.tell)
     nursery.start_soon(patrol.run)
     await trio.sleep(600)

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.model.records import is_newer, steps
-from dnslb.verify.dns_query import Exchange
-from dnslb.verify.servers import NotKnown, ServedSerials, ServerFinder
+from dnslb.model.records import is_newer, serial_distance
+from dnslb.verify.dns_query import DnsQueryClient
+from dnslb.verify.servers import NameServersUnknown, ServedSerials, ServerFinder
 from tests.system.named import NamedZone, StartNamed
 from tests.system.ports import free_port
 
@@ -14,7 +14,7 @@ ZONE = "example.org"
 
 
 def asked(*servers: tuple[str, int]) -> ServedSerials:
-    exchange = Exchange()
+    exchange = DnsQueryClient()
     return ServedSerials(ServerFinder(exchange, named=servers), exchange)
 
 
@@ -43,9 +43,9 @@ async def test_serial_lookup_without_name_servers_raises_error() -> None:
     async def nobody(name: str) -> tuple[str, ...]:
         return ()
 
-    exchange = Exchange()
+    exchange = DnsQueryClient()
     finder = ServerFinder(exchange, name_servers=nobody)
-    with pytest.raises(NotKnown, match="no name servers are known"):
+    with pytest.raises(NameServersUnknown, match="no name servers are known"):
         await ServedSerials(finder, exchange).ask(ZONE)
 
 
@@ -55,7 +55,7 @@ def test_serials_wrap_around() -> None:
     assert not is_newer(1, than=2)
     assert is_newer(5, than=2**32 - 5)
     assert not is_newer(2**32 - 5, than=5)
-    assert steps(2**32 - 1, 1) == 2
-    assert steps(1, 2**32 - 1) == -2
+    assert serial_distance(2**32 - 1, 1) == 2
+    assert serial_distance(1, 2**32 - 1) == -2
     assert not is_newer(2**31, than=0), "half a circle apart: neither is newer"
     assert not is_newer(0, than=2**31)

@@ -9,30 +9,37 @@ import pytest
 import trio
 
 from dnslb.errors import ProviderTemporary
-from dnslb.net.dns.wire import CHAOS, Response
-from dnslb.verify.dns_query import Answer, Exchange, Question, Server, to_answer
-from dnslb.verify.servers import HERE, SERVERS_MAX, Found, NotKnown, ServerFinder, resolve_addresses
+from dnslb.net.dns.wire import CHAOS, DnsResponse
+from dnslb.verify.dns_query import Answer, DnsQueryClient, NameServer, Question, to_answer
+from dnslb.verify.servers import (
+    HERE,
+    SERVERS_MAX,
+    NameServersUnknown,
+    ServerFinder,
+    ZoneServers,
+    resolve_addresses,
+)
 from tests.verify.test_answer import response
 
 PRIMARY = ("10.0.0.10", 5300)
 
 
-class Primary(Exchange):
+class Primary(DnsQueryClient):
     """Answers by these records, name by name; whatever it has none for it refuses to tell."""
 
     def __init__(self, records: Mapping[str, tuple[str, ...]]) -> None:
         super().__init__()
         self.records = records
-        self.asked: list[Server] = []
+        self.asked: list[NameServer] = []
 
     async def ask(
-        self, server: Server, asked: Question, limit_s: float, *, signed: bool = True
+        self, server: NameServer, asked: Question, limit_s: float, *, signed: bool = True
     ) -> Answer:
         return to_answer(asked, await self.exchange(server, asked, limit_s))
 
     async def exchange(
-        self, server: Server, asked: Question, limit_s: float, *, signed: bool = True
-    ) -> Response:
+        self, server: NameServer, asked: Question, limit_s: float, *, signed: bool = True
+    ) -> DnsResponse:
         await trio.lowlevel.checkpoint()
         self.asked.append(server)
         found = self.records.get(f"{asked.name} {asked.rtype}")
@@ -53,7 +60,7 @@ class Resolver:
         await trio.lowlevel.checkpoint()
         self.asked.append(name)
         if name == self._fails:
-            raise NotKnown(f"{name} could not be looked up")
+            raise NameServersUnknown(f"{name} could not be looked up")
         return self._known.get(name, ())
 
 
@@ -63,23 +70,23 @@ ADDRESSES = Resolver(ns1_example_org=("10.0.0.1", "fd00::1"), ns2_example_net=("
 
 async def test_configured_servers_replace_ns_records() -> None:
     named = (("10.0.0.53", 53), ("ns1.example.org", 54))
-    finder = ServerFinder(Exchange(), named=named, name_servers=NS, addresses=ADDRESSES)
-    assert await finder.find("example.org") == Found(
+    finder = ServerFinder(DnsQueryClient(), named=named, name_servers=NS, addresses=ADDRESSES)
+    assert await finder.find("example.org") == ZoneServers(
         (
-            Server("10.0.0.53", 53),
-            Server("10.0.0.1", 54, "ns1.example.org"),
-            Server("fd00::1", 54, "ns1.example.org"),
+            NameServer("10.0.0.53", 53),
+            NameServer("10.0.0.1", 54, "ns1.example.org"),
+            NameServer("fd00::1", 54, "ns1.example.org"),
         )
     )
 
 
 async def test_each_name_server_address_is_a_separate_server() -> None:
-    finder = ServerFinder(Exchange(), name_servers=NS, addresses=ADDRESSES)
-    assert await finder.find("example.org") == Found(
+    finder = ServerFinder(DnsQueryClient(), name_servers=NS, addresses=ADDRESSES)
+    assert await finder.find("example.org") == ZoneServers(
         (
-            Server("10.0.0.1", 53, "ns1.example.org"),
-            Server("fd00::1", 53, "ns1.example.org"),
-            Server("10.0.0.2", 53, "ns2.example.net"),
+            NameServer("10.0.0.1", 53, "ns1.example.org"),
+            NameServer("fd00::1", 53, "ns1.example.org"),
+            NameServer("10.0.0.2", 53, "ns2.example.net"),
         )
     )
 
@@ -94,11 +101,14 @@ async def test_the_primary_is_asked_first_and_the_resolver_for_the_rest() -> Non
     )
     names = Resolver()
     finder = ServerFinder(primary, primary=lambda: PRIMARY, name_servers=names, addresses=ADDRESSES)
-    assert await finder.find("example.org") == Found(
-        (Server("10.0.0.77", 53, "ns1.example.org"), Server("10.0.0.2", 53, "ns2.example.net"))
+    assert await finder.find("example.org") == ZoneServers(
+        (
+            NameServer("10.0.0.77", 53, "ns1.example.org"),
+            NameServer("10.0.0.2", 53, "ns2.example.net"),
+        )
     )
     assert names.asked == []
-    assert set(primary.asked) == {Server(*PRIMARY, has_key=True)}
+    assert set(primary.asked) == {NameServer(*PRIMARY, has_key=True)}
 
 
 async def test_resolver_is_used_if_primary_returns_nothing() -> None:
@@ -115,46 +125,52 @@ async def test_provider_name_servers_are_used_with_fallback_to_resolver() -> Non
 
     known = Resolver(example_org=("ns1.example.org",))
     for provider, count in ((known, 2), (Resolver(), 3), (fails, 3)):
-        finder = ServerFinder(Exchange(), provider=provider, name_servers=NS, addresses=ADDRESSES)
+        finder = ServerFinder(
+            DnsQueryClient(), provider=provider, name_servers=NS, addresses=ADDRESSES
+        )
         assert len((await finder.find("example.org")).servers) == count
 
 
 async def test_name_server_without_address_is_skipped_and_reported() -> None:
     addresses = Resolver(ns1_example_org=("10.0.0.1",))
-    finder = ServerFinder(Exchange(), name_servers=NS, addresses=addresses)
-    assert await finder.find("example.org") == Found(
-        (Server("10.0.0.1", 53, "ns1.example.org"),), ("ns2.example.net has no address",)
+    finder = ServerFinder(DnsQueryClient(), name_servers=NS, addresses=addresses)
+    assert await finder.find("example.org") == ZoneServers(
+        (NameServer("10.0.0.1", 53, "ns1.example.org"),), ("ns2.example.net has no address",)
     )
 
 
 async def test_discovery_fails_if_no_name_server_has_an_address() -> None:
-    finder = ServerFinder(Exchange(), name_servers=NS, addresses=Resolver())
-    with pytest.raises(NotKnown, match=r"^ns1.example.org has no address; ns2.example.net has no"):
+    finder = ServerFinder(DnsQueryClient(), name_servers=NS, addresses=Resolver())
+    with pytest.raises(
+        NameServersUnknown, match=r"^ns1.example.org has no address; ns2.example.net has no"
+    ):
         await finder.find("example.org")
 
 
 async def test_failed_host_lookup_is_not_treated_as_no_address() -> None:
     addresses = Resolver("ns2.example.net", ns1_example_org=("10.0.0.1",))
-    finder = ServerFinder(Exchange(), name_servers=NS, addresses=addresses)
-    with pytest.raises(NotKnown, match=r"^ns2.example.net could not be looked up"):
+    finder = ServerFinder(DnsQueryClient(), name_servers=NS, addresses=addresses)
+    with pytest.raises(NameServersUnknown, match=r"^ns2.example.net could not be looked up"):
         await finder.find("example.org")
 
 
 async def test_discovery_fails_for_undelegated_zone() -> None:
-    finder = ServerFinder(Exchange(), name_servers=Resolver(), addresses=ADDRESSES)
-    with pytest.raises(NotKnown, match=r"^no name servers are known for example.org"):
+    finder = ServerFinder(DnsQueryClient(), name_servers=Resolver(), addresses=ADDRESSES)
+    with pytest.raises(NameServersUnknown, match=r"^no name servers are known for example.org"):
         await finder.find("example.org")
 
 
 async def test_an_address_under_two_names_is_asked_once() -> None:
     same = Resolver(ns1_example_org=("10.0.0.1",), ns2_example_net=("10.0.0.1",))
-    finder = ServerFinder(Exchange(), name_servers=NS, addresses=same)
+    finder = ServerFinder(DnsQueryClient(), name_servers=NS, addresses=same)
     assert len((await finder.find("example.org")).servers) == 1
 
 
 async def test_there_is_a_limit_to_the_servers_of_a_zone() -> None:
     many = Resolver(ns1_example_org=tuple(f"10.0.0.{i}" for i in range(1, 40)), ns2_example_net=())
-    found = await ServerFinder(Exchange(), name_servers=NS, addresses=many).find("example.org")
+    found = await ServerFinder(DnsQueryClient(), name_servers=NS, addresses=many).find(
+        "example.org"
+    )
     assert len(found.servers) == SERVERS_MAX
     assert "ns1.example.org (10.0.0.39) exceeds the limit of 32 servers" in found.left_out
 
@@ -183,7 +199,7 @@ async def test_resolver_failure_is_not_treated_as_empty_result(
 
     monkeypatch.setattr(trio.socket, "getaddrinfo", fails)
     if isinstance(found, str):
-        with pytest.raises(NotKnown, match=found):
+        with pytest.raises(NameServersUnknown, match=found):
             await resolve_addresses("ns1")
     else:
         assert await resolve_addresses("ns1") == found
@@ -192,7 +208,7 @@ async def test_resolver_failure_is_not_treated_as_empty_result(
 # --------------------------------------------------- nobody knows who reads what is written
 
 
-class Here(Exchange):
+class Here(DnsQueryClient):
     """A server on this machine that says what it is."""
 
     def __init__(self, version: str) -> None:
@@ -200,8 +216,8 @@ class Here(Exchange):
         self.version = version
 
     async def exchange(
-        self, server: Server, asked: Question, limit_s: float, *, signed: bool = True
-    ) -> Response:
+        self, server: NameServer, asked: Question, limit_s: float, *, signed: bool = True
+    ) -> DnsResponse:
         await trio.lowlevel.checkpoint()
         assert (server, asked) == (HERE, ("version.bind", "TXT", CHAOS, False))
         return response(asked, f'version.bind. 0 CH TXT "{self.version}"')
@@ -212,11 +228,11 @@ def guessing(provider: Resolver, addresses: Resolver, here: str = "9.18.33") -> 
 
 
 async def test_local_name_server_is_queried_in_addition_to_ns_records() -> None:
-    assert await guessing(NS, ADDRESSES).find("example.org") == Found(
+    assert await guessing(NS, ADDRESSES).find("example.org") == ZoneServers(
         (
-            Server("10.0.0.1", 53, "ns1.example.org", guessed=True),
-            Server("fd00::1", 53, "ns1.example.org", guessed=True),
-            Server("10.0.0.2", 53, "ns2.example.net", guessed=True),
+            NameServer("10.0.0.1", 53, "ns1.example.org", guessed=True),
+            NameServer("fd00::1", 53, "ns1.example.org", guessed=True),
+            NameServer("10.0.0.2", 53, "ns2.example.net", guessed=True),
             HERE,
         )
     )
@@ -227,19 +243,19 @@ async def test_a_server_that_is_on_this_machine_is_not_asked_twice() -> None:
     found = await guessing(Resolver(example_org=("ns1.example.org",)), addresses).find(
         "example.org"
     )
-    assert found == Found((Server("127.0.0.1", 53, "ns1.example.org", guessed=True),))
+    assert found == ZoneServers((NameServer("127.0.0.1", 53, "ns1.example.org", guessed=True),))
 
 
 async def test_dnsmasq_on_this_machine_is_a_resolver() -> None:
     """It forwards all questions, and answers as if it served the zone."""
     found = await guessing(Resolver(), Resolver(), "dnsmasq-2.90").find("example.org")
-    assert found == Found((), ("this machine (127.0.0.1) is a resolver",))
+    assert found == ZoneServers((), ("this machine (127.0.0.1) is a resolver",))
 
 
 async def test_unresolvable_hosts_and_documentation_addresses_are_skipped() -> None:
     addresses = Resolver("ns2.example.net", ns1_example_org=("192.0.2.53", "2001:db8::53"))
     example = "an address reserved for documentation"
-    assert await guessing(NS, addresses).find("example.org") == Found(
+    assert await guessing(NS, addresses).find("example.org") == ZoneServers(
         (HERE,),
         (
             f"ns1.example.org has 192.0.2.53, {example}",
@@ -251,8 +267,10 @@ async def test_unresolvable_hosts_and_documentation_addresses_are_skipped() -> N
 
 async def test_documentation_addresses_are_queried_only_if_configured() -> None:
     addresses = Resolver(ns1_example_org=("192.0.2.53",), ns2_example_net=("10.0.0.2",))
-    found = await ServerFinder(Exchange(), name_servers=NS, addresses=addresses).find("example.org")
-    assert found.servers == (Server("10.0.0.2", 53, "ns2.example.net"),)
+    found = await ServerFinder(DnsQueryClient(), name_servers=NS, addresses=addresses).find(
+        "example.org"
+    )
+    assert found.servers == (NameServer("10.0.0.2", 53, "ns2.example.net"),)
     named = (("192.0.2.53", 53),)
-    found = await ServerFinder(Exchange(), named=named, guesses=True).find("example.org")
-    assert found == Found((Server("192.0.2.53", 53),))
+    found = await ServerFinder(DnsQueryClient(), named=named, guesses=True).find("example.org")
+    assert found == ZoneServers((NameServer("192.0.2.53", 53),))

@@ -9,11 +9,18 @@ import dns.tsig
 import pytest
 import trio
 
-from dnslb.decide.phrases import of_lag, way_to_the_newest
-from dnslb.model.records import Lag
+from dnslb.decide.phrases import describe_lag, lag_next_step
+from dnslb.model.records import ServerLag
 from dnslb.providers.bind.server import TsigKey
 from dnslb.verify import propagation
-from dnslb.verify.dns_query import Answer, Exchange, Question, Records, Server, Silence
+from dnslb.verify.dns_query import (
+    Answer,
+    DnsQueryClient,
+    NameServer,
+    QueryFailure,
+    Question,
+    Records,
+)
 from dnslb.verify.servers import ServerFinder
 from tests.system.named import ADMIN, HEAD, KEY, Named, StartNamed
 from tests.verify.hostile import Hostile, good
@@ -26,7 +33,7 @@ BY_ADDRESS = "match-clients { any; };"
 OTHERS = TsigKey("others-key", "hmac-sha256", b"a secret that this server has not")
 
 
-def serve_views(server: Named, **views: tuple[str, str | None]) -> Server:
+def serve_views(server: Named, **views: tuple[str, str | None]) -> NameServer:
     """Gives the server these views: who sees each, and the address of www there; None: that view
     has no such zone."""
     text = ""
@@ -40,14 +47,14 @@ def serve_views(server: Named, **views: tuple[str, str | None]) -> Server:
     conf = server.directory / "named.conf"
     conf.write_text(f"{conf.read_text()}{text}")
     server.rndc("reconfig")
-    return Server(*server.address)
+    return NameServer(*server.address)
 
 
-def exchange_with(key: TsigKey = KEY) -> Exchange:
-    return Exchange(lambda: key.signer)
+def exchange_with(key: TsigKey = KEY) -> DnsQueryClient:
+    return DnsQueryClient(lambda: key.signer)
 
 
-async def ask(exchange: Exchange, server: Server) -> Answer:
+async def ask(exchange: DnsQueryClient, server: NameServer) -> Answer:
     return await exchange.ask(server, Question(WWW, "A"), 5.0)
 
 
@@ -56,7 +63,7 @@ async def test_tsig_key_selects_the_view(named: StartNamed) -> None:
     own = server._replace(has_key=True)
     assert await ask(exchange_with(), own) == Records((OUTER,), 60)
     assert await ask(exchange_with(), server) == Records((OUTER,), 60), "others may have them, too"
-    assert await ask(Exchange(), own) == Records((INNER,), 60)
+    assert await ask(DnsQueryClient(), own) == Records((INNER,), 60)
 
 
 async def test_zone_missing_from_key_view_is_not_queried_in_another_view(
@@ -64,7 +71,7 @@ async def test_zone_missing_from_key_view_is_not_queried_in_another_view(
 ) -> None:
     server = serve_views(named(), outer=(BY_KEY, None), inner=(BY_ADDRESS, INNER))
     exchange = exchange_with()
-    assert await ask(exchange, server._replace(has_key=True)) == Silence("answers REFUSED")
+    assert await ask(exchange, server._replace(has_key=True)) == QueryFailure("answers REFUSED")
     # A secondary may use the key for transfers alone.
     assert await ask(exchange, server) == Records((INNER,), 60)
 
@@ -74,21 +81,21 @@ async def test_server_that_rejects_key_is_queried_unsigned(named: StartNamed) ->
     exchange = exchange_with(OTHERS)
     assert await ask(exchange, server) == Records((STATIC,), 60)
     own = server._replace(has_key=True)
-    assert await ask(exchange, own) == Silence("refuses the key (BADKEY)")
+    assert await ask(exchange, own) == QueryFailure("refuses the key (BADKEY)")
     wrong = exchange_with(TsigKey(KEY.name, KEY.algorithm, b"some other secret"))
     assert await ask(wrong, server) == Records((STATIC,), 60)
     refused = await ask(wrong, own)
-    assert refused == Silence("refuses the key (BADSIG)")
-    assert isinstance(refused, Silence)
-    lag = Lag("ns1", True, str(refused), (WWW,), 1, 0.0, True, rcode=refused.rcode)
-    assert "could not be verified there" in of_lag(lag)
-    assert "the same TSIG key" in way_to_the_newest(lag, "bind")
+    assert refused == QueryFailure("refuses the key (BADSIG)")
+    assert isinstance(refused, QueryFailure)
+    lag = ServerLag("ns1", True, str(refused), (WWW,), 1, 0.0, True, rcode=refused.rcode)
+    assert "could not be verified there" in describe_lag(lag)
+    assert "the same TSIG key" in lag_next_step(lag, "bind")
 
 
 async def test_rotated_key_is_used_for_next_query(named: StartNamed) -> None:
     server = serve_views(named(), outer=(BY_KEY, OUTER), inner=(BY_ADDRESS, INNER))
     keys = [OTHERS.signer]
-    exchange = Exchange(lambda: keys[0])
+    exchange = DnsQueryClient(lambda: keys[0])
     assert await ask(exchange, server) == Records((INNER,), 60)
     keys[0] = KEY.signer
     assert await ask(exchange, server) == Records((OUTER,), 60)
@@ -112,7 +119,7 @@ async def test_unsigned_response_is_accepted_except_from_primary(
     exchange = exchange_with()
     assert await ask(exchange, server) == Records((OUTER,), 60)
     found = await ask(exchange, server._replace(has_key=True))
-    assert found == Silence("answers without the signature of the key")
+    assert found == QueryFailure("answers without the signature of the key")
 
 
 async def test_a_server_that_refuses_the_key_is_not_asked_twice_each_time(
@@ -131,7 +138,7 @@ async def test_server_that_drops_signed_queries_is_queried_unsigned(
     server = await Hostile(lambda wire: [] if is_signed(wire) else [plain(wire)]).start(nursery)
     exchange = exchange_with()
     first = await exchange.ask(server, Question(WWW, "A"), 0.05)
-    assert first == Silence("does not answer within 0.05 s")
+    assert first == QueryFailure("does not answer within 0.05 s")
     assert await ask(exchange, server) == Records((OUTER,), 60)
 
 
@@ -153,7 +160,7 @@ async def test_response_with_forged_signature_is_ignored(nursery: trio.Nursery) 
 
     server = await Hostile(forged).start(nursery)
     found = await exchange_with().ask(server._replace(has_key=True), Question(WWW, "A"), 0.1)
-    assert found == Silence("does not answer within 0.1 s")
+    assert found == QueryFailure("does not answer within 0.1 s")
 
 
 # ------------------------------------------------------------------------- what the watch tells

@@ -6,10 +6,10 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.model.records import Serials, Sighting
-from dnslb.verify.dns_query import Silence
+from dnslb.model.records import SerialComparison, VerificationReport
+from dnslb.verify.dns_query import QueryFailure
 from dnslb.verify.propagation import ANSWER_S, GUESS_TRIES, SERVERS_S_MAX
-from dnslb.verify.servers import Found
+from dnslb.verify.servers import ZoneServers
 from tests.verify.conftest import StartStage
 from tests.verify.stage import DOWN, NEW, NO_ROUTE, NS1, NS2, OLD, ZONE, key
 
@@ -55,7 +55,7 @@ async def test_where_no_server_can_be_reached_nothing_is_published(
     stage.servers.always[NS1] = NO_ROUTE
     stage.expect()
     await trio.sleep(30)
-    assert stage.told == [Sighting(ZONE, unverified=f"{NS1} {NO_ROUTE.sentence}")]
+    assert stage.told == [VerificationReport(ZONE, unverified=f"{NS1} {NO_ROUTE.sentence}")]
     del stage.servers.always[NS1]
     stage.servers.hold(NEW)
     await trio.sleep(5)
@@ -71,7 +71,7 @@ async def test_failed_server_discovery_is_reported_and_retried(
     stage.finder.fails = ["ns9.example.org has no address"] * 3
     stage.expect()
     await trio.sleep(0.1)
-    assert stage.told == [Sighting(ZONE, unverified="ns9.example.org has no address")]
+    assert stage.told == [VerificationReport(ZONE, unverified="ns9.example.org has no address")]
     await trio.sleep(30)
     assert (stage.seen, stage.told[-1].unverified) == ([key()], None)
     assert [sighting.unverified for sighting in stage.told[1:]] == [None, None]
@@ -85,7 +85,7 @@ async def test_servers_are_rediscovered_periodically(
     stage.expect()
     await trio.sleep(SERVERS_S_MAX - 10)
     assert (stage.finder.searches, stage.seen) == (1, [])
-    stage.finder.found = Found((NS1,), ("ns4.example.org has no address",))
+    stage.finder.found = ZoneServers((NS1,), ("ns4.example.org has no address",))
     await trio.sleep(20)
     assert stage.finder.searches == 2
     assert stage.servers.asked[NS1] == 1
@@ -127,7 +127,7 @@ async def test_guessed_server_that_refuses_is_reported_as_not_serving(
 ) -> None:
     stage = start_stage(GUESSED, OTHER)
     stage.servers.hold(NEW)
-    stage.servers.always[OTHER] = Silence("any text", rcode="REFUSED", not_serving=True)
+    stage.servers.always[OTHER] = QueryFailure("any text", rcode="REFUSED", not_serving=True)
     stage.expect()
     await trio.sleep(GUESS_TRIES * max(ANSWER_S))
     assert stage.told[-1].not_serving == stage.told[-1].unasked == (f"{OTHER} any text",)
@@ -161,7 +161,7 @@ async def test_guessed_server_is_skipped_if_it_refuses_but_not_if_it_fails(
     start_stage: StartStage, autojump_clock: MockClock, rcode: str, is_asked: bool
 ) -> None:
     stage = start_stage(GUESSED)
-    stage.servers.always[GUESSED] = Silence(f"answers {rcode}", rcode=rcode)
+    stage.servers.always[GUESSED] = QueryFailure(f"answers {rcode}", rcode=rcode)
     stage.servers.fails_for_all = False
     stage.expect()
     await trio.sleep(2)
@@ -214,5 +214,5 @@ async def test_lagging_server_serial_is_compared_with_up_to_date_server(
     stage.expect()
     await trio.sleep(100)
     (lag,) = stage.lagging
-    assert lag.serials == Serials(7, 7, str(NS1))
+    assert lag.serials == SerialComparison(7, 7, str(NS1))
     assert stage.told[-1].answered == ((key(), (*OLD, *NEW)),)

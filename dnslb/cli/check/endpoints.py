@@ -8,10 +8,17 @@ from typing import NamedTuple
 
 import trio
 
-from dnslb.model.auto_checks import Seen, learn, next_step, questions, seen_by, told
+from dnslb.model.auto_checks import (
+    DetectionResult,
+    describe_detection_failure,
+    detect_check,
+    detection_checks,
+    detection_failure_advice,
+    detection_result,
+)
 from dnslb.model.loadbalancer import Endpoint, LoadBalancer, Monitor, MonitorList
 from dnslb.sources.prober.checks import http
-from dnslb.sources.prober.checks.regex_client import Searcher
+from dnslb.sources.prober.checks.regex_client import RegexSearcher
 from dnslb.sources.prober.checks.registry import CHECK_TYPES, CheckContext, check_once
 from dnslb.sources.prober.result import CheckResult
 
@@ -20,7 +27,7 @@ AT_ONCE_MAX = 100
 TRY_S_MAX = 10.0
 
 
-class Failure(NamedTuple):
+class EndpointFailure(NamedTuple):
     """A failed health check, with its reason."""
 
     name: str
@@ -33,10 +40,10 @@ class Failure(NamedTuple):
         return f"{self.endpoint}: {self.sentence}" if self.endpoint else self.sentence
 
 
-class Trial(NamedTuple):
+class EndpointCheckSummary(NamedTuple):
     """The result of checking the endpoints once. Endpoints that share a check count as one."""
 
-    failed: tuple[Failure, ...]
+    failed: tuple[EndpointFailure, ...]
     living: int
     tried: int
     total: int
@@ -59,20 +66,20 @@ def _attempts(loadbalancers: Iterable[LoadBalancer]) -> Iterator[_Attempt]:
         for one in lb.as_written:
             monitor = one.monitor
             if one in servers:
-                yield _Attempt(lb.name, one.address, questions([one]), is_visit=True)
-            elif monitor not in known and _is_tried(monitor):
+                yield _Attempt(lb.name, one.address, detection_checks([one]), is_visit=True)
+            elif monitor not in known and _is_network_check(monitor):
                 known.add(monitor)
                 yield _Attempt(lb.name, monitor.url, (one,))
 
 
-def _is_tried(monitor: Monitor) -> bool:
+def _is_network_check(monitor: Monitor) -> bool:
     return CHECK_TYPES[monitor.protocol].runner not in ("command", "constant")
 
 
-class _Keeper:
+class _NoConnectionReuse:
     """A connection keeper for one-off checks: it keeps no connection open and never waits."""
 
-    def __init__(self, searcher: Searcher) -> None:
+    def __init__(self, searcher: RegexSearcher) -> None:
         self._searcher = searcher
 
     def begin(self, port: int) -> bool:
@@ -97,16 +104,16 @@ class _Keeper:
         return await self._searcher.search(expression, body)
 
 
-async def try_endpoints(loadbalancers: Sequence[LoadBalancer]) -> Trial:
+async def check_endpoints_once(loadbalancers: Sequence[LoadBalancer]) -> EndpointCheckSummary:
     """Check each endpoint once; above `ENDPOINTS_MAX`, check an evenly spaced sample."""
     attempts = list(_attempts(loadbalancers))
     chosen = attempts[:: max(1, -(-len(attempts) // ENDPOINTS_MAX))]
     listed = MonitorList.of(loadbalancers)
     results: dict[Monitor, CheckResult] = {}
-    trust = http.Trust()
+    trust = http.TrustStore()
     limit = trio.CapacityLimiter(AT_ONCE_MAX)
 
-    async def attempt(monitor: Monitor, keeper: _Keeper) -> None:
+    async def attempt(monitor: Monitor, keeper: _NoConnectionReuse) -> None:
         names = listed.names_of(listed.index_of[monitor])
         async with limit:
             results[monitor] = await check_once(monitor, CheckContext(trust, names, keeper))
@@ -116,46 +123,57 @@ async def try_endpoints(loadbalancers: Sequence[LoadBalancer]) -> Trial:
         if any(CHECK_TYPES[monitor.protocol].needs_trust for monitor in monitors):
             await trust.prepare()
         async with trio.open_nursery() as processes:
-            searcher = Searcher(processes)
+            searcher = RegexSearcher(processes)
             try:
                 async with trio.open_nursery() as nursery:
                     for monitor in monitors:
-                        nursery.start_soon(attempt, monitor, _Keeper(searcher))
+                        nursery.start_soon(attempt, monitor, _NoConnectionReuse(searcher))
             finally:
                 searcher.close()
     tried = [one for one in chosen if all(check.monitor in results for check in one.checks)]
-    dead = list(_judge(tried, results))
+    dead = list(_collect_failures(tried, results))
     failed = [failure for failure, _ in dead]
-    return Trial(tuple(failed), len(tried) - sum(n for _, n in dead), len(tried), len(attempts))
+    return EndpointCheckSummary(
+        tuple(failed), len(tried) - sum(n for _, n in dead), len(tried), len(attempts)
+    )
 
 
-def _judge(
+def _collect_failures(
     tried: Iterable[_Attempt], results: dict[Monitor, CheckResult]
-) -> Iterator[tuple[Failure, int]]:
+) -> Iterator[tuple[EndpointFailure, int]]:
     """Yield each failure with the number of endpoints that it covers."""
     visits: dict[str, list[_Attempt]] = {}
     for one in tried:
         if one.is_visit:
             visits.setdefault(one.name, []).append(one)
         elif not (result := results[one.checks[0].monitor]).healthy:
-            yield Failure(one.name, one.endpoint, result.message), 1
+            yield EndpointFailure(one.name, one.endpoint, result.message), 1
     for name, servers in visits.items():
         seen = {
             server.endpoint: [
-                seen_by(check, results[check.monitor].failure) for check in server.checks
+                detection_result(check, results[check.monitor].failure) for check in server.checks
             ]
             for server in servers
         }
-        yield from _judge_visits(name, seen)
+        yield from _auto_detection_failures(name, seen)
 
 
-def _judge_visits(name: str, seen: dict[str, list[Seen]]) -> Iterator[tuple[Failure, int]]:
+def _auto_detection_failures(
+    name: str, seen: dict[str, list[DetectionResult]]
+) -> Iterator[tuple[EndpointFailure, int]]:
     every = [one for some in seen.values() for one in some]
-    way = learn(every)
+    way = detect_check(every)
     if way is None or way.protocol == "tcp":
-        yield Failure(name, "", f"{told(name, every)}: {next_step(every)}"), len(seen)
+        yield (
+            EndpointFailure(
+                name,
+                "",
+                f"{describe_detection_failure(name, every)}: {detection_failure_advice(every)}",
+            ),
+            len(seen),
+        )
         return
     for address, answers in seen.items():
         for one in answers:
-            if one.protocol == way.protocol and not one.lives:
-                yield Failure(name, address, str(one)), 1
+            if one.protocol == way.protocol and not one.is_working:
+                yield EndpointFailure(name, address, str(one)), 1

@@ -16,21 +16,21 @@ from functools import partial
 from itertools import chain, islice
 from typing import TYPE_CHECKING, Any
 
-from dnslb.cli.arguments import split
-from dnslb.cli.check.startup import try_start
+from dnslb.cli.arguments import parse_arguments
+from dnslb.cli.check.startup import find_startup_problems
 from dnslb.cli.help_pages import CHECK
 from dnslb.cli.options import JSON, OFFLINE
 from dnslb.config.config import Config
-from dnslb.config.errors import ConfigProblems, Problem, key_text
+from dnslb.config.errors import ConfigProblems, Problem, format_key_path
 from dnslb.config.load import load_config
 from dnslb.config.value_parsing import format_duration
-from dnslb.decide.phrases import listed
+from dnslb.decide.phrases import join_limited
 from dnslb.errors import InvalidValue
-from dnslb.model.discovery import places_of
+from dnslb.model.discovery import discovery_sources
 from dnslb.model.loadbalancer import UP_AFTER_S
 
 if TYPE_CHECKING:
-    from dnslb.cli.check.endpoints import Trial
+    from dnslb.cli.check.endpoints import EndpointCheckSummary
 
 PLACES_SHOWN_MAX = 5
 HOMELESS_MAX = 5
@@ -50,54 +50,54 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
         from dnslb.cli.check import provider  # noqa: PLC0415
 
         return provider.run(argv[1:], environ)
-    given = split(argv, (JSON, OFFLINE), USAGE, leaves_mistakes=True)
+    given = parse_arguments(argv, (JSON, OFFLINE), USAGE, leaves_mistakes=True)
     config: Config | None
-    trial: Trial | None = None
+    trial: EndpointCheckSummary | None = None
     try:
-        given.refuse_unknown()
+        given.reject_unknown_flags()
         config = load_config(given.flags, environ)
-        found = (*try_start(config), *_unservable_names(config))
-        warnings = (*config.warnings, *_names_without_zone(config), *_unusable_lists(config))
+        found = (*find_startup_problems(config), *_unservable_names(config))
+        warnings = (*config.warnings, *_names_without_zone(config), *_targets_file_warnings(config))
         if not given[OFFLINE] and config.endpoints_total and config.local_agent:
-            trial = _try_endpoints(config)
-            warnings += tuple(_dead_endpoints(trial))
+            trial = _check_endpoints(config)
+            warnings += tuple(_endpoint_warnings(trial))
         problems = ConfigProblems(found, warnings)
     except ConfigProblems as raised:
         config, problems = None, raised
     if given[JSON]:
-        print(json.dumps(_to_object(config, problems, trial), indent=2))
+        print(json.dumps(_result_to_json(config, problems, trial), indent=2))
     else:
         _print(config, problems, trial)
     return 1 if problems.problems else 0
 
 
-def _try_endpoints(config: Config) -> Trial:
-    from dnslb.cli.async_runner import run_verb  # noqa: PLC0415 - as above
-    from dnslb.cli.check.endpoints import try_endpoints  # noqa: PLC0415 - lazy: start-up cost
+def _check_endpoints(config: Config) -> EndpointCheckSummary:
+    from dnslb.cli.async_runner import run_async  # noqa: PLC0415 - as above
+    from dnslb.cli.check.endpoints import check_endpoints_once  # noqa: PLC0415 - lazy: start-up cost
 
-    return run_verb(partial(try_endpoints, config.loadbalancers))
+    return run_async(partial(check_endpoints_once, config.loadbalancers))
 
 
-def _dead_endpoints(trial: Trial) -> Iterator[str]:
+def _endpoint_warnings(trial: EndpointCheckSummary) -> Iterator[str]:
     """Yield a warning for each failed endpoint.
 
     These are not errors, since the operator may be validating a configuration that fixes the
     outage.
     """
     for one in trial.failed[:DEAD_MAX]:
-        yield str(Problem(key_text(("lb", one.name)), str(one)))
+        yield str(Problem(format_key_path(("lb", one.name)), str(one)))
     if (more := len(trial.failed) - DEAD_MAX) > 0:
         yield f"{_count(more, 'more endpoint')} failed the health check"
 
 
 def _unservable_names(config: Config) -> tuple[Problem, ...]:
-    files = [one for one in config.by_provider if one.file is not None]
+    files = [one for one in config.provider_configs if one.file is not None]
     if not files:
         return ()
     from dnslb.daemon import factory  # noqa: PLC0415  # with trio it takes longer than all else
 
     found = chain.from_iterable(map(factory.unservable_names, files))
-    return tuple(Problem(key_text(("lb", name)), why) for name, why in found)
+    return tuple(Problem(format_key_path(("lb", name)), why) for name, why in found)
 
 
 def _names_without_zone(config: Config) -> tuple[str, ...]:
@@ -105,21 +105,21 @@ def _names_without_zone(config: Config) -> tuple[str, ...]:
 
     These are not errors, since the zones may be created later or on another machine.
     """
-    files = [one for one in config.by_provider if one.file is not None]
+    files = [one for one in config.provider_configs if one.file is not None]
     if not files:
         return ()
     from dnslb.daemon import factory  # noqa: PLC0415  # importing trio is slow
 
     found = islice(chain.from_iterable(map(factory.names_without_zone, files)), HOMELESS_MAX)
-    return tuple(str(Problem(key_text(("lb", name)), why)) for name, why in found)
+    return tuple(str(Problem(format_key_path(("lb", name)), why)) for name, why in found)
 
 
-def _unusable_lists(config: Config) -> Iterator[str]:
+def _targets_file_warnings(config: Config) -> Iterator[str]:
     """Yield warnings for ``endpoints-from`` files that are missing or invalid.
 
     These are not errors, since another program may write the files later.
     """
-    for place in sorted(places_of(config.loadbalancers)):
+    for place in sorted(discovery_sources(config.loadbalancers)):
         if place.startswith("/"):
             yield from (str(Problem("endpoints-from", one)) for one in _list_warnings(place))
 
@@ -140,7 +140,9 @@ def _list_warnings(path: str) -> list[str]:
     return texts
 
 
-def _print(config: Config | None, problems: ConfigProblems, trial: Trial | None) -> None:
+def _print(
+    config: Config | None, problems: ConfigProblems, trial: EndpointCheckSummary | None
+) -> None:
     for problem in problems.problems:
         print(f"error: {problem}", file=sys.stderr)
     for warning in problems.warnings:
@@ -157,7 +159,7 @@ def _print(config: Config | None, problems: ConfigProblems, trial: Trial | None)
     print(counted)
 
 
-def _summary(config: Config, trial: Trial | None) -> list[tuple[str, str]]:
+def _summary(config: Config, trial: EndpointCheckSummary | None) -> list[tuple[str, str]]:
     """Return the summary of the configuration as (label, text) rows."""
     lbs = len(config.loadbalancers)
     checks = {e.monitor for lb in config.loadbalancers for e in lb.as_written}
@@ -181,16 +183,16 @@ def _summary(config: Config, trial: Trial | None) -> list[tuple[str, str]]:
         ("state", str(config.state_dir.absolute())),
     ]
     if trial is not None:
-        rows.insert(2, ("health checks", _tried(trial)))
-    if places := sorted(places_of(config.loadbalancers)):
-        rows.insert(2, ("discovery", f"from {listed(places, PLACES_SHOWN_MAX)}"))
+        rows.insert(2, ("health checks", _describe_check_results(trial)))
+    if places := sorted(discovery_sources(config.loadbalancers)):
+        rows.insert(2, ("discovery", f"from {join_limited(places, PLACES_SHOWN_MAX)}"))
     delayed = [
         lb.name
         for lb in config.loadbalancers
         if not lb.policy.returns_at_once and lb.policy.up_after_s == UP_AFTER_S
     ]
     if delayed:
-        rows.append(("recovery delay", _delay(delayed)))
+        rows.append(("recovery delay", _describe_recovery_delay(delayed)))
     if config.healthd:
         rows.append(("healthd", f"https://{config.healthd.listen}/"))
     if config.raft:
@@ -205,19 +207,19 @@ def _summary(config: Config, trial: Trial | None) -> list[tuple[str, str]]:
     return [(title, _printable(text)) for title, text in rows]
 
 
-def _tried(trial: Trial) -> str:
+def _describe_check_results(trial: EndpointCheckSummary) -> str:
     left = trial.total - trial.tried
     more = f"; {left} more skipped or timed out" if left else ""
     return f"{trial.living} of {_count(trial.tried, 'endpoint')} healthy from this machine{more}"
 
 
-def _delay(names: Sequence[str]) -> str:
+def _describe_recovery_delay(names: Sequence[str]) -> str:
     """Describe the delay that an explicit ``up-after`` adds to recoveries.
 
     Older documentation set it in an example, so some configurations have it unintentionally.
     """
     return (
-        f"{UP_AFTER_S:g} s, set by up-after for {listed(names, PLACES_SHOWN_MAX)}; without "
+        f"{UP_AFTER_S:g} s, set by up-after for {join_limited(names, PLACES_SHOWN_MAX)}; without "
         "up-after, a stable server is published as soon as it recovers"
     )
 
@@ -236,7 +238,7 @@ def _sites(config: Config) -> list[tuple[str, str]]:
 
 
 def _providers(config: Config) -> Iterator[tuple[str, str]]:
-    for one in config.by_provider or (config,):
+    for one in config.provider_configs or (config,):
         if not one.provider_name:
             yield "provider", _provider(one)
             yield "verification", _verification(one)
@@ -279,14 +281,14 @@ def _guard(config: Config) -> str:
     )
 
 
-def _to_object(
-    config: Config | None, problems: ConfigProblems, trial: Trial | None
+def _result_to_json(
+    config: Config | None, problems: ConfigProblems, trial: EndpointCheckSummary | None
 ) -> dict[str, Any]:
     return {
         "ok": not problems.problems,
         "errors": [_error_object(problem) for problem in problems.problems],
         "warnings": list(problems.warnings),
-        "summary": None if config is None else _summary_object(config),
+        "summary": None if config is None else _summary_to_json(config),
         "endpoints": trial
         and {
             "total": trial.total,
@@ -302,7 +304,7 @@ def _error_object(problem: Problem) -> dict[str, str]:
     return {"place": problem.place[1:] if is_flag else problem.place, "sentence": problem.sentence}
 
 
-def _summary_object(config: Config) -> dict[str, Any]:
+def _summary_to_json(config: Config) -> dict[str, Any]:
     return {
         "instance_id": config.instance_id,
         "election": config.election,

@@ -11,19 +11,26 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any
 
-from dnslb.cli.arguments import split
-from dnslb.cli.check.provider_canary import Canary
-from dnslb.cli.check.provider_readonly import Examination, Finding, Tell
-from dnslb.cli.provider_access import each_provider, load, providers_of, with_provider
+from dnslb.cli.arguments import parse_arguments
+from dnslb.cli.check.provider_canary import CanaryTest
+from dnslb.cli.check.provider_readonly import ProviderFinding, ReadOnlyProviderCheck, ReportFinding
+from dnslb.cli.provider_access import (
+    load_command_config,
+    provider_configs,
+    provider_configs_for,
+    with_provider,
+)
 from dnslb.config.arguments import asks_for_help
 from dnslb.config.config import Config
 from dnslb.config.flag_types import SWITCH, TEXT, Flag
-from dnslb.daemon.publish.provider_bundle import Publication
+from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.errors import DnslbError, InvalidValue, ProviderError
 from dnslb.model.names import to_name
 from dnslb.net.clock import Clock
 
-CANARY: Flag[str | None] = Flag("canary", TEXT.called("NAME"), None, "a test record to write")
+CANARY: Flag[str | None] = Flag(
+    "canary", TEXT.with_placeholder("NAME"), None, "a test record to write"
+)
 JSON: Flag[bool] = Flag("json", SWITCH, False, "for programs")
 USAGE = "dnslb check provider -cfg F [--canary NAME] [--json] [flags of the daemon]"
 LOOK_S_MAX = 1800.0
@@ -42,30 +49,32 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
     if asks_for_help(argv):
         print(f"usage: {USAGE}")
         return 0
-    wanted = split(argv, (CANARY, JSON), USAGE)
+    wanted = parse_arguments(argv, (CANARY, JSON), USAGE)
     if wanted.words:
         raise DnslbError(f"unexpected argument {wanted.words[0]!r}; usage: {USAGE}")
     canary = wanted[CANARY]
-    name = None if canary is None else _name(canary)
-    config = load(wanted.flags, environ)
+    name = None if canary is None else _parse_canary_name(canary)
+    config = load_command_config(wanted.flags, environ)
     as_json = wanted[JSON]
-    findings: list[Finding] = []
+    findings: list[ProviderFinding] = []
 
-    def tell(finding: Finding) -> None:
+    def tell(finding: ProviderFinding) -> None:
         findings.append(finding)
         if not as_json:
             print(f"{finding.level:9}{finding.subject}: {finding.sentence}", flush=True)
 
     measured = None
-    asked = each_provider(config) if name is None else providers_of(config, name)
+    asked = provider_configs(config) if name is None else provider_configs_for(config, name)
     for one in asked:
         try:
-            found = with_provider(one, partial(_look, one, name, tell), limit_s=LOOK_S_MAX)
+            found = with_provider(
+                one, partial(_check_provider, one, name, tell), limit_s=LOOK_S_MAX
+            )
             measured = measured or found
         except DnslbError as error:
             if not as_json and len(asked) == 1:
                 raise
-            tell(Finding("error", name or one.provider_text, str(error)))
+            tell(ProviderFinding("error", name or one.provider_text, str(error)))
     errors = sum(finding.level == "error" for finding in findings)
     if as_json:
         shown = {
@@ -80,21 +89,21 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
     return 1 if errors else 0
 
 
-async def _look(
-    config: Config, name: str | None, tell: Tell, publication: Publication, clock: Clock
+async def _check_provider(
+    config: Config, name: str | None, tell: ReportFinding, publication: ProviderBundle, clock: Clock
 ) -> dict[str, Any] | None:
-    await Examination(config, publication, tell).run()
+    await ReadOnlyProviderCheck(config, publication, tell).run()
     if name is None:
         return None
-    canary = Canary(config, publication, clock, name, tell)
+    canary = CanaryTest(config, publication, clock, name, tell)
     try:
         await canary.run()
     except ProviderError as error:
-        tell(Finding("error", name, str(error)))
+        tell(ProviderFinding("error", name, str(error)))
     return canary.measured
 
 
-def _name(text: str) -> str:
+def _parse_canary_name(text: str) -> str:
     try:
         return to_name(text)
     except InvalidValue as error:

@@ -16,17 +16,17 @@ from typing import Any
 
 import trio
 
-from dnslb.cli.check.provider_readonly import Finding, Level, Tell
+from dnslb.cli.check.provider_readonly import Level, ProviderFinding, ReportFinding
 from dnslb.config.config import Config
 from dnslb.daemon import factory
-from dnslb.daemon.publish.provider_bundle import Publication
+from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.errors import DnslbError, FenceLost, ProviderConflict, ProviderError, ProviderRefusal
 from dnslb.model.lease import NOBODYS_EPOCH, FencingToken
 from dnslb.model.names import MARKER_LABEL, plain_name
 from dnslb.model.records import Change, Plan, RRset, RRsetKey
 from dnslb.net.clock import Backoff, Clock
-from dnslb.verify.dns_query import Exchange, Question, Records, Server
-from dnslb.verify.servers import NotKnown
+from dnslb.verify.dns_query import DnsQueryClient, NameServer, Question, Records
+from dnslb.verify.servers import NameServersUnknown
 
 ADDRESS, ANOTHER = "192.0.2.1", "192.0.2.2"
 """Documentation addresses (RFC 5737), which reach no host.
@@ -45,7 +45,7 @@ _PACE = Backoff(first_s=0.02, max_s=1.0, factor=1.5, jitter=0.0)
 _AGAIN = Backoff(first_s=0.5, max_s=10.0, jitter=0.0)
 
 
-class Canary:
+class CanaryTest:
     """One canary test against one provider.
 
     `run` obtains a fencing token, creates the record, measures it, and always cleans up. Every
@@ -54,7 +54,12 @@ class Canary:
     """
 
     def __init__(
-        self, config: Config, publication: Publication, clock: Clock, name: str, tell: Tell
+        self,
+        config: Config,
+        publication: ProviderBundle,
+        clock: Clock,
+        name: str,
+        tell: ReportFinding,
     ) -> None:
         self._config = config
         self._publication = publication
@@ -85,23 +90,23 @@ class Canary:
         """
         self._zone = await self._find_zone()
         async with trio.open_nursery() as nursery:
-            await nursery.start(self._heed_signals)
+            await nursery.start(self._handle_signals)
             try:
                 with self._work:
                     await self._take_token()
                     await self._measure(nursery)
             except DnslbError as error:
-                self._tell("error", str(error))
+                self._report("error", str(error))
             finally:
                 self._cleaning.deadline = self._mono() + CLEAN_S_MAX
                 with self._cleaning:
                     await self._clean()
-                self._tell_end()
+                self._report_cleanup()
             nursery.cancel_scope.cancel()
         if self._work.cancelled_caught:
-            self._tell("error", "the canary test was interrupted before it finished")
+            self._report("error", "the canary test was interrupted before it finished")
 
-    async def _heed_signals(
+    async def _handle_signals(
         self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
     ) -> None:
         """Cancel the test on the first signal, which starts the cleanup, and the cleanup on the
@@ -165,22 +170,22 @@ class Canary:
     async def _measure(self, nursery: trio.Nursery) -> None:
         took_s = await self._create()
         began_mono, asked = self._mono(), trio.Event()
-        self._note("write_seconds", took_s, f"written in {_ms(took_s)}")
-        nursery.start_soon(self._ask_servers, began_mono, asked)
+        self._record_result("write_seconds", took_s, f"written in {_ms(took_s)}")
+        nursery.start_soon(self._query_servers, began_mono, asked)
         await self._wait_readable(began_mono)
         await self._try_fence()
         await asked.wait()
         took_s = await self._delete()
-        self._note("delete_seconds", took_s, f"deleted in {_ms(took_s)}")
+        self._record_result("delete_seconds", took_s, f"deleted in {_ms(took_s)}")
 
     async def _create(self) -> float:
         try:
-            return await self._write(self._wanted(ADDRESS, TTL_S))
+            return await self._write(self._canary_rrset(ADDRESS, TTL_S))
         except ProviderRefusal as error:
             refusal = error
         # If the write is rejected with the usual TTL too, the TTL was not the reason.
-        took_s = await self._write(self._wanted(ADDRESS, TTL_S_USUAL))
-        self._tell("warning", f"a TTL of {TTL_S} s was refused: {refusal}")
+        took_s = await self._write(self._canary_rrset(ADDRESS, TTL_S_USUAL))
+        self._report("warning", f"a TTL of {TTL_S} s was refused: {refusal}")
         return took_s
 
     async def _wait_readable(self, began_mono: float) -> None:
@@ -190,20 +195,20 @@ class Canary:
                 attempt += 1
                 await trio.sleep(_PACE.delay_s(attempt, 0.0))
         if rrset is None:
-            self._tell("error", f"still cannot be read back {READABLE_S_MAX:g} s after the write")
+            self._report("error", f"still cannot be read back {READABLE_S_MAX:g} s after the write")
             return
         took_s = self._mono() - began_mono
-        self._note("readable_seconds", took_s, f"readable {_ms(took_s)} later")
+        self._record_result("readable_seconds", took_s, f"readable {_ms(took_s)} later")
         asked = self.measured["ttl_asked"]
         sentence = f"requested a TTL of {asked} s; the provider stored {rrset.ttl} s"
         level: Level = "ok" if rrset.ttl == asked else "warning"
-        self._note("ttl_stands", rrset.ttl, sentence, level)
+        self._record_result("ttl_stands", rrset.ttl, sentence, level)
 
     async def _try_fence(self) -> None:
         """Write with a token that no instance holds, and report whether the write was rejected."""
         capabilities = self._provider.capabilities
         if not capabilities.marked:
-            self._note(
+            self._record_result(
                 "fence",
                 "none",
                 "no ownership marker is used, so stale writers are not fenced out",
@@ -212,62 +217,64 @@ class Canary:
             return
         stranger = self._token._replace(nonce=secrets.token_hex(8))
         try:
-            await self._write(self._wanted(ANOTHER, self.measured["ttl_asked"]), stranger)
+            await self._write(self._canary_rrset(ANOTHER, self.measured["ttl_asked"]), stranger)
         except FenceLost:
             how = "holds" if capabilities.fenced else "compared"
             when = "" if capabilities.fenced else " (by a check before the write, not atomically)"
-            self._note("fence", how, f"a write with a wrong fencing token was refused{when}")
+            self._record_result(
+                "fence", how, f"a write with a wrong fencing token was refused{when}"
+            )
         except ProviderError as error:
             sentence = f"cannot tell whether fencing works: {error}"
-            self._note("fence", "unknown", sentence, "error")
+            self._record_result("fence", "unknown", sentence, "error")
         else:
-            self._note(
+            self._record_result(
                 "fence",
                 "broken",
                 "fencing does not work: a write with a wrong token was accepted",
                 "error",
             )
 
-    async def _ask_servers(self, began_mono: float, asked: trio.Event) -> None:
+    async def _query_servers(self, began_mono: float, asked: trio.Event) -> None:
         self.measured["served"] = []
         try:
-            await self._ask_all(began_mono, self.measured["served"])
+            await self._measure_propagation(began_mono, self.measured["served"])
         finally:
             asked.set()
 
-    async def _ask_all(self, began_mono: float, served: list[dict[str, Any]]) -> None:
+    async def _measure_propagation(self, began_mono: float, served: list[dict[str, Any]]) -> None:
         if not self._config.verify.enabled:
-            self._tell("ok", "name servers were not queried, since --verify-servers is off")
+            self._report("ok", "name servers were not queried, since --verify-servers is off")
             return
-        exchange, finder = factory.make_questions(self._config, self._publication)
+        exchange, finder = factory.make_dns_clients(self._config, self._publication)
         try:
             found = await finder.find(self._zone)
-        except NotKnown as why:
-            self._tell("warning", f"cannot check whether name servers serve it: {why}")
+        except NameServersUnknown as why:
+            self._report("warning", f"cannot check whether name servers serve it: {why}")
             return
         for sentence in found.left_out:
-            self._tell("warning", f"skipped a name server: {sentence}")
+            self._report("warning", f"skipped a name server: {sentence}")
 
-        async def ask(server: Server) -> None:
+        async def ask(server: NameServer) -> None:
             took_s, last = await self._wait_served(exchange, server, began_mono)
             served.append({"server": str(server), "seconds": took_s, "sentence": last})
             if took_s is None:
-                self._tell("warning", f"{server} does not serve it: it {last}")
+                self._report("warning", f"{server} does not serve it: it {last}")
             else:
-                self._tell("ok", f"served by {server} {_ms(took_s)} later")
+                self._report("ok", f"served by {server} {_ms(took_s)} later")
 
         async with trio.open_nursery() as nursery:
             for server in found.servers:
                 nursery.start_soon(ask, server)
         if self._is_zone_served and all(one["seconds"] is None for one in served):
-            self._tell(
+            self._report(
                 "error",
                 f"no name server served it within {self._config.verify.timeout_s:g} s "
                 "(verify-timeout), so a failover would not reach clients in that time either",
             )
 
     async def _wait_served(
-        self, exchange: Exchange, server: Server, began_mono: float
+        self, exchange: DnsQueryClient, server: NameServer, began_mono: float
     ) -> tuple[float | None, str]:
         """Query a server until it returns the record.
 
@@ -287,7 +294,7 @@ class Canary:
 
     # ------------------------------------------------------------------------ reads and writes
 
-    def _wanted(self, address: str, ttl: int) -> RRset:
+    def _canary_rrset(self, address: str, ttl: int) -> RRset:
         self.measured["ttl_asked"] = ttl
         return RRset(self._key, ttl, (address,))
 
@@ -326,7 +333,7 @@ class Canary:
                 await prepared.aclose()
         for notice in receipt.notices:
             # With zone files, a notice means that the reload command failed.
-            self._tell("warning" if self._config.file is None else "error", notice)
+            self._report("warning" if self._config.file is None else "error", notice)
         return self._mono() - began_mono
 
     @contextmanager
@@ -353,7 +360,7 @@ class Canary:
             try:
                 if self._stands:
                     await self._remove()
-                await self._give_marker_back()
+                await self._remove_own_marker()
             except ProviderError as error:
                 self._why_left = str(error)
                 attempt += 1
@@ -374,7 +381,7 @@ class Canary:
                 self._token = held
         await self._delete()
 
-    async def _give_marker_back(self) -> None:
+    async def _remove_own_marker(self) -> None:
         fence = self._publication.fence
         if fence is None or self._taken is None:
             return
@@ -382,37 +389,37 @@ class Canary:
             await fence.reset(self._zone, only=self._taken)
         except ProviderConflict:
             # A daemon has claimed the marker in the meantime, so it must stay.
-            self._tell(
+            self._report(
                 "ok", f"a running dnslb has claimed the marker of {self._zone}, so the marker stays"
             )
         self._taken = None
 
-    def _tell_end(self) -> None:
+    def _report_cleanup(self) -> None:
         if self._stands:
             self.measured["left"] = self._name
-            self._tell(
+            self._report(
                 "error",
                 f"{self._key} {ADDRESS} may be left in {self._zone}, since it could not be "
                 f"removed ({self._why_left}): remove it by hand",
             )
         if self._taken is not None:
-            self._tell(
+            self._report(
                 "error",
                 f"the canary's ownership marker (epoch {NOBODYS_EPOCH}) may be left in "
                 f"{self._zone}: dnslb claims it automatically, or remove it with 'dnslb fence "
                 f"reset {self._zone} --config FILE'",
             )
         if not self._stands and self._taken is None:
-            self._tell("ok", "the canary was cleaned up")
+            self._report("ok", "the canary was cleaned up")
 
     # -------------------------------------------------------------------------------- telling
 
-    def _note(self, key: str, value: object, sentence: str, level: Level = "ok") -> None:
+    def _record_result(self, key: str, value: object, sentence: str, level: Level = "ok") -> None:
         self.measured[key] = value
-        self._tell(level, sentence)
+        self._report(level, sentence)
 
-    def _tell(self, level: Level, sentence: str) -> None:
-        self._tell_finding(Finding(level, self._name, sentence))
+    def _report(self, level: Level, sentence: str) -> None:
+        self._tell_finding(ProviderFinding(level, self._name, sentence))
 
     def _mono(self) -> float:
         return self._clock.now().mono

@@ -9,9 +9,9 @@ from collections.abc import Callable, Iterable
 from typing import Literal, NamedTuple
 
 from dnslb.config.config import Config
-from dnslb.daemon.publish.provider_bundle import Publication
+from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.decide.alerts.readiness import names_by_blocker
-from dnslb.decide.phrases import way_to_a_zone
+from dnslb.decide.phrases import missing_zone_next_step
 from dnslb.errors import ProviderError
 from dnslb.model.long_ttl import long_ttl
 from dnslb.model.proxying import proxy_blockers
@@ -26,7 +26,7 @@ _NOBODYS_NAME = "canary.invalid"
 _NO_ZONE = "the provider has no zone for it"
 
 
-class Finding(NamedTuple):
+class ProviderFinding(NamedTuple):
     """The result of one provider check.
 
     ``subject`` is the name, zone or provider that it concerns.
@@ -37,13 +37,13 @@ class Finding(NamedTuple):
     sentence: str
 
 
-Tell = Callable[[Finding], None]
+ReportFinding = Callable[[ProviderFinding], None]
 
 
-class Examination:
+class ReadOnlyProviderCheck:
     """Checks a provider's zones, records, markers, permissions and clock, read-only."""
 
-    def __init__(self, config: Config, publication: Publication, tell: Tell) -> None:
+    def __init__(self, config: Config, publication: ProviderBundle, tell: ReportFinding) -> None:
         self._config = config
         self._publication = publication
         self._provider = publication.provider
@@ -53,11 +53,11 @@ class Examination:
     async def run(self) -> None:
         """Check the provider, and then each zone and its names, reporting every finding."""
         zones = await self._find_zones([lb.name for lb in self._config.loadbalancers])
-        self._tell_capabilities(self._provider.capabilities)
+        self._report_fencing(self._provider.capabilities)
         for zone, names in sorted(zones.items()):
-            await self._examine(zone, names)
+            await self._check_zone(zone, names)
         if (skew_s := self._publication.clock_skew_s()) is not None:
-            self._tell_skew(skew_s)
+            self._report_clock_skew(skew_s)
 
     async def _find_zones(self, names: list[str]) -> dict[str, list[str]]:
         """Return the names grouped by zone.
@@ -78,22 +78,22 @@ class Examination:
                 zones.setdefault(zone, []).append(name)
         for sentence, about in troubled.items():
             if names and sentence == _NO_ZONE:
-                step = way_to_a_zone(about[0], self._config.provider)
-                self._tell(Finding("error", _subject(about), f"{_NO_ZONE}: {step}"))
+                step = missing_zone_next_step(about[0], self._config.provider)
+                self._tell(ProviderFinding("error", _subject(about), f"{_NO_ZONE}: {step}"))
             elif names:
-                self._tell(Finding("error", _subject(about), sentence))
+                self._tell(ProviderFinding("error", _subject(about), sentence))
             elif sentence != _NO_ZONE:
-                self._tell(Finding("error", self._config.provider_text, sentence))
+                self._tell(ProviderFinding("error", self._config.provider_text, sentence))
         if not names:
             sentence = "no load balancer is configured, so there are no zones to check"
-            self._tell(Finding("warning", self._config.provider_text, sentence))
+            self._tell(ProviderFinding("warning", self._config.provider_text, sentence))
         return zones
 
-    def _tell_capabilities(self, capabilities: Capabilities) -> None:
+    def _report_fencing(self, capabilities: Capabilities) -> None:
         provider = self._config.provider_text
         if capabilities.fenced:
             sentence = "fenced: each write checks the ownership marker atomically"
-            self._tell(Finding("ok", provider, sentence))
+            self._tell(ProviderFinding("ok", provider, sentence))
         elif capabilities.shared:
             marker = "is checked only before each write" if capabilities.marked else "is not used"
             sentence = (
@@ -101,13 +101,13 @@ class Examination:
                 "former leader can still write once after another has taken "
                 "over"
             )
-            self._tell(Finding("warning", provider, sentence))
+            self._tell(ProviderFinding("warning", provider, sentence))
 
-    async def _examine(self, zone: str, names: list[str]) -> None:
+    async def _check_zone(self, zone: str, names: list[str]) -> None:
         try:
             reading = await self._provider.read(zone, frozenset(names))
         except ProviderError as error:
-            self._tell(Finding("error", zone, str(error)))
+            self._tell(ProviderFinding("error", zone, str(error)))
             return
         blocked: set[str] = set()
         proxied = (lb for lb in self._config.loadbalancers if lb.name in reading.proxied)
@@ -115,106 +115,110 @@ class Examination:
         for blocker, some in names_by_blocker(blockers, reading.names).items():
             blocked.update(some)
             for name in some:
-                self._tell(Finding("error", name, f"cannot fail over: {blocker}"))
+                self._tell(ProviderFinding("error", name, f"cannot fail over: {blocker}"))
         names = [name for name in names if name not in blocked]
         for name in names:
-            self._tell(_standing(reading, name))
-            self._tell_long_ttl(reading, name)
+            self._tell(_existing_records_finding(reading, name))
+            self._report_long_ttl(reading, name)
         if self._publication.fence is not None:
-            self._tell(await look_at_marker(self._publication.fence, zone, self._config.owner_id))
+            self._tell(
+                await check_marker_owner(self._publication.fence, zone, self._config.owner_id)
+            )
         if names:
-            await self._rehearse(zone, names)
+            await self._check_write_permission(zone, names)
             if finding := await look_at_caveat(self._publication, zone):
                 self._tell(finding)
 
-    async def _rehearse(self, zone: str, names: list[str]) -> None:
+    async def _check_write_permission(self, zone: str, names: list[str]) -> None:
         if self._publication.rehearse is None:
-            self._tell(_unproven(zone, is_marked=self._publication.fence is not None))
+            self._tell(_write_untested_finding(zone, is_marked=self._publication.fence is not None))
             return
         try:
             sentence = await self._publication.rehearse(zone, names)
         except ProviderError as error:
-            self._tell(Finding("error", zone, str(error)))
+            self._tell(ProviderFinding("error", zone, str(error)))
         else:
-            self._tell(Finding("ok", zone, sentence))
+            self._tell(ProviderFinding("ok", zone, sentence))
 
-    def _tell_long_ttl(self, reading: ZoneReading, name: str) -> None:
+    def _report_long_ttl(self, reading: ZoneReading, name: str) -> None:
         rrsets = (reading.rrsets.get(RRsetKey(name, rtype)) for rtype in ("A", "AAAA"))
         ttl = max((rrset.ttl for rrset in rrsets if rrset), default=0)
         if slow := long_ttl(name, self._policies[name], ttl, self._provider.capabilities.ttl_min):
-            self._tell(Finding("info", name, slow.sentence.removeprefix(f"{name} ")))
+            self._tell(ProviderFinding("info", name, slow.sentence.removeprefix(f"{name} ")))
 
-    def _tell_skew(self, skew_s: float) -> None:
+    def _report_clock_skew(self, skew_s: float) -> None:
         provider = self._config.provider_text
         if abs(skew_s) <= SKEW_S_MAX:
             sentence = f"clock skew is within {SKEW_S_MAX:g} s"
-            self._tell(Finding("ok", provider, sentence))
+            self._tell(ProviderFinding("ok", provider, sentence))
             return
         way = "ahead of" if skew_s > 0 else "behind"
         sentence = f"its clock is {abs(skew_s):.0f} s {way} ours: synchronize both with NTP"
-        self._tell(Finding("warning", provider, sentence))
+        self._tell(ProviderFinding("warning", provider, sentence))
 
 
-async def look_at_caveat(publication: Publication, zone: str) -> Finding | None:
+async def look_at_caveat(publication: ProviderBundle, zone: str) -> ProviderFinding | None:
     """Report what only a write can show about ``zone``, or what an earlier write has shown."""
     try:
         caveat = None if publication.caveat is None else await publication.caveat(zone)
     except ProviderError as error:
-        return Finding("error", zone, str(error))
+        return ProviderFinding("error", zone, str(error))
     if caveat is None:
         return None
-    return Finding("warning" if caveat.is_warning else "info", zone, caveat.text)
+    return ProviderFinding("warning" if caveat.is_warning else "info", zone, caveat.text)
 
 
-async def look_at_marker(fence: Fence, zone: str, owner_id: str | None) -> Finding:
+async def check_marker_owner(fence: Fence, zone: str, owner_id: str | None) -> ProviderFinding:
     """Read a zone's ownership marker, and return a finding that says who owns the zone."""
     try:
         held = await fence.read(zone)
     except ProviderError as error:
-        return Finding("error", zone, str(error))
+        return ProviderFinding("error", zone, str(error))
     if held is None:
         sentence = "has no ownership marker yet; dnslb creates one automatically"
-        return Finding("ok", zone, sentence)
+        return ProviderFinding("ok", zone, sentence)
     if held.owner_id == owner_id:
         sentence = f"the ownership marker is ours (epoch {held.epoch}, term {held.term})"
-        return Finding("ok", zone, sentence)
+        return ProviderFinding("ok", zone, sentence)
     sentence = (
         f"belongs to owner id {held.owner_id!r} (epoch {held.epoch}, term "
         f"{held.term}), but ours is {owner_id!r}: dnslb will not write here "
         f"until you run 'dnslb adopt {zone} --config FILE'"
     )
-    return Finding("error", zone, sentence)
+    return ProviderFinding("error", zone, sentence)
 
 
-def _unproven(zone: str, *, is_marked: bool) -> Finding:
+def _write_untested_finding(zone: str, *, is_marked: bool) -> ProviderFinding:
     """Return the finding that write permission cannot be tested without writing."""
     untested = "write permission was not tested: use --canary NAME"
     if is_marked:
-        return Finding("ok", zone, f"{untested}; a running dnslb tests it by writing the marker")
+        return ProviderFinding(
+            "ok", zone, f"{untested}; a running dnslb tests it by writing the marker"
+        )
     sentence = f"{untested}; without a marker, a running dnslb finds out only at its first change"
-    return Finding("warning", zone, sentence)
+    return ProviderFinding("warning", zone, sentence)
 
 
-def _standing(reading: ZoneReading, name: str) -> Finding:
+def _existing_records_finding(reading: ZoneReading, name: str) -> ProviderFinding:
     if (target := reading.cnames.get(name)) is not None:
         sentence = (
             f"is a CNAME to {target} in {reading.zone}, so it cannot have "
             "address records; remove the CNAME, or remove the name from the "
             "configuration"
         )
-        return Finding("error", name, sentence)
+        return ProviderFinding("error", name, sentence)
     if (wildcard := reading.wildcards.get(name)) is not None:
         sentence = (
             f"is answered by the wildcard {wildcard.owner} ({', '.join(wildcard.rtypes)}), which "
             "stops applying once the name has its own record: dnslb holds that record, and cannot "
             "fail over, until you run 'dnslbctl approve'; 'dnslb plan' shows what would be lost"
         )
-        return Finding("warning", name, sentence)
+        return ProviderFinding("warning", name, sentence)
     found = [reading.rrsets.get(RRsetKey(name, rtype)) for rtype in ("A", "AAAA")]
     shown = "; ".join(
         f"{rrset.key.rtype} {', '.join(rrset.values)} (TTL {rrset.ttl})" for rrset in found if rrset
     )
-    return Finding("ok", name, f"in {reading.zone}: {shown or 'no address records yet'}")
+    return ProviderFinding("ok", name, f"in {reading.zone}: {shown or 'no address records yet'}")
 
 
 def _subject(names: Iterable[str]) -> str:

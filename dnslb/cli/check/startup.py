@@ -24,7 +24,7 @@ from dnslb.errors import ConfigError, DnslbError
 LOOPBACK = "127.0.0.1"
 
 
-def try_start(config: Config) -> Iterator[Problem]:
+def find_startup_problems(config: Config) -> Iterator[Problem]:
     """Yield each problem that would make the daemon exit at startup."""
     for flag, work in _TRIALS:
         try:
@@ -58,30 +58,30 @@ def _control_group(config: Config) -> None:
 
 
 def _metrics_host(config: Config) -> None:
-    _try_host(config.listen)
+    _check_can_listen(config.listen)
 
 
 def _healthd_host(config: Config) -> None:
     if config.healthd is not None:
-        _try_host(config.healthd.listen.host)
+        _check_can_listen(config.healthd.listen.host)
 
 
 def _raft_host(config: Config) -> None:
     if config.raft is not None and not config.dry_run:
-        _try_host(config.raft.bind.host)
+        _check_can_listen(config.raft.bind.host)
 
 
-def _try_host(host: str) -> None:
+def _check_can_listen(host: str) -> None:
     if host == LOOPBACK:
         return
-    from dnslb.cli.async_runner import run_verb  # noqa: PLC0415 - lazy: start-up cost
+    from dnslb.cli.async_runner import run_async  # noqa: PLC0415 - lazy: start-up cost
     from dnslb.net.listeners import open_tcp  # noqa: PLC0415 - lazy: start-up cost
 
     async def listen() -> None:
         for listener in await open_tcp(0, host):
             await listener.aclose()
 
-    run_verb(listen)
+    run_async(listen)
 
 
 def _healthd_files(config: Config) -> None:
@@ -132,12 +132,12 @@ def _kubeconfig(config: Config) -> None:
 
 
 def _provider(config: Config) -> None:
-    if config.by_provider:
-        from dnslb.daemon.factory import make_publication  # noqa: PLC0415 - lazy: start-up cost
+    if config.provider_configs:
+        from dnslb.daemon.factory import make_provider_bundle  # noqa: PLC0415 - lazy: start-up cost
         from dnslb.net.clock import Clock  # noqa: PLC0415 - lazy: start-up cost
 
-        for one in config.by_provider:
-            make_publication(one, Clock())
+        for one in config.provider_configs:
+            make_provider_bundle(one, Clock())
 
 
 _TRIALS: tuple[tuple[Flag[Any], Callable[[Config], None]], ...] = (

@@ -13,7 +13,7 @@ from typing import Any
 from dnslb.cli.cluster.host_file import SECRETS
 from dnslb.config.load import load_config
 from dnslb.errors import DnslbError, LocalError
-from dnslb.net.file_access import read_file, to_text
+from dnslb.net.file_access import decode_text, read_file
 
 ETC = "/etc/dnslb"
 STATE = "/var/lib/dnslb"
@@ -36,27 +36,31 @@ _KEYS = frozenset(
 
 Secrets given as file:PATH or env:NAME are copied as well.
 """
-OURS = frozenset(("ca.crt", "raft.crt", "raft.key", "healthd-ca.crt", "healthd.crt", "healthd.key"))
+GENERATED_FILES = frozenset(
+    ("ca.crt", "raft.crt", "raft.key", "healthd-ca.crt", "healthd.crt", "healthd.key")
+)
 """The names of the secret files that ``dnslb cluster`` generates itself."""
 Settings = Mapping[str, Any]
 
 
-def read_common(path: Path) -> tuple[str, dict[str, bytes]]:
+def read_shared_config(path: Path) -> tuple[str, dict[str, bytes]]:
     """Read the shared configuration and the secrets that it refers to.
 
     Returns the text, with each secret's path rewritten to its location on the hosts, and the
     secrets by file name. Raises `DnslbError` if a file is unreadable or two names collide.
     """
     try:
-        text = to_text(_read(path))
+        text = decode_text(_read(path))
         document = tomllib.loads(text)
     except (UnicodeDecodeError, tomllib.TOMLDecodeError) as error:
         raise DnslbError(f"{path} is not valid TOML: {error}") from error
     files: dict[str, bytes] = {}
-    for value, prefix in dict.fromkeys(_files_in(document)):
+    for value, prefix in dict.fromkeys(_secret_references(document)):
         name = Path(value).name
-        content = _variable(path, value) if prefix == ENV else _read_beside(path, value)
-        if name in OURS:
+        content = (
+            _read_env_secret(path, value) if prefix == ENV else _read_referenced_file(path, value)
+        )
+        if name in GENERATED_FILES:
             raise DnslbError(
                 f"{path}: {value}: that file name is reserved for the cluster's certificates: "
                 "rename it"
@@ -67,12 +71,14 @@ def read_common(path: Path) -> tuple[str, dict[str, bytes]]:
         there = json.dumps(f"{FILE if prefix else ''}{ETC}/{SECRETS}/{name}")
         for quote in "\"'":
             text = text.replace(f"{quote}{prefix}{value}{quote}", there)
-    if any(_is_elsewhere(value) for value, _ in _files_in(tomllib.loads(text))):
+    if any(
+        _is_outside_secrets_directory(value) for value, _ in _secret_references(tomllib.loads(text))
+    ):
         raise DnslbError(f"{path}: write the paths of key files without escapes such as \\\\")
     return text, files
 
 
-def check_settings(path: Path, ours: Settings, members: Iterable[str]) -> None:
+def validate_shared_config(path: Path, ours: Settings, members: Iterable[str]) -> None:
     """Validate the shared configuration together with one member's own settings, ``ours``.
 
     Raises `ConfigProblems` with all errors, and `DnslbError` if ``agents`` names an agent that
@@ -82,8 +88,8 @@ def check_settings(path: Path, ours: Settings, members: Iterable[str]) -> None:
     flags += [f"-raft-dir={STATE}", f"-instance-id={ours['instance-identifier']}"]
     flags += [f"-raft-address={ours['raft-address']}"]
     flags += [f"-agent={one}" for one in ours.get("agents", ())]
-    document = tomllib.loads(to_text(_read(path)))
-    names = {value for value, prefix in _files_in(document) if prefix == ENV}
+    document = tomllib.loads(decode_text(_read(path)))
+    names = {value for value, prefix in _secret_references(document) if prefix == ENV}
     config = load_config(flags, {name: os.environ[name] for name in names})
     silent = set(config.agents).difference(members)
     if silent and not ours.get("agents") and config.healthd is None:
@@ -103,7 +109,7 @@ def _read(path: Path) -> bytes:
     return content
 
 
-def _read_beside(settings: Path, value: str) -> bytes:
+def _read_referenced_file(settings: Path, value: str) -> bytes:
     """Read a file that the configuration refers to. Raises `DnslbError` if it is unreadable.
 
     As in the daemon, a relative path is resolved against the working directory.
@@ -116,7 +122,7 @@ def _read_beside(settings: Path, value: str) -> bytes:
     return _read(Path(value))
 
 
-def _variable(settings: Path, name: str) -> bytes:
+def _read_env_secret(settings: Path, name: str) -> bytes:
     """Return the value of an environment variable, to be stored as a file on each host.
 
     Raises `DnslbError` if it is unset or empty.
@@ -129,20 +135,20 @@ def _variable(settings: Path, name: str) -> bytes:
     return value.encode()
 
 
-def _is_elsewhere(path: str) -> bool:
+def _is_outside_secrets_directory(path: str) -> bool:
     return not path.startswith(f"{ETC}/{SECRETS}/")
 
 
-def _files_in(value: Any, key: str = "") -> Iterator[tuple[str, str]]:
+def _secret_references(value: Any, key: str = "") -> Iterator[tuple[str, str]]:
     """Yield each secret's path or variable name in a TOML value, with its prefix (file:, env: or
     "").
     """
     if isinstance(value, dict):
         for name, one in value.items():
-            yield from _files_in(one, name)
+            yield from _secret_references(one, name)
     elif isinstance(value, list):
         for one in value:
-            yield from _files_in(one)
+            yield from _secret_references(one)
     elif isinstance(value, str) and value.startswith((FILE, ENV)):
         prefix, colon, rest = value.partition(":")
         yield rest, prefix + colon
@@ -150,7 +156,7 @@ def _files_in(value: Any, key: str = "") -> Iterator[tuple[str, str]]:
         yield value, ""
 
 
-def compose(text: str, ours: Settings, without: Sequence[str] = ()) -> str:
+def override_settings(text: str, ours: Settings, without: Sequence[str] = ()) -> str:
     """Return the configuration ``text`` with the settings ``ours`` at the top, replacing old
     values.
 

@@ -12,7 +12,7 @@ from typing import Literal
 
 import msgspec
 
-from dnslb.config.value_parsing import is_open_to_all
+from dnslb.config.value_parsing import is_world_readable
 from dnslb.errors import DnslbError, LocalError
 from dnslb.net.file_access import read_file
 
@@ -43,7 +43,7 @@ class HostFile(msgspec.Struct, frozen=True, kw_only=True):
     """The member's previous addresses, recorded by ``dnslb cluster move``."""
 
 
-class _Sealed(msgspec.Struct):
+class _ChecksummedContent(msgspec.Struct):
     """An encoded `HostFile` with its SHA-256 digest, which detects corruption."""
 
     content: msgspec.Raw
@@ -52,7 +52,7 @@ class _Sealed(msgspec.Struct):
 
 def to_bytes(file: HostFile) -> bytes:
     content = msgspec.json.encode(file, order="deterministic")
-    sealed = msgspec.json.encode(_Sealed(msgspec.Raw(content), _digest(content)))
+    sealed = msgspec.json.encode(_ChecksummedContent(msgspec.Raw(content), _digest(content)))
     return sealed + b"\n"
 
 
@@ -66,7 +66,7 @@ def read(path: Path) -> HostFile:
     except OSError as error:
         raise LocalError(f"{path} cannot be read: {error.strerror}") from error
     try:
-        sealed = msgspec.json.decode(data, type=_Sealed)
+        sealed = msgspec.json.decode(data, type=_ChecksummedContent)
     except (msgspec.MsgspecError, ValueError) as error:
         raise DnslbError(
             f"{path} is truncated or not a host file from dnslb cluster: copy it again"
@@ -84,7 +84,7 @@ def read(path: Path) -> HostFile:
         raise DnslbError(
             f"{path} was created by an incompatible release of dnslb: install that release here"
         )
-    if is_open_to_all(path):
+    if is_world_readable(path):
         raise DnslbError(
             f"{path} contains private keys and is world-readable: run chmod 600 {path}, and "
             "try again"

@@ -12,7 +12,7 @@ from dnslb.errors import LocalError
 from dnslb.net.file_access import sync_directory
 
 
-def is_unwritten(path: Path) -> bool:
+def has_only_comments(path: Path) -> bool:
     """Return whether a configuration file exists but has only comments, so that it is safe to
     replace.
     """

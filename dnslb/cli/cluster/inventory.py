@@ -11,7 +11,7 @@ from typing import Self, TypeVar
 import msgspec
 
 from dnslb.cli.cluster.install_files import NewFile, replace_files
-from dnslb.config.errors import found
+from dnslb.config.errors import describe_found
 from dnslb.config.flag_types import HOST, NAME, host_port
 from dnslb.election.raft.log import MEMBERS_MAX
 from dnslb.errors import DnslbError, LocalError
@@ -24,7 +24,7 @@ UNSPECIFIED = "0.0.0.0", "::"
 T = TypeVar("T")
 
 
-class Hosts(msgspec.Struct, frozen=True, kw_only=True):
+class ClusterInventory(msgspec.Struct, frozen=True, kw_only=True):
     """The inventory of a cluster's members and agents."""
 
     members: dict[str, str]
@@ -44,7 +44,7 @@ class Hosts(msgspec.Struct, frozen=True, kw_only=True):
     def names(self) -> tuple[str, ...]:
         return (*self.members, *self.agents)
 
-    def check(self) -> Self:
+    def validated(self) -> Self:
         """Return self. Raises `DnslbError` for too many members, or a duplicate id or address."""
         if len(self.members) > MEMBERS_MAX:
             raise DnslbError(f"a cluster has at most {MEMBERS_MAX} members")
@@ -56,18 +56,18 @@ class Hosts(msgspec.Struct, frozen=True, kw_only=True):
                 raise DnslbError(f"{other} and {name} have the same address, {address}")
         return self
 
-    def require(self, names: Iterable[str]) -> None:
+    def require_known(self, names: Iterable[str]) -> None:
         """Raise `DnslbError` unless all of ``names`` are hosts of the cluster."""
         for name in names:
             if name not in self.names:
                 raise DnslbError(f"unknown host {name!r}; this cluster has {', '.join(self.names)}")
 
-    def bootstraps(self, name: str) -> bool:
+    def may_bootstrap(self, name: str) -> bool:
         """Return whether a member with an empty directory may take part in the bootstrap."""
         # Once others were added, a sole bootstrap member would start a second cluster by itself.
         return name in self.first and (len(self.first) > 1 or len(self.members) == 1)
 
-    def moved(self, members: Mapping[str, str], agents: Mapping[str, str]) -> Self:
+    def with_new_addresses(self, members: Mapping[str, str], agents: Mapping[str, str]) -> Self:
         """Return a copy with new addresses for some hosts.
 
         Raises `DnslbError` if addresses collide.
@@ -81,7 +81,7 @@ class Hosts(msgspec.Struct, frozen=True, kw_only=True):
             members={**self.members, **members},
             agents={**self.agents, **agents},
             former_addresses=former,
-        ).check()
+        ).validated()
 
     def without(self, names: Collection[str]) -> Self:
         """Return a copy without some hosts. Raises `DnslbError` if no member would remain."""
@@ -130,29 +130,31 @@ class Hosts(msgspec.Struct, frozen=True, kw_only=True):
         replace_files([NewFile(directory / HOSTS_NAME, content + b"\n", 0o600)])
 
 
-def read_members(words: Sequence[str]) -> dict[str, str]:
+def parse_members(words: Sequence[str]) -> dict[str, str]:
     """Parse ``ID=HOST[:PORT]`` arguments into addresses by id. Raises `DnslbError` if invalid."""
-    members = _read(words, lambda text: host_port(RAFT_PORT).read(text), "fra-1=10.0.0.1")
+    members = _parse_id_pairs(words, lambda text: host_port(RAFT_PORT).read(text), "fra-1=10.0.0.1")
     for name, address in members.items():
         if not address.port or address.host in UNSPECIFIED:
             raise DnslbError(f"the other members cannot reach {name} at {address}")
     return {name: str(address) for name, address in members.items()}
 
 
-def read_agents(words: Sequence[str]) -> dict[str, str]:
+def parse_agents(words: Sequence[str]) -> dict[str, str]:
     """Parse ``ID[=HOST]`` arguments into hosts by id. Raises `DnslbError` if invalid."""
     named = [word if "=" in word else f"{word}=" for word in words]
-    return _read(named, lambda text: HOST.read(text) if text else "", "waw-1=10.0.0.9")
+    return _parse_id_pairs(named, lambda text: HOST.read(text) if text else "", "waw-1=10.0.0.9")
 
 
-def _read(words: Sequence[str], read: Callable[[str], T], example: str) -> dict[str, T]:
+def _parse_id_pairs(words: Sequence[str], read: Callable[[str], T], example: str) -> dict[str, T]:
     places: dict[str, T] = {}
     for word in words:
         name, _, text = word.partition("=")
         try:
             name, place = NAME.read(name), read(text)
         except ValueError:
-            raise DnslbError(f"expected ID=HOST, such as {example}, {found(word)}") from None
+            raise DnslbError(
+                f"expected ID=HOST, such as {example}, {describe_found(word)}"
+            ) from None
         if name in places:
             raise DnslbError(f"{name} is given twice")
         places[name] = place

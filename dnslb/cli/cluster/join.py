@@ -18,23 +18,28 @@ import trio
 from dnslb.api.codec import to_time
 from dnslb.api.messages import Status
 from dnslb.cli.cluster import host_file, renewal, this_host
-from dnslb.cli.cluster.host_config import ETC, STATE, Settings, compose
+from dnslb.cli.cluster.host_config import ETC, STATE, Settings, override_settings
 from dnslb.cli.cluster.host_file import SECRETS, SETTINGS, HostFile
-from dnslb.cli.cluster.install_files import NewFile, is_unwritten, read_installed, replace_files
+from dnslb.cli.cluster.install_files import (
+    NewFile,
+    has_only_comments,
+    read_installed,
+    replace_files,
+)
 from dnslb.cli.cluster.manage_hosts import REPORT_PORT
-from dnslb.cli.cluster.renewal import CA_FILES, Update
+from dnslb.cli.cluster.renewal import CA_FILES, InstallPlan
 from dnslb.cli.cluster.single_instance import release_zones
-from dnslb.cli.cluster.this_host import Readers, Service
-from dnslb.cli.control_client import ask
-from dnslb.config.errors import ConfigProblems, found
+from dnslb.cli.cluster.this_host import FileOwnership, SystemdService
+from dnslb.cli.control_client import call_control_api
+from dnslb.config.errors import ConfigProblems, describe_found
 from dnslb.config.flag_types import Address, host_port
 from dnslb.config.load import default_control_socket, load_config
-from dnslb.election.raft.sibling_directories import Neighbour, neighbours
+from dnslb.election.raft.sibling_directories import SiblingMember, sibling_members
 from dnslb.election.raft.status import WAITING
 from dnslb.election.state_directory import is_in_use
 from dnslb.errors import DnslbError, LocalError
 from dnslb.net.clock import wall_s
-from dnslb.net.file_access import check_makeable, to_text
+from dnslb.net.file_access import check_can_create, decode_text
 from dnslb.net.listeners import join_address, split_address
 
 CLOCK_S_MAX = 60.0
@@ -43,12 +48,12 @@ SECRET_MODE, SETTINGS_MODE = 0o600, 0o640
 AGENT_FILES = {"ca": "ca.crt", "crt": "agent.crt", "key": "agent.key"}
 
 
-class Places(NamedTuple):
+class InstallTarget(NamedTuple):
     """Where a host file is installed, and which service runs dnslb."""
 
     etc: Path
     state: Path
-    service: Service | None
+    service: SystemdService | None
     """The systemd service; None if the operator starts the daemon by hand."""
 
 
@@ -60,13 +65,13 @@ def join(path: Path, directory: Path | None, listen: str | None) -> None:
     """
     file = host_file.read(path)
     if listen is not None:
-        file = _listening(file, listen)
+        file = _with_listen_address(file, listen)
     unit = "dnslb" if file.role == "member" else "dnslb-agent"
     if directory is None:
-        service = Service(unit)
-        places = Places(Path(ETC), Path(STATE), service if service.exists else None)
+        service = SystemdService(unit)
+        places = InstallTarget(Path(ETC), Path(STATE), service if service.exists else None)
     else:
-        places = Places(directory.absolute(), directory.absolute() / "state", None)
+        places = InstallTarget(directory.absolute(), directory.absolute() / "state", None)
     _check_clock(file, path)
     _check_writable(places.etc)
     if file.role == "member":
@@ -96,14 +101,14 @@ def _check_clock(file: HostFile, path: Path) -> None:
 
 def _check_writable(etc: Path) -> None:
     try:
-        check_makeable(etc)
+        check_can_create(etc)
     except PermissionError as error:
         raise LocalError(f"permission denied for {etc}: run the command with sudo") from error
     except OSError as error:
         raise LocalError(f"{etc} cannot be used: {error.strerror}") from error
 
 
-def _listening(file: HostFile, listen: str) -> HostFile:
+def _with_listen_address(file: HostFile, listen: str) -> HostFile:
     """Return the host file adjusted to the local address ``listen``.
 
     Raises `DnslbError` if invalid.
@@ -112,14 +117,16 @@ def _listening(file: HostFile, listen: str) -> HostFile:
     try:
         place = host_port(split_address(file.address)[1] if is_member else 0).read(listen)
     except ValueError:
-        raise DnslbError(f"--listen: expected a host or HOST:PORT, {found(listen)}") from None
+        raise DnslbError(
+            f"--listen: expected a host or HOST:PORT, {describe_found(listen)}"
+        ) from None
     if not is_member:  # An agent opens no port.
         return msgspec.structs.replace(file, address=place.host)
     text = file.files[SETTINGS].decode()
     own: dict[str, object] = {"raft-listen": str(place)}
     if "healthd-listen" in tomllib.loads(text):
         own["healthd-listen"] = str(Address(place.host, REPORT_PORT))
-    files = {**file.files, SETTINGS: compose(text, own).encode()}
+    files = {**file.files, SETTINGS: override_settings(text, own).encode()}
     return msgspec.structs.replace(file, files=files)
 
 
@@ -129,10 +136,10 @@ def _check_addresses(file: HostFile, settings: Settings, roots: set[Path]) -> No
     listens += [settings["healthd-listen"]] if "healthd-listen" in settings else []
     is_running = any(is_in_use(one) for root in roots for one in root.glob("*/"))
     for address in listens:
-        this_host.check_address(str(address), file.id, port_is_ours=is_running)
+        this_host.check_bindable(str(address), file.id, port_is_ours=is_running)
 
 
-def _check_alone(file: HostFile, there: dict[str, Neighbour]) -> None:
+def _check_no_other_member(file: HostFile, there: dict[str, SiblingMember]) -> None:
     """Raise `DnslbError` if this host has the state of another member."""
     if others := there.keys() - {file.id}:
         other = there[min(others)]
@@ -143,7 +150,7 @@ def _check_alone(file: HostFile, there: dict[str, Neighbour]) -> None:
         )
 
 
-def _is_set_up(file: HostFile, etc: Path, settings: Settings, state: Neighbour | None) -> bool:
+def _is_set_up(file: HostFile, etc: Path, settings: Settings, state: SiblingMember | None) -> bool:
     """Return whether the host is already configured as the member and cluster in the host file.
 
     ``state`` is the member's existing Raft directory, if any. Raises `DnslbError` if there is one
@@ -152,8 +159,8 @@ def _is_set_up(file: HostFile, etc: Path, settings: Settings, state: Neighbour |
     if "raft-ca" not in settings:
         return False
     ca_file = Path(str(settings["raft-ca"]))
-    is_trusted = renewal.trusts(ca_file, file)
-    is_ours = renewal.uses_our_pair(settings, "raft", etc)
+    is_trusted = renewal.trusts_cluster_ca(ca_file, file)
+    is_ours = renewal.uses_managed_certificate(settings, "raft", etc)
     if state is None:
         return is_trusted and is_ours and settings.get("instance-identifier") == file.id
     if not ca_file.exists():
@@ -175,7 +182,7 @@ def _is_set_up(file: HostFile, etc: Path, settings: Settings, state: Neighbour |
     return True
 
 
-def _try_settings(file: HostFile, etc: Path) -> None:
+def _validate_config(file: HostFile, etc: Path) -> None:
     """Validate the host file's configuration in a temporary directory.
 
     Raises `DnslbError` if invalid.
@@ -184,7 +191,7 @@ def _try_settings(file: HostFile, etc: Path) -> None:
         text = file.files[SETTINGS].replace(
             f"{etc / SECRETS}/".encode(), f"{name}/{SECRETS}/".encode()
         )
-        _put(Update({**file.files, SETTINGS: text}), Path(name), Readers())
+        _install_files(InstallPlan({**file.files, SETTINGS: text}), Path(name), FileOwnership())
         try:
             load_config([f"-cfg={name}/{SETTINGS}"], {})
         except ConfigProblems as problems:
@@ -196,39 +203,41 @@ def _try_settings(file: HostFile, etc: Path) -> None:
 # ------------------------------------------------------------------------------------- members
 
 
-def _join_member(file: HostFile, places: Places) -> None:
+def _join_member(file: HostFile, places: InstallTarget) -> None:
     etc, service = places.etc, places.service
     text, settings = _read_settings(file, etc)
     # A member that was set up by hand may have its Raft directory elsewhere.
     roots = {places.state, Path(str(settings.get("raft-dir", places.state)))}
-    there = {one.id: one for root in roots for one in neighbours(root)}
+    there = {one.id: one for root in roots for one in sibling_members(root)}
     has_state = file.id in there
     is_set_up = _is_set_up(file, etc, settings, there.get(file.id))
     has_moved = is_set_up and has_state and renewal.has_moved(file, settings)
     if not is_set_up:
         text = file.files[SETTINGS].decode()
     elif has_moved or not has_state:
-        text = renewal.readdressed(file, text, has_state=has_state)
-    is_renewal = is_set_up or (not settings and renewal.trusts(etc / CA_FILES["member"], file))
-    update = renewal.member_update(file, etc, text) if is_renewal else Update(file.files)
+        text = renewal.with_updated_addresses(file, text, has_state=has_state)
+    is_renewal = is_set_up or (
+        not settings and renewal.trusts_cluster_ca(etc / CA_FILES["member"], file)
+    )
+    update = renewal.plan_member_renewal(file, etc, text) if is_renewal else InstallPlan(file.files)
     # Check the address first: if the file is on the wrong host, we must not advise moving a
     # directory away.
     _check_addresses(file, tomllib.loads(text), roots)
-    _check_alone(file, there)
+    _check_no_other_member(file, there)
     if not is_set_up:
-        _try_settings(file, etc)
+        _validate_config(file, etc)
     if not is_set_up and settings.get("election") == "singleton":
         release_zones(etc / SETTINGS, Path(str(settings.get("state-dir", places.state))), service)
     if not is_renewal:
-        _keep_copies(update, etc)
-    changed = _put(update, etc, service.readers() if service else Readers())
-    _tell(changed, update, etc)
+        _back_up_replaced_files(update, etc)
+    changed = _install_files(update, etc, service.file_ownership() if service else FileOwnership())
+    _print_installed_files(changed, update, etc)
     _start_member(file.id, places, changed)
     if has_moved:
         print(f"Then record its new address: dnslbctl raft add_voter {file.id} {file.address}")
 
 
-def _start_member(member_id: str, places: Places, changed: list[Path]) -> None:
+def _start_member(member_id: str, places: InstallTarget, changed: list[Path]) -> None:
     """Start or restart the service, or print how to start the daemon if there is no service."""
     service, path = places.service, places.etc / SETTINGS
     if service is None:
@@ -243,7 +252,7 @@ def _start_member(member_id: str, places: Places, changed: list[Path]) -> None:
     if changed or not service.is_running:
         service.start()
         print(f"Started {service.unit}, and enabled it at boot.")
-    _tell_state(member_id)
+    _print_cluster_state(member_id)
 
 
 def _read_settings(file: HostFile, etc: Path) -> tuple[str, Settings]:
@@ -252,10 +261,10 @@ def _read_settings(file: HostFile, etc: Path) -> tuple[str, Settings]:
     Raises `DnslbError` for an invalid one on a host of this cluster, where it must not be replaced.
     """
     try:
-        text = to_text(read_installed(etc / SETTINGS) or b"")
+        text = decode_text(read_installed(etc / SETTINGS) or b"")
         return text, tomllib.loads(text)
     except (UnicodeDecodeError, tomllib.TOMLDecodeError) as error:
-        if renewal.trusts(etc / CA_FILES["member"], file):
+        if renewal.trusts_cluster_ca(etc / CA_FILES["member"], file):
             raise DnslbError(
                 f"{etc / SETTINGS} is not valid TOML: {error}. Correct it, or move it away to "
                 "install the one in the host file. Nothing was changed."
@@ -263,11 +272,13 @@ def _read_settings(file: HostFile, etc: Path) -> tuple[str, Settings]:
         return "", {}
 
 
-def _keep_copies(update: Update, etc: Path) -> None:
+def _back_up_replaced_files(update: InstallPlan, etc: Path) -> None:
     """Keep a copy of each file that a first join is about to replace."""
     for name, content in update.install.items():
         path = etc / name
-        if read_installed(path) in (None, content) or (name == SETTINGS and is_unwritten(path)):
+        if read_installed(path) in (None, content) or (
+            name == SETTINGS and has_only_comments(path)
+        ):
             continue
         number, kept = 1, path.with_name(f"{path.name}.before")
         while kept.exists():
@@ -280,17 +291,17 @@ def _keep_copies(update: Update, etc: Path) -> None:
         print(f"Saved the previous {path.name} as {kept}.")
 
 
-def _put(update: Update, etc: Path, readers: Readers) -> list[Path]:
+def _install_files(update: InstallPlan, etc: Path, readers: FileOwnership) -> list[Path]:
     """Install the files of an update, and return those that changed. Raises `LocalError`."""
     files = []
     for name, content in update.install.items():
         path = etc / name
         if path.parent == etc:
-            _make(etc, 0o755)
+            _ensure_directory(etc, 0o755)
             files.append(NewFile(path, content, SETTINGS_MODE, group=readers.group))
         else:
             owner = readers.owner_of(path)
-            _make(path.parent, 0o700 if owner < 0 else 0o711)
+            _ensure_directory(path.parent, 0o700 if owner < 0 else 0o711)
             files.append(NewFile(path, content, SECRET_MODE, owner=owner))
     return replace_files(files)
 
@@ -306,7 +317,7 @@ def _relocated(file: HostFile, etc: Path) -> HostFile:
     return msgspec.structs.replace(file, files={**file.files, SETTINGS: text})
 
 
-def _make(directory: Path, mode: int) -> None:
+def _ensure_directory(directory: Path, mode: int) -> None:
     """Create a directory if needed, and ensure that it has at least the permissions in ``mode``."""
     try:
         directory.mkdir(mode=mode, parents=True, exist_ok=True)
@@ -319,16 +330,16 @@ def _make(directory: Path, mode: int) -> None:
 # ---------------------------------------------------------------------------------------- agents
 
 
-def _join_agent(file: HostFile, places: Places) -> None:
+def _join_agent(file: HostFile, places: InstallTarget) -> None:
     if renewal.is_agent_set_up(file, places.etc):
-        update = renewal.agent_update(file, places.etc)
+        update = renewal.plan_agent_renewal(file, places.etc)
     else:
         if file.address:
-            this_host.check_address(join_address(file.address, 0), file.id, port_is_ours=False)
-        update = Update(file.files)
-        _keep_copies(update, places.etc)
-    changed = _put(update, places.etc, Readers())
-    _tell(changed, update, places.etc)
+            this_host.check_bindable(join_address(file.address, 0), file.id, port_is_ours=False)
+        update = InstallPlan(file.files)
+        _back_up_replaced_files(update, places.etc)
+    changed = _install_files(update, places.etc, FileOwnership())
+    _print_installed_files(changed, update, places.etc)
     service = places.service
     if service is None:
         flags = " ".join(f"--{one} {places.etc}/agent/{name}" for one, name in AGENT_FILES.items())
@@ -342,7 +353,7 @@ def _join_agent(file: HostFile, places: Places) -> None:
 # ------------------------------------------------------------------------------------- sentences
 
 
-def _tell(changed: list[Path], update: Update, etc: Path) -> None:
+def _print_installed_files(changed: list[Path], update: InstallPlan, etc: Path) -> None:
     if changed:
         names = ", ".join(path.name for path in changed)
         print(f"Installed in {etc}: {names}.")
@@ -353,12 +364,12 @@ def _tell(changed: list[Path], update: Update, etc: Path) -> None:
         print("To install that version of a file, move the file away and run join again.")
 
 
-def _tell_state(member_id: str) -> None:
+def _print_cluster_state(member_id: str) -> None:
     """Print the cluster's leader as the running member reports it, or what the member is waiting
     for.
     """
     socket = default_control_socket(member_id, os.environ)
-    status = trio.run(_first_status, socket)
+    status = trio.run(_wait_for_status, socket)
     leader = status["leader"]
     if leader is not None:
         others = "" if leader["id"] == member_id else f"has joined the cluster, and {leader['id']} "
@@ -369,14 +380,14 @@ def _tell_state(member_id: str) -> None:
             print(f"Next: {row['next']}")
 
 
-async def _first_status(socket: Path) -> Status:
+async def _wait_for_status(socket: Path) -> Status:
     """Return the daemon's status, waiting briefly for it to report a leader or why there is none.
 
     Raises `LocalError` if the daemon does not respond.
     """
-    status: Status = (await ask(socket, "/status")).value
+    status: Status = (await call_control_api(socket, "/status")).value
     with trio.move_on_after(ANSWER_S_MAX):
         while not status["leader"] and WAITING not in {one["kind"] for one in status["attention"]}:
             await trio.sleep(LOOK_S)
-            status = (await ask(socket, "/status")).value
+            status = (await call_control_api(socket, "/status")).value
     return status

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
-from dnslb.cli.arguments import Arguments, split
+from dnslb.cli.arguments import Arguments, parse_arguments
 from dnslb.cli.cluster import manage_hosts
 from dnslb.cli.cluster.join import join
 from dnslb.cli.help_index import render, subcommands
 from dnslb.cli.help_pages import CLUSTER, CLUSTER_NEW
 from dnslb.cli.options import AGENTS, CLUSTER_DIRECTORY, INSTALL_DIRECTORY, LISTEN, SHARED_CONFIG
-from dnslb.config.errors import found, similar
+from dnslb.config.errors import describe_found, typo_hint
 from dnslb.errors import DnslbError
 
 
@@ -22,18 +22,22 @@ def run(argv: Sequence[str]) -> int:
         return 0
     verb, pages = argv[0], subcommands(CLUSTER.name)
     if (page := pages.get(verb)) is None:
-        raise DnslbError(f"expected one of {', '.join(pages)}, {found(verb)}{similar(verb, pages)}")
+        raise DnslbError(
+            f"expected one of {', '.join(pages)}, {describe_found(verb)}{typo_hint(verb, pages)}"
+        )
     # For compatibility, renew accepts --agent and ignores it.
     options = CLUSTER_NEW.options if verb == "renew" else page.options
-    _do(verb, split(argv[1:], options, page.usage, of_daemon=False), page.usage)
+    _run_subcommand(
+        verb, parse_arguments(argv[1:], options, page.usage, of_daemon=False), page.usage
+    )
     return 0
 
 
-def _do(verb: str, given: Arguments, usage: str) -> None:
+def _run_subcommand(verb: str, given: Arguments, usage: str) -> None:
     settings, agents = given[SHARED_CONFIG], given[AGENTS]
     directory = given[CLUSTER_DIRECTORY]
     if verb == "join":
-        join(Path(given.one_word("file", usage)), given[INSTALL_DIRECTORY], given[LISTEN])
+        join(Path(given.single_positional("file", usage)), given[INSTALL_DIRECTORY], given[LISTEN])
     elif verb == "renew":
         manage_hosts.renew(given.words, settings, directory)
     elif verb == "move":
@@ -47,4 +51,4 @@ def _do(verb: str, given: Arguments, usage: str) -> None:
             f"-cfg F is needed: the configuration that all members share; usage: {usage}"
         )
     else:
-        manage_hosts.new(given.words, agents, settings, directory)
+        manage_hosts.create_cluster(given.words, agents, settings, directory)

@@ -14,13 +14,24 @@ from typing import Literal
 
 from msgspec.structs import replace
 
-from dnslb.cli.ca import Authority, CertificateRequest, make_authority, write_new
+from dnslb.cli.ca import (
+    CertificateAuthority,
+    CertificateRequest,
+    create_ca,
+    create_files_exclusively,
+)
 from dnslb.cli.certificate_profile import CA_DAYS
 from dnslb.cli.cluster import host_file
-from dnslb.cli.cluster.host_config import ETC, STATE, check_settings, compose, read_common
+from dnslb.cli.cluster.host_config import (
+    ETC,
+    STATE,
+    override_settings,
+    read_shared_config,
+    validate_shared_config,
+)
 from dnslb.cli.cluster.host_file import AGENT, AGENT_ENV, SECRETS, SETTINGS, HostFile
 from dnslb.cli.cluster.install_files import NewFile, replace_files
-from dnslb.cli.cluster.inventory import HOSTS_NAME, Hosts, read_agents, read_members
+from dnslb.cli.cluster.inventory import HOSTS_NAME, ClusterInventory, parse_agents, parse_members
 from dnslb.errors import DnslbError
 from dnslb.net.clock import wall_s
 
@@ -32,31 +43,33 @@ HEALTHD_FILES = {
 }
 
 
-def new(words: Sequence[str], agents: Sequence[str], settings: Path, directory: Path) -> None:
+def create_cluster(
+    words: Sequence[str], agents: Sequence[str], settings: Path, directory: Path
+) -> None:
     """Create the CA, the inventory and the host files of a new cluster.
 
     Raises `DnslbError` on failure, leaving no host file behind.
     """
     if (directory / HOSTS_NAME).exists():
-        there = ", ".join(Hosts.read(directory).members)
+        there = ", ".join(ClusterInventory.read(directory).members)
         raise DnslbError(
             f"{directory} already belongs to a cluster ({there}): use dnslb cluster add to add "
             "a host, or --dir to create a separate cluster"
         )
-    members, more = read_members(words), read_agents(agents)
+    members, more = parse_members(words), parse_agents(agents)
     if not members:
         raise DnslbError("no host was given: expected ID=HOST for each, such as fra-1=10.0.0.1")
-    hosts = Hosts(
+    hosts = ClusterInventory(
         members=members,
         agents=more,
         first=tuple(members),
         voting=(*members, *more) if more else (),
         settings=str(settings.absolute()),
-    ).check()
-    maker = _Maker(hosts, directory)
+    ).validated()
+    maker = _HostFileBuilder(hosts, directory)
     maker.check(hosts.names)
     if not (directory / "ca.crt").exists():
-        make_authority(directory, CA_DAYS, wall_s())
+        create_ca(directory, CA_DAYS, wall_s())
     maker.write_new(hosts.names)
     print(f"Keep {directory}/ca.key private: anyone who has it can issue member certificates.")
     if len(members) > 1:
@@ -74,8 +87,8 @@ def add(
 
     Raises `DnslbError` on failure, without creating or changing any file.
     """
-    before = Hosts.read(directory)
-    members, more = read_members(words), read_agents(agents)
+    before = ClusterInventory.read(directory)
+    members, more = parse_members(words), parse_agents(agents)
     if not members and not more:
         raise DnslbError("no host was given: expected ID=HOST, such as fra-4=10.0.0.4")
     if known := set(before.names) & {*members, *more}:
@@ -100,8 +113,8 @@ def add(
         members={**before.members, **members},
         agents={**before.agents, **more},
         settings=str(settings.absolute()) if settings else before.settings,
-    ).check()
-    maker = _Maker(hosts, directory)
+    ).validated()
+    maker = _HostFileBuilder(hosts, directory)
     maker.check((*members, *more))
     maker.write_new((*members, *more))
     for one, address in members.items():
@@ -110,29 +123,29 @@ def add(
         names = " and ".join((*members, *more))
         print(f"To count their health checks, add {names} to `agents` on all members.")
     if members:
-        _tell_agents(hosts)
+        _print_agent_update_steps(hosts)
 
 
 def renew(names: Sequence[str], settings: Path | None, directory: Path) -> None:
     """Recreate the host files of ``names``, or of all hosts, with new certificates."""
-    hosts = Hosts.read(directory)
-    hosts.require(names)
-    _make_again(hosts, tuple(dict.fromkeys(names)) or hosts.names, settings, directory)
+    hosts = ClusterInventory.read(directory)
+    hosts.require_known(names)
+    _recreate_host_files(hosts, tuple(dict.fromkeys(names)) or hosts.names, settings, directory)
     print("The current certificates remain valid until they expire.")
     print("On a host that is already set up, join replaces only the certificates.")
 
 
 def move(words: Sequence[str], settings: Path | None, directory: Path) -> None:
     """Record new addresses for hosts, and recreate their host files. Raises `DnslbError`."""
-    before = Hosts.read(directory)
+    before = ClusterInventory.read(directory)
     if not words:
         raise DnslbError("no host was given: expected ID=HOST, such as fra-2=10.1.0.2")
     of_agents = [word for word in words if word.partition("=")[0] in before.agents]
-    members = read_members([word for word in words if word not in of_agents])
-    agents = read_agents(of_agents)
-    before.require(members)
-    hosts = before.moved(members, agents)
-    _make_again(hosts, (*members, *agents), settings, directory)
+    members = parse_members([word for word in words if word not in of_agents])
+    agents = parse_agents(of_agents)
+    before.require_known(members)
+    hosts = before.with_new_addresses(members, agents)
+    _recreate_host_files(hosts, (*members, *agents), settings, directory)
     old = before.members
     moves = [f"{old[one]}={new}" for one, new in members.items() if old[one] != new]
     if len(before.members) > 1 and 2 * len(moves) >= len(before.members):
@@ -145,17 +158,17 @@ def move(words: Sequence[str], settings: Path | None, directory: Path) -> None:
             f"{address}"
         )
     if moves:
-        _tell_agents(hosts)
+        _print_agent_update_steps(hosts)
 
 
 def remove(names: Sequence[str], directory: Path) -> None:
     """Remove hosts from the inventory, and print the steps that remove them from the running
     cluster.
     """
-    before = Hosts.read(directory)
+    before = ClusterInventory.read(directory)
     if not names:
         raise DnslbError("no host was given: expected its ID, such as fra-3")
-    before.require(names)
+    before.require_known(names)
     hosts = before.without(names)
     hosts.write(directory)
     print(f"Removed from {directory / HOSTS_NAME}. The running cluster is unchanged. Next:")
@@ -165,28 +178,30 @@ def remove(names: Sequence[str], directory: Path) -> None:
         if before.voting:
             print(f"  on all members: remove {name} from `agents`, and run dnslbctl reload")
         print(f"  on {name}, if it still exists: stop dnslb, and delete its keys and its state")
-        if _path(name).exists():
-            print(f"  here: delete {_path(name)}")
+        if _host_file_path(name).exists():
+            print(f"  here: delete {_host_file_path(name)}")
     print(
         "Certificates stay valid until they expire. If a key may have leaked, see "
         "docs/operations/security.md."
     )
     if hosts.members != before.members:
-        _tell_agents(hosts)
+        _print_agent_update_steps(hosts)
 
 
-def _make_again(hosts: Hosts, names: Sequence[str], settings: Path | None, directory: Path) -> None:
+def _recreate_host_files(
+    hosts: ClusterInventory, names: Sequence[str], settings: Path | None, directory: Path
+) -> None:
     if settings is not None:
         hosts = replace(hosts, settings=str(settings.absolute()))
-    maker = _Maker(hosts, directory)
+    maker = _HostFileBuilder(hosts, directory)
     maker.check(())
-    made = maker.make(names)
+    made = maker.build(names)
     replace_files([NewFile(path, content, 0o600) for path, content in made.items()])
     hosts.write(directory)
-    maker.tell(made)
+    maker.print_instructions(made)
 
 
-def _tell_agents(hosts: Hosts) -> None:
+def _print_agent_update_steps(hosts: ClusterInventory) -> None:
     """Print the steps that give the agents the new list of members."""
     if hosts.agents:
         names = " ".join(hosts.agents)
@@ -194,13 +209,13 @@ def _tell_agents(hosts: Hosts) -> None:
         print(f"agent move {ETC}/{AGENT_ENV} away and run join.")
 
 
-class _Maker:
+class _HostFileBuilder:
     """Builds host files from the inventory, the shared configuration and the CA."""
 
-    def __init__(self, hosts: Hosts, directory: Path) -> None:
+    def __init__(self, hosts: ClusterInventory, directory: Path) -> None:
         self._hosts = hosts
         self._directory = directory
-        self._text, self._keys = read_common(Path(hosts.settings))
+        self._text, self._keys = read_shared_config(Path(hosts.settings))
         # When the most recently issued certificate expires.
         self._ends: datetime | None = None
 
@@ -209,30 +224,34 @@ class _Maker:
         exists.
         """
         for name in names:
-            if (path := _path(name)).exists() or path.is_symlink():
+            if (path := _host_file_path(name)).exists() or path.is_symlink():
                 raise DnslbError(f"{path} already exists: move it away first")
-        own = self._own(next(iter(self._hosts.members)))
-        check_settings(Path(self._hosts.settings), own, self._hosts.members)
-        compose(self._text, own)
+        own = self._member_settings(next(iter(self._hosts.members)))
+        validate_shared_config(Path(self._hosts.settings), own, self._hosts.members)
+        override_settings(self._text, own)
 
     def write_new(self, names: Sequence[str]) -> None:
         """Create all of the host files or none, then save the inventory. Raises `DnslbError`."""
-        made = self.make(names)
-        write_new([(path, content, 0o600) for path, content in made.items()])
+        made = self.build(names)
+        create_files_exclusively([(path, content, 0o600) for path, content in made.items()])
         self._hosts.write(self._directory)
-        self.tell(made)
+        self.print_instructions(made)
 
-    def make(self, names: Sequence[str]) -> dict[Path, bytes]:
+    def build(self, names: Sequence[str]) -> dict[Path, bytes]:
         """Return the contents of the host files for ``names`` by path, without writing them."""
-        authority = Authority(self._directory, wall_s())
+        authority = CertificateAuthority(self._directory, wall_s())
         made = {}
         for name in names:
             is_member = name in self._hosts.members
-            file = self._member(name, authority) if is_member else self._agent(name, authority)
-            made[_path(name)] = host_file.to_bytes(file)
+            file = (
+                self._member_file(name, authority)
+                if is_member
+                else self._agent_file(name, authority)
+            )
+            made[_host_file_path(name)] = host_file.to_bytes(file)
         return made
 
-    def tell(self, made: Mapping[Path, bytes]) -> None:
+    def print_instructions(self, made: Mapping[Path, bytes]) -> None:
         print("Copy each file to its host, and run there: dnslb cluster join FILE")
         for path in made:
             name = path.stem
@@ -243,10 +262,10 @@ class _Maker:
             f"{self._ends:%F}."
         )
 
-    def _member(self, name: str, authority: Authority) -> HostFile:
+    def _member_file(self, name: str, authority: CertificateAuthority) -> HostFile:
         address = self._hosts.members[name]
         host, _, _ = address.rpartition(":")
-        pair = authority.make(CertificateRequest(name, "member", (host.strip("[]"),)))
+        pair = authority.issue_in_memory(CertificateRequest(name, "member", (host.strip("[]"),)))
         self._ends = pair.ends
         files = {f"{SECRETS}/{one}": content for one, content in self._keys.items()}
         files[f"{SECRETS}/ca.crt"] = authority.certificate
@@ -256,11 +275,11 @@ class _Maker:
             # files to one use.
             for one, copy in HEALTHD_FILES.items():
                 files[f"{SECRETS}/{copy}"] = files[f"{SECRETS}/{one}"]
-        files[SETTINGS] = compose(self._text, self._own(name)).encode()
+        files[SETTINGS] = override_settings(self._text, self._member_settings(name)).encode()
         file = _to_file(name, "member", address, pair.ends, files)
         return replace(file, former_addresses=self._hosts.former_addresses.get(name, ()))
 
-    def _own(self, name: str) -> dict[str, object]:
+    def _member_settings(self, name: str) -> dict[str, object]:
         """Return the member-specific settings that are added to the shared configuration."""
         hosts, secrets = self._hosts, f"{ETC}/{SECRETS}"
         own: dict[str, object] = {
@@ -272,7 +291,7 @@ class _Maker:
             "raft-crt": f"{secrets}/raft.crt",
             "raft-key": f"{secrets}/raft.key",
         }
-        if hosts.bootstraps(name):
+        if hosts.may_bootstrap(name):
             own["raft-first-members"] = [f"{one}={hosts.members[one]}" for one in hosts.first]
         if hosts.voting:
             host, _, _ = hosts.members[name].rpartition(":")
@@ -282,8 +301,8 @@ class _Maker:
             own.update({f"healthd-{end}": f"{secrets}/{name}" for end, name in names})
         return own
 
-    def _agent(self, name: str, authority: Authority) -> HostFile:
-        pair = authority.make(CertificateRequest(name, "agent"))
+    def _agent_file(self, name: str, authority: CertificateAuthority) -> HostFile:
+        pair = authority.issue_in_memory(CertificateRequest(name, "agent"))
         self._ends = pair.ends
         hosts = (address.rpartition(":")[0] for address in self._hosts.members.values())
         upstream = " ".join(f"-upstream https://{host}:{REPORT_PORT}" for host in hosts)
@@ -296,7 +315,7 @@ class _Maker:
         return _to_file(name, "agent", self._hosts.agents[name], pair.ends, files)
 
 
-def _path(name: str) -> Path:
+def _host_file_path(name: str) -> Path:
     return Path(f"{name}.dnslb")
 
 

@@ -15,19 +15,19 @@ from pathlib import Path
 from typing import NamedTuple
 
 from dnslb.cli.ca import have_same_subject
-from dnslb.cli.cluster.host_config import Settings, compose
+from dnslb.cli.cluster.host_config import Settings, override_settings
 from dnslb.cli.cluster.host_file import AGENT, AGENT_ENV, SECRETS, SETTINGS, HostFile
 from dnslb.cli.cluster.install_files import read_installed
 from dnslb.config.flag_types import Address, host_port
 from dnslb.errors import DnslbError
-from dnslb.net.file_access import to_text
-from dnslb.net.tls import RefusedByPeers, TlsError, TlsFiles, read_own
+from dnslb.net.file_access import decode_text
+from dnslb.net.tls import RefusedByPeers, TlsError, TlsFiles, read_own_certificate
 
 CA_FILES = {"member": f"{SECRETS}/ca.crt", "agent": f"{AGENT}/ca.crt"}
 _FIRST_MEMBERS = "raft-first-members"
 
 
-class Update(NamedTuple):
+class InstallPlan(NamedTuple):
     """The files that ``join`` installs or keeps, by path in the configuration directory."""
 
     install: Mapping[str, bytes]
@@ -35,13 +35,13 @@ class Update(NamedTuple):
     """Installed files that differ from the host file's version, and are left unchanged."""
 
 
-def trusts(ca_file: Path, file: HostFile) -> bool:
+def trusts_cluster_ca(ca_file: Path, file: HostFile) -> bool:
     """Return whether ``ca_file``, which may be a bundle, contains the host file's CA."""
     wanted = b"".join(file.files[CA_FILES[file.role]].split())
     return wanted in b"".join((read_installed(ca_file) or b"").split())
 
 
-def uses_our_pair(settings: Settings, prefix: str, etc: Path) -> bool:
+def uses_managed_certificate(settings: Settings, prefix: str, etc: Path) -> bool:
     """Return whether ``PREFIX-crt`` and ``PREFIX-key`` both name the files that join installs."""
     return all(
         Path(str(settings.get(f"{prefix}-{end}"))).resolve()
@@ -59,18 +59,18 @@ def agent_flags(etc: Path) -> str:
 
 def is_agent_set_up(file: HostFile, etc: Path) -> bool:
     """Return whether the host has a certificate of this agent, and trusts this cluster."""
-    if not trusts(etc / CA_FILES["agent"], file):
+    if not trusts_cluster_ca(etc / CA_FILES["agent"], file):
         return False
     installed = read_installed(etc / AGENT / "agent.crt") or b""
     return have_same_subject(installed, file.files[f"{AGENT}/agent.crt"])
 
 
-def agent_update(file: HostFile, etc: Path) -> Update:
+def plan_agent_renewal(file: HostFile, etc: Path) -> InstallPlan:
     """Return the files to install in order to renew an agent's certificate."""
-    return _update(file, file.files, etc, {f"{AGENT}/agent.crt", f"{AGENT}/agent.key"})
+    return _plan_install(file, file.files, etc, {f"{AGENT}/agent.crt", f"{AGENT}/agent.key"})
 
 
-def member_update(file: HostFile, etc: Path, text: str) -> Update:
+def plan_member_renewal(file: HostFile, etc: Path, text: str) -> InstallPlan:
     """Return the files to install in order to renew a member whose configuration will be ``text``.
 
     Raises `DnslbError` if the new certificate does not match that configuration.
@@ -78,10 +78,10 @@ def member_update(file: HostFile, etc: Path, text: str) -> Update:
     settings = tomllib.loads(text)
     _check_certificate(file, settings, etc)
     renewed = {f"{SECRETS}/raft.crt", f"{SECRETS}/raft.key"}
-    if uses_our_pair(settings, "healthd", etc):
+    if uses_managed_certificate(settings, "healthd", etc):
         ca_file = Path(str(settings.get("healthd-ca")))
         # Renew the agents' port too, unless the operator has switched it to another CA.
-        if not ca_file.exists() or trusts(ca_file, file):
+        if not ca_file.exists() or trusts_cluster_ca(ca_file, file):
             renewed |= {f"{SECRETS}/healthd.crt", f"{SECRETS}/healthd.key"}
     # Do not restore a missing secret that the configuration no longer uses.
     used = {
@@ -89,24 +89,28 @@ def member_update(file: HostFile, etc: Path, text: str) -> Update:
         for name, content in file.files.items()
         if name != SETTINGS and (name in renewed or name in text)
     }
-    update = _update(file, used, etc, renewed)
+    update = _plan_install(file, used, etc, renewed)
     if settings != tomllib.loads(file.files[SETTINGS].decode()):
         update = update._replace(kept=(SETTINGS, *update.kept))
     installed = read_installed(etc / SETTINGS)
-    if installed is None or to_text(installed) != text:
+    if installed is None or decode_text(installed) != text:
         update = update._replace(install={**update.install, SETTINGS: text.encode()})
     return update
 
 
-def _update(file: HostFile, files: Mapping[str, bytes], etc: Path, renewed: set[str]) -> Update:
+def _plan_install(
+    file: HostFile, files: Mapping[str, bytes], etc: Path, renewed: set[str]
+) -> InstallPlan:
     install, kept = {}, []
     for name, content in files.items():
         installed = read_installed(etc / name)
         if installed is None or name in renewed:
             install[name] = content
-        elif installed != content and not (name.endswith("ca.crt") and trusts(etc / name, file)):
+        elif installed != content and not (
+            name.endswith("ca.crt") and trusts_cluster_ca(etc / name, file)
+        ):
             kept.append(name)
-    return Update(install, tuple(kept))
+    return InstallPlan(install, tuple(kept))
 
 
 def has_moved(file: HostFile, settings: Settings) -> bool:
@@ -114,7 +118,7 @@ def has_moved(file: HostFile, settings: Settings) -> bool:
     return str(_address(settings, "raft-address")) in file.former_addresses
 
 
-def readdressed(file: HostFile, text: str, *, has_state: bool) -> str:
+def with_updated_addresses(file: HostFile, text: str, *, has_state: bool) -> str:
     """Return the configuration ``text`` with the addresses of the host file.
 
     ``has_state``: whether the member belongs to a cluster, and so needs no bootstrap list. Raises
@@ -134,7 +138,7 @@ def readdressed(file: HostFile, text: str, *, has_state: bool) -> str:
             own["healthd-listen"] = str(Address(_address(own, key).host, reports.port))
     changed = {key: value for key, value in own.items() if old.get(key) != value}
     dropped = [_FIRST_MEMBERS] if _FIRST_MEMBERS in old and _FIRST_MEMBERS not in own else []
-    return compose(text, changed, dropped) if changed or dropped else text
+    return override_settings(text, changed, dropped) if changed or dropped else text
 
 
 def _check_certificate(file: HostFile, settings: Settings, etc: Path) -> None:
@@ -145,7 +149,7 @@ def _check_certificate(file: HostFile, settings: Settings, etc: Path) -> None:
         for name, path in paths.items():
             path.write_bytes(file.files[f"{SECRETS}/{name}"])
         try:
-            own = read_own(TlsFiles(*paths.values()), address.host)
+            own = read_own_certificate(TlsFiles(*paths.values()), address.host)
         except RefusedByPeers as error:
             raise DnslbError(
                 f"the new certificate is for {file.address}, but {etc / SETTINGS} has raft-address "

@@ -9,11 +9,11 @@ from __future__ import annotations
 from functools import partial
 from pathlib import Path
 
-from dnslb.cli.cluster.this_host import Service
-from dnslb.cli.markers import Survey, act_on, look_at_all, reset
-from dnslb.cli.provider_access import load, with_provider
+from dnslb.cli.cluster.this_host import SystemdService
+from dnslb.cli.markers import ZoneMarkers, apply_to_zones, collect_markers, remove_marker
+from dnslb.cli.provider_access import load_command_config, with_provider
 from dnslb.config.config import Config
-from dnslb.daemon.publish.provider_bundle import Publication
+from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.election.singleton import STATE_NAME
 from dnslb.election.state_directory import is_in_use
 from dnslb.errors import DnslbError
@@ -22,7 +22,7 @@ from dnslb.net.clock import Clock
 WORK_S_MAX = 60.0
 
 
-def release_zones(settings: Path, state: Path, service: Service | None) -> None:
+def release_zones(settings: Path, state: Path, service: SystemdService | None) -> None:
     """Stop the single instance on this host, and remove its ownership markers.
 
     ``settings`` is its configuration file. If a marker cannot be removed, the instance is restarted
@@ -56,15 +56,15 @@ def _remove_markers(settings: Path) -> list[str]:
 
     Raises `DnslbError`.
     """
-    config = load((f"-cfg={settings}",))
+    config = load_command_config((f"-cfg={settings}",))
     owner_id = config.owner_id or config.instance_id
-    survey = Survey()
-    for one in config.by_provider:
-        with_provider(one, partial(_look, one, survey), limit_s=WORK_S_MAX)
+    survey = ZoneMarkers()
+    for one in config.provider_configs:
+        with_provider(one, partial(_collect_markers, one, survey), limit_s=WORK_S_MAX)
     ours = {
         zone: held for zone, held in survey.with_owner(owner_id.__eq__).items() if not held.term
     }
-    done = act_on(config, ours, reset) if ours else 0
+    done = apply_to_zones(config, ours, remove_marker) if ours else 0
     if survey.troubles or done < len(ours):
         why = "; ".join(survey.troubles) or "not all markers could be removed"
         raise DnslbError(
@@ -74,7 +74,9 @@ def _remove_markers(settings: Path) -> list[str]:
     return sorted(ours)
 
 
-async def _look(config: Config, survey: Survey, publication: Publication, clock: Clock) -> None:
+async def _collect_markers(
+    config: Config, survey: ZoneMarkers, publication: ProviderBundle, clock: Clock
+) -> None:
     if publication.fence is not None:
         names = [lb.name for lb in config.loadbalancers]
-        await look_at_all(config, names, survey, publication, clock)
+        await collect_markers(config, names, survey, publication, clock)

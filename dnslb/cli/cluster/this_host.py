@@ -18,7 +18,7 @@ SYSTEMCTL_S_MAX = 120.0
 """The timeout for systemctl. The unit allows up to a minute for startup."""
 
 
-def check_address(address: str, name: str, *, port_is_ours: bool) -> None:
+def check_bindable(address: str, name: str, *, port_is_ours: bool) -> None:
     """Raise `DnslbError` unless this host has the address and can bind its port.
 
     With ``port_is_ours``, the port may be in use, since dnslb is already running.
@@ -54,7 +54,7 @@ def check_address(address: str, name: str, *, port_is_ours: bool) -> None:
     )
 
 
-class Readers(NamedTuple):
+class FileOwnership(NamedTuple):
     """The user and group that need to read the installed files.
 
     Members of the service's group may use dnslbctl, so secrets must not be group-readable.
@@ -71,49 +71,49 @@ class Readers(NamedTuple):
         return -1 if self.credentials & {secret, secret.parent} else self.user
 
 
-class Service:
+class SystemdService:
     """A systemd service. ``exists`` is false if the host has no systemd or no such unit."""
 
     def __init__(self, unit: str) -> None:
         self.unit = unit
         has_systemd = SYSTEMD.is_dir() and shutil.which("systemctl") is not None
-        self.exists = has_systemd and self._run("cat").returncode == 0
+        self.exists = has_systemd and self._systemctl("cat").returncode == 0
 
     @property
     def is_running(self) -> bool:
-        return self.exists and self._run("is-active").returncode == 0
+        return self.exists and self._systemctl("is-active").returncode == 0
 
-    def readers(self) -> Readers:
-        user = self._run("show", "--property=User", "--value").stdout.strip()
+    def file_ownership(self) -> FileOwnership:
+        user = self._systemctl("show", "--property=User", "--value").stdout.strip()
         try:
             entry = pwd.getpwnam(user)
         except KeyError:
-            return Readers()
-        shown = self._run("show", "--property=LoadCredential", "--value").stdout.split()
+            return FileOwnership()
+        shown = self._systemctl("show", "--property=LoadCredential", "--value").stdout.split()
         credentials = frozenset(Path(one.partition(":")[2]) for one in shown)
-        return Readers(entry.pw_uid, entry.pw_gid, credentials)
+        return FileOwnership(entry.pw_uid, entry.pw_gid, credentials)
 
     def stop(self) -> None:
         """Stop the service. Raises `LocalError` on failure."""
-        self._do("stop")
+        self._systemctl_checked("stop")
 
     def start(self) -> None:
         """Enable the service, start or restart it, and wait until it is ready.
 
         Raises `LocalError`.
         """
-        self._do("enable")
-        self._do("restart")
+        self._systemctl_checked("enable")
+        self._systemctl_checked("restart")
 
-    def _do(self, verb: str) -> None:
-        done = self._run(verb)
+    def _systemctl_checked(self, verb: str) -> None:
+        done = self._systemctl(verb)
         if done.returncode != 0:
             raise LocalError(
                 f"systemctl {verb} {self.unit} failed: {done.stderr.strip() or done.returncode}. "
                 f"See 'journalctl -u {self.unit}'."
             )
 
-    def _run(self, verb: str, *options: str) -> subprocess.CompletedProcess[str]:
+    def _systemctl(self, verb: str, *options: str) -> subprocess.CompletedProcess[str]:
         command = ["systemctl", "--quiet", verb, *options, self.unit]
         try:
             return subprocess.run(

@@ -37,7 +37,7 @@ _PAGE = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
 
 
 @dataclass
-class Endpoint:
+class DemoWebServer:
     """A web server on loopback, published under an address from the documentation range."""
 
     address: str
@@ -54,15 +54,15 @@ class Endpoint:
         self._scope = trio.CancelScope()
         nursery.start_soon(self._serve, listeners, self._scope)
 
-    def die(self) -> None:
+    def crash(self) -> None:
         """Stop listening, so that connections are refused as after a crash."""
         self._scope.cancel()
 
     async def _serve(self, listeners: list[trio.SocketListener], scope: trio.CancelScope) -> None:
         with scope:
-            await trio.serve_listeners(self._answer, listeners)
+            await trio.serve_listeners(self._handle_request, listeners)
 
-    async def _answer(self, stream: trio.SocketStream) -> None:
+    async def _handle_request(self, stream: trio.SocketStream) -> None:
         async with stream:
             with contextlib.suppress(trio.BrokenResourceError):
                 request = await stream.receive_some()  # the short request arrives in one read
@@ -85,7 +85,7 @@ class DemoFiles:
         self.zone.write_text(_ZONE_TEXT)
 
 
-def loadbalancer(endpoints: Sequence[Endpoint], max_withdraw: str) -> str:
+def loadbalancer_toml(endpoints: Sequence[DemoWebServer], max_withdraw: str) -> str:
     """Return the TOML table that configures the demo's load balancer."""
     rows = "\n".join(
         f'  {{ monitor = "http://{LOOPBACK}:{e.port}", address = "{e.address}" }},'
@@ -102,7 +102,7 @@ _WIDTH_MAX = 96
 _BOLD, _DIM, _RED, _GREEN, _YELLOW, _BLUE = "1", "2", "38;5;166", "38;5;36", "38;5;178", "38;5;33"
 
 
-class Screen:
+class DemoOutput:
     """The demo's output: coloured on a terminal, plain in a pipe.
 
     ``elapsed_s`` returns the seconds since the demo started.
@@ -120,57 +120,61 @@ class Screen:
     def _paint(self, text: str, colour: str) -> str:
         return text if self._plain else f"\033[{colour}m{text}\033[0m"
 
-    def _say(self, text: str = "") -> None:
+    def _print(self, text: str = "") -> None:
         print(text, file=self._out, flush=True)
 
-    def _line(self, text: str, colour: str, mark: str = " ") -> None:
+    def _print_timed(self, text: str, colour: str, mark: str = " ") -> None:
         head = f"{self._elapsed_s():6.1f} s  {mark} "
         room = self._width - len(head)
         for i, part in enumerate(textwrap.wrap(text, room) or [""]):
             start = head if i == 0 else " " * len(head)
-            self._say(self._paint(start, _DIM) + self._paint(part, colour))
+            self._print(self._paint(start, _DIM) + self._paint(part, colour))
 
-    def opening(self, members: Sequence[str], advice: str, config: Path, zone: Path) -> None:
+    def print_intro(self, members: Sequence[str], advice: str, config: Path, zone: Path) -> None:
         """Print the introduction, with the dnslbctl command for the addresses in ``members``."""
-        self._say(self._paint("dnslb demo", _BOLD) + " · three real daemons, all on this machine")
-        self._say("To watch it in the console, run in another terminal:")
+        self._print(self._paint("dnslb demo", _BOLD) + " · three real daemons, all on this machine")
+        self._print("To watch it in the console, run in another terminal:")
         where = f"--leader multi:///{','.join(members)}"
-        self._say(self._paint(f"  {_beside('dnslbctl')} {where}", _BLUE))
-        self._say(advice)
-        self._say()
-        self._say("The daemons check four endpoints of one name; the leader writes the zone file.")
-        self._say(self._paint(f"configuration  {config}", _DIM))
-        self._say(self._paint(f"zone file      {zone}", _DIM))
-        self._say(self._paint("Press Ctrl-C to stop and clean up.", _DIM))
+        self._print(self._paint(f"  {_program_command('dnslbctl')} {where}", _BLUE))
+        self._print(advice)
+        self._print()
+        self._print(
+            "The daemons check four endpoints of one name; the leader writes the zone file."
+        )
+        self._print(self._paint(f"configuration  {config}", _DIM))
+        self._print(self._paint(f"zone file      {zone}", _DIM))
+        self._print(self._paint("Press Ctrl-C to stop and clean up.", _DIM))
 
-    def act(self, title: str) -> None:
+    def print_step(self, title: str) -> None:
         """Print the heading of a scenario step."""
-        self._say()
-        self._line(title, _BOLD, self._act_mark)
+        self._print()
+        self._print_timed(title, _BOLD, self._act_mark)
 
-    def said(self, who: str, kind: str, message: str) -> None:
+    def print_log_event(self, who: str, kind: str, message: str) -> None:
         """Print a log message from a member."""
         colour = {"held": _YELLOW, "applied": _BLUE}.get(kind, _DIM)
-        self._line(f"{who}: {message}", colour)
+        self._print_timed(f"{who}: {message}", colour)
 
-    def reply(self, *sentences: str) -> None:
+    def print_result(self, *sentences: str) -> None:
         """Print the result of a scenario step or of an operator's command."""
         for sentence in sentences:
-            self._line(sentence, _BLUE)
+            self._print_timed(sentence, _BLUE)
 
-    def answer(self, addresses: tuple[str, ...], after_s: float | None) -> None:
+    def print_dns_answer(self, addresses: tuple[str, ...], after_s: float | None) -> None:
         """Print the addresses now in the zone file, and how long the change took."""
         shown = "  ".join(addresses) or "nothing"
         late = f"   ({after_s:.1f} s later)" if after_s is not None else ""
-        self._line(f"{NAME} A  {shown}{late}", _GREEN if addresses else _RED, self._answer_mark)
+        self._print_timed(
+            f"{NAME} A  {shown}{late}", _GREEN if addresses else _RED, self._answer_mark
+        )
 
-    def closing(self, writes: int) -> None:
-        self._say()
-        self._say(f"Demo finished: {writes} writes to the zone file.")
-        self._say("To try it with your own zone, see docs/getting-started.md")
+    def print_summary(self, writes: int) -> None:
+        self._print()
+        self._print(f"Demo finished: {writes} writes to the zone file.")
+        self._print("To try it with your own zone, see docs/getting-started.md")
 
 
-def _beside(program: str) -> str:
+def _program_command(program: str) -> str:
     """Return the command that runs ``program``: its name if it is on PATH, else its path next to
     dnslb.
     """

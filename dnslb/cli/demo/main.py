@@ -21,20 +21,26 @@ import dns.rdatatype
 import dns.zone
 import trio
 
-from dnslb.cli.arguments import split
-from dnslb.cli.async_runner import run_verb
+from dnslb.cli.arguments import parse_arguments
+from dnslb.cli.async_runner import run_async
 from dnslb.cli.demo.environment import (
     ADDRESSES,
     AGENTS,
     NAME,
     ZONE,
     DemoFiles,
-    Endpoint,
-    Screen,
-    loadbalancer,
+    DemoOutput,
+    DemoWebServer,
+    loadbalancer_toml,
 )
-from dnslb.cli.demo.members import Member, Members, free_ports, members
-from dnslb.cli.demo.scenario import OF_ENDPOINTS, OF_MEMBERS, Demo, Script, perform
+from dnslb.cli.demo.members import DemoCluster, DemoMember, free_ports, running_cluster
+from dnslb.cli.demo.scenario import (
+    CLUSTER_SCENARIO,
+    ENDPOINT_SCENARIO,
+    DemoScenario,
+    DemoState,
+    run_scenario,
+)
 from dnslb.cli.help_pages import DEMO
 from dnslb.cli.options import CLUSTER, DURATION_S, PLAIN
 from dnslb.config.arguments import asks_for_help, expand_abbreviations
@@ -57,19 +63,19 @@ def run(argv: Sequence[str]) -> int:
     if asks_for_help(argv):
         print(DEMO.render())
         return 0
-    given = split(argv, DEMO.options, USAGE, of_daemon=False)
+    given = parse_arguments(argv, DEMO.options, USAGE, of_daemon=False)
     if given.words:
         raise DnslbError(f"demo: unexpected argument {given.words[0][:80]!r}; usage: {USAGE}")
-    script = OF_MEMBERS if given[CLUSTER] else OF_ENDPOINTS
+    script = CLUSTER_SCENARIO if given[CLUSTER] else ENDPOINT_SCENARIO
     duration_s, plain = given[DURATION_S], given[PLAIN] or not sys.stdout.isatty()
     ports = iter(free_ports(len(ADDRESSES) + len(AGENTS)))
-    endpoints = [Endpoint(address, next(ports)) for address in ADDRESSES]
-    text = loadbalancer(endpoints, script.max_withdraw)
+    endpoints = [DemoWebServer(address, next(ports)) for address in ADDRESSES]
+    text = loadbalancer_toml(endpoints, script.max_withdraw)
     with temporary_directory() as directory:
         places = DemoFiles(directory)
         places.write_zone()
-        with members(places, ports, text) as cluster:
-            run_verb(partial(_play, places, cluster, endpoints, script, duration_s, plain))
+        with running_cluster(places, ports, text) as cluster:
+            run_async(partial(_run_demo, places, cluster, endpoints, script, duration_s, plain))
     return 0
 
 
@@ -96,32 +102,34 @@ def temporary_directory() -> Iterator[Path]:
             time.sleep(0.05)
 
 
-async def _play(
+async def _run_demo(
     places: DemoFiles,
-    cluster: Members,
-    endpoints: list[Endpoint],
-    script: Script,
+    cluster: DemoCluster,
+    endpoints: list[DemoWebServer],
+    script: DemoScenario,
     duration_s: float,
     plain: bool,
 ) -> None:
     began = mono_s()
-    screen = Screen(lambda: mono_s() - began, plain, sys.stdout)
+    screen = DemoOutput(lambda: mono_s() - began, plain, sys.stdout)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_cancel_on_signal, nursery.cancel_scope)
         for endpoint in endpoints:
             await endpoint.start(nursery)
         addresses = [member.address for member in cluster.all]
-        screen.opening(addresses, script.advice, cluster.all[0].config, places.zone)
-        demo = Demo(cluster, endpoints, nursery, screen, places.zone)
-        demo.note("all four endpoints are up; one member bootstraps the cluster, and two join")
-        audience = _Audience(demo)
+        screen.print_intro(addresses, script.advice, cluster.all[0].config, places.zone)
+        demo = DemoState(cluster, endpoints, nursery, screen, places.zone)
+        demo.announce_change(
+            "all four endpoints are up; one member bootstraps the cluster, and two join"
+        )
+        audience = _DemoObserver(demo)
         nursery.start_soon(audience.watch_zone)
         for member in cluster.all:
             nursery.start_soon(audience.follow_log, member)
         with trio.move_on_after(duration_s):
             await cluster.all[0].wait_ready()
-            await perform(demo, script)
-        screen.closing(audience.writes)
+            await run_scenario(demo, script)
+        screen.print_summary(audience.writes)
         nursery.cancel_scope.cancel()
 
 
@@ -131,10 +139,10 @@ async def _cancel_on_signal(scope: trio.CancelScope) -> None:
             scope.cancel()
 
 
-class _Audience:
+class _DemoObserver:
     """Prints the changes to the zone file and the members' log events as they happen."""
 
-    def __init__(self, demo: Demo) -> None:
+    def __init__(self, demo: DemoState) -> None:
         self._demo = demo
         self.writes = 0
 
@@ -148,15 +156,17 @@ class _Audience:
                 continue
             self.writes += seen is not None
             seen = (stat.st_mtime_ns, stat.st_ino)
-            addresses = _answer(self._demo.zone)
+            addresses = _published_addresses(self._demo.zone)
             if addresses != answered:
                 answered = addresses
                 if addresses:
                     self._demo.published.set()
                 noted, self._demo.noted_mono = self._demo.noted_mono, None
-                self._demo.screen.answer(addresses, None if noted is None else mono_s() - noted)
+                self._demo.screen.print_dns_answer(
+                    addresses, None if noted is None else mono_s() - noted
+                )
 
-    async def follow_log(self, member: Member) -> None:
+    async def follow_log(self, member: DemoMember) -> None:
         """Print a member's events about DNS writes, and the first member's events about health.
 
         All members see the same health changes, so printing each member's would repeat them.
@@ -169,10 +179,10 @@ class _Audience:
             if not isinstance(fields, dict) or NO_MAJORITY in message:
                 continue
             if (kind := fields.get("event")) in told:
-                self._demo.screen.said(member.name, str(kind), message)
+                self._demo.screen.print_log_event(member.name, str(kind), message)
 
 
-def _answer(path: Path) -> tuple[str, ...]:
+def _published_addresses(path: Path) -> tuple[str, ...]:
     """Return the addresses of the demo's name in the zone file."""
     zone = dns.zone.from_file(str(path), origin=f"{ZONE}.", relativize=False)
     rdataset = zone.get_rdataset(f"{NAME}.", dns.rdatatype.A)

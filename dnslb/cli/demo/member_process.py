@@ -25,7 +25,7 @@ def run_daemon(
     ``parent`` is the demo's process id. ``environ`` is added to the environment after all dnslb
     settings are removed from it. If ``after`` is given, startup waits until that file exists.
     """
-    _end_with(parent)
+    _die_with_parent(parent)
     os.setsid()  # only the demo gets Ctrl-C; it then stops its members
     gc.enable()
     nowhere = os.open(os.devnull, os.O_RDWR)
@@ -40,7 +40,7 @@ def run_daemon(
     sys.exit(run(argv))
 
 
-def _end_with(parent: int) -> None:
+def _die_with_parent(parent: int) -> None:
     """Have the kernel kill this process when the parent thread exits (prctl(2)).
 
     Watching a pipe to the demo would not work, since a frozen member could not notice it closing.

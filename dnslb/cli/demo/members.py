@@ -22,14 +22,14 @@ from typing import Any
 
 import trio
 
-from dnslb.cli.control_client import ask
+from dnslb.cli.control_client import call_control_api
 from dnslb.cli.demo.environment import AGENT_VARIABLE, AGENTS, DemoFiles
 from dnslb.cli.demo.member_process import run_daemon
 from dnslb.errors import DnslbError
 from dnslb.net.listeners import LOOPBACK
 
 FORK, SPAWN = ForkContext(), SpawnContext()
-PARTS = (
+PRELOADED_MODULES = (
     "dnslb.daemon.process",
     "dnslb.daemon.coordinators.raft",
     "dnslb.providers.zonefile.provider",
@@ -49,7 +49,7 @@ it.
 """
 
 
-class Member:
+class DemoMember:
     """One daemon of the demo. Its files survive a restart of its process."""
 
     def __init__(self, places: DemoFiles, name: str, port: int, number: int = 1) -> None:
@@ -76,8 +76,9 @@ class Member:
         """Start the daemon's process. Never call this in a thread: the process dies with that
         thread.
 
-        `FORK` inherits the imported `PARTS`, but is only safe before trio runs. ``after`` delays
-        startup until that file exists, so that the first member has the CPU to itself.
+        `FORK` inherits the imported `PRELOADED_MODULES`, but is only safe before trio runs.
+        ``after`` delays startup until that file exists, so that the first member has the CPU to
+        itself.
         """
         argv = ("-cfg", str(self.config), "-json-logging", *flags)
         # Skip the system's CA certificates: nothing needs them, and loading them would double the
@@ -110,20 +111,20 @@ class Member:
             whole = data[: data.rfind(b"\n") + 1]
             read += len(whole)
             for line in whole.splitlines():
-                if entry := _to_entry(line):
+                if entry := _parse_log_line(line):
                     yield entry
             await trio.sleep(0.02)
 
     # -------------------------------------------------------------------------------- asking
 
-    async def ask(self, path: str, body: object = None) -> Any:
+    async def call_api(self, path: str, body: object = None) -> Any:
         """Call the member's control API, and return the response body. Raises `DnslbError`."""
-        return (await ask(self.socket, path, body)).value
+        return (await call_control_api(self.socket, path, body)).value
 
     async def role(self) -> str:
         """Return the member's Raft role, or "" if it does not respond."""
         with trio.move_on_after(1), contextlib.suppress(DnslbError):
-            return str((await self.ask("/status"))["role"])
+            return str((await self.call_api("/status"))["role"])
         return ""
 
     async def wait_ready(self) -> str:
@@ -134,12 +135,14 @@ class Member:
         with trio.move_on_after(START_S_MAX):
             while not (role := await self.role()):
                 if not self.is_running:
-                    raise DnslbError(f"{self.name} exited during startup: {self._last_words()}")
+                    raise DnslbError(
+                        f"{self.name} exited during startup: {self._last_log_message()}"
+                    )
                 await trio.sleep(0.05)
             return role
         raise DnslbError(f"{self.name} did not start within {START_S_MAX:g} s")
 
-    def _last_words(self) -> str:
+    def _last_log_message(self) -> str:
         lines = self._log.read_text(errors="replace").splitlines() if self._log.exists() else []
         try:
             return str(json.loads(lines[-1])["msg"])
@@ -149,7 +152,7 @@ class Member:
             return "its log is empty"
 
 
-def _to_entry(line: bytes) -> dict[str, Any]:
+def _parse_log_line(line: bytes) -> dict[str, Any]:
     """Parse a JSON log line. Return an empty dict if it is truncated (by kill -9) or not JSON."""
     try:
         entry = json.loads(line)
@@ -158,25 +161,25 @@ def _to_entry(line: bytes) -> dict[str, Any]:
     return entry if isinstance(entry, dict) else {}
 
 
-class Members:
+class DemoCluster:
     """The demo's cluster of members."""
 
-    def __init__(self, members: list[Member]) -> None:
+    def __init__(self, members: list[DemoMember]) -> None:
         self.all = members
 
-    async def join(self) -> None:
+    async def add_other_members(self) -> None:
         """Add the other members as voters to the cluster that the first member bootstrapped."""
         first, *others = self.all
         for member in others:
             await member.wait_ready()
-            await self.raft(first, "add_voter", member.name, member.address, "0")
+            await self.run_raft_command(first, "add_voter", member.name, member.address, "0")
 
-    async def raft(self, member: Member, *words: str) -> str:
+    async def run_raft_command(self, member: DemoMember, *words: str) -> str:
         command, *arguments = words
-        reply = await member.ask("/raft", {"command": command, "arguments": arguments})
+        reply = await member.call_api("/raft", {"command": command, "arguments": arguments})
         return " ".join(reply["lines"])
 
-    async def leader(self, but: Member | None = None) -> Member:
+    async def wait_for_leader(self, but: DemoMember | None = None) -> DemoMember:
         """Wait until a member other than ``but`` reports that it is the leader, and return it."""
         with trio.fail_after(START_S_MAX):
             while True:
@@ -187,17 +190,19 @@ class Members:
 
 
 @contextmanager
-def members(places: DemoFiles, ports: Iterable[int], loadbalancer: str) -> Iterator[Members]:
+def running_cluster(
+    places: DemoFiles, ports: Iterable[int], loadbalancer: str
+) -> Iterator[DemoCluster]:
     """Configure and start three members, and kill them when the context exits.
 
     ``loadbalancer`` is the TOML text that all of them share.
     """
     made = [
-        Member(places, name, port, number)
+        DemoMember(places, name, port, number)
         for number, (name, port) in enumerate(zip(AGENTS, ports, strict=True), 1)
     ]
     gc.disable()  # until all members are forked, as the gc.freeze documentation advises
-    for part in PARTS:
+    for part in PRELOADED_MODULES:
         import_module(part)
     gc.freeze()
     try:
@@ -208,7 +213,7 @@ def members(places: DemoFiles, ports: Iterable[int], loadbalancer: str) -> Itera
             else:
                 member.start(by=FORK, after=made[0].socket)
         gc.enable()
-        yield Members(made)
+        yield DemoCluster(made)
     finally:
         for member in made:
             member.kill()

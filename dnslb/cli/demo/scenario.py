@@ -14,164 +14,168 @@ from typing import NamedTuple
 
 import trio
 
-from dnslb.cli.demo.environment import Endpoint, Screen
-from dnslb.cli.demo.members import Member, Members
+from dnslb.cli.demo.environment import DemoOutput, DemoWebServer
+from dnslb.cli.demo.members import DemoCluster, DemoMember
 from dnslb.errors import DnslbError
 from dnslb.net.clock import mono_s
 
 
 @dataclass
-class Demo:
+class DemoState:
     """The state shared by the steps of a scenario."""
 
-    members: Members
-    endpoints: list[Endpoint]
+    members: DemoCluster
+    endpoints: list[DemoWebServer]
     nursery: trio.Nursery
-    screen: Screen
+    screen: DemoOutput
     zone: Path
     noted_mono: float | None = None
     """The monotonic time of the last event that should change DNS, for measuring the failover time.
     """
-    gone: Member | None = None
+    gone: DemoMember | None = None
     """The member that was killed, until it is restarted."""
     published: trio.Event = field(default_factory=trio.Event)
     """Set once the zone has its first address."""
 
-    def kill(self, title: str, *endpoints: Endpoint) -> None:
-        self.note(title)
+    def crash_endpoints(self, title: str, *endpoints: DemoWebServer) -> None:
+        self.announce_change(title)
         for endpoint in endpoints:
-            endpoint.die()
+            endpoint.crash()
 
-    async def start(self, title: str, *endpoints: Endpoint) -> None:
-        self.note(title)
+    async def start_endpoints(self, title: str, *endpoints: DemoWebServer) -> None:
+        self.announce_change(title)
         for endpoint in endpoints:
             await endpoint.start(self.nursery)
 
-    def note(self, title: str) -> None:
+    def announce_change(self, title: str) -> None:
         """Announce an event that should change DNS, and start measuring how long that takes."""
-        self.screen.act(title)
+        self.screen.print_step(title)
         self.noted_mono = mono_s()
 
-    async def order(self, title: str, kind: str, *subjects: str, reason: str = "") -> None:
+    async def send_command(self, title: str, kind: str, *subjects: str, reason: str = "") -> None:
         """Send an operator's command to the leader, and print the response."""
-        self.screen.act(title)
+        self.screen.print_step(title)
         command = {"kind": kind, "subjects": subjects, "reason": reason}
-        leader = await self.members.leader()
+        leader = await self.members.wait_for_leader()
         try:
-            self.screen.reply(*(await leader.ask("/commands", command))["sentences"])
+            self.screen.print_result(*(await leader.call_api("/commands", command))["sentences"])
         except DnslbError as refusal:
-            self.screen.reply(f"refused: {refusal}")
+            self.screen.print_result(f"refused: {refusal}")
 
 
 # ----------------------------------------------------------------------------- endpoints and agents
 
 
-async def crash(demo: Demo) -> None:
+async def crash(demo: DemoState) -> None:
     victim = demo.endpoints[1]
-    demo.kill(f"{victim.address} crashes", victim)
+    demo.crash_endpoints(f"{victim.address} crashes", victim)
 
 
-async def recover(demo: Demo) -> None:
+async def recover(demo: DemoState) -> None:
     victim = demo.endpoints[1]
-    await demo.start(f"{victim.address} is restarted", victim)
+    await demo.start_endpoints(f"{victim.address} is restarted", victim)
 
 
-async def cut_link(demo: Demo) -> None:
+async def break_agent_network(demo: DemoState) -> None:
     far = demo.members.all[2]
-    demo.screen.act(f"agent {far.name} loses its network, and sees all endpoints as down")
+    demo.screen.print_step(f"agent {far.name} loses its network, and sees all endpoints as down")
     for endpoint in demo.endpoints:
         endpoint.unreached_by.add(far.number)
     await trio.sleep(2)
-    demo.screen.reply("the other two agents outvote it: DNS does not change")
+    demo.screen.print_result("the other two agents outvote it: DNS does not change")
 
 
-async def mend_link(demo: Demo) -> None:
-    demo.screen.act(f"the network of {demo.members.all[2].name} is restored")
+async def restore_agent_network(demo: DemoState) -> None:
+    demo.screen.print_step(f"the network of {demo.members.all[2].name} is restored")
     for endpoint in demo.endpoints:
         endpoint.unreached_by.clear()
 
 
-async def drain(demo: Demo) -> None:
+async def drain(demo: DemoState) -> None:
     address = demo.endpoints[0].address
     title = f'the operator runs: dnslbctl drain {address} --reason "new disk"'
-    await demo.order(title, "drain", address, reason="new disk")
+    await demo.send_command(title, "drain", address, reason="new disk")
 
 
-async def clear(demo: Demo) -> None:
+async def clear(demo: DemoState) -> None:
     address = demo.endpoints[0].address
-    await demo.order(f"the operator runs: dnslbctl clear {address}", "clear", address)
+    await demo.send_command(f"the operator runs: dnslbctl clear {address}", "clear", address)
 
 
-async def power_cut(demo: Demo) -> None:
-    demo.kill("power outage: three of the four endpoints fail at once", *demo.endpoints[1:])
+async def power_cut(demo: DemoState) -> None:
+    demo.crash_endpoints(
+        "power outage: three of the four endpoints fail at once", *demo.endpoints[1:]
+    )
 
 
-async def approve(demo: Demo) -> None:
-    changes = await (await demo.members.leader()).ask("/changes")
+async def approve(demo: DemoState) -> None:
+    changes = await (await demo.members.wait_for_leader()).call_api("/changes")
     if ids := [change["id"] for change in changes if change["state"] == "held"]:
         title = f"the operator runs: dnslbctl approve {' '.join(ids)}"
-        await demo.order(title, "approve", *ids)
+        await demo.send_command(title, "approve", *ids)
 
 
-async def power_back(demo: Demo) -> None:
-    await demo.start("power is restored", *demo.endpoints[1:])
+async def restore_power(demo: DemoState) -> None:
+    await demo.start_endpoints("power is restored", *demo.endpoints[1:])
 
 
 # ----------------------------------------------------------------------------------------- members
 
 
-async def kill_leader(demo: Demo) -> None:
-    leader, victim = await demo.members.leader(), demo.endpoints[2]
-    demo.kill(
+async def kill_leader(demo: DemoState) -> None:
+    leader, victim = await demo.members.wait_for_leader(), demo.endpoints[2]
+    demo.crash_endpoints(
         f"the leader, {leader.name}, is killed (kill -9), and {victim.address} crashes", victim
     )
     leader.kill()
     demo.gone = leader
-    heir = await demo.members.leader()
-    demo.screen.reply(f"{heir.name} is the new leader")
+    heir = await demo.members.wait_for_leader()
+    demo.screen.print_result(f"{heir.name} is the new leader")
 
 
-async def mend(demo: Demo) -> None:
-    await demo.start("both endpoints are restarted", *demo.endpoints[1:3])
+async def restart_endpoints(demo: DemoState) -> None:
+    await demo.start_endpoints("both endpoints are restarted", *demo.endpoints[1:3])
 
 
-async def start_again(demo: Demo) -> None:
+async def restart_killed_member(demo: DemoState) -> None:
     if (gone := demo.gone) is not None:
-        demo.screen.act(f"{gone.name} is restarted")
+        demo.screen.print_step(f"{gone.name} is restarted")
         gone.start()
-        demo.screen.reply(f"{gone.name} is a {await gone.wait_ready()}")
+        demo.screen.print_result(f"{gone.name} is a {await gone.wait_ready()}")
         demo.gone = None
 
 
-async def freeze_leader(demo: Demo) -> None:
+async def freeze_leader(demo: DemoState) -> None:
     """Freeze the leader while an endpoint fails, and show that it writes no stale records on
     resuming.
     """
-    leader, victim = await demo.members.leader(), demo.endpoints[3]
-    demo.kill(f"the leader, {leader.name}, freezes (SIGSTOP), and {victim.address} crashes", victim)
+    leader, victim = await demo.members.wait_for_leader(), demo.endpoints[3]
+    demo.crash_endpoints(
+        f"the leader, {leader.name}, freezes (SIGSTOP), and {victim.address} crashes", victim
+    )
     leader.send_signal(signal.SIGSTOP)
-    heir = await demo.members.leader(but=leader)
-    demo.screen.reply(f"{heir.name} is the new leader")
+    heir = await demo.members.wait_for_leader(but=leader)
+    demo.screen.print_result(f"{heir.name} is the new leader")
     await trio.sleep(6)
-    demo.screen.act(f"{leader.name} resumes, unaware that it is no longer the leader")
+    demo.screen.print_step(f"{leader.name} resumes, unaware that it is no longer the leader")
     before = demo.zone.read_bytes()
     leader.send_signal(signal.SIGCONT)
     await trio.sleep(1)
     wrote = "nothing" if demo.zone.read_bytes() == before else "to the zone, which is a bug"
-    demo.screen.reply(f"it is a {await leader.wait_ready()} now, and has written {wrote}")
-    await demo.start(f"{victim.address} is restarted", victim)
+    demo.screen.print_result(f"it is a {await leader.wait_ready()} now, and has written {wrote}")
+    await demo.start_endpoints(f"{victim.address} is restarted", victim)
 
 
-async def hand_over(demo: Demo) -> None:
-    leader = await demo.members.leader()
-    demo.screen.act("the operator runs: dnslbctl raft leadership_transfer")
-    demo.screen.reply(await demo.members.raft(leader, "leadership_transfer"))
+async def transfer_leadership(demo: DemoState) -> None:
+    leader = await demo.members.wait_for_leader()
+    demo.screen.print_step("the operator runs: dnslbctl raft leadership_transfer")
+    demo.screen.print_result(await demo.members.run_raft_command(leader, "leadership_transfer"))
 
 
-Step = Callable[[Demo], Awaitable[None]]
+Step = Callable[[DemoState], Awaitable[None]]
 
 
-class Script(NamedTuple):
+class DemoScenario(NamedTuple):
     """A scenario that the demo repeats."""
 
     steps: tuple[tuple[float, Step], ...]
@@ -182,30 +186,30 @@ class Script(NamedTuple):
     """A hint on what to watch for in the console."""
 
 
-OF_ENDPOINTS = Script(
+ENDPOINT_SCENARIO = DemoScenario(
     (
         (4.0, crash),
         (8.0, recover),
-        (15.0, cut_link),
-        (20.0, mend_link),
+        (15.0, break_agent_network),
+        (20.0, restore_agent_network),
         (23.0, drain),
         (28.0, clear),
         (33.0, power_cut),
         (40.0, approve),
-        (45.0, power_back),
+        (45.0, restore_power),
     ),
     60.0,
     "50%",
     "Watch the power outage there: most endpoints fail at once, so the change needs approval.",
 )
-OF_MEMBERS = Script(
+CLUSTER_SCENARIO = DemoScenario(
     (
         (4.0, crash),
         (8.0, kill_leader),
-        (16.0, mend),
-        (20.0, start_again),
+        (16.0, restart_endpoints),
+        (20.0, restart_killed_member),
         (26.0, freeze_leader),
-        (42.0, hand_over),
+        (42.0, transfer_leadership),
     ),
     50.0,
     "100%",
@@ -213,16 +217,16 @@ OF_MEMBERS = Script(
 )
 
 
-async def _join(demo: Demo) -> None:
+async def _join(demo: DemoState) -> None:
     """Add the other members once the first address is published.
 
     New agents have no vote until they report, so adding them earlier would delay the first record.
     """
     await demo.published.wait()
-    await demo.members.join()
+    await demo.members.add_other_members()
 
 
-async def perform(demo: Demo, script: Script) -> None:
+async def run_scenario(demo: DemoState, script: DemoScenario) -> None:
     """Run the scenario in a loop. Only its first step may run before all members have joined."""
     began = mono_s()
     async with trio.open_nursery() as nursery:

@@ -8,22 +8,22 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from dnslb.cli.cluster.host_config import ETC
-from dnslb.cli.cluster.this_host import Service
+from dnslb.cli.cluster.this_host import SystemdService
 from dnslb.cli.init.named_conf import SESSION_KEY
 from dnslb.errors import LocalError
 
 VOLATILE = "/run"
 
 
-def is_for_service(path: Path) -> bool:
+def is_service_config(path: Path) -> bool:
     """Return whether ``path`` is the configuration file of an installed dnslb service."""
-    return path == Path(ETC, "dnslb.toml") and Service("dnslb").exists
+    return path == Path(ETC, "dnslb.toml") and SystemdService("dnslb").exists
 
 
-def check_file(file: Path) -> None:
+def check_zone_file_writable(file: Path) -> None:
     """Raise `LocalError` unless the service's user can replace this zone file."""
-    service = Service("dnslb")
-    if file.parent.stat().st_uid != service.readers().user:
+    service = SystemdService("dnslb")
+    if file.parent.stat().st_uid != service.file_ownership().user:
         raise LocalError(
             f"the dnslb service has no permission to replace {file}. Either allow a TSIG key "
             "to update the zone (docs/providers/bind.md), or move the file to a directory "
@@ -59,8 +59,8 @@ def with_copied_keys(text: str, keys: Iterable[Path], secrets: Path) -> str:
     return text
 
 
-def next_command(path: Path | None) -> str:
+def start_command(path: Path | None) -> str:
     """Return the shell command that starts dnslb with the configuration at ``path``."""
-    if path is not None and is_for_service(path):
+    if path is not None and is_service_config(path):
         return "systemctl enable --now dnslb"
     return f"dnslb run --config {path or 'FILE'}"

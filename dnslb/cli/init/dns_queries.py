@@ -10,16 +10,22 @@ from ipaddress import ip_address
 
 from dnslb.errors import DnslbError
 from dnslb.model.names import ancestors
-from dnslb.net.dns.wire import CNAME, MX, RTYPES, SOA, Response, name_text
-from dnslb.verify.dns_query import Exchange, Question, Server, Silence, counts
+from dnslb.net.dns.wire import CNAME, MX, RTYPES, SOA, DnsResponse, decode_name
+from dnslb.verify.dns_query import (
+    DnsQueryClient,
+    NameServer,
+    QueryFailure,
+    Question,
+    is_authoritative,
+)
 
 ASK_S_MAX = 3.0
-NOBODY = "dnslb-asks-for-nobody"
+NONEXISTENT_LABEL = "dnslb-asks-for-nobody"
 """A label that should not exist, used to detect wildcard records."""
 
 
 @dataclass(frozen=True, slots=True)
-class Standing:
+class ExistingRecords:
     """The existing address or CNAME records of a name."""
 
     addresses: tuple[str, ...] = ()
@@ -32,34 +38,34 @@ class Standing:
     """The service, such as Cloudflare, whose proxy addresses hide the real ones in DNS, if any."""
 
 
-async def zone_at(server: Server, name: str) -> str | None:
+async def find_zone_on_server(server: NameServer, name: str) -> str | None:
     """Return the closest zone of ``name`` that the server is authoritative for, or None."""
-    exchange = Exchange()
-    for zone in _above(name.removeprefix("*.")):
+    exchange = DnsQueryClient()
+    for zone in _name_and_parents(name.removeprefix("*.")):
         response = await exchange.exchange(server, Question(zone, "SOA"), ASK_S_MAX)
-        if isinstance(response, Silence):
+        if isinstance(response, QueryFailure):
             return None
-        if counts(response) and response.find(zone, SOA) is not None:
+        if is_authoritative(response) and response.find(zone, SOA) is not None:
             return zone
     return None
 
 
-def _above(name: str) -> Iterator[str]:
+def _name_and_parents(name: str) -> Iterator[str]:
     """Yield ``name`` and each of its parent domains, except the top-level domain."""
     while "." in name:
         yield name
         name = name.partition(".")[2]
 
 
-class ZoneQuestions:
+class AuthoritativeLookup:
     """Looks up records in one zone, using the first server that responds authoritatively."""
 
-    def __init__(self, zone: str, servers: Sequence[Server]) -> None:
+    def __init__(self, zone: str, servers: Sequence[NameServer]) -> None:
         self._zone = zone
         self._servers = servers
-        self._exchange = Exchange()
+        self._exchange = DnsQueryClient()
 
-    async def _ask(self, name: str, rtype: str) -> Response:
+    async def _query(self, name: str, rtype: str) -> DnsResponse:
         """Return the first authoritative response to a query.
 
         Raises `DnslbError` if there is none.
@@ -67,13 +73,13 @@ class ZoneQuestions:
         silence = "cannot be looked up: its zone has no usable name server"
         for server in self._servers:
             response = await self._exchange.exchange(server, Question(name, rtype), ASK_S_MAX)
-            if not isinstance(response, Silence) and counts(response):
+            if not isinstance(response, QueryFailure) and is_authoritative(response):
                 return response
-            why = response if isinstance(response, Silence) else "is not authoritative"
+            why = response if isinstance(response, QueryFailure) else "is not authoritative"
             silence = f"cannot be looked up: {server} {why}"
         raise DnslbError(f"{name} {silence}")
 
-    async def find(self, name: str) -> Standing:
+    async def find_records(self, name: str) -> ExistingRecords:
         """Return the records of ``name``, noting if they come from a wildcard.
 
         Raises `DnslbError`.
@@ -83,27 +89,27 @@ class ZoneQuestions:
             return standing
         for one in ancestors(name, self._zone):
             above = one.partition(".")[2]
-            if await self._records(f"{NOBODY}.{above}") == standing:
+            if await self._records(f"{NONEXISTENT_LABEL}.{above}") == standing:
                 return replace(standing, wildcard=f"*.{above}")
         return standing
 
-    async def _records(self, name: str) -> Standing:
+    async def _records(self, name: str) -> ExistingRecords:
         found: list[str] = []
         ttl = 0
         for rtype in ("A", "AAAA"):
-            response = await self._ask(name, rtype)
+            response = await self._query(name, rtype)
             if alias := response.find(name, CNAME):
-                return Standing(alias=name_text(alias.rdatas[0]).lower())
+                return ExistingRecords(alias=decode_name(alias.rdatas[0]).lower())
             if addresses := response.find(name, RTYPES[rtype]):
                 found += (str(ip_address(rdata)) for rdata in addresses.rdatas)
             ttl = max([ttl, *(rrs.ttl for rrs in response.answer)])
-        return Standing(tuple(sorted(found)), ttl=ttl)
+        return ExistingRecords(tuple(sorted(found)), ttl=ttl)
 
-    async def receives_mail(self, name: str) -> bool:
+    async def is_mx_target(self, name: str) -> bool:
         """Return whether one of the zone's MX records points to ``name``."""
         try:
-            found = (await self._ask(self._zone, "MX")).find(self._zone, MX)
+            found = (await self._query(self._zone, "MX")).find(self._zone, MX)
         except DnslbError:
             return False  # the result is only a hint, so ignore errors
         # The first two bytes of an MX record are its preference.
-        return found is not None and name in (name_text(r[2:]).lower() for r in found.rdatas)
+        return found is not None and name in (decode_name(r[2:]).lower() for r in found.rdatas)

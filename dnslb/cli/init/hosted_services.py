@@ -15,7 +15,7 @@ from dnslb.providers.octodns.write_behaviour import KNOWN, WriteBehaviour
 
 
 @dataclass(frozen=True, slots=True)
-class Service:
+class HostedDnsService:
     """A hosted DNS service, and how to configure dnslb for it."""
 
     title: str
@@ -40,7 +40,7 @@ class Service:
         return self.class_name.partition(".")[0].replace("_", "-")
 
     @property
-    def wants_acceptance(self) -> WriteBehaviour | None:
+    def unsafe_write_behaviour(self) -> WriteBehaviour | None:
         """The unsafe write behaviour that the operator must accept explicitly; None if writes are
         safe.
         """
@@ -79,16 +79,18 @@ _CLOUDFLARE = (
 )
 """Cloudflare's proxy networks, from www.cloudflare.com/ips."""
 SERVICES = (
-    Service("AutoDNS", ("ns14.net",), settings=_AUTODNS),
-    Service("SchlundTech", ("schlundtech.de",), settings={**_AUTODNS, "autodns-context": "10"}),
-    Service(
+    HostedDnsService("AutoDNS", ("ns14.net",), settings=_AUTODNS),
+    HostedDnsService(
+        "SchlundTech", ("schlundtech.de",), settings={**_AUTODNS, "autodns-context": "10"}
+    ),
+    HostedDnsService(
         "Cloudflare",
         ("ns.cloudflare.com",),
         "octodns_cloudflare.CloudflareProvider",
         {"token": "env:CLOUDFLARE_TOKEN"},
         proxies=_CLOUDFLARE,
     ),
-    Service(
+    HostedDnsService(
         "Amazon Route 53",
         (r"awsdns-\d+.com", r"awsdns-\d+.net", r"awsdns-\d+.org", r"awsdns-\d+.co.uk"),
         "octodns_route53.Route53Provider",
@@ -97,7 +99,7 @@ SERVICES = (
             "secret_access_key": "env:AWS_SECRET_ACCESS_KEY",
         },
     ),
-    Service(
+    HostedDnsService(
         "Azure",
         ("azure-dns.com", "azure-dns.net", "azure-dns.org", "azure-dns.info"),
         "octodns_azure.AzureProvider",
@@ -109,45 +111,49 @@ SERVICES = (
             "resource_group": "env:AZURE_RESOURCE_GROUP",
         },
     ),
-    Service(
+    HostedDnsService(
         "Google Cloud",
         ("googledomains.com",),
         "octodns_googlecloud.GoogleCloudProvider",
         {"project": "env:GOOGLE_CLOUD_PROJECT", "credentials_file": "/etc/dnslb/google.json"},
     ),
-    Service(
+    HostedDnsService(
         "Hetzner",
         ("ns.hetzner.com", "ns.hetzner.de"),
         "octodns_hetzner.HetznerProvider",
         {"token": "env:HETZNER_TOKEN", "backend": "hcloud"},
     ),
-    Service(
+    HostedDnsService(
         "deSEC",
         ("desec.io", "desec.org"),
         "octodns_desec.DesecProvider",
         {"token": "env:DESEC_TOKEN"},
     ),
-    Service("NS1", ("nsone.net",), "octodns_ns1.Ns1Provider", {"api_key": "env:NS1_API_KEY"}),
-    Service(
+    HostedDnsService(
+        "NS1", ("nsone.net",), "octodns_ns1.Ns1Provider", {"api_key": "env:NS1_API_KEY"}
+    ),
+    HostedDnsService(
         "Scaleway",
         ("dom.scw.cloud",),
         "octodns_scaleway.ScalewayProvider",
         {"token": "env:SCALEWAY_SECRET_KEY"},
     ),
-    Service(
+    HostedDnsService(
         "Gcore",
         ("gcorelabs.net", "gcdn.services"),
         "octodns_gcore.GCoreProvider",
         {"token": "env:GCORE_TOKEN", "token_type": "APIKey"},
     ),
-    Service(
+    HostedDnsService(
         "DigitalOcean",
         ("digitalocean.com",),
         "octodns_digitalocean.DigitalOceanProvider",
         {"token": "env:DIGITALOCEAN_TOKEN"},
     ),
-    Service("Gandi", ("gandi.net",), "octodns_gandi.GandiProvider", {"token": "env:GANDI_TOKEN"}),
-    Service(
+    HostedDnsService(
+        "Gandi", ("gandi.net",), "octodns_gandi.GandiProvider", {"token": "env:GANDI_TOKEN"}
+    ),
+    HostedDnsService(
         "OVHcloud",
         ("ovh.net", "anycast.me"),
         "octodns_ovh.OvhProvider",
@@ -158,10 +164,10 @@ SERVICES = (
             "consumer_key": "env:OVH_CONSUMER_KEY",
         },
     ),
-    Service(
+    HostedDnsService(
         "bunny.net", ("bunny.net",), "octodns_bunny.BunnyProvider", {"api_key": "env:BUNNY_API_KEY"}
     ),
-    Service(
+    HostedDnsService(
         "DNSimple",
         ("dnsimple.com", "dnsimple-edge.net"),
         "octodns_dnsimple.DnsimpleProvider",
@@ -170,7 +176,7 @@ SERVICES = (
 )
 
 
-def service_of(hosts: Iterable[str]) -> Service | None:
+def detect_hosted_service(hosts: Iterable[str]) -> HostedDnsService | None:
     """Return the hosted service that all of these name servers belong to, or None."""
     hosts = tuple(hosts)
     for service in SERVICES:

@@ -9,15 +9,15 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
 
-from dnslb.cli.init.local_zone import NO_CHROOT, KeptZone, NotReadable
+from dnslb.cli.init.local_zone import NO_CHROOT, ConfigPermissionError, LocalZone
 from dnslb.cli.init.named_conf import named_zones
 from dnslb.cli.init.nsd_knot_conf import KNOT_CONF, NSD_CONF, knot_zones, nsd_zones
-from dnslb.cli.init.powerdns_conf import CONFIG_DIRECTORIES, PowerDns, read_powerdns
+from dnslb.cli.init.powerdns_conf import CONFIG_DIRECTORIES, PowerDnsSettings, read_powerdns
 from dnslb.errors import DnslbError
 from dnslb.model.names import longest_zone
 
 
-class Program(NamedTuple):
+class NameServerProgram(NamedTuple):
     """A supported name server program, and how to find and read its configuration."""
 
     name: str
@@ -26,7 +26,7 @@ class Program(NamedTuple):
     """The default paths of its configuration file, the most common first."""
     flags: tuple[str, ...]
     """The command-line flags that select another configuration."""
-    read: Callable[[Path], Iterator[KeptZone]]
+    read: Callable[[Path], Iterator[LocalZone]]
     letters_with_value: str = ""
     """The letters of its short options that take a value."""
 
@@ -34,17 +34,17 @@ class Program(NamedTuple):
 class _Installation(NamedTuple):
     """The location of a name server's configuration. ``path`` is relative to ``chroot``."""
 
-    program: Program
+    program: NameServerProgram
     path: Path
     chroot: Path = NO_CHROOT
 
 
-def _pdns_zones(path: Path) -> Iterator[KeptZone]:
+def _pdns_zones(path: Path) -> Iterator[LocalZone]:
     yield from read_powerdns(path).files
 
 
 PROGRAMS = (
-    Program(
+    NameServerProgram(
         "named",
         "named",
         ("/etc/bind/named.conf", "/etc/named.conf"),
@@ -52,9 +52,9 @@ PROGRAMS = (
         named_zones,
         "AcdDELMmnNpStTUuxX",
     ),
-    Program("nsd", "NSD", (NSD_CONF,), ("-c",), nsd_zones, "acfiIlNnPpstuV"),
-    Program("knotd", "Knot", (KNOT_CONF,), ("-c", "--config"), knot_zones, "cCms"),
-    Program(
+    NameServerProgram("nsd", "NSD", (NSD_CONF,), ("-c",), nsd_zones, "acfiIlNnPpstuV"),
+    NameServerProgram("knotd", "Knot", (KNOT_CONF,), ("-c", "--config"), knot_zones, "cCms"),
+    NameServerProgram(
         "pdns_server",
         "PowerDNS",
         tuple(f"{one}/pdns.conf" for one in CONFIG_DIRECTORIES),
@@ -65,18 +65,18 @@ PROGRAMS = (
 
 
 @dataclass(slots=True)
-class Machine:
+class LocalNameServers:
     """What was discovered about the name servers on this machine."""
 
-    zones: list[KeptZone] = field(default_factory=list)
-    databases: list[PowerDns] = field(default_factory=list)
+    zones: list[LocalZone] = field(default_factory=list)
+    databases: list[PowerDnsSettings] = field(default_factory=list)
     """PowerDNS servers whose zones are in a database, and so cannot be listed from files."""
     troubles: list[str] = field(default_factory=list)
     """Error messages for configurations that could not be read."""
     is_serving: bool = False
     """Whether any name server is running."""
 
-    def keepers(self, name: str) -> list[KeptZone]:
+    def zones_for(self, name: str) -> list[LocalZone]:
         """Return each server's entry for the closest zone containing ``name``.
 
         Secondaries are returned only if there is no primary.
@@ -86,22 +86,22 @@ class Machine:
         return [one for one in found if not one.copied_from] or found
 
 
-def look_around(proc: Path = Path("/proc"), root: Path = Path("/")) -> Machine:
+def discover_local_servers(proc: Path = Path("/proc"), root: Path = Path("/")) -> LocalNameServers:
     """Discover the zones of the running name servers or, if none runs, of the installed ones."""
-    running = list(_running(proc))
-    machine = _read(running)
+    running = list(_running_installations(proc))
+    machine = _read_installations(running)
     machine.is_serving = bool(running)
     if not running:
         installed = []
         for program in PROGRAMS:
             places = (root / place.removeprefix("/") for place in program.places)
             installed += [_Installation(program, one) for one in places if os.path.exists(one)][:1]
-        machine = _read(installed)
+        machine = _read_installations(installed)
     return machine
 
 
-def _read(found: list[_Installation]) -> Machine:
-    machine = Machine()
+def _read_installations(found: list[_Installation]) -> LocalNameServers:
+    machine = LocalNameServers()
     for program, path, chroot in dict.fromkeys(found):
         try:
             zones = program.read(path) if chroot == NO_CHROOT else named_zones(path, chroot)
@@ -109,7 +109,7 @@ def _read(found: list[_Installation]) -> Machine:
             machine.zones += list(zones)
             if program.name == "pdns_server" and (pdns := read_powerdns(path)).has_database:
                 machine.databases.append(pdns)
-        except NotReadable as error:
+        except ConfigPermissionError as error:
             # Show the full path of dnslb, since it may not be on root's PATH.
             machine.troubles.append(f"{error}: run sudo {sys.argv[0]} init")
         except DnslbError as error:
@@ -117,22 +117,22 @@ def _read(found: list[_Installation]) -> Machine:
     return machine
 
 
-def _running(proc: Path) -> Iterator[_Installation]:
+def _running_installations(proc: Path) -> Iterator[_Installation]:
     """Yield the configuration of each name server that runs in our network namespace."""
-    ours = _network(proc / "self")
+    ours = _network_namespace(proc / "self")
     for entry in sorted(proc.glob("[0-9]*"), key=lambda one: int(one.name)):
         try:
             words = os.fsdecode((entry / "cmdline").read_bytes()).split("\0")
         except OSError:
             continue  # the process has exited
         program = next((one for one in PROGRAMS if Path(words[0]).name == one.name), None)
-        if program is None or _network(entry) not in (None, ours):
+        if program is None or _network_namespace(entry) not in (None, ours):
             continue
         if (found := _installation(program, words[1:], entry)) is not None:
             yield found
 
 
-def _network(process: Path) -> str | None:
+def _network_namespace(process: Path) -> str | None:
     """Return the id of a process's network namespace, or None if this user may not read it."""
     try:
         return os.readlink(process / "ns" / "net")
@@ -140,7 +140,9 @@ def _network(process: Path) -> str | None:
         return None
 
 
-def _installation(program: Program, words: list[str], process: Path) -> _Installation | None:
+def _installation(
+    program: NameServerProgram, words: list[str], process: Path
+) -> _Installation | None:
     """Find the configuration of a running server from its arguments."""
     options = dict(_options(words, program.letters_with_value))
     # NSD has -t, too, but the paths in its configuration include the chroot.

@@ -13,7 +13,7 @@ from ipaddress import ip_address
 from pathlib import Path
 
 from dnslb.errors import DnslbError
-from dnslb.net.file_access import read_file, to_text
+from dnslb.net.file_access import decode_text, read_file
 
 BYTES_MAX = 16 * 1024 * 1024
 DNS_PORT = 53
@@ -21,12 +21,12 @@ LINKS_MAX = 40
 NO_CHROOT = Path("/")
 
 
-class NotReadable(DnslbError):
+class ConfigPermissionError(DnslbError):
     """The current user has no permission to read a name server's file."""
 
 
 @dataclass(frozen=True, slots=True)
-class KeptZone:
+class LocalZone:
     """A zone as configured in a name server on this machine."""
 
     zone: str
@@ -50,19 +50,19 @@ class KeptZone:
 def read_text(path: Path) -> str:
     """Return the text of a configuration file, with line feeds as its only line ends.
 
-    Name servers read bytes, so comments may be in any code page. Raises `NotReadable`, and
-    `DnslbError` if the file is missing, too large or not text.
+    Name servers read bytes, so comments may be in any code page. Raises `ConfigPermissionError`,
+    and `DnslbError` if the file is missing, too large or not text.
     """
     try:
         data = read_file(path, BYTES_MAX)
     except PermissionError as error:
-        raise NotReadable(f"permission denied for {path}") from error
+        raise ConfigPermissionError(f"permission denied for {path}") from error
     except OSError as error:
         raise DnslbError(f"{path} cannot be read: {error.strerror}") from error
     if len(data) > BYTES_MAX:
         raise DnslbError(f"{path} is larger than {BYTES_MAX} bytes")
     try:
-        text = to_text(data)
+        text = decode_text(data)
     except UnicodeDecodeError:
         text = data.decode("utf-8-sig", errors="surrogateescape")
     if "\0" in text:
@@ -70,20 +70,20 @@ def read_text(path: Path) -> str:
     return re.sub("\r\n?", "\n", text)
 
 
-def included(pattern: str, directory: Path, chroot: Path = NO_CHROOT) -> Iterator[Path]:
+def expand_include(pattern: str, directory: Path, chroot: Path = NO_CHROOT) -> Iterator[Path]:
     """Yield the files that a configuration includes as ``pattern``, which may have wildcards.
 
     ``pattern`` and ``directory`` are paths inside ``chroot``. Raises `DnslbError`.
     """
-    whole = outside(chroot, directory / pattern)
+    whole = resolve_in_chroot(chroot, directory / pattern)
     if not glob.has_magic(pattern):
         yield whole
         return
     for found in map(Path, sorted(glob.glob(str(whole)))):
-        yield found if chroot == NO_CHROOT else outside(chroot, found.relative_to(chroot))
+        yield found if chroot == NO_CHROOT else resolve_in_chroot(chroot, found.relative_to(chroot))
 
 
-def outside(chroot: Path, path: Path) -> Path:
+def resolve_in_chroot(chroot: Path, path: Path) -> Path:
     """Translate a path inside a server's ``chroot`` to the path that this process must open.
 
     Symbolic links are resolved as the server would resolve them. Raises `DnslbError` for a link
@@ -116,7 +116,7 @@ def to_port(text: str, place: str) -> int:
     return int(text) or DNS_PORT
 
 
-def local_address(listens: Sequence[tuple[str, int]], port: int) -> tuple[str, int]:
+def choose_query_address(listens: Sequence[tuple[str, int]], port: int) -> tuple[str, int]:
     """Choose where to query a server that listens at these hosts and ports, preferring loopback.
 
     Interface names and socket paths are skipped. ``port`` is used if nothing else is left.

@@ -16,31 +16,31 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from dnslb.cli.arguments import split
-from dnslb.cli.async_runner import run_verb
+from dnslb.cli.arguments import parse_arguments
+from dnslb.cli.async_runner import run_async
 from dnslb.cli.cluster.host_file import SECRETS
-from dnslb.cli.cluster.install_files import is_unwritten
+from dnslb.cli.cluster.install_files import has_only_comments
 from dnslb.cli.help_pages import INIT
 from dnslb.cli.init.debian_package import (
-    check_file,
-    is_for_service,
-    next_command,
+    check_zone_file_writable,
+    is_service_config,
+    start_command,
     with_copied_keys,
 )
-from dnslb.cli.init.local_servers import look_around
+from dnslb.cli.init.local_servers import discover_local_servers
 from dnslb.cli.init.prompts import (
-    is_anybody_there,
+    confirm_probe_findings,
+    confirm_unsafe_writes,
+    is_interactive,
     is_port,
-    with_acceptance,
-    with_addresses,
-    with_answers,
+    prompt_for_addresses,
 )
-from dnslb.cli.init.provider_read import FOR_NOW
-from dnslb.cli.init.render import about_owner, compose, remark
-from dnslb.cli.init.survey import Wanted, find_sites, visit_sites
-from dnslb.cli.init.zone_location import Chosen, is_address
+from dnslb.cli.init.provider_read import PLACEHOLDER_FLAGS
+from dnslb.cli.init.render import describe_findings, other_owner_warning, render_config
+from dnslb.cli.init.survey import RequestedName, look_up_names, probe_names
+from dnslb.cli.init.zone_location import ChosenProvider, is_address
 from dnslb.cli.options import INIT_OWNER_ID, OUTPUT
-from dnslb.config.arguments import scan
+from dnslb.config.arguments import scan_arguments
 from dnslb.config.config import FLAGS_BY_NAME, Config
 from dnslb.config.errors import ConfigProblems
 from dnslb.config.flag_types import PATH, SECRET
@@ -57,50 +57,56 @@ def run(argv: Sequence[str]) -> int:
 
     Raises `DnslbError` if the configuration is incomplete or a name could not fail over.
     """
-    given = split(argv, INIT.options, USAGE)
+    given = parse_arguments(argv, INIT.options, USAGE)
     if not given.words:
         raise DnslbError(
             f"expected at least one name, as in dnslb init www.example.org; usage: {USAGE}"
         )
     if len(given.words) > NAMES_MAX:
         raise DnslbError(f"at most {NAMES_MAX} names at once; {len(given.words)} were given")
-    wanted = tuple(dict.fromkeys(map(_read, given.words)))
+    wanted = tuple(dict.fromkeys(map(_parse_name_argument, given.words)))
     path = given[OUTPUT]
-    if path is not None and os.path.lexists(path) and not is_unwritten(path):
+    if path is not None and os.path.lexists(path) and not has_only_comments(path):
         raise DnslbError(f"{path} already exists; refusing to overwrite it")
     if path is not None and not path.absolute().parent.is_dir():
         raise DnslbError(f"{path} cannot be written: there is no such directory")
-    sites = run_verb(partial(find_sites, wanted, look_around(), _choose(given.flags)))
-    if is_anybody_there():
-        sites = list(map(with_addresses, sites))
-    sites = run_verb(partial(visit_sites, sites))
-    if is_anybody_there():
-        sites = list(map(with_answers, sites))
-        sites[0] = replace(sites[0], place=with_acceptance(sites[0].place))
+    sites = run_async(
+        partial(look_up_names, wanted, discover_local_servers(), _provider_from_flags(given.flags))
+    )
+    if is_interactive():
+        sites = list(map(prompt_for_addresses, sites))
+    sites = run_async(partial(probe_names, sites))
+    if is_interactive():
+        sites = list(map(confirm_probe_findings, sites))
+        sites[0] = replace(sites[0], place=confirm_unsafe_writes(sites[0].place))
     if all(site.standing.alias for site in sites):
-        raise DnslbError("; ".join(map(remark, sites)))
-    text = compose(sites, given[INIT_OWNER_ID])
+        raise DnslbError("; ".join(map(describe_findings, sites)))
+    text = render_config(sites, given[INIT_OWNER_ID])
     if path is None:
         print(text, end="", flush=True)
     else:
-        if is_for_service(path):
+        if is_service_config(path):
             for file in {site.place.file for site in sites if site.place.file}:
-                check_file(file)
+                check_zone_file_writable(file)
             keys = {site.place.settings.get("bind-key-file") for site in sites}
             text = with_copied_keys(text, map(Path, filter(None, keys)), path.parent / SECRETS)
         _write(path, text)
-        _say(*(remark(site) for site in sites if site.is_odd), f"Wrote {path}")
+        _print_to_stderr(
+            *(describe_findings(site) for site in sites if site.needs_attention), f"Wrote {path}"
+        )
     if missing := sites[0].place.missing:
         raise DnslbError(f"the configuration is incomplete: {missing}")
     if not any(site.standing.addresses for site in sites):
-        raise DnslbError(f"the configuration is incomplete: {remark(sites[0])}")
-    code = _plan(text)
+        raise DnslbError(f"the configuration is incomplete: {describe_findings(sites[0])}")
+    code = _run_plan(text)
     other = next((site for site in sites if site.owner_id), None)
-    _say(f"Next: {next_command(path)}" if other is None else about_owner(other))
+    _print_to_stderr(
+        f"Next: {start_command(path)}" if other is None else other_owner_warning(other)
+    )
     return code
 
 
-def _read(word: str) -> Wanted:
+def _parse_name_argument(word: str) -> RequestedName:
     if "://" in word or "/" in word:
         host = word.partition("://")[2].partition("/")[0] or word.partition("/")[0]
         raise DnslbError(
@@ -119,18 +125,18 @@ def _read(word: str) -> Wanted:
         raise DnslbError(
             f"{name} is not a fully qualified name: add its domain, as in {name}.example.org"
         )
-    return Wanted(name, int(port or 0))
+    return RequestedName(name, int(port or 0))
 
 
-def _choose(flags: Sequence[str]) -> Chosen | None:
+def _provider_from_flags(flags: Sequence[str]) -> ChosenProvider | None:
     """Return the provider selected by ``--provider`` and its flags, or None if none were given.
 
     Raises `DnslbError` for other flags and for literal secrets.
     """
     settings: dict[str, str] = {}
-    for argument in scan(flags, FLAGS_BY_NAME):
+    for argument in scan_arguments(flags, FLAGS_BY_NAME):
         flag, value = FLAGS_BY_NAME[argument.name], argument.value or ""
-        if flag is not Config.provider and not flag.is_of_provider:
+        if flag is not Config.provider and not flag.is_per_provider:
             raise DnslbError(
                 f"--{flag.name} is not a provider flag, so init does not take it: add it to "
                 "the configuration afterwards"
@@ -145,12 +151,12 @@ def _choose(flags: Sequence[str]) -> Chosen | None:
         return None
     if "provider" not in settings:
         raise DnslbError(f"{flags[0]} needs --provider, such as --provider bind")
-    return Chosen(load_config([*FOR_NOW, *flags], os.environ), settings)
+    return ChosenProvider(load_config([*PLACEHOLDER_FLAGS, *flags], os.environ), settings)
 
 
 def _write(path: Path, text: str) -> None:
     try:
-        with open(path, "w" if is_unwritten(path) else "x", encoding="utf-8") as file:
+        with open(path, "w" if has_only_comments(path) else "x", encoding="utf-8") as file:
             file.write(text)
     except FileExistsError:
         raise DnslbError(f"{path} already exists; refusing to overwrite it") from None
@@ -158,11 +164,11 @@ def _write(path: Path, text: str) -> None:
         raise DnslbError(f"{path} cannot be written: {error.strerror}") from error
 
 
-def _plan(text: str) -> int:
+def _run_plan(text: str) -> int:
     """Run ``dnslb plan`` with the configuration ``text``, and return its exit code."""
     from dnslb.cli import plan  # noqa: PLC0415 - lazy: it needs the whole daemon
 
-    _say("dnslb plan with this configuration:")
+    _print_to_stderr("dnslb plan with this configuration:")
     with (
         tempfile.TemporaryDirectory(prefix="dnslb-init-") as directory,
         redirect_stdout(sys.stderr),
@@ -178,6 +184,6 @@ def _plan(text: str) -> int:
             ) from problems
 
 
-def _say(*lines: str) -> None:
+def _print_to_stderr(*lines: str) -> None:
     for line in lines:
         print(line, file=sys.stderr)

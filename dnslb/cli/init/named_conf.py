@@ -14,11 +14,11 @@ from typing import NamedTuple
 from dnslb.cli.init.local_zone import (
     DNS_PORT,
     NO_CHROOT,
-    KeptZone,
-    included,
-    local_address,
-    outside,
+    LocalZone,
+    choose_query_address,
+    expand_include,
     read_text,
+    resolve_in_chroot,
     to_port,
 )
 from dnslb.errors import DnslbError
@@ -46,7 +46,7 @@ class Statement(NamedTuple):
     line: int = 1
 
     @property
-    def place(self) -> str:
+    def location(self) -> str:
         return f"{self.file}:{self.line}"
 
     def all(self, keyword: str) -> Iterator[Statement]:
@@ -61,19 +61,19 @@ class Statement(NamedTuple):
         value = None
         for one in self.all(keyword):
             if len(one.words) != 2:
-                raise DnslbError(f"{one.place}: expected one value and ';' after {keyword}")
+                raise DnslbError(f"{one.location}: expected one value and ';' after {keyword}")
             value = one.words[1]
         return value
 
 
-class _Token(NamedTuple):
+class _NamedConfToken(NamedTuple):
     text: str
     is_mark: bool
     """Whether the token is a brace or a semicolon."""
     line: int
 
 
-def _tokens(text: str, path: Path) -> Iterator[_Token]:
+def _tokens(text: str, path: Path) -> Iterator[_NamedConfToken]:
     at, line = 0, 1
     while at < len(text):
         found = _TOKEN.match(text, at)
@@ -81,7 +81,7 @@ def _tokens(text: str, path: Path) -> Iterator[_Token]:
             what = "quotation mark" if text[at] == '"' else "comment"
             raise DnslbError(f"{path}:{line}: a {what} is never closed")
         if found.lastindex is not None:
-            yield _Token(found[found.lastindex], found[2] is not None, line)
+            yield _NamedConfToken(found[found.lastindex], found[2] is not None, line)
         at, line = found.end(), line + found[0].count("\n")
 
 
@@ -104,7 +104,10 @@ class _Parser:
         return statements
 
     def _block(
-        self, tokens: Iterator[_Token], around: tuple[Statement, ...], opened: Statement | None
+        self,
+        tokens: Iterator[_NamedConfToken],
+        around: tuple[Statement, ...],
+        opened: Statement | None,
     ) -> list[Statement]:
         """Read up to the brace that closes ``opened``, or else to the end of the file."""
         path, statements = self._files[-1], list[Statement]()
@@ -138,53 +141,55 @@ class _Parser:
         if words or block is not None:
             raise DnslbError(f"{path}:{line}: missing ';' after the statement that starts here")
         if opened is not None:
-            raise DnslbError(f"{opened.place}: '{{' is never closed")
+            raise DnslbError(f"{opened.location}: '{{' is never closed")
         return statements
 
     def _expanded(self, statement: Statement, around: tuple[Statement, ...]) -> list[Statement]:
         """Return the statement itself or, for an include, the statements of the included files."""
         match statement.words:
             case ("include", pattern):
-                files = included(pattern, self._directory, self._chroot)
+                files = expand_include(pattern, self._directory, self._chroot)
                 return [one for file in files for one in self.read(file, around)]
             case ("include", *_):
-                raise DnslbError(f"{statement.place}: expected one file and ';' after include")
+                raise DnslbError(f"{statement.location}: expected one file and ';' after include")
             case ("directory", directory) if [one.words for one in around] == [("options",)]:
                 self._directory /= directory
         return [statement]
 
 
-def named_zones(path: Path, chroot: Path = NO_CHROOT) -> Iterator[KeptZone]:
+def named_zones(path: Path, chroot: Path = NO_CHROOT) -> Iterator[LocalZone]:
     """Yield the zones of a configuration. Raises `DnslbError`.
 
     ``path`` is inside ``chroot``; the paths in the result are those of this machine.
     """
-    statements = _Parser(path.parent, chroot).read(outside(chroot, path))
+    statements = _Parser(path.parent, chroot).read(resolve_in_chroot(chroot, path))
     whole = Statement((), tuple(statements), path)
     options = next(whole.all("options"), Statement((), (), path))
     views = list(whole.all("view"))
-    keys = _keys([whole, *views])
+    keys = _key_files([whole, *views])
     directory = Path(options.value("directory") or ".")
     session_key = options.value("session-keyfile") or str(SESSION_KEY)
     if session_key.lower() != "none":
         name = options.value("session-keyname") or SESSION_KEY_NAME
-        keys.setdefault(_key(name), outside(chroot, directory / session_key))
+        keys.setdefault(
+            _normalize_key_name(name), resolve_in_chroot(chroot, directory / session_key)
+        )
     acls = {one.words[1].lower(): one.block for one in whole.all("acl") if one.words[1:]}
-    address = _listens_at(options)
+    address = _query_address(options)
     for scope in (whole, *views):
         for zone in scope.all("zone"):
             kind = (zone.value("type") or "").lower()
             if len(zone.words) < 2 or kind not in (*_PRIMARY, *_SECONDARY):
                 continue
             name = zone.words[1].lower().removesuffix(".")
-            allowed = _updaters(zone, (scope, options), acls, options)
+            allowed = _update_key_names(zone, (scope, options), acls, options)
             files = tuple(dict.fromkeys(keys[key] for key in allowed or () if key in keys))
             file = zone.value("file")
-            yield KeptZone(
+            yield LocalZone(
                 name,
                 "named",
                 address,
-                None if file is None else outside(chroot, directory / file),
+                None if file is None else resolve_in_chroot(chroot, directory / file),
                 keys=files,
                 is_dynamic=allowed is not None,
                 reload="rndc reload {zone}",
@@ -193,21 +198,21 @@ def named_zones(path: Path, chroot: Path = NO_CHROOT) -> Iterator[KeptZone]:
             )
 
 
-def _key(name: str) -> str:
+def _normalize_key_name(name: str) -> str:
     return name.lower().removesuffix(".")
 
 
-def _keys(scopes: Iterable[Statement]) -> dict[str, Path]:
+def _key_files(scopes: Iterable[Statement]) -> dict[str, Path]:
     """Return the file that defines each TSIG key, by key name."""
     return {
-        _key(one.words[1]): one.file
+        _normalize_key_name(one.words[1]): one.file
         for scope in scopes
         for one in scope.all("key")
         if one.words[1:] and one.block
     }
 
 
-def _updaters(
+def _update_key_names(
     zone: Statement,
     around: Iterable[Statement],
     acls: Mapping[str, tuple[Statement, ...]],
@@ -216,9 +221,9 @@ def _updaters(
     """Return the names of the keys that may update the zone, or None if the zone is static."""
     for policy in zone.all("update-policy"):
         if [word.lower() for word in policy.words[1:]] == ["local"]:
-            return [_key(options.value("session-keyname") or SESSION_KEY_NAME)]
+            return [_normalize_key_name(options.value("session-keyname") or SESSION_KEY_NAME)]
         granted = [one.words[1] for one in policy.all("grant") if one.words[1:]]
-        return list(dict.fromkeys(map(_key, granted)))
+        return list(dict.fromkeys(map(_normalize_key_name, granted)))
     for scope in (zone, *around):
         for allowed in scope.all("allow-update"):
             if all(one.words == ("none",) for one in allowed.block):
@@ -235,7 +240,7 @@ def _keys_in(
     while rest:
         one = rest.pop()
         if one.words[:1] == ("key",) and one.words[1:]:
-            yield _key(one.words[1])
+            yield _normalize_key_name(one.words[1])
         elif one.block:
             rest += reversed(one.block)
         elif one.words and one.words[0] not in seen:
@@ -256,15 +261,15 @@ def _primaries(zone: Statement, whole: Statement) -> tuple[str, ...]:
     return tuple(address for some in named for address in some)
 
 
-def _listens_at(options: Statement) -> tuple[str, int]:
+def _query_address(options: Statement) -> tuple[str, int]:
     """Return where to query the server, preferring loopback. Raises `DnslbError`."""
     usual = DNS_PORT
     for one in options.all("port"):
-        usual = to_port(" ".join(one.words[1:]), one.place)
+        usual = to_port(" ".join(one.words[1:]), one.location)
     listens = []
     for one in options.all("listen-on"):
         words = [*(word.lower() for word in one.words), ""]
-        port = to_port(words[words.index("port") + 1], one.place) if "port" in words else usual
+        port = to_port(words[words.index("port") + 1], one.location) if "port" in words else usual
         hosts = [element.words[0] for element in one.block if element.words]
         listens += [("127.0.0.1" if host in _EVERYWHERE else host, port) for host in hosts]
-    return local_address([one for one in listens if one[0] != "none"], usual)
+    return choose_query_address([one for one in listens if one[0] != "none"], usual)

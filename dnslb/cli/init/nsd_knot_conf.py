@@ -9,9 +9,9 @@ from pathlib import Path
 
 from dnslb.cli.init.local_zone import (
     DNS_PORT,
-    KeptZone,
-    included,
-    local_address,
+    LocalZone,
+    choose_query_address,
+    expand_include,
     read_text,
     to_port,
 )
@@ -63,7 +63,7 @@ def read_clauses(path: Path, *, by_name: bool, depth: int = 0) -> Iterator[Claus
             yield clause
             clause, key = Clause(kind, path), ""
         elif keyword is None and key == "include":
-            for file in included(word, path.parent):
+            for file in expand_include(word, path.parent):
                 yield from read_clauses(file, by_name=by_name, depth=depth + 1)
         elif keyword is None:
             count += 1
@@ -99,18 +99,18 @@ def _check_value(kind: str, key: str, word: str, count: int, place: str) -> None
         to_port(word.partition("@")[2], place)
 
 
-def nsd_zones(path: Path) -> Iterator[KeptZone]:
+def nsd_zones(path: Path) -> Iterator[LocalZone]:
     """Yield the zones in an NSD configuration.
 
     Raises `DnslbError` if it is unreadable or invalid.
     """
     clauses = list(read_clauses(path, by_name=True))
     patterns = {one.value("name"): one for one in clauses if one.kind == "pattern"}
-    server = _joined(clauses, "server")
+    server = _merge_clauses(clauses, "server")
     directory = Path(server.value("zonesdir") or NSD_ZONES)
     # nsd.conf(5) says that remote control is off by default, but since 4.0 it is on (see
     # nsd-checkconf -o).
-    enabled = _joined(clauses, "remote-control").value("control-enable") or "yes"
+    enabled = _merge_clauses(clauses, "remote-control").value("control-enable") or "yes"
     is_controlled = enabled.lower() != "no"
     control = "nsd-control" if str(path) == NSD_CONF else f"nsd-control -c {path}"
     zones = [one for one in clauses if one.kind == "zone"]
@@ -126,16 +126,18 @@ def nsd_zones(path: Path) -> Iterator[KeptZone]:
         name = (zone.value("name") or "").lower().removesuffix(".")
         if zone.value("name") is None:
             raise DnslbError(f"{zone.file}: a zone has no name")
-        file = _of_pattern(zone, "zonefile", patterns)
-        yield KeptZone(
+        file = _inherited_values(zone, "zonefile", patterns)
+        yield LocalZone(
             name,
             "NSD",
-            _address(server.all("ip-address") + server.all("interface"), server.value("port")),
-            directory / _expanded(file[-1], name) if file else None,
+            _query_address(
+                server.all("ip-address") + server.all("interface"), server.value("port")
+            ),
+            directory / _expand_nsd_placeholders(file[-1], name) if file else None,
             reload=f"{control} reload {{zone}}" if is_controlled else "systemctl reload nsd",
             copied_from=tuple(
                 word.partition("@")[0]
-                for word in _of_pattern(zone, "request-xfr", patterns)
+                for word in _inherited_values(zone, "request-xfr", patterns)
                 if word[:1].isdecimal() or ":" in word
             ),
         )
@@ -150,7 +152,7 @@ def _is_missing(path: Path) -> bool:
     return False
 
 
-def _joined(clauses: list[Clause], kind: str) -> Clause:
+def _merge_clauses(clauses: list[Clause], kind: str) -> Clause:
     """Merge all clauses of one kind, such as ``server``, into a single clause."""
     joined = Clause(kind, Path())
     for one in clauses:
@@ -160,18 +162,18 @@ def _joined(clauses: list[Clause], kind: str) -> Clause:
     return joined
 
 
-def _of_pattern(
+def _inherited_values(
     clause: Clause, key: str, patterns: Mapping[str | None, Clause], depth: int = 0
 ) -> list[str]:
     """Return the values of ``key`` in a clause, or else in the NSD patterns that it includes."""
     found = clause.all(key)
     for name in () if found or depth > INCLUDES_DEEP_MAX else clause.all("include-pattern"):
         if name in patterns:
-            found = _of_pattern(patterns[name], key, patterns, depth + 1) or found
+            found = _inherited_values(patterns[name], key, patterns, depth + 1) or found
     return found
 
 
-def _expanded(file: str, zone: str) -> str:
+def _expand_nsd_placeholders(file: str, zone: str) -> str:
     """Expand the placeholders in the name of an NSD zone file (nsd.conf(5))."""
     labels = zone.split(".")
     for placeholder, number in (("%z", 1), ("%y", 2), ("%x", 3)):
@@ -181,13 +183,13 @@ def _expanded(file: str, zone: str) -> str:
     return file.replace("%s", zone)
 
 
-def knot_zones(path: Path) -> Iterator[KeptZone]:
+def knot_zones(path: Path) -> Iterator[LocalZone]:
     """Yield the zones in a Knot configuration.
 
     Raises `DnslbError` if it is unreadable or invalid.
     """
     clauses = list(read_clauses(path, by_name=False))
-    server = _joined(clauses, "server")
+    server = _merge_clauses(clauses, "server")
     control = "knotc" if str(path) == KNOT_CONF else f"knotc -c {path}"
     by_id = {(one.kind, one.value("id")): one for one in clauses if one.value("id")}
     default = by_id.get(("template", "default"), Clause("template", path))
@@ -209,11 +211,11 @@ def knot_zones(path: Path) -> Iterator[KeptZone]:
         storage = given.get("storage", [KNOT_STORAGE])[-1]
         file = given.get("file", [KNOT_FILE])[-1]
         primaries = [by_id.get(("remote", one)) for one in given.get("master", ())]
-        yield KeptZone(
+        yield LocalZone(
             name,
             "Knot",
-            _address(server.all("listen"), None),
-            Path(storage) / _formatted(file, name),
+            _query_address(server.all("listen"), None),
+            Path(storage) / _expand_knot_formatters(file, name),
             keys=tuple(dict.fromkeys(files)),
             is_dynamic=bool(updates),
             reload=f"{control} zone-reload {{zone}}",
@@ -226,7 +228,7 @@ def knot_zones(path: Path) -> Iterator[KeptZone]:
         )
 
 
-def _formatted(file: str, zone: str) -> str:
+def _expand_knot_formatters(file: str, zone: str) -> str:
     """Expand the formatters in the name of a zone file (knot.conf(5))."""
 
     def expand(found: re.Match[str]) -> str:
@@ -240,8 +242,8 @@ def _formatted(file: str, zone: str) -> str:
     return _KNOT_FORMATTER.sub(expand, file)
 
 
-def _address(listens: list[str], port: str | None) -> tuple[str, int]:
+def _query_address(listens: list[str], port: str | None) -> tuple[str, int]:
     """Return where to query the server. ``listens``: addresses, with or without ``@PORT``."""
     usual = int(port or 0) or DNS_PORT
     parts = (one.partition("@") for one in listens if not one.startswith("/"))
-    return local_address([(host, int(at or 0) or usual) for host, _, at in parts], usual)
+    return choose_query_address([(host, int(at or 0) or usual) for host, _, at in parts], usual)

@@ -10,9 +10,9 @@ from pathlib import Path
 
 from dnslb.cli.init.local_zone import (
     DNS_PORT,
-    KeptZone,
-    included,
-    local_address,
+    LocalZone,
+    choose_query_address,
+    expand_include,
     read_text,
     to_port,
 )
@@ -26,11 +26,11 @@ _COMMENT = re.compile(r"(?<!\S)#.*")
 
 
 @dataclass(frozen=True, slots=True)
-class PowerDns:
+class PowerDnsSettings:
     """The settings of a local PowerDNS server that matter to ``dnslb init``."""
 
     address: tuple[str, int]
-    files: tuple[KeptZone, ...]
+    files: tuple[LocalZone, ...]
     """The zones of the ``bind`` backend."""
     has_database: bool
     """Whether another backend is configured, which may serve more zones."""
@@ -42,15 +42,17 @@ class PowerDns:
     """
 
 
-def read_powerdns(path: Path) -> PowerDns:
+def read_powerdns(path: Path) -> PowerDnsSettings:
     """Parse pdns.conf and its includes. Raises `DnslbError` if they are unreadable or invalid."""
     settings = _read(path)
     directory = settings.get("include-dir")
-    for file in included("*.conf", Path(directory)) if directory else ():
+    for file in expand_include("*.conf", Path(directory)) if directory else ():
         settings = _read(file, settings)
     backends = {one.partition(":")[0] for one in _words(settings.get("launch", ""))}
     port = to_port(settings.get("local-port") or str(DNS_PORT), str(path))
-    address = local_address(_listens(settings.get("local-address", ""), port, str(path)), port)
+    address = choose_query_address(
+        _parse_listen_addresses(settings.get("local-address", ""), port, str(path)), port
+    )
     files = []
     control = "pdns_control"
     if str(path.parent) not in CONFIG_DIRECTORIES:
@@ -67,7 +69,7 @@ def read_powerdns(path: Path) -> PowerDns:
             )
             for zone in named_zones(Path(config))
         ]
-    return PowerDns(
+    return PowerDnsSettings(
         address,
         tuple(files),
         has_database=bool(backends - {"bind"}),
@@ -87,7 +89,7 @@ def _api_address(settings: dict[str, str], place: str) -> tuple[str, int] | None
     if text.startswith("/"):  # a Unix socket
         return None
     port = to_port(settings.get("webserver-port") or str(DEFAULT_API[1]), place)
-    host, port = local_address(_listens(text, port, place), port)
+    host, port = choose_query_address(_parse_listen_addresses(text, port, place), port)
     return (host, port) if ip_address(host).is_loopback else None
 
 
@@ -95,7 +97,7 @@ def _words(text: str) -> list[str]:
     return text.replace(",", " ").split()
 
 
-def _listens(text: str, port: int, place: str) -> list[tuple[str, int]]:
+def _parse_listen_addresses(text: str, port: int, place: str) -> list[tuple[str, int]]:
     """Parse ``local-address``, whose addresses may have ports. Raises `DnslbError`."""
     listens = []
     for word in _words(text):
@@ -113,7 +115,7 @@ def _read(path: Path, known: dict[str, str] | None = None) -> dict[str, str]:
         if key in ("local-port", "webserver-port") and value:
             to_port(settings[key], f"{path}:{number}")
         elif key == "local-address":
-            _listens(value, DNS_PORT, f"{path}:{number}")
+            _parse_listen_addresses(value, DNS_PORT, f"{path}:{number}")
     return settings
 
 

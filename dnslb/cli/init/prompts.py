@@ -8,17 +8,17 @@ from __future__ import annotations
 import sys
 from dataclasses import replace
 
-from dnslb.cli.init.dns_queries import Standing
-from dnslb.cli.init.render import ACCEPTS, remark
-from dnslb.cli.init.survey import Site
-from dnslb.cli.init.zone_location import Place
-from dnslb.decide.phrases import listed
+from dnslb.cli.init.dns_queries import ExistingRecords
+from dnslb.cli.init.render import ACCEPTS, describe_findings
+from dnslb.cli.init.survey import SurveyedName
+from dnslb.cli.init.zone_location import ZoneLocation
+from dnslb.decide.phrases import join_limited
 from dnslb.errors import DnslbError, InvalidValue
 from dnslb.model.normalize import read_address
 from dnslb.providers.octodns.write_behaviour import DANGER
 
 
-def _ask(question: str) -> str:
+def _prompt(question: str) -> str:
     """Prompt on standard error, since the configuration goes to standard output, and return the
     reply.
     """
@@ -29,39 +29,39 @@ def _ask(question: str) -> str:
 
 
 def _confirms(question: str) -> bool:
-    return _ask(f"{question} [y/N]").lower() in ("y", "yes")
+    return _prompt(f"{question} [y/N]").lower() in ("y", "yes")
 
 
-def is_anybody_there() -> bool:
+def is_interactive() -> bool:
     return sys.stdin.isatty() and sys.stderr.isatty()
 
 
-def with_addresses(site: Site) -> Site:
+def prompt_for_addresses(site: SurveyedName) -> SurveyedName:
     """Prompt for the addresses of a name that is not in DNS yet, and return the updated site."""
     if site.standing.addresses or site.standing.alias:
         return site
     while True:
-        given = _ask(f"{remark(site)} (or Enter):")
+        given = _prompt(f"{describe_findings(site)} (or Enter):")
         try:
             addresses = tuple(map(read_address, given.replace(",", " ").split()))
-            return replace(site, standing=Standing(addresses))
+            return replace(site, standing=ExistingRecords(addresses))
         except InvalidValue as error:
             print(error, file=sys.stderr)
 
 
-def with_answers(site: Site) -> Site:
+def confirm_probe_findings(site: SurveyedName) -> SurveyedName:
     """Ask the operator to confirm a guessed port, or to drop servers that seem not to serve the
     site.
     """
     if site.port_is == "open" and site.port:
         question = f"{site.name} serves no website. Port that its clients use [{site.port}]:"
-        while (text := _ask(question)) and not is_port(text):
+        while (text := _prompt(question)) and not is_port(text):
             print("expected a number from 1 to 65535", file=sys.stderr)
         return replace(site, port=int(text or site.port), port_is="given")
     if site.visit is not None and (lost := site.visit.lost):
         left = tuple(one for one in site.standing.addresses if one not in lost)
         question = (
-            f"The same page is served for any host name by {listed(lost, 5)}, so {site.name} "
+            f"The same page is served for any host name by {join_limited(lost, 5)}, so {site.name} "
             "may no longer be hosted there. Withdraw from DNS?"
         )
         if left and _confirms(question):
@@ -70,12 +70,12 @@ def with_answers(site: Site) -> Site:
     return site
 
 
-def with_acceptance(place: Place) -> Place:
+def confirm_unsafe_writes(place: ZoneLocation) -> ZoneLocation:
     """Ask the operator to accept a DNS service's unsafe write behaviour, if it has one.
 
     Some services briefly leave a name without addresses during each change.
     """
-    if place.service is None or not (kind := place.service.wants_acceptance):
+    if place.service is None or not (kind := place.service.unsafe_write_behaviour):
         return place
     if not _confirms(f"{place.service.title}: {DANGER[kind]}. Accept that?"):
         return place

@@ -7,12 +7,16 @@ import sys
 import textwrap
 from collections.abc import Iterator, Sequence
 
-from dnslb.cli.init.survey import Site
-from dnslb.cli.init.zone_location import octodns_lines, toml_lines
-from dnslb.decide.phrases import listed, plural
-from dnslb.model.auto_checks import next_step, to_visit, told
+from dnslb.cli.init.survey import SurveyedName
+from dnslb.cli.init.zone_location import octodns_lines, provider_toml_lines
+from dnslb.decide.phrases import join_limited, plural
+from dnslb.model.auto_checks import (
+    describe_detection_failure,
+    detection_failure_advice,
+    template_endpoint,
+)
 from dnslb.model.loadbalancer import Policy
-from dnslb.providers.octodns.class_loader import PACKAGED_PLACE
+from dnslb.providers.octodns.class_loader import PACKAGED_CLASS_DIR
 
 ACCEPTS = "dnslb-accept-writes"
 HOW_CLASSES_WRITE = '"How classes write" in docs/providers/octodns.md'
@@ -25,7 +29,7 @@ _WHY_PORT = {
 }
 
 
-def compose(sites: Sequence[Site], owner_id: str | None = None) -> str:
+def render_config(sites: Sequence[SurveyedName], owner_id: str | None = None) -> str:
     """Return the TOML configuration for these sites.
 
     ``owner_id`` is the operator's choice, if any.
@@ -34,7 +38,7 @@ def compose(sites: Sequence[Site], owner_id: str | None = None) -> str:
     zones = list(dict.fromkeys(site.place.zone for site in sites))
     lines = ['election = "singleton"  # for a cluster, see docs/guides/high-availability.md']
     if place.keeper:
-        lines += _comment(f"{listed(zones, 5)}: hosted by {place.keeper}")
+        lines += _comment(f"{join_limited(zones, 5)}: hosted by {place.keeper}")
     if place.service is not None and not place.octodns:
         lines += _comment(
             "enter your user name below, and put the password in the environment variable:"
@@ -42,15 +46,17 @@ def compose(sites: Sequence[Site], owner_id: str | None = None) -> str:
     if place.missing:
         lines += _comment(place.missing)
     else:
-        lines += toml_lines([site.place for site in sites])
-        lines += _owner(sites, owner_id) if place.settings["provider"] != "file" else ()
+        lines += provider_toml_lines([site.place for site in sites])
+        lines += _owner_id_lines(sites, owner_id) if place.settings["provider"] != "file" else ()
     if place.service is not None and place.octodns:
         octodns = (
-            f"--target {PACKAGED_PLACE} octodns" if PACKAGED_PLACE in sys.path else "'.[octodns]'"
+            f"--target {PACKAGED_CLASS_DIR} octodns"
+            if PACKAGED_CLASS_DIR in sys.path
+            else "'.[octodns]'"
         )
         install = f"pip install {octodns} {place.service.package}"
         lines += ["", *_comment(f"{install}, and set these variables:"), *octodns_lines(place)]
-        if (kind := place.service.wants_acceptance) and ACCEPTS not in place.octodns:
+        if (kind := place.service.unsafe_write_behaviour) and ACCEPTS not in place.octodns:
             lines += _comment(f"required, but read {HOW_CLASSES_WRITE} first:")
             lines.append(f'# {ACCEPTS} = "{kind}"')
     lines += ["", "[lb]"]
@@ -60,12 +66,12 @@ def compose(sites: Sequence[Site], owner_id: str | None = None) -> str:
         )
         lines += _comment(text)
     for site in sites:
-        lines += _comment(remark(site))
-        lines += [] if site.standing.alias else [_endpoints(site)]
+        lines += _comment(describe_findings(site))
+        lines += [] if site.standing.alias else [_loadbalancer_line(site)]
     return "\n".join([*lines, ""])
 
 
-def _owner(sites: Sequence[Site], chosen: str | None) -> Iterator[str]:
+def _owner_id_lines(sites: Sequence[SurveyedName], chosen: str | None) -> Iterator[str]:
     """Yield the lines that set ``owner-id``.
 
     Unless the operator chose one, reuse the id in the zone's marker, since a zone has only one
@@ -73,12 +79,12 @@ def _owner(sites: Sequence[Site], chosen: str | None) -> Iterator[str]:
     """
     known = None if chosen else next((site for site in sites if site.owner_id), None)
     if known is not None:
-        yield from _comment(about_owner(known))
+        yield from _comment(other_owner_warning(known))
     owner_id = known.owner_id if known else chosen or sites[0].place.zone[:63].strip("-_.")
     yield f"owner-id = {json.dumps(owner_id)}  # identifies this installation in the zone"
 
 
-def about_owner(site: Site) -> str:
+def other_owner_warning(site: SurveyedName) -> str:
     """Return the warning that another dnslb already manages the site's zone."""
     return (
         f"another dnslb already manages {site.place.zone} with owner id {site.owner_id}: if it "
@@ -95,7 +101,7 @@ def _comment(text: str) -> Iterator[str]:
     )
 
 
-def _endpoints(site: Site) -> str:
+def _loadbalancer_line(site: SurveyedName) -> str:
     addresses = site.standing.addresses
     if not addresses:
         return f'# {json.dumps(site.name)} = ["ADDRESS", "ADDRESS"]'
@@ -105,7 +111,7 @@ def _endpoints(site: Site) -> str:
     return f"{json.dumps(site.name)} = {json.dumps(addresses)}"
 
 
-def remark(site: Site) -> str:
+def describe_findings(site: SurveyedName) -> str:
     """Return a note for the operator on what was found for a name, and what to do about it."""
     standing, name, visit = site.standing, site.name, site.visit
     if standing.alias:
@@ -125,16 +131,19 @@ def remark(site: Site) -> str:
         return f"{name}: port {site.port} is checked{_WHY_PORT[site.port_is]}"
     assert visit is not None
     if visit.way is None or visit.way.protocol == "tcp":
-        return f"{told(name, visit.seen)}: {next_step(visit.seen)}"
+        return (
+            f"{describe_detection_failure(name, visit.seen)}: "
+            f"{detection_failure_advice(visit.seen)}"
+        )
     own = [one for one in visit.seen if one.protocol == visit.way.protocol]
-    living = [one for one in own if one.lives]
-    host = to_visit(name, own[0].host).monitor.host_header
+    living = [one for one in own if one.is_working]
+    host = template_endpoint(name, own[0].host).monitor.host_header
     url = f"{visit.way.protocol}://{host}/"
     text = f"{url}: {len(living)} of {plural(len(own), 'server')} healthy"
-    dead = [f"{one.host} failed ({one})" for one in own if not one.lives]
+    dead = [f"{one.host} failed ({one})" for one in own if not one.is_working]
     text = "; ".join([text, *dead[:3]])
     if visit.lost:
-        lost = listed(visit.lost, 3)
+        lost = join_limited(visit.lost, 3)
         text += (
             f"; the same page is served for any host name by {lost}, so this site may no longer be "
             "hosted there"

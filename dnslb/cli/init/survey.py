@@ -8,19 +8,19 @@ from typing import Literal, NamedTuple
 
 import trio
 
-from dnslb.cli.init.dns_queries import Standing, ZoneQuestions
-from dnslb.cli.init.hosted_services import Service
-from dnslb.cli.init.local_servers import Machine
+from dnslb.cli.init.dns_queries import AuthoritativeLookup, ExistingRecords
+from dnslb.cli.init.hosted_services import HostedDnsService
+from dnslb.cli.init.local_servers import LocalNameServers
 from dnslb.cli.init.provider_read import read_names
-from dnslb.cli.init.web_probe import Visit, Visitor
-from dnslb.cli.init.zone_location import Chosen, Place, find_place
+from dnslb.cli.init.web_probe import WebProber, WebProbeResult
+from dnslb.cli.init.zone_location import ChosenProvider, ZoneLocation, find_place
 from dnslb.errors import DnslbError
 
 FIND_S_MAX = 60.0
 SMTP = 25
 
 
-class Wanted(NamedTuple):
+class RequestedName(NamedTuple):
     """A name given on the command line, and the port that its clients use (0 for a website)."""
 
     name: str
@@ -28,12 +28,12 @@ class Wanted(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Site:
+class SurveyedName:
     """A DNS name, and everything that ``dnslb init`` has found out about it."""
 
     name: str
-    place: Place
-    standing: Standing
+    place: ZoneLocation
+    standing: ExistingRecords
     port: int = 0
     """The TCP port to check; 0 for a website."""
     port_is: Literal["given", "mail", "open"] = "given"
@@ -42,11 +42,11 @@ class Site:
     owner_id: str | None = None
     """The owner id of another dnslb that already manages the zone."""
     receives_mail: bool = False
-    visit: Visit | None = None
+    visit: WebProbeResult | None = None
     """The result of probing the web servers; None if they were not probed."""
 
     @property
-    def is_odd(self) -> bool:
+    def needs_attention(self) -> bool:
         """Whether the name needs the operator's attention for a reason that ``dnslb plan`` will not
         show.
         """
@@ -54,14 +54,14 @@ class Site:
         return is_lost or bool(self.standing.wildcard) or not self.standing.addresses
 
 
-async def find_sites(
-    wanted: Sequence[Wanted], machine: Machine, chosen: Chosen | None
-) -> list[Site]:
+async def look_up_names(
+    wanted: Sequence[RequestedName], machine: LocalNameServers, chosen: ChosenProvider | None
+) -> list[SurveyedName]:
     """Find the zone and records of each name, from the provider or the name servers.
 
     Raises `DnslbError` if that fails, or if the names need different providers.
     """
-    places: dict[str, Place] = {}
+    places: dict[str, ZoneLocation] = {}
 
     async def look(name: str) -> None:
         places[name] = await find_place(name, machine, chosen)
@@ -70,21 +70,21 @@ async def find_sites(
         async with trio.open_nursery() as nursery:
             for one in wanted:
                 nursery.start_soon(look, one.name)
-        _check_one_writer([places[one.name] for one in wanted])
+        _check_single_provider([places[one.name] for one in wanted])
         groups: dict[object, list[str]] = {}
         for name, place in places.items():
             groups.setdefault((place.zone, place.file), []).append(name)
-        found: dict[str, Site] = {}
+        found: dict[str, SurveyedName] = {}
         for names in groups.values():
-            found |= await _read(places[names[0]], names)
+            found |= await _read_zone_records(places[names[0]], names)
         return [replace(found[one.name], port=one.port) for one in wanted]
     raise DnslbError(f"looking up the zones and records timed out after {FIND_S_MAX:g} s")
 
 
-def _check_one_writer(places: Sequence[Place]) -> None:
+def _check_single_provider(places: Sequence[ZoneLocation]) -> None:
     first = places[0]
     for other in places:
-        if other.writer != first.writer:
+        if other.provider_key != first.provider_key:
             another = " with another key" * (other.keeper == first.keeper)
             raise DnslbError(
                 f"{first.zone} is hosted by {first.keeper}, and {other.zone} by "
@@ -93,45 +93,51 @@ def _check_one_writer(places: Sequence[Place]) -> None:
             )
 
 
-async def _read(place: Place, names: Sequence[str]) -> dict[str, Site]:
+async def _read_zone_records(place: ZoneLocation, names: Sequence[str]) -> dict[str, SurveyedName]:
     """Read the records of names in one zone from the provider, or else by DNS queries."""
-    sites: dict[str, Site] = {}
+    sites: dict[str, SurveyedName] = {}
     if place.config is not None:
         try:
             for name, read in (await read_names(place.config, names)).items():
                 there = replace(place, zone=read.zone)
-                sites[name] = Site(name, there, read.standing, owner_id=read.owner_id)
+                sites[name] = SurveyedName(name, there, read.standing, owner_id=read.owner_id)
         except DnslbError:
             # A hosted service may reject the credentials in the environment. `dnslb plan` reports
             # that later.
             if place.service is None:
                 raise
     for name in names:
-        questions = ZoneQuestions(sites[name].place.zone if sites else place.zone, place.servers)
-        site = sites.get(name) or Site(name, place, await _ask(questions, name, place.service))
-        sites[name] = replace(site, receives_mail=await questions.receives_mail(name))
+        questions = AuthoritativeLookup(
+            sites[name].place.zone if sites else place.zone, place.servers
+        )
+        site = sites.get(name) or SurveyedName(
+            name, place, await _query_records(questions, name, place.service)
+        )
+        sites[name] = replace(site, receives_mail=await questions.is_mx_target(name))
     return sites
 
 
-async def _ask(questions: ZoneQuestions, name: str, service: Service | None) -> Standing:
-    standing = await questions.find(name)
+async def _query_records(
+    questions: AuthoritativeLookup, name: str, service: HostedDnsService | None
+) -> ExistingRecords:
+    standing = await questions.find_records(name)
     if service is not None and any(map(service.is_proxy, standing.addresses)):
-        return Standing(proxy=service.title)
+        return ExistingRecords(proxy=service.title)
     return standing
 
 
-async def visit_sites(sites: Sequence[Site]) -> list[Site]:
+async def probe_names(sites: Sequence[SurveyedName]) -> list[SurveyedName]:
     """Probe the servers of all sites, and return the sites with the results."""
     published: dict[str, list[str]] = {}
     for site in sites:
         for address in site.standing.addresses:
             published.setdefault(address, []).append(site.name)
-    visitor = Visitor(published)
+    visitor = WebProber(published)
     await visitor.prepare()
-    visited: dict[str, Site] = {}
+    visited: dict[str, SurveyedName] = {}
 
-    async def visit(site: Site) -> None:
-        visited[site.name] = await _visit(site, visitor)
+    async def visit(site: SurveyedName) -> None:
+        visited[site.name] = await _probe_name(site, visitor)
 
     async with trio.open_nursery() as nursery:
         for site in sites:
@@ -139,11 +145,11 @@ async def visit_sites(sites: Sequence[Site]) -> list[Site]:
     return [visited[site.name] for site in sites]
 
 
-async def _visit(site: Site, visitor: Visitor) -> Site:
+async def _probe_name(site: SurveyedName, visitor: WebProber) -> SurveyedName:
     addresses = site.standing.addresses
     if site.port or not addresses:
         return site
-    visit = await visitor.visit(site.name, addresses)
+    visit = await visitor.probe(site.name, addresses)
     # On a mail server, port 80 does not prove a website: an ACME client may be listening there
     # briefly.
     if site.receives_mail and not (visit.way and visit.way.protocol == "https"):

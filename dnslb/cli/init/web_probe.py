@@ -12,18 +12,18 @@ from dnslb.model.auto_checks import (
     FIRST_PAGE,
     NO_SITE,
     PAGE,
-    Seen,
-    Way,
+    AutoCheck,
+    DetectionResult,
+    detect_check,
+    detection_checks,
+    detection_result,
     endpoints_of,
-    learn,
-    questions,
-    seen_by,
-    to_visit,
+    template_endpoint,
 )
 from dnslb.model.http_options import HttpOptions
 from dnslb.model.loadbalancer import Endpoint, Monitor
 from dnslb.model.reason import Reason
-from dnslb.sources.prober.checks.http import Trust, ask, first_target, server_name
+from dnslb.sources.prober.checks.http import TrustStore, first_target, send_request, server_name
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
 from dnslb.sources.prober.checks.tcp import check_tcp
 from dnslb.sources.prober.result import CheckFailed
@@ -32,29 +32,29 @@ AT_ONCE_MAX = 200
 PORT_S_MAX = 3.0
 USUAL_PORTS = (5432, 3306, 6379, 5672, 1883, 8883, 389, 636, 993, 25)
 """Well-known ports of non-web services: databases, message brokers, LDAP and mail."""
-NOBODY = "dnslb-asks-for-nobody.invalid"
+NONEXISTENT_HOST = "dnslb-asks-for-nobody.invalid"
 """A host name that no server can legitimately serve (RFC 6761 6.4)."""
 
 _FIRST_PAGE = re.compile(FIRST_PAGE.encode())
 
 
 @dataclass(frozen=True, slots=True)
-class Visit:
+class WebProbeResult:
     """The result of probing the servers of one name."""
 
-    seen: tuple[Seen, ...]
-    way: Way | None
+    seen: tuple[DetectionResult, ...]
+    way: AutoCheck | None
     """The auto-detected check; None if no server responded."""
     lost: tuple[str, ...] = ()
     """Servers that return the same page for any Host header, and so probably no longer serve this
     site.
     """
 
-    def without(self, servers: Collection[str]) -> Visit:
-        return Visit(tuple(one for one in self.seen if one.host not in servers), self.way)
+    def without(self, servers: Collection[str]) -> WebProbeResult:
+        return WebProbeResult(tuple(one for one in self.seen if one.host not in servers), self.way)
 
 
-class Visitor:
+class WebProber:
     """Probes servers over HTTP, HTTPS and TCP, with at most `AT_ONCE_MAX` open connections.
 
     ``published`` maps each address to its DNS names, which are the allowed targets of redirects.
@@ -62,35 +62,37 @@ class Visitor:
 
     def __init__(self, published: Mapping[str, Collection[str]]) -> None:
         self._published = published
-        self._trust = Trust()
+        self._trust = TrustStore()
         self._limit = trio.CapacityLimiter(AT_ONCE_MAX)
 
     async def prepare(self) -> None:
         """Load this machine's trusted CA certificates."""
         await self._trust.prepare()
 
-    async def visit(self, name: str, addresses: Sequence[str]) -> Visit:
-        servers = [to_visit(name, address) for address in addresses]
-        asked = questions(servers)
-        seen: dict[Endpoint, Seen] = {}
+    async def probe(self, name: str, addresses: Sequence[str]) -> WebProbeResult:
+        servers = [template_endpoint(name, address) for address in addresses]
+        asked = detection_checks(servers)
+        seen: dict[Endpoint, DetectionResult] = {}
 
         async def look(one: Endpoint) -> None:
-            seen[one] = seen_by(one, await self._ask(one))
+            seen[one] = detection_result(one, await self._check(one))
 
         async with trio.open_nursery() as nursery:
             for one in asked:
                 nursery.start_soon(look, one)
         found = tuple(seen[one] for one in asked)
-        way = learn(found)
-        return Visit(found, way, await self._lost(servers, found, way) if way else ())
+        way = detect_check(found)
+        return WebProbeResult(
+            found, way, await self._servers_with_default_page(servers, found, way) if way else ()
+        )
 
-    async def _ask(self, one: Endpoint) -> Reason | None:
+    async def _check(self, one: Endpoint) -> Reason | None:
         context = CheckContext(self._trust, self._published[one.address])
         async with self._limit:
             return (await check_once(one.monitor, context)).failure
 
-    async def _lost(
-        self, servers: Sequence[Endpoint], seen: Sequence[Seen], way: Way
+    async def _servers_with_default_page(
+        self, servers: Sequence[Endpoint], seen: Sequence[DetectionResult], way: AutoCheck
     ) -> tuple[str, ...]:
         """Return the servers that appear to serve a default page instead of this site.
 
@@ -101,7 +103,7 @@ class Visitor:
         pages: dict[str, bytes | None] = {}
 
         async def look(monitor: Monitor) -> None:
-            pages[monitor.host] = await self._page_for_anybody(monitor)
+            pages[monitor.host] = await self._catch_all_page(monitor)
 
         async with trio.open_nursery() as nursery:
             for server in servers:
@@ -113,16 +115,16 @@ class Visitor:
         new = {one.host for one in seen if one.protocol == way.protocol and one.problem == NO_SITE}
         return tuple(sorted(new.union(same)))
 
-    async def _page_for_anybody(self, monitor: Monitor) -> bytes | None:
+    async def _catch_all_page(self, monitor: Monitor) -> bytes | None:
         """Return a server's page if it also serves that page for a nonexistent host, else None."""
         http = replace(monitor.http or HttpOptions(), body="x", server_name=server_name(monitor))
         pages = []
-        for host in (monitor.host_header, NOBODY):
+        for host in (monitor.host_header, NONEXISTENT_HOST):
             asked = replace(monitor, host_header=host, http=http, expect=PAGE)
             async with self._limit:
                 try:
                     with trio.fail_after(monitor.timeout_s):
-                        answer = await ask(asked, first_target(asked), self._trust, None)
+                        answer = await send_request(asked, first_target(asked), self._trust, None)
                 except (CheckFailed, trio.TooSlowError):
                     return None
             pages.append((answer.status, answer.body))

@@ -11,36 +11,36 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import NamedTuple
 
-from dnslb.cli.init.dns_queries import zone_at
-from dnslb.cli.init.hosted_services import Service, service_of
-from dnslb.cli.init.local_servers import Machine
-from dnslb.cli.init.local_zone import KeptZone
-from dnslb.cli.init.powerdns_conf import DEFAULT_API, PowerDns
-from dnslb.cli.init.provider_read import FOR_NOW, rehearse
+from dnslb.cli.init.dns_queries import find_zone_on_server
+from dnslb.cli.init.hosted_services import HostedDnsService, detect_hosted_service
+from dnslb.cli.init.local_servers import LocalNameServers
+from dnslb.cli.init.local_zone import LocalZone
+from dnslb.cli.init.powerdns_conf import DEFAULT_API, PowerDnsSettings
+from dnslb.cli.init.provider_read import PLACEHOLDER_FLAGS, check_write_permission
 from dnslb.config.config import Config
 from dnslb.config.errors import ConfigProblems
 from dnslb.config.load import load_config
-from dnslb.decide.phrases import listed
+from dnslb.decide.phrases import join_limited
 from dnslb.errors import DnslbError, InvalidValue
 from dnslb.model.names import is_within
 from dnslb.model.normalize import read_address
 from dnslb.net.dns.lookup import LookupFailed
 from dnslb.net.dns.resolver import SystemResolver
-from dnslb.verify.dns_query import Server
+from dnslb.verify.dns_query import NameServer
 from dnslb.verify.servers import HERE
 
 _HOW_TO_UPDATE = "--provider bind --bind-server HOST --bind-key-file FILE"
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class ZoneLocation:
     """Where a zone is hosted, and the provider settings for updating it."""
 
     zone: str
     """The zone's name; "" until it has been read from the provider."""
     keeper: str
     """A description of the zone's host for messages; "" if the operator chose the provider."""
-    servers: tuple[Server, ...] = ()
+    servers: tuple[NameServer, ...] = ()
     """The name servers to query for the zone's records."""
     settings: Mapping[str, str] = field(default_factory=dict)
     """The provider's TOML settings; empty if the operator must choose a provider."""
@@ -48,7 +48,7 @@ class Place:
     """The zone file, if dnslb is to edit it directly."""
     octodns: Mapping[str, str] = field(default_factory=dict)
     """The contents of the ``[octodns]`` table."""
-    service: Service | None = None
+    service: HostedDnsService | None = None
     missing: str = ""
     """Instructions for the operator if no provider could be determined."""
     config: Config | None = field(default=None, compare=False, repr=False)
@@ -57,12 +57,12 @@ class Place:
     """
 
     @property
-    def writer(self) -> object:
+    def provider_key(self) -> object:
         """A key that is equal for all zones that a single provider configuration can update."""
         return self.settings, self.octodns, self.file is None
 
 
-class Chosen(NamedTuple):
+class ChosenProvider(NamedTuple):
     """The provider that the operator selected with flags.
 
     ``settings`` has those flags as TOML keys.
@@ -72,28 +72,30 @@ class Chosen(NamedTuple):
     settings: Mapping[str, str]
 
 
-async def find_place(name: str, machine: Machine, chosen: Chosen | None) -> Place:
+async def find_place(
+    name: str, machine: LocalNameServers, chosen: ChosenProvider | None
+) -> ZoneLocation:
     """Find where the zone of ``name`` is hosted. Raises `DnslbError` with advice if that fails."""
     if chosen is not None:
-        return _chosen(chosen)
-    if keepers := machine.keepers(name):
-        return await _kept(name, keepers)
+        return _location_from_flags(chosen)
+    if keepers := machine.zones_for(name):
+        return await _local_zone_location(name, keepers)
     for database in machine.databases:
-        server = Server(*database.address)
-        if zone := await zone_at(server, name):
-            return _in_database(zone, server, database)
-    return await _elsewhere(name, machine)
+        server = NameServer(*database.address)
+        if zone := await find_zone_on_server(server, name):
+            return _powerdns_database_location(zone, server, database)
+    return await _locate_by_dns(name, machine)
 
 
-def _chosen(chosen: Chosen) -> Place:
+def _location_from_flags(chosen: ChosenProvider) -> ZoneLocation:
     config = chosen.config
-    servers: tuple[Server, ...] = (HERE,) if config.file is not None else ()
+    servers: tuple[NameServer, ...] = (HERE,) if config.file is not None else ()
     if config.bind is not None and is_address(config.bind.server[0]):
-        servers = (Server(*config.bind.server),)
-    return Place("", "", servers, chosen.settings, config=config)
+        servers = (NameServer(*config.bind.server),)
+    return ZoneLocation("", "", servers, chosen.settings, config=config)
 
 
-async def _kept(name: str, keepers: Sequence[KeptZone]) -> Place:
+async def _local_zone_location(name: str, keepers: Sequence[LocalZone]) -> ZoneLocation:
     first = keepers[0]
     if len({one.server for one in keepers}) > 1:
         both = " and ".join(sorted({one.server for one in keepers}))
@@ -102,7 +104,7 @@ async def _kept(name: str, keepers: Sequence[KeptZone]) -> Place:
             f"{_HOW_TO_UPDATE}, or --provider file --file-dir DIRECTORY"
         )
     if len(keepers) > 1:
-        views = listed([one.view for one in keepers])
+        views = join_limited([one.view for one in keepers])
         raise DnslbError(
             f"{first.server} serves {first.zone} in several views ({views}): choose one by "
             f"giving its TSIG key, with {_HOW_TO_UPDATE}"
@@ -110,17 +112,19 @@ async def _kept(name: str, keepers: Sequence[KeptZone]) -> Place:
     if first.copied_from:
         raise DnslbError(
             f"{first.server} on this machine is only a secondary for {first.zone}, whose "
-            f"primary is {listed(first.copied_from, 3)}: run dnslb init there, or give the "
+            f"primary is {join_limited(first.copied_from, 3)}: run dnslb init there, or give the "
             f"primary's TSIG key with --provider bind --bind-server {first.copied_from[0]} "
             "--bind-key-file FILE"
         )
     for path in first.keys or [first.file or Path()]:
         if not str(path).isprintable():
             raise DnslbError(f"the file name {str(path)!r} is not printable UTF-8: rename the file")
-    server = Server(*first.address)
+    server = NameServer(*first.address)
     keeper = f"{first.server} on this machine"
     if first.keys:
-        return await _with_key(name, Place(first.zone, keeper, (server,)), first.keys)
+        return await _with_working_key(
+            name, ZoneLocation(first.zone, keeper, (server,)), first.keys
+        )
     if first.file is None or first.is_dynamic:
         why = "rewrites the zone file itself" if first.is_dynamic else "has no zone file for it"
         raise DnslbError(
@@ -132,11 +136,11 @@ async def _kept(name: str, keepers: Sequence[KeptZone]) -> Place:
         "file-reload-command": first.reload,
         "verify-servers": str(server),
     }
-    place = Place(first.zone, keeper, (server,), settings, file=first.file)
-    return replace(place, config=_load("\n".join(toml_lines([place]))))
+    place = ZoneLocation(first.zone, keeper, (server,), settings, file=first.file)
+    return replace(place, config=_load("\n".join(provider_toml_lines([place]))))
 
 
-async def _with_key(name: str, place: Place, keys: Sequence[Path]) -> Place:
+async def _with_working_key(name: str, place: ZoneLocation, keys: Sequence[Path]) -> ZoneLocation:
     """Return ``place`` configured with the first TSIG key that may update the addresses of
     ``name``.
 
@@ -152,8 +156,8 @@ async def _with_key(name: str, place: Place, keys: Sequence[Path]) -> Place:
         }
         found = replace(place, settings=settings)
         try:
-            config = _load("\n".join(toml_lines([found])))
-            await rehearse(config, place.zone, name)
+            config = _load("\n".join(provider_toml_lines([found])))
+            await check_write_permission(config, place.zone, name)
             return replace(found, config=config)
         except DnslbError as error:
             why = error
@@ -167,12 +171,14 @@ def _load(toml: str) -> Config:
         file.write(toml)
         file.flush()
         try:
-            return load_config([*FOR_NOW, "-cfg", file.name], os.environ)
+            return load_config([*PLACEHOLDER_FLAGS, "-cfg", file.name], os.environ)
         except ConfigProblems as problems:
             raise DnslbError("; ".join(one.sentence for one in problems.problems)) from problems
 
 
-def _in_database(zone: str, server: Server, database: PowerDns) -> Place:
+def _powerdns_database_location(
+    zone: str, server: NameServer, database: PowerDnsSettings
+) -> ZoneLocation:
     """Return the location of a zone in a PowerDNS database, with setup steps for the operator.
 
     The steps use the API, unless only DNS updates are enabled.
@@ -197,11 +203,11 @@ def _in_database(zone: str, server: Server, database: PowerDns) -> Place:
             f"(docs/providers/powerdns.md): {steps}write the API key to a file, and run dnslb "
             f"init again with --provider powerdns --powerdns-key file:FILE{url}"
         )
-    return Place(zone, "PowerDNS on this machine", (server,), missing=missing)
+    return ZoneLocation(zone, "PowerDNS on this machine", (server,), missing=missing)
 
 
-async def _elsewhere(name: str, machine: Machine) -> Place:
-    if machine.is_serving and (zone := await zone_at(HERE, name)):
+async def _locate_by_dns(name: str, machine: LocalNameServers) -> ZoneLocation:
+    if machine.is_serving and (zone := await find_zone_on_server(HERE, name)):
         if machine.troubles:
             raise DnslbError(
                 f"{zone} is served by this machine, but its configuration is unreadable: "
@@ -213,47 +219,49 @@ async def _elsewhere(name: str, machine: Machine) -> Place:
             "TSIG key that may update it, with --provider bind --bind-server 127.0.0.1 "
             "--bind-key-file FILE"
         )
-        return Place(zone, "a name server on this machine", (HERE,), missing=missing)
+        return ZoneLocation(zone, "a name server on this machine", (HERE,), missing=missing)
     # Mention unreadable configurations: the zone may belong to a server that is down because of
     # that error.
     unread = "".join(f". A local name server was skipped: {one}" for one in machine.troubles[:1])
     try:
-        zone, servers, hosts = await _look_up(name)
+        zone, servers, hosts = await _resolve_name_servers(name)
     except DnslbError as error:
         raise DnslbError(f"{error}{unread}") from error
-    if (service := service_of(hosts)) is not None:
-        return at_service(zone, servers, service)
+    if (service := detect_hosted_service(hosts)) is not None:
+        return hosted_service_location(zone, servers, service)
     if all(is_within(host, zone) for host in hosts):
         missing = (
-            f"the name servers of {zone} are {listed(hosts, 3)}: run dnslb init on the "
+            f"the name servers of {zone} are {join_limited(hosts, 3)}: run dnslb init on the "
             f"primary, or specify the primary with {_HOW_TO_UPDATE}"
         )
     else:
         missing = (
-            f"the name servers of {zone} are {listed(hosts, 3)}. If they belong to a hosted "
+            f"the name servers of {zone} are {join_limited(hosts, 3)}. If they belong to a hosted "
             "DNS service, look for its provider in docs/providers/octodns.md, or else delegate a "
             "subzone to your own name server. If they are your own, specify the primary with "
             f"{_HOW_TO_UPDATE}"
         )
-    return Place(zone, listed(hosts, 3), servers, missing=missing + unread)
+    return ZoneLocation(zone, join_limited(hosts, 3), servers, missing=missing + unread)
 
 
-def at_service(zone: str, servers: tuple[Server, ...], service: Service) -> Place:
+def hosted_service_location(
+    zone: str, servers: tuple[NameServer, ...], service: HostedDnsService
+) -> ZoneLocation:
     if not service.class_name:
         settings = {"provider": "autodns", **service.settings}
-        return Place(zone, service.title, servers, settings, service=service)
+        return ZoneLocation(zone, service.title, servers, settings, service=service)
     settings = {"provider": "octodns", "octodns-class": service.class_name}
-    place = Place(
+    place = ZoneLocation(
         zone, service.title, servers, settings, octodns=service.arguments, service=service
     )
     with suppress(DnslbError):  # `dnslb plan` reports the error later
         return replace(
-            place, config=_load("\n".join([*toml_lines([place]), *octodns_lines(place)]))
+            place, config=_load("\n".join([*provider_toml_lines([place]), *octodns_lines(place)]))
         )
     return place
 
 
-async def _look_up(name: str) -> tuple[str, tuple[Server, ...], tuple[str, ...]]:
+async def _resolve_name_servers(name: str) -> tuple[str, tuple[NameServer, ...], tuple[str, ...]]:
     """Resolve the zone of a name, and return it with its name servers and their host names."""
     try:
         zone, hosts = await SystemResolver().find_zone(name.removeprefix("*."))
@@ -261,10 +269,10 @@ async def _look_up(name: str) -> tuple[str, tuple[Server, ...], tuple[str, ...]]
             raise DnslbError(
                 f"no zone was found for {name}: check that it is spelled correctly and registered"
             )
-        servers: list[Server] = []
+        servers: list[NameServer] = []
         for host in hosts:
             try:
-                servers += [Server(address, name=host) for address in await _addresses(host)]
+                servers += [NameServer(address, name=host) for address in await _addresses(host)]
             except LookupFailed:
                 if host == hosts[-1] and not servers:
                     raise
@@ -290,7 +298,7 @@ async def _addresses(host: str) -> tuple[str, ...]:
     return (await SystemResolver().find_addresses(f"{host}.")).records
 
 
-def toml_lines(place: Sequence[Place]) -> list[str]:
+def provider_toml_lines(place: Sequence[ZoneLocation]) -> list[str]:
     """Return the TOML lines that configure the provider shared by all of these zones."""
     first = place[0]
     lines = [f"{key} = {json.dumps(value)}" for key, value in first.settings.items()]
@@ -298,18 +306,22 @@ def toml_lines(place: Sequence[Place]) -> list[str]:
         return lines
     files = {one.zone: one.file for one in place if one.file}
     lines.append(f"file-dir = {json.dumps(str(file.parent))}")
-    odd = {zone: one for zone, one in files.items() if not _is_usual(zone, one, file.parent)}
+    odd = {
+        zone: one
+        for zone, one in files.items()
+        if not _has_default_file_name(zone, one, file.parent)
+    }
     if odd:
         named = ", ".join(f"{json.dumps(k)} = {json.dumps(str(v))}" for k, v in odd.items())
         lines.append(f"file-zones = {{ {named} }}")
     return lines
 
 
-def octodns_lines(place: Place) -> list[str]:
+def octodns_lines(place: ZoneLocation) -> list[str]:
     return ["[octodns]", *(f"{key} = {json.dumps(value)}" for key, value in place.octodns.items())]
 
 
-def _is_usual(zone: str, file: Path, directory: Path) -> bool:
+def _has_default_file_name(zone: str, file: Path, directory: Path) -> bool:
     """Return whether the file provider would find this zone file without a ``file-zones`` entry."""
     usual = (f"{zone}.zone", f"db.{zone}", f"{zone}.db")
     if file.parent != directory or file.name not in usual:

@@ -16,8 +16,8 @@ from typing import Any, NamedTuple
 import tomli_w
 
 from dnslb.config.config import AutodnsConfig, Config, EtcdConfig, KubernetesConfig, RaftConfig
-from dnslb.config.errors import Findings, found, similar
-from dnslb.config.flag_types import NAME, Flag, Kind, Unshown, is_loopback
+from dnslb.config.errors import ProblemCollector, describe_found, typo_hint
+from dnslb.config.flag_types import NAME, Flag, SensitiveValueError, ValueKind, is_loopback
 from dnslb.config.legacy.yaml_nodes import Node, YamlFile
 from dnslb.config.loadbalancers import EXPECTED_ENDPOINT
 from dnslb.errors import InvalidValue
@@ -26,7 +26,7 @@ from dnslb.model.names import MARKER_LABEL, to_name
 from dnslb.model.normalize import read_url
 
 
-class Becomes(NamedTuple):
+class KeyMapping(NamedTuple):
     """The dnslb setting that a key of the Go program maps to."""
 
     flag: Flag[Any]
@@ -69,32 +69,32 @@ RAFT_DIR = (
 BOOTSTRAP = "Set this on the first member only, as before. It is ignored once Raft state exists."
 
 # The keys are lower case, because the Go program's parser (viper) ignores case.
-BECOMES: dict[str, Becomes] = {
-    "port": Becomes(Config.port),
-    "debug": Becomes(Config.debug),
-    "json-logging": Becomes(Config.json_logging),
-    "dump-http": Becomes(Config.dump_http, "Secrets are now redacted from the output."),
-    "agents": Becomes(Config.agents, AGENTS),
-    "etcendpoint": Becomes(EtcdConfig.urls, ETCD),
-    "etcd-interval-monitoring": Becomes(
+KEY_MAPPINGS: dict[str, KeyMapping] = {
+    "port": KeyMapping(Config.port),
+    "debug": KeyMapping(Config.debug),
+    "json-logging": KeyMapping(Config.json_logging),
+    "dump-http": KeyMapping(Config.dump_http, "Secrets are now redacted from the output."),
+    "agents": KeyMapping(Config.agents, AGENTS),
+    "etcendpoint": KeyMapping(EtcdConfig.urls, ETCD),
+    "etcd-interval-monitoring": KeyMapping(
         EtcdConfig.interval_monitoring_s,
         "This is now only the maximum interval between two checks; dnslb also watches for changes.",
     ),
-    "dnsprovider": Becomes(Config.provider),
-    "election": Becomes(Config.election),
-    "instance-identifier": Becomes(Config.instance_id),
-    "zone-sync-interval-upload": Becomes(Config.upload_interval_s, UPLOAD),
-    "zone-sync-interval-download": Becomes(Config.download_interval_s, DOWNLOAD),
-    "k8s-kubeconfig": Becomes(KubernetesConfig.kubeconfig),
-    "k8s-lock-name": Becomes(KubernetesConfig.lock_name),
-    "k8s-lock-namespace": Becomes(KubernetesConfig.lock_namespace),
-    "raft-address": Becomes(RaftConfig.address),
-    "raft-dir": Becomes(RaftConfig.directory, RAFT_DIR),
-    "raft-bootstrap": Becomes(RaftConfig.bootstrap, BOOTSTRAP),
-    "autodns-username": Becomes(AutodnsConfig.username),
-    "autodns-password": Becomes(AutodnsConfig.password, PASSWORD),
+    "dnsprovider": KeyMapping(Config.provider),
+    "election": KeyMapping(Config.election),
+    "instance-identifier": KeyMapping(Config.instance_id),
+    "zone-sync-interval-upload": KeyMapping(Config.upload_interval_s, UPLOAD),
+    "zone-sync-interval-download": KeyMapping(Config.download_interval_s, DOWNLOAD),
+    "k8s-kubeconfig": KeyMapping(KubernetesConfig.kubeconfig),
+    "k8s-lock-name": KeyMapping(KubernetesConfig.lock_name),
+    "k8s-lock-namespace": KeyMapping(KubernetesConfig.lock_namespace),
+    "raft-address": KeyMapping(RaftConfig.address),
+    "raft-dir": KeyMapping(RaftConfig.directory, RAFT_DIR),
+    "raft-bootstrap": KeyMapping(RaftConfig.bootstrap, BOOTSTRAP),
+    "autodns-username": KeyMapping(AutodnsConfig.username),
+    "autodns-password": KeyMapping(AutodnsConfig.password, PASSWORD),
 }
-GONE: dict[str, str] = {
+REMOVED_KEYS: dict[str, str] = {
     "mockzonepath": "The mock provider was removed: use --dry-run, dnslb plan or dnslb demo.",
     "mockzonestatepath": "The mock provider was removed: use --dry-run, dnslb plan or dnslb demo.",
     "bully-address": "This key had no effect in the Go program, and dnslb does not use it.",
@@ -180,19 +180,19 @@ def convert(file: YamlFile, owner_id: str | None = None) -> Conversion:
 
     If ``owner_id`` is None, one is derived from the load balancer names.
     """
-    findings = Findings()
-    conversion = _Conversion(file, findings)
+    findings = ProblemCollector()
+    conversion = _Converter(file, findings)
     conversion.run()
     findings.raise_if_fatal()
     return Conversion(conversion.compose(owner_id), findings.warnings)
 
 
 @dataclass(slots=True)
-class _Conversion:
+class _Converter:
     """The state of one conversion: `run` collects the output lines, and `compose` joins them."""
 
     file: YamlFile
-    findings: Findings
+    findings: ProblemCollector
     settings: list[str] = field(default_factory=list)
     tables: list[str] = field(default_factory=list)
     given: dict[str, Any] = field(default_factory=dict)
@@ -211,55 +211,57 @@ class _Conversion:
             if (other := lines.setdefault(name, key.line)) != key.line:
                 self._error(key, key.text, f"duplicate key; first defined on line {other}")
             elif name == "lb":
-                self.tables += self._comments(key.line - 1)
+                self.tables += self._take_comments(key.line - 1)
                 self._loadbalancers(node)
-                self.tables += self._comments(node.end_line)
+                self.tables += self._take_comments(node.end_line)
             else:
-                self.settings += self._comments(key.line - 1)
+                self.settings += self._take_comments(key.line - 1)
                 self._convert(name, key, node)
 
     def _convert(self, name: str, key: Node, node: Node) -> None:
-        if (becomes := BECOMES.get(name)) is not None:
+        if (becomes := KEY_MAPPINGS.get(name)) is not None:
             if node.is_null or node.text == "" or node.items == ():
-                self._keep(
+                self._keep_as_comment(
                     self.settings, key, node, "This key was empty, which is the same as unset:"
                 )
             elif becomes.flag is Config.provider and node.text in _MOCKS:
-                self._keep(self.settings, key, node, GONE["mockzonepath"], NO_PROVIDER)
+                self._keep_as_comment(
+                    self.settings, key, node, REMOVED_KEYS["mockzonepath"], NO_PROVIDER
+                )
                 self.given[Config.provider.name] = None
                 self.findings.warn(
                     self._place(key),
                     "the mock provider was removed; see the comment in the converted file",
                 )
             else:
-                self._setting(becomes, key, node)
+                self._convert_setting(becomes, key, node)
             return
-        if (why := GONE.get(name)) is not None:
-            self._keep(self.settings, key, node, why)
+        if (why := REMOVED_KEYS.get(name)) is not None:
+            self._keep_as_comment(self.settings, key, node, why)
             return
-        known = {**dict.fromkeys(BECOMES), "lb": None}
-        hint = similar(name, known) if name else ""
-        self._keep(self.settings, key, node, "The Go program ignored this unknown key:")
+        known = {**dict.fromkeys(KEY_MAPPINGS), "lb": None}
+        hint = typo_hint(name, known) if name else ""
+        self._keep_as_comment(self.settings, key, node, "The Go program ignored this unknown key:")
         self.findings.warn(
             self._place(key), f"unknown key, which the Go program ignored; kept as a comment{hint}"
         )
 
     # ------------------------------------------------------------------------------- one setting
 
-    def _setting(self, becomes: Becomes, key: Node, node: Node) -> None:
+    def _convert_setting(self, becomes: KeyMapping, key: Node, node: Node) -> None:
         flag = becomes.flag
-        items = self._list(flag, key, node) if flag.kind.split else None
-        value = items if flag.kind.split else self._one(flag, key, node)
+        items = self._convert_list(flag, key, node) if flag.kind.split else None
+        value = items if flag.kind.split else self._convert_scalar(flag, key, node)
         if value is None:
             return
         self.given[flag.name] = value
         if flag is Config.instance_id and value in self._agent_names():
-            self._rename(key, str(value))
+            self._rename_instance(key, str(value))
         elif items:
             lines = self._toml_list(flag.key, items)
             self.settings += ["", *_comment(becomes.comment), *lines]
         else:
-            self.settings += self._comments(max(key.end_line, node.end_line))
+            self.settings += self._take_comments(max(key.end_line, node.end_line))
             self.settings += _block(becomes.comment, {flag.key: value})
         if flag is Config.port:
             self._suggest(LISTEN, {Config.listen.key: "0.0.0.0"})
@@ -276,13 +278,13 @@ class _Conversion:
         nodes = [item for node in found for item in node.items or (node,)]
         return {name for node in nodes for name in _SEPARATORS.split(node.text or "")}
 
-    def _rename(self, key: Node, name: str) -> None:
+    def _rename_instance(self, key: Node, name: str) -> None:
         """Rename an instance that has an agent's name, because it would otherwise vote as that
         agent.
         """
         other = f"dnslb-{name}"
         if self._read(Config.instance_id.kind, key, key, other) is not None:
-            self.settings += self._comments(key.end_line)
+            self.settings += self._take_comments(key.end_line)
             comment = RENAMED.format(name=name)
             self.settings += _block(comment, {Config.instance_id.key: other})
             sentence = f"{name!r} is also an agent name; the instance was renamed to {other!r}"
@@ -290,7 +292,7 @@ class _Conversion:
                 self._place(key), f"{sentence} so that it does not vote as that agent"
             )
 
-    def _list(self, flag: Flag[Any], key: Node, node: Node) -> dict[str, int] | None:
+    def _convert_list(self, flag: Flag[Any], key: Node, node: Node) -> dict[str, int] | None:
         """Return the distinct items of a list with their line numbers, or None on error."""
         items = self._items(node, key)
         if items is None:
@@ -320,7 +322,7 @@ class _Conversion:
             for part in _SEPARATORS.split((item.text or "").strip())
         ]
 
-    def _one(self, flag: Flag[Any], key: Node, node: Node) -> object:
+    def _convert_scalar(self, flag: Flag[Any], key: Node, node: Node) -> object:
         if node.text is None:
             self._error(node, key.text, f"expected {flag.kind.expected}")
             return None
@@ -334,7 +336,7 @@ class _Conversion:
             return int(value) if value.is_integer() else value
         return None if value is None else text
 
-    def _read(self, kind: Kind[Any], key: Node, node: Node, text: str) -> object:
+    def _read(self, kind: ValueKind[Any], key: Node, node: Node, text: str) -> object:
         """Parse a value as the daemon would, or record the error and return None."""
         if kind.is_secret and text.startswith(("env:", "file:")):
             sentence = "starts with env: or file:, which dnslb reads as a reference to a secret"
@@ -349,11 +351,13 @@ class _Conversion:
             self.findings.warn(self._place(key, node.line), sentence)
         try:
             value: object = kind.read(text)
-        except Unshown as error:
+        except SensitiveValueError as error:
             self._error(node, key.text, str(error))
         except ValueError as error:
             said = str(error) if isinstance(error, InvalidValue) else f"expected {kind.expected}"
-            self._error(node, key.text, said if kind.is_secret else f"{said}, {found(text)}")
+            self._error(
+                node, key.text, said if kind.is_secret else f"{said}, {describe_found(text)}"
+            )
         else:
             return value
         return None
@@ -364,7 +368,7 @@ class _Conversion:
         """Convert the ``lb`` key: a mapping of names to endpoints, or ``name=url,url`` strings."""
         if node.entries is not None:
             for key, below in node.entries:
-                self.tables += self._comments(key.line - 1)
+                self.tables += self._take_comments(key.line - 1)
                 self._loadbalancer(key, below)
             return
         for item in node.items if node.items is not None else (node,):
@@ -372,13 +376,13 @@ class _Conversion:
             if item.is_null or not equals:
                 self._error(item, "lb", "expected a name and its list of endpoints")
                 continue
-            self.tables += self._comments(item.line - 1)
+            self.tables += self._take_comments(item.line - 1)
             key = Node(item.line, item.line, name)
             self._loadbalancer(key, Node(item.line, item.end_line, urls, "str"))
 
     def _loadbalancer(self, key: Node, node: Node) -> None:
         if node.is_null or node.text == "" or node.items == ():
-            self._keep(
+            self._keep_as_comment(
                 self.tables, key, node, "This name has no endpoints, so it was not converted:"
             )
             self.findings.warn(
@@ -429,13 +433,13 @@ class _Conversion:
 
     def compose(self, owner_id: str | None) -> str:
         """Return the complete TOML text, adding the settings that are new in dnslb."""
-        self._add_new(owner_id)
+        self._add_new_settings(owner_id)
         head = _comment(
             f"Written by dnslb config convert from {self.file.name}. Comments mark the "
             "settings whose meaning has changed. See docs/migrating-from-go.md, and validate this "
             "file with dnslb check --config FILE."
         )
-        self.tables += self._comments(len(self.file.lines))
+        self.tables += self._take_comments(len(self.file.lines))
         ttl = _comment(
             TTL, '"www.example.org" = { endpoints = ["http://192.0.2.1:80"], ttl = 300 }'
         )
@@ -444,7 +448,7 @@ class _Conversion:
         guard = [*_comment(GUARD), *_comment("[guard]", 'max-withdraw-total = "100%"')]
         return "\n".join([*head, *self.settings, "", *lb, "", *guard]) + "\n"
 
-    def _add_new(self, owner_id: str | None) -> None:
+    def _add_new_settings(self, owner_id: str | None) -> None:
         given = self.given
         if Config.port.name not in given:
             self._suggest(LISTEN, {Config.listen.key: "0.0.0.0"})
@@ -463,7 +467,7 @@ class _Conversion:
             lease = {flag.key: seconds for flag, seconds in _LEASE.items()}
             self.settings += _block(LEASE, lease)
         if given.get(Config.provider.name, "autodns") is not None:
-            chosen = owner_id or _owner_id(self.names)
+            chosen = owner_id or _derive_owner_id(self.names)
             words = OWNER_ID if owner_id is None else OWNER_CHOSEN
             self.settings += _block(words, {Config.owner_id.key: chosen})
             self._suggest(ADOPT, {Config.adopt_existing.key: True})
@@ -472,11 +476,11 @@ class _Conversion:
     def _suggest(self, comment: str, setting: Mapping[str, object]) -> None:
         self.settings += ["", *_comment(comment), *(f"# {line}" for line in _toml(setting))]
 
-    def _keep(self, out: list[str], key: Node, node: Node, *comments: str) -> None:
+    def _keep_as_comment(self, out: list[str], key: Node, node: Node, *comments: str) -> None:
         """Append an explanation and the key's original YAML lines to ``out``, as comments."""
         end = max(key.end_line, node.end_line)
         lines = self.file.lines[key.line - 1 : end]
-        self._comments(end)  # discard these comments; the copied lines already contain them
+        self._take_comments(end)  # discard these comments; the copied lines already contain them
         out += ["", *_comment(*comments)]
         out += [f"#   {_printable(line)}".rstrip() for line in lines]
 
@@ -485,12 +489,12 @@ class _Conversion:
         first, *lines, last = _toml({key: list(items)})
         out = [first]
         for line, number in zip(lines, items.values(), strict=True):
-            out += [f"    {text}" for text in self._comments(number - 1) if text]
-            beside = "".join(f"  {text}" for text in self._comments(number) if text)
+            out += [f"    {text}" for text in self._take_comments(number - 1) if text]
+            beside = "".join(f"  {text}" for text in self._take_comments(number) if text)
             out.append(line + beside)
         return [*out, last]
 
-    def _comments(self, until_line: int) -> list[str]:
+    def _take_comments(self, until_line: int) -> list[str]:
         """Return the operator's comments up to ``until_line`` that were not returned yet."""
         some = []
         comments = self.file.comments
@@ -507,7 +511,7 @@ class _Conversion:
         self.findings.error(self._place(Node(node.line, node.line, key)), sentence)
 
 
-def _owner_id(names: Iterable[str]) -> str:
+def _derive_owner_id(names: Iterable[str]) -> str:
     """Derive an owner ID from the common domain suffix of ``names``.
 
     This gives the same result on all instances, even if their lists of names differ slightly.

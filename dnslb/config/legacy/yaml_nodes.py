@@ -13,8 +13,8 @@ from typing import NamedTuple
 
 import yaml
 
-from dnslb.config.errors import Problem, lookalike
-from dnslb.net.file_access import read_file, to_text
+from dnslb.config.errors import Problem, lookalike_hint
+from dnslb.net.file_access import decode_text, read_file
 
 FILE_BYTES_MAX = 1024 * 1024
 DEPTH_MAX = 20
@@ -64,7 +64,7 @@ class YamlFile:
         return f"{self.name}:{line}: {key}" if key else f"{self.name}:{line}"
 
 
-class _Refused(Exception):
+class _YamlError(Exception):
     def __init__(self, line: int, sentence: str) -> None:
         super().__init__(sentence)
         self.line = line
@@ -81,7 +81,7 @@ def read_yaml(path: str) -> YamlFile | Problem:
     if len(content) > FILE_BYTES_MAX:
         return Problem(name, f"is larger than {FILE_BYTES_MAX // 1024 // 1024} MiB")
     try:
-        return parse_yaml(name, to_text(content))
+        return parse_yaml(name, decode_text(content))
     except UnicodeDecodeError as error:
         line = content.count(b"\n", 0, error.start) + 1
         return Problem(f"{name}:{line}", "invalid UTF-8; save the file as UTF-8")
@@ -90,9 +90,9 @@ def read_yaml(path: str) -> YamlFile | Problem:
 def parse_yaml(name: str, text: str) -> YamlFile | Problem:
     """Parse ``text`` as YAML, or return the error. ``name`` is the file name used in errors."""
     try:
-        reading = _Reading(yaml.SafeLoader(text))
+        reading = _NodeBuilder(yaml.SafeLoader(text))
         root = reading.document()
-    except _Refused as refused:
+    except _YamlError as refused:
         return Problem(f"{name}:{refused.line}", str(refused))
     except yaml.MarkedYAMLError as error:
         mark = error.problem_mark or error.context_mark
@@ -103,7 +103,7 @@ def parse_yaml(name: str, text: str) -> YamlFile | Problem:
             why = ": found a tab; indent with spaces"
         line = mark.line + 1 if mark else 1
         # Check the previous line too: a look-alike character there can cause the error here.
-        hint = lookalike("".join(_BREAK.split(text)[max(line - 2, 0) : line]))
+        hint = lookalike_hint("".join(_BREAK.split(text)[max(line - 2, 0) : line]))
         return Problem(f"{name}:{line}", f"invalid YAML{why}{hint}")
     except yaml.YAMLError as error:
         position = getattr(error, "position", 0)
@@ -114,7 +114,7 @@ def parse_yaml(name: str, text: str) -> YamlFile | Problem:
 
 
 @dataclass(slots=True)
-class _Reading:
+class _NodeBuilder:
     """Builds `Node` trees from PyYAML's event stream, without constructing Python objects."""
 
     loader: yaml.SafeLoader
@@ -126,20 +126,22 @@ class _Reading:
     def document(self) -> Node:
         self.loader.get_event()
         if self.loader.check_event(yaml.StreamEndEvent):
-            raise _Refused(1, "is empty")
+            raise _YamlError(1, "is empty")
         self.loader.get_event()
         root = self._node(1)
         self.loader.get_event()
         if not self.loader.check_event(yaml.StreamEndEvent):
             line = self.loader.get_event().start_mark.line + 1
-            raise _Refused(line, "expected one YAML document, found a second one")
+            raise _YamlError(line, "expected one YAML document, found a second one")
         return root
 
     def _node(self, depth: int) -> Node:
         event = self.loader.get_event()
         line = event.start_mark.line + 1
         if depth > DEPTH_MAX:
-            raise _Refused(line, f"lists or mappings are nested more than {DEPTH_MAX} levels deep")
+            raise _YamlError(
+                line, f"lists or mappings are nested more than {DEPTH_MAX} levels deep"
+            )
         match event:
             case yaml.AliasEvent():
                 node = self._alias(event.anchor, line)
@@ -151,14 +153,14 @@ class _Reading:
                 node = self._mapping(event, depth)
         self.total += node.count if isinstance(event, yaml.AliasEvent) else 1
         if self.total > NODES_MAX:
-            raise _Refused(line, f"contains more than {NODES_MAX} values after expanding aliases")
+            raise _YamlError(line, f"contains more than {NODES_MAX} values after expanding aliases")
         if event.anchor is not None and not isinstance(event, yaml.AliasEvent):
             self.anchors[event.anchor] = node
         return node
 
     def _alias(self, anchor: str, line: int) -> Node:
         if (node := self.anchors.get(anchor)) is None:
-            raise _Refused(line, "an alias refers to an undefined anchor")
+            raise _YamlError(line, "an alias refers to an undefined anchor")
         return replace(node, line=line, end_line=line)
 
     def _scalar(self, event: yaml.ScalarEvent, line: int) -> Node:
@@ -173,34 +175,34 @@ class _Reading:
             tag = self.loader.resolve(yaml.ScalarNode, event.value, event.implicit)
         if tag not in _SCALARS:
             what = "a merge key (<<)" if tag == f"{_TAG}merge" else "a tagged value"
-            raise _Refused(line, f"{what} is not supported; write out the plain value instead")
+            raise _YamlError(line, f"{what} is not supported; write out the plain value instead")
         return Node(line, end, event.value, kind=tag.removeprefix(_TAG))
 
     def _list(self, event: yaml.SequenceStartEvent, depth: int) -> Node:
-        line = self._untagged(event, "seq")
+        line = self._require_untagged(event, "seq")
         items = []
         while not self.loader.check_event(yaml.SequenceEndEvent):
             items.append(self._node(depth + 1))
-        return self._closed(line, items, Node(line, line, items=tuple(items)))
+        return self._close_collection(line, items, Node(line, line, items=tuple(items)))
 
     def _mapping(self, event: yaml.MappingStartEvent, depth: int) -> Node:
-        line = self._untagged(event, "map")
+        line = self._require_untagged(event, "map")
         entries = []
         while not self.loader.check_event(yaml.MappingEndEvent):
             key = self._node(depth + 1)
             if key.text is None:
-                raise _Refused(key.line, "a key must be a string, not a list or a mapping")
+                raise _YamlError(key.line, "a key must be a string, not a list or a mapping")
             entries.append((key, self._node(depth + 1)))
         inner = [node for entry in entries for node in entry]
-        return self._closed(line, inner, Node(line, line, entries=tuple(entries)))
+        return self._close_collection(line, inner, Node(line, line, entries=tuple(entries)))
 
-    def _untagged(self, event: yaml.CollectionStartEvent, kind: str) -> int:
+    def _require_untagged(self, event: yaml.CollectionStartEvent, kind: str) -> int:
         line: int = event.start_mark.line + 1
         if event.tag not in (None, "!", _TAG + kind):
-            raise _Refused(line, "a tagged value is not supported; remove the tag")
+            raise _YamlError(line, "a tagged value is not supported; remove the tag")
         return line
 
-    def _closed(self, line: int, inner: list[Node], node: Node) -> Node:
+    def _close_collection(self, line: int, inner: list[Node], node: Node) -> Node:
         """Consume the end event of a list or mapping, and return ``node`` with its last line and
         size.
 

@@ -11,39 +11,39 @@ from typing import NamedTuple
 
 from dnslb.api import messages
 from dnslb.api.codec import from_time
-from dnslb.control.history.merge import CLOCKS_APART_S_MAX, is_elsewhere
-from dnslb.model.availability import Availability, Timelines, Turn
+from dnslb.control.history.merge import CLOCK_SKEW_S_MAX, is_applied_by_peer
+from dnslb.model.availability import AvailabilityStats, StateTransition, Timelines
 from dnslb.model.health import VerdictState
 from dnslb.model.loadbalancer import Endpoint
 from dnslb.model.names import plain_name
 
 
-def available(
+def compute_availability(
     seen: Sequence[Timelines], changes: Iterable[messages.Change], until_wall: float
-) -> Iterator[Availability]:
+) -> Iterator[AvailabilityStats]:
     """Yield the availability of each load balancer, followed by that of its endpoints.
 
     ``seen`` holds each member's health timelines, starting with this member's.
     """
     withdrawn = _withdrawals(changes)
-    for lb in _without_strays(seen):
+    for lb in _names_without_aliases(seen):
         of_lb = [one[lb] for one in seen if lb in one]
-        for id_ in _in_order(of_lb):
+        for id_ in _unique_keys(of_lb):
             lines = [one[id_] for one in of_lb if id_ in one]
-            turns = lines[0] if len(lines) == 1 else combined(lines)
+            turns = lines[0] if len(lines) == 1 else merge_timelines(lines)
             walls: Sequence[float] = ()
             if id_ and lb in withdrawn:
                 walls = withdrawn[lb].get(Endpoint.from_id(id_).address, ())
-            yield _added_up(lb, id_, turns, sorted(walls), until_wall)
+            yield _sum_timeline(lb, id_, turns, sorted(walls), until_wall)
 
 
-def _without_strays(seen: Sequence[Timelines]) -> list[str]:
+def _names_without_aliases(seen: Sequence[Timelines]) -> list[str]:
     """Return the load balancer names in the timelines, without transient aliases.
 
     Until an instance has loaded its state, it may use another spelling for a name in a zone that
     several providers share. Such an alias never has a known health state.
     """
-    names = _in_order(seen)
+    names = _unique_keys(seen)
     spellings = Counter(map(plain_name, names))
 
     def was_known(lb: str) -> bool:
@@ -53,11 +53,11 @@ def _without_strays(seen: Sequence[Timelines]) -> list[str]:
     return [lb for lb in names if spellings[plain_name(lb)] == 1 or was_known(lb)]
 
 
-def _in_order(known: Iterable[Mapping[str, object]]) -> list[str]:
+def _unique_keys(known: Iterable[Mapping[str, object]]) -> list[str]:
     return [*dict.fromkeys(key for one in known for key in one)]
 
 
-class _Piece(NamedTuple):
+class _Segment(NamedTuple):
     """The start of a timeline segment, with the member that supplied its health state."""
 
     wall: float
@@ -66,54 +66,58 @@ class _Piece(NamedTuple):
     state: VerdictState | None
 
 
-def combined(lines: Sequence[Sequence[Turn]]) -> list[Turn]:
+def merge_timelines(lines: Sequence[Sequence[StateTransition]]) -> list[StateTransition]:
     """Merge the members' timelines, using at each time the first member that knew the state."""
-    kept: list[_Piece] = []
-    for piece in _pieces(lines):
-        if len(kept) > 1 and _is_late(kept[-2], kept[-1], piece):
+    kept: list[_Segment] = []
+    for piece in _segments(lines):
+        if len(kept) > 1 and _is_spurious_transition(kept[-2], kept[-1], piece):
             kept.pop()
         elif not kept or kept[-1].state != piece.state:
             kept.append(piece)
-    return [Turn(piece.wall, piece.state) for piece in kept]
+    return [StateTransition(piece.wall, piece.state) for piece in kept]
 
 
-def _pieces(lines: Sequence[Sequence[Turn]]) -> Iterator[_Piece]:
+def _segments(lines: Sequence[Sequence[StateTransition]]) -> Iterator[_Segment]:
     states: list[VerdictState | None] = [None] * len(lines)
     turns = ((wall, index, state) for index, line in enumerate(lines) for wall, state in line)
     for wall, index, state in sorted(turns, key=lambda turn: turn[0]):
         states[index] = state
         known = [i for i, state in enumerate(states) if state in ("up", "down")]
         seen = known or [i for i, state in enumerate(states) if state is not None]
-        yield _Piece(wall, seen[0], states[seen[0]]) if seen else _Piece(wall, -1, None)
+        yield _Segment(wall, seen[0], states[seen[0]]) if seen else _Segment(wall, -1, None)
 
 
-def _is_late(before: _Piece, between: _Piece, after: _Piece) -> bool:
+def _is_spurious_transition(before: _Segment, between: _Segment, after: _Segment) -> bool:
     """Return whether ``between`` is a spurious transition.
 
     These arise because members notice the same transition at slightly different times.
     """
-    is_short = after.wall - between.wall < CLOCKS_APART_S_MAX
+    is_short = after.wall - between.wall < CLOCK_SKEW_S_MAX
     is_same = before.state == after.state
     return is_short and is_same and len({before.member, between.member, after.member}) > 1
 
 
-def _added_up(
-    lb: str, id_: str, turns: Sequence[Turn], withdrawn: Sequence[float], until_wall: float
-) -> Availability:
+def _sum_timeline(
+    lb: str,
+    id_: str,
+    turns: Sequence[StateTransition],
+    withdrawn: Sequence[float],
+    until_wall: float,
+) -> AvailabilityStats:
     """Sum up a timeline into availability figures.
 
     ``withdrawn`` lists when the endpoint's address was withdrawn from DNS, oldest first.
     """
-    one = Availability(lb, id_)
+    one = AvailabilityStats(lb, id_)
     index = 0
-    for wall, state in (*turns, Turn(until_wall, None)):
+    for wall, state in (*turns, StateTransition(until_wall, None)):
         # The leader may have noticed the outage slightly earlier than this timeline shows.
-        ends = wall if one.out_since is not None else wall - CLOCKS_APART_S_MAX
+        ends = wall if one.out_since is not None else wall - CLOCK_SKEW_S_MAX
         while index < len(withdrawn) and withdrawn[index] < ends:
             if one.out_since is not None:
                 one.withdrawals_s.append(max(0.0, withdrawn[index] - one.out_since))
             index += 1
-        one.turn(state, min(wall, until_wall))
+        one.record_transition(state, min(wall, until_wall))
     return one
 
 
@@ -121,7 +125,7 @@ def _withdrawals(changes: Iterable[messages.Change]) -> dict[str, dict[str, list
     """Return the times at which failed addresses were withdrawn from DNS, by name and address."""
     found: dict[str, dict[str, list[float]]] = {}
     for change in changes:
-        if change["applied_at"] and change["cause"] == "health" and not is_elsewhere(change):
+        if change["applied_at"] and change["cause"] == "health" and not is_applied_by_peer(change):
             for address in {*change["before"]} - {*change["after"]}:
                 walls = found.setdefault(change["name"], {}).setdefault(address, [])
                 walls.append(from_time(change["applied_at"]))

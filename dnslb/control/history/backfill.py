@@ -6,30 +6,34 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from dnslb.api import messages
 from dnslb.api.codec import from_time
-from dnslb.control.history.queries import PastAnswers
+from dnslb.control.history.queries import HistoryQueries
 from dnslb.control.serializers import ENDED_SHOWN_S
 
-Rows = Sequence[messages.Change]
+ChangeList = Sequence[messages.Change]
 """A list of DNS changes, newest first."""
 
 
-async def read_earlier(past: PastAnswers, heard: Rows, now_wall: float) -> Rows:
+async def load_recent_changes(
+    past: HistoryQueries, heard: ChangeList, now_wall: float
+) -> ChangeList:
     """Return the DNS changes applied in the last hour, according to the members' journals.
 
-    ``heard`` holds the changes that the previous leader reported. Raises `NotKept` if the journal
-    cannot be read.
+    ``heard`` holds the changes that the previous leader reported. Raises `HistoryUnavailable` if
+    the journal cannot be read.
     """
     told = await past.changes(now_wall - ENDED_SHOWN_S, heard=heard)
-    return applied_since(told.value, now_wall)
+    return applied_in_last_hour(told.value, now_wall)
 
 
-def applied_since(rows: Rows, now_wall: float) -> Rows:
+def applied_in_last_hour(rows: ChangeList, now_wall: float) -> ChangeList:
     """Return the changes that were applied within the last hour."""
     since_wall = now_wall - ENDED_SHOWN_S
     return [row for row in rows if (at := row["applied_at"]) and from_time(at) >= since_wall]
 
 
-def with_earlier(own: Iterable[messages.Change], earlier: Rows) -> Iterator[messages.Change]:
+def append_older_changes(
+    own: Iterable[messages.Change], earlier: ChangeList
+) -> Iterator[messages.Change]:
     """Yield this instance's changes, then those older changes that are not duplicates of them."""
     known = set()
     for row in own:

@@ -12,14 +12,14 @@ from dnslb.api.codec import from_time
 from dnslb.api.legacy_text import change_in_event
 from dnslb.model.status import LogEntry
 
-CLOCKS_APART_S_MAX = 1.0
+CLOCK_SKEW_S_MAX = 1.0
 _COMMON = frozenset({"agent", "elsewhere", "election", "verdict"})
 """Event kinds that every member logs, and that must therefore be deduplicated."""
 _WRITE_S_MAX = 10.0
 
 
-def is_elsewhere(change: messages.Change) -> bool:
-    """Return whether another instance applied the change, like `ChangeView.is_elsewhere`.
+def is_applied_by_peer(change: messages.Change) -> bool:
+    """Return whether another instance applied the change, like `ChangeView.is_from_other_instance`.
 
     The write happened slightly later than such a change's timestamps show.
     """
@@ -30,7 +30,7 @@ def _created_wall(change: messages.Change) -> float:
     return from_time(change["created_at"])
 
 
-def _what(change: messages.Change) -> tuple[str, ...]:
+def _change_key(change: messages.Change) -> tuple[str, ...]:
     before, after = sorted(change["before"]), sorted(change["after"])
     return change["name"], change["type"], *before, "to", *after
 
@@ -58,7 +58,7 @@ def merged_changes(members: Sequence[KnownChanges]) -> list[messages.Change]:
     for member in members:
         others = (row for one in members if one is not member for row in one.written)
         learnt: set[int] = set()
-        for row in _without_known(member.elsewhere, others):
+        for row in _drop_reported_by_writer(member.elsewhere, others):
             here = of_rrset.setdefault((row["name"], row["type"]), [])
             if not _is_known(here, row, learnt):
                 insort(here, row, key=_created_wall)
@@ -67,15 +67,17 @@ def merged_changes(members: Sequence[KnownChanges]) -> list[messages.Change]:
     return sorted(rows, key=_created_wall, reverse=True)
 
 
-def _without_known(
+def _drop_reported_by_writer(
     elsewhere: Iterable[messages.Change], written: Iterable[messages.Change]
 ) -> Iterator[messages.Change]:
     known: dict[tuple[str, ...], deque[float]] = {}
     for row in sorted(written, key=_created_wall):
         if row["applied_at"] is not None:
-            known.setdefault(_what(row), deque()).append(_created_wall(row))
+            known.setdefault(_change_key(row), deque()).append(_created_wall(row))
     for row in sorted(elsewhere, key=_created_wall):
-        if (same := known.get(_what(row))) and same[0] <= _created_wall(row) + CLOCKS_APART_S_MAX:
+        if (same := known.get(_change_key(row))) and same[0] <= _created_wall(
+            row
+        ) + CLOCK_SKEW_S_MAX:
             same.popleft()
         else:
             yield row
@@ -91,8 +93,8 @@ def _is_known(
     the same addresses: the leader can store one change and then write a different one. ``learnt``
     holds the `id` of changes inferred by the same member, which are never duplicates of ``row``.
     """
-    first = bisect_right(here, _created_wall(row) - CLOCKS_APART_S_MAX, key=_created_wall)
-    end = bisect_right(here, _created_wall(row) + CLOCKS_APART_S_MAX, key=_created_wall)
+    first = bisect_right(here, _created_wall(row) - CLOCK_SKEW_S_MAX, key=_created_wall)
+    end = bisect_right(here, _created_wall(row) + CLOCK_SKEW_S_MAX, key=_created_wall)
     near = [one for one in here[first:end] if id(one) not in learnt]
     before, after = sorted(row["before"]), sorted(row["after"])
     return any(sorted(one["before"]) == before for one in near) or any(
@@ -100,7 +102,7 @@ def _is_known(
     )
 
 
-class Recollection(NamedTuple):
+class MemberEvents(NamedTuple):
     """The events in one member's journal, and the periods during which the member ran."""
 
     runs: Sequence[tuple[float, float | None]]
@@ -112,7 +114,7 @@ class Recollection(NamedTuple):
         return any(began <= wall and (ended is None or wall < ended) for began, ended in self.runs)
 
 
-def merged_events(ours: Recollection, theirs: Mapping[str, Recollection]) -> list[LogEntry]:
+def merged_events(ours: MemberEvents, theirs: Mapping[str, MemberEvents]) -> list[LogEntry]:
     """Merge the members' events into one list, oldest first.
 
     Events from other members get a ``member`` field with that member's name. An event that every
@@ -129,10 +131,10 @@ def merged_events(ours: Recollection, theirs: Mapping[str, Recollection]) -> lis
         )
         before.append(one)
     found.sort(key=lambda entry: entry.at_wall)
-    return [*_without_told(found)]
+    return [*_drop_inferred_duplicates(found)]
 
 
-def _without_told(events: Sequence[LogEntry]) -> Iterator[LogEntry]:
+def _drop_inferred_duplicates(events: Sequence[LogEntry]) -> Iterator[LogEntry]:
     """Drop each ``elsewhere`` event for which the writer's own ``applied`` event is present."""
     applied: dict[tuple[str, ...], list[float]] = {}
     for entry in events:

@@ -19,16 +19,16 @@ from dnslb.api import messages
 from dnslb.api.codec import from_time, to_time
 from dnslb.api.version import PREFIX
 from dnslb.control import serializers
-from dnslb.control.history.availability import available
+from dnslb.control.history.availability import compute_availability
 from dnslb.control.history.merge import (
     KnownChanges,
-    Recollection,
-    is_elsewhere,
+    MemberEvents,
+    is_applied_by_peer,
     merged_changes,
     merged_events,
 )
 from dnslb.control.why import why_message
-from dnslb.errors import NotKept
+from dnslb.errors import HistoryUnavailable
 from dnslb.model.cluster import MemberAnswers
 from dnslb.model.status import ChangeView, LogEntry
 from dnslb.ports import Archive
@@ -39,16 +39,16 @@ ANSWER_BYTES_MAX = 256 << 20
 """Maximum uncompressed size of another member's response."""
 T = TypeVar("T")
 
-AskMembers = Callable[[str, Mapping[str, str]], Awaitable[MemberAnswers]]
+QueryMembers = Callable[[str, Mapping[str, str]], Awaitable[MemberAnswers]]
 """Sends a query to all other members, each of which responds from its own journal only."""
 
 
-async def alone(path: str, parameters: Mapping[str, str]) -> MemberAnswers:
-    """Return no responses; the `AskMembers` implementation for an instance without peers."""
+async def query_no_members(path: str, parameters: Mapping[str, str]) -> MemberAnswers:
+    """Return no responses; the `QueryMembers` implementation for an instance without peers."""
     return MemberAnswers({}, {})
 
 
-class Told(NamedTuple, Generic[T]):
+class HistoryResult(NamedTuple, Generic[T]):
     """The result of a history query, with a warning if it may be incomplete."""
 
     value: T
@@ -56,144 +56,160 @@ class Told(NamedTuple, Generic[T]):
     """What may be missing and why, or "" if the result is complete."""
 
 
-class PastAnswers:
+class HistoryQueries:
     """Runs history queries against the local journal and those of the other members.
 
-    The methods raise `NotKept` if no journal covers the requested time.
+    The methods raise `HistoryUnavailable` if no journal covers the requested time.
     """
 
-    def __init__(self, archive: Archive, ask_members: AskMembers = alone) -> None:
+    def __init__(self, archive: Archive, ask_members: QueryMembers = query_no_members) -> None:
         self._archive = archive
         self._ask_members = ask_members
 
-    async def why(self, name: str, at_wall: float) -> Told[messages.Why]:
+    async def why(self, name: str, at_wall: float) -> HistoryResult[messages.Why]:
         """Explain the state of the load balancer ``name`` at a past time."""
-        not_kept: NotKept | None = None
+        not_kept: HistoryUnavailable | None = None
         found: list[_Explained] = []
         try:
-            found.append(await self._read(lambda archive: _explained(archive, name, at_wall)))
-        except NotKept as error:
+            found.append(
+                await self._query_journal(
+                    lambda archive: _explain_from_journal(archive, name, at_wall)
+                )
+            )
+        except HistoryUnavailable as error:
             not_kept = error
-        others = _Others({}, {})
+        others = _MemberResponses({}, {})
         if not (found and found[0].led and found[0].why["plan_id"]):
             parameters = {"at": to_time(at_wall)}
-            others = await self._others(f"{PREFIX}/why/{name}", parameters)
+            others = await self._query_members(f"{PREFIX}/why/{name}", parameters)
             found += (_Explained(**answer) for answer in others.told.values())
         if not found:
-            raise not_kept or NotKept(f"no member's journal covers {name} at {to_time(at_wall)}")
+            raise not_kept or HistoryUnavailable(
+                f"no member's journal covers {name} at {to_time(at_wall)}"
+            )
         best = next((one for one in found if one.led), found[0])
         for one in found:
             best.why["plan_id"] = best.why["plan_id"] or one.why["plan_id"]
             best.why["term"] = one.why["term"] if best.why["term"] is None else best.why["term"]
-        return Told(best.why, "" if best.led else others.missing("the plan and its reasons"))
+        return HistoryResult(
+            best.why, "" if best.led else others.gap_warning("the plan and its reasons")
+        )
 
     async def changes(
         self,
         since_wall: float,
         newest: Sequence[ChangeView] = (),
         heard: Sequence[messages.Change] = (),
-    ) -> Told[list[messages.Change]]:
+    ) -> HistoryResult[list[messages.Change]]:
         """Return the DNS changes since ``since_wall``, newest first.
 
         A change inferred from the replicated state is omitted if the member that wrote it responds.
         ``newest`` holds recent changes that may not be in the journal yet. ``heard`` holds changes
         reported by a leader that may no longer be running.
         """
-        ours, kept_since = await self._read(lambda a: (a.changes(since_wall), a.kept_since()))
+        ours, kept_since = await self._query_journal(
+            lambda a: (a.changes(since_wall), a.oldest_time())
+        )
         recent = [one for one in reversed(newest) if one.ended_wall >= since_wall]
-        others = await self._others(f"{PREFIX}/changes", {"since": to_time(since_wall)})
+        others = await self._query_members(f"{PREFIX}/changes", {"since": to_time(since_wall)})
         theirs = [*others.told.values(), *others.heard, [*heard]]
         rows = _all_changes([*reversed(ours), *recent], theirs)
-        return Told(rows, others.missing("some reasons", since_wall, kept_since))
+        return HistoryResult(rows, others.gap_warning("some reasons", since_wall, kept_since))
 
     async def availability(
         self, since_wall: float, now_wall: float
-    ) -> Told[list[messages.Availability]]:
+    ) -> HistoryResult[list[messages.Availability]]:
         """Return the availability of each load balancer, followed by that of its endpoints."""
-        ours = await self._read(
-            lambda a: (a.timelines(since_wall), a.changes(since_wall), a.kept_since())
+        ours = await self._query_journal(
+            lambda a: (a.timelines(since_wall), a.changes(since_wall), a.oldest_time())
         )
         parameters = {"since": to_time(since_wall)}
-        others = await self._others(f"{PREFIX}/availability", parameters)
+        others = await self._query_members(f"{PREFIX}/availability", parameters)
         theirs = others.told.values()
 
         def add_up() -> list[messages.Availability]:
             seen = [ours[0], *(one["timelines"] for one in theirs)]
             changes = _all_changes(ours[1][::-1], (one["changes"] for one in theirs))
             return [
-                serializers.availability_message(row) for row in available(seen, changes, now_wall)
+                serializers.availability_message(row)
+                for row in compute_availability(seen, changes, now_wall)
             ]
 
         rows = await trio.to_thread.run_sync(add_up, abandon_on_cancel=True)
-        missing = others.missing("some outages and withdrawal times", since_wall, ours[2])
-        return Told(rows, missing)
+        missing = others.gap_warning("some outages and withdrawal times", since_wall, ours[2])
+        return HistoryResult(rows, missing)
 
-    async def events(self, since_wall: float, newest: Sequence[LogEntry]) -> Told[list[LogEntry]]:
+    async def events(
+        self, since_wall: float, newest: Sequence[LogEntry]
+    ) -> HistoryResult[list[LogEntry]]:
         """Return the events since ``since_wall``, oldest first.
 
         ``newest`` is the in-memory event log, whose entries may not be in the journal yet.
         """
         known_wall = newest[0].at_wall if newest else math.inf
-        ours, kept_since = await self._read(
-            lambda archive: (_recollection(archive, since_wall, known_wall), archive.kept_since())
+        ours, kept_since = await self._query_journal(
+            lambda archive: (
+                _read_member_events(archive, since_wall, known_wall),
+                archive.oldest_time(),
+            )
         )
         recent = [entry for entry in newest if entry.at_wall >= since_wall]
         ours = ours._replace(events=[*ours.events, *recent])
-        others = await self._others(f"{PREFIX}/events", {"since": to_time(since_wall)})
+        others = await self._query_members(f"{PREFIX}/events", {"since": to_time(since_wall)})
 
         def merge() -> list[LogEntry]:
             theirs = {
-                name: Recollection(one["runs"], [LogEntry(*entry) for entry in one["events"]])
+                name: MemberEvents(one["runs"], [LogEntry(*entry) for entry in one["events"]])
                 for name, one in others.told.items()
             }
             return merged_events(ours, theirs)[-EVENTS_MAX:]
 
         events = await trio.to_thread.run_sync(merge, abandon_on_cancel=True)
-        return Told(events, others.missing("some events", since_wall, kept_since))
+        return HistoryResult(events, others.gap_warning("some events", since_wall, kept_since))
 
-    async def own(
+    async def serve_peer_query(
         self, path: str, parameters: Mapping[str, str], heard: Iterable[messages.Change] = ()
     ) -> bytes:
         """Serve another member's history query from the local journal only.
 
-        Returns compressed JSON for `_others` to decode, or b"" if there is no data. ``heard`` has
-        the same meaning as in `changes`.
+        Returns compressed JSON for `_query_members` to decode, or b"" if there is no data.
+        ``heard`` has the same meaning as in `changes`.
         """
         wall = from_time(parameters.get("at") or parameters.get("since", ""))
 
         def answer(archive: Archive) -> bytes:
-            if math.isinf(kept_since := archive.kept_since()):
+            if math.isinf(kept_since := archive.oldest_time()):
                 return b""
             question = path.split("/")[2:]
-            message = {"told": _own(archive, question, wall), "kept_since": kept_since}
+            message = {"told": _run_local_query(archive, question, wall), "kept_since": kept_since}
             if question == ["changes"]:
                 message["heard"] = [one for one in heard if one["applied_at"]]
             return zlib.compress(serializers.to_json(message))
 
         try:
-            return await self._read(answer)
-        except NotKept:
+            return await self._query_journal(answer)
+        except HistoryUnavailable:
             return b""
 
-    async def _read(self, ask: Callable[[Archive], T]) -> T:
+    async def _query_journal(self, ask: Callable[[Archive], T]) -> T:
         """Run a journal query in a thread, because it can take seconds."""
         try:
             return await trio.to_thread.run_sync(ask, self._archive, abandon_on_cancel=True)
         except OSError as error:
             why = f"{error.filename}: {error.strerror}" if error.strerror else error
-            raise NotKept(f"the journal cannot be read: {why}") from error
+            raise HistoryUnavailable(f"the journal cannot be read: {why}") from error
 
-    async def _others(self, path: str, parameters: Mapping[str, str]) -> _Others:
+    async def _query_members(self, path: str, parameters: Mapping[str, str]) -> _MemberResponses:
         """Send a history query to the other members and decode their responses."""
         answers, silent = await self._ask_members(path, parameters)
 
-        def read() -> _Others:
+        def read() -> _MemberResponses:
             told: dict[str, Any] = {}
             heard: list[list[messages.Change]] = []
             kept_since = math.inf
             for name, data in sorted(answers.items()):
                 try:
-                    answer = _unpacked(data) if data else None
+                    answer = _decompress_json(data) if data else None
                 except (zlib.error, ValueError):  # leaders of older releases use another format
                     silent[name] = "unreadable response; it may run another release"
                     continue
@@ -201,12 +217,12 @@ class PastAnswers:
                     told[name] = answer["told"]
                     heard.append(answer.get("heard", []))  # older releases omit this key
                     kept_since = min(kept_since, answer["kept_since"])
-            return _Others(told, silent, kept_since, heard)
+            return _MemberResponses(told, silent, kept_since, heard)
 
         return await trio.to_thread.run_sync(read, abandon_on_cancel=True)
 
 
-class _Others(NamedTuple):
+class _MemberResponses(NamedTuple):
     """The other members' responses to a history query."""
 
     told: dict[str, Any]
@@ -218,7 +234,9 @@ class _Others(NamedTuple):
     heard: Sequence[list[messages.Change]] = ()
     """For each member, the changes reported to it by a leader that may no longer be running."""
 
-    def missing(self, what: str, since_wall: float = math.inf, kept_since: float = math.inf) -> str:
+    def gap_warning(
+        self, what: str, since_wall: float = math.inf, kept_since: float = math.inf
+    ) -> str:
         """Return a warning about gaps in the merged result, or "" if there are none.
 
         ``what`` names the data that only an unreachable member may have. ``since_wall`` is the
@@ -241,40 +259,40 @@ class _Explained(NamedTuple):
     """Whether that member was the leader at the time."""
 
 
-def _own(archive: Archive, question: Sequence[str], wall: float) -> object:
+def _run_local_query(archive: Archive, question: Sequence[str], wall: float) -> object:
     match question:
         case ["why", name]:
-            return _explained(archive, name, wall)._asdict()
+            return _explain_from_journal(archive, name, wall)._asdict()
         case ["changes"]:
             return _own_changes(archive.changes(wall))
         case ["availability"]:
             changes = _own_changes(archive.changes(wall))
             return {"timelines": archive.timelines(wall), "changes": changes}
         case ["events"]:
-            return _recollection(archive, wall)._asdict()
-    raise NotKept(f"unknown history query {'/'.join(question)}")
+            return _read_member_events(archive, wall)._asdict()
+    raise HistoryUnavailable(f"unknown history query {'/'.join(question)}")
 
 
-def _unpacked(data: bytes) -> Any:
+def _decompress_json(data: bytes) -> Any:
     return json.loads(zlib.decompressobj().decompress(data, ANSWER_BYTES_MAX))
 
 
-def _explained(archive: Archive, name: str, at_wall: float) -> _Explained:
+def _explain_from_journal(archive: Archive, name: str, at_wall: float) -> _Explained:
     status, then = archive.status_at(at_wall)
     view = status.loadbalancers.get(name)
     if view is None:
-        raise NotKept(f"load balancer {name} was not configured at {to_time(at_wall)}")
+        raise HistoryUnavailable(f"load balancer {name} was not configured at {to_time(at_wall)}")
     why = why_message(status, view, then)
     if status.lease is None:
         why["term"] = archive.term_at(at_wall)
     return _Explained(why, led=status.lease is not None)
 
 
-def _recollection(
+def _read_member_events(
     archive: Archive, since_wall: float, until_wall: float = math.inf
-) -> Recollection:
+) -> MemberEvents:
     events = (entry for entry in archive.events(since_wall) if entry.at_wall < until_wall)
-    return Recollection(archive.runs(since_wall), [*deque(events, maxlen=EVENTS_MAX)])
+    return MemberEvents(archive.runs(since_wall), [*deque(events, maxlen=EVENTS_MAX)])
 
 
 def _own_changes(oldest_first: Iterable[ChangeView]) -> list[messages.Change]:
@@ -294,8 +312,8 @@ def _all_changes(
         written: list[messages.Change] = []
         for change in answer:
             birth = change["id"], change["created_at"]
-            if not is_elsewhere(change) and birth not in known:
+            if not is_applied_by_peer(change) and birth not in known:
                 known.add(birth)
                 written.append(change)
-        members.append(KnownChanges(written, [*filter(is_elsewhere, answer)]))
+        members.append(KnownChanges(written, [*filter(is_applied_by_peer, answer)]))
     return merged_changes(members)

@@ -13,12 +13,18 @@ from itertools import count
 import trio
 
 from dnslb.daemon.commands import propagation_wait as waiting
-from dnslb.daemon.commands.outcome import Published, awaited, is_settled, published_of, sentences
+from dnslb.daemon.commands.outcome import (
+    Published,
+    describe_result,
+    endpoints_awaiting_recovery,
+    is_settled,
+    published_of,
+)
 from dnslb.daemon.logs import EventLog
-from dnslb.decide.events import Answer, CommandGiven, Event
+from dnslb.decide.events import CommandReceived, Event, RespondToCommand
 from dnslb.errors import CommandRefused, NoLeader
 from dnslb.model.instant import Now
-from dnslb.model.normalize import read_called
+from dnslb.model.normalize import normalize_selector
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.model.status import LogEntry, Status
 from dnslb.net.clock import Clock
@@ -52,7 +58,7 @@ class DaemonOperations:
         self._tell = tell
         self._look = look
         self._tickets = count(1)
-        self._waiting: dict[int, tuple[trio.Event, list[Answer]]] = {}
+        self._waiting: dict[int, tuple[trio.Event, list[RespondToCommand]]] = {}
         self.began_wall = clock.now().wall
         """When the current lease began. Earlier writes are not in the status's list of changes."""
         self.stopping = False
@@ -65,7 +71,7 @@ class DaemonOperations:
     def log(self) -> Watched[tuple[LogEntry, ...]]:
         return self._log
 
-    def answer(self, answer: Answer) -> None:
+    def answer(self, answer: RespondToCommand) -> None:
         """Pass the controller's reply to the waiting command, unless that has already timed out."""
         if (waiting := self._waiting.get(answer.ticket)) is not None:
             event, box = waiting
@@ -78,25 +84,27 @@ class DaemonOperations:
         Raises `CommandRefused` if the controller rejects the command.
         """
         before, given = published_of(self._status.value), self._clock.now()
-        answer: Answer | None = None
+        answer: RespondToCommand | None = None
         limit = f"{round(timeout_s, 1):g} s"
         late: tuple[str, ...] = (f"the change is not fully visible in DNS after {limit}",)
         with trio.move_on_after(timeout_s) as patience:
             if command.kind == "clear":
                 # Check again: results from before the server's restart say nothing about its health
                 # now.
-                await self._look(read_called(command.subjects[0]))
+                await self._look(normalize_selector(command.subjects[0]))
             if command.kind == "drain":
                 # Whether a drain is allowed depends on endpoint health, which is unknown just after
                 # startup.
                 with trio.move_on_after(CHECK_S_MAX):
                     await self._status.wait_value(lambda status: status.gate is None)
-            answer = await self._ask(command)
+            answer = await self._submit(command)
             if not answer.ok:
                 raise CommandRefused(answer.sentence)
             found = answer
             if command.wait:
-                return await self._wait_answered(command, answer, before, given, patience.deadline)
+                return await self._wait_propagated(
+                    command, answer, before, given, patience.deadline
+                )
             if command.kind == "clear":
                 await self._wait_checked(answer)
             await self._status.wait_value(
@@ -109,14 +117,19 @@ class DaemonOperations:
                 "check dnslbctl status and dnslbctl events"
             )
             return CommandReply(False, (sentence,))
-        detail = sentences(before, self._status.value, command, answer)
+        detail = describe_result(before, self._status.value, command, answer)
         if command.wait:
             lagging = waiting.lagging(self._status.value, answer)
             return CommandReply(False, (*late, *detail, *lagging), waited=True)
         return CommandReply(True, (answer.sentence, *detail, *late))
 
-    async def _wait_answered(
-        self, command: Command, answer: Answer, before: Published, given: Now, deadline: float
+    async def _wait_propagated(
+        self,
+        command: Command,
+        answer: RespondToCommand,
+        before: Published,
+        given: Now,
+        deadline: float,
     ) -> CommandReply:
         """Wait until clients see the command's effect in DNS, or until that is impossible by
         ``deadline``.
@@ -132,13 +145,13 @@ class DaemonOperations:
                     "this instance is no longer the leader; the override is stored: repeat the "
                     "command"
                 )
-            found_wall = waiting.since_wall(status, command, answer, self.began_wall)
+            found_wall = waiting.effective_wall(status, command, answer, self.began_wall)
             done_wall = found_wall and min(found_wall, done_wall or found_wall)
             # Convert to monotonic time, because the wall clock may be stepped while we wait.
             done_mono = math.inf if done_wall is None else given.mono + done_wall - given.wall
             if done_mono <= self._clock.now().mono:
                 break
-            why = waiting.why_in_vain(status, command, answer)
+            why = waiting.why_blocked(status, command, answer)
             if why is None and done_wall is not None:
                 is_over = done_wall > (command.expires_wall or math.inf)
                 if is_over or done_mono > deadline:
@@ -147,24 +160,26 @@ class DaemonOperations:
                 with trio.move_on_at(done_mono):
                     await self._status.wait_changed(revision)
         if why is not None:
-            stands = command.kind == "clear" or waiting.is_in_force(status, answer)
+            stands = command.kind == "clear" or waiting.is_override_active(status, answer)
             return CommandReply(False, (why, answer.sentence) if stands else (why,), waited=True)
-        detail = sentences(before, status, command, answer)
-        seen = waiting.seen(status, command, answer)
+        detail = describe_result(before, status, command, answer)
+        seen = waiting.describe_propagation(status, command, answer)
         return CommandReply(True, (answer.sentence, *detail, *seen), waited=True)
 
-    async def _wait_checked(self, answer: Answer) -> None:
+    async def _wait_checked(self, answer: RespondToCommand) -> None:
         """After a clear, wait until the affected endpoints are healthy or have been checked again.
 
         The other members check them as soon as they learn that the override has ended.
         """
         status = self._status.value
-        checks = [one.endpoint.monitor for one in awaited(status, answer)]
+        checks = [one.endpoint.monitor for one in endpoints_awaiting_recovery(status, answer)]
         longest_s = max((m.timeout_s for m in checks if len(status.agents) > 1), default=0.0)
         with trio.move_on_after(min(longest_s, CHECK_S_MAX) + TOLD_S_MAX):
-            await self._status.wait_value(lambda status: not any(awaited(status, answer)))
+            await self._status.wait_value(
+                lambda status: not any(endpoints_awaiting_recovery(status, answer))
+            )
 
-    async def _ask(self, command: Command) -> Answer:
+    async def _submit(self, command: Command) -> RespondToCommand:
         if self.stopping:
             raise CommandRefused("this instance is stopping; nothing was changed")
         if len(self._waiting) >= COMMANDS_MAX:
@@ -172,10 +187,10 @@ class DaemonOperations:
                 f"{COMMANDS_MAX} commands are already pending; nothing was changed, try again"
             )
         ticket = next(self._tickets)
-        event, box = trio.Event(), list[Answer]()
+        event, box = trio.Event(), list[RespondToCommand]()
         self._waiting[ticket] = (event, box)
         try:
-            self._tell(CommandGiven(ticket, command))
+            self._tell(CommandReceived(ticket, command))
             await event.wait()
         finally:
             del self._waiting[ticket]

@@ -9,12 +9,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 
-from dnslb.decide.alerts.wording import OF_ONE_NAME
-from dnslb.decide.events import Answer
-from dnslb.decide.phrases import listed
+from dnslb.decide.alerts.wording import SINGLE_NAME_KINDS
+from dnslb.decide.events import RespondToCommand
+from dnslb.decide.phrases import join_limited
 from dnslb.decide.write_dispatch import WRITTEN_SOON
 from dnslb.errors import InvalidValue
-from dnslb.model.names import longest_zone, to_shown_name
+from dnslb.model.names import longest_zone, to_qualified_name
 from dnslb.model.operator_commands import ANY_SCOPE, Command
 from dnslb.model.sites import site_in
 from dnslb.model.status import ChangeView, EndpointView, LoadBalancerView, Status, ZoneView
@@ -27,7 +27,9 @@ def published_of(status: Status) -> Published:
     return {name: view.published for name, view in status.loadbalancers.items()}
 
 
-def is_settled(status: Status, command: Command, answer: Answer, since_wall: float) -> bool:
+def is_settled(
+    status: Status, command: Command, answer: RespondToCommand, since_wall: float
+) -> bool:
     """Return whether the command has taken effect or is blocked, so that further waiting is
     pointless.
     """
@@ -39,13 +41,15 @@ def is_settled(status: Status, command: Command, answer: Answer, since_wall: flo
         return all(_is_compared(zone, since_wall) for zone in zones)
     if command.kind == "release" and command.delete:
         waiting = [name for name in answer.lbs if name in status.released]
-        return all(_why_standing(status, name) for name in waiting)
-    if command.kind == "clear" and any(e.verdict.state == "up" for e in awaited(status, answer)):
+        return all(_why_not_deleted(status, name) for name in waiting)
+    if command.kind == "clear" and any(
+        e.verdict.state == "up" for e in endpoints_awaiting_recovery(status, answer)
+    ):
         return False
-    return all(_why_not(status, name) != _UNDER_WAY for name in answer.lbs)
+    return all(_why_out_of_sync(status, name) != _UNDER_WAY for name in answer.lbs)
 
 
-def awaited(status: Status, answer: Answer) -> Iterator[EndpointView]:
+def endpoints_awaiting_recovery(status: Status, answer: RespondToCommand) -> Iterator[EndpointView]:
     """Yield the cleared endpoints that are still unpublished because they do not count as healthy
     yet.
     """
@@ -59,8 +63,8 @@ def awaited(status: Status, answer: Answer) -> Iterator[EndpointView]:
                 yield one
 
 
-def sentences(
-    before: Published, status: Status, command: Command, answer: Answer
+def describe_result(
+    before: Published, status: Status, command: Command, answer: RespondToCommand
 ) -> tuple[str, ...]:
     """Return the detail lines of a command's reply, such as one per load balancer and address."""
     if command.kind == "pause":
@@ -68,9 +72,9 @@ def sentences(
             return ("a write that started before the pause is still in progress",)
         return ()
     if command.kind == "sync":
-        return tuple(_of_zone(status.zones[name]) for name in _synced(status, command))
+        return tuple(_describe_zone(status.zones[name]) for name in _synced(status, command))
     if command.kind == "resume":
-        return tuple(_of_resumed(status))
+        return tuple(_describe_resumed(status))
     if command.kind == "release":
         gone = [name for name in answer.lbs if name not in status.released]
         waiting = [name for name in answer.lbs if name in status.released]
@@ -78,17 +82,17 @@ def sentences(
             *(f"the records of {name} are gone" for name in gone),
             *(
                 f"the records of {name} are not deleted yet: "
-                f"{_why_standing(status, name) or _UNDER_WAY}"
+                f"{_why_not_deleted(status, name) or _UNDER_WAY}"
                 for name in waiting
             ),
         )
     if command.kind in _OVERRIDING and site_in(command.subjects[0]) is not None:
-        return tuple(_of_site(before, status, answer))
+        return tuple(_describe_site(before, status, answer))
     return tuple(
         sentence
         for name in answer.lbs
         for address in answer.addresses
-        if (sentence := _of_address(before, status, name, address)) is not None
+        if (sentence := _describe_address(before, status, name, address)) is not None
     )
 
 
@@ -98,14 +102,14 @@ _UNDER_WAY = "the change is under way"
 _OVERRIDING = ("drain", "force-up", "force-down", "clear")
 
 
-def _of_address(before: Published, status: Status, name: str, address: str) -> str | None:
+def _describe_address(before: Published, status: Status, name: str, address: str) -> str | None:
     view = status.loadbalancers.get(name)
     if view is None or not any(e.endpoint.address == address for e in view.endpoints):
         return None
     if view.published is None:
         return f"what is published at {name} is not known yet{_because(status, name)}"
     was, wanted = address in (before.get(name) or ()), address in view.desired
-    if is_unsure(status, view) and wanted == (address in view.published):
+    if has_unconfirmed_write(status, view) and wanted == (address in view.published):
         return f"the DNS state of {address} at {name} is unconfirmed{_because(status, name)}"
     if address in view.published:
         if not wanted:
@@ -118,7 +122,7 @@ def _of_address(before: Published, status: Status, name: str, address: str) -> s
     return f"{address} is not published at {name}: {_reason(view, address)}"
 
 
-def _of_site(before: Published, status: Status, answer: Answer) -> Iterable[str]:
+def _describe_site(before: Published, status: Status, answer: RespondToCommand) -> Iterable[str]:
     """Yield the result of a site-wide command: how many addresses changed, and where DNS still
     differs.
     """
@@ -134,7 +138,7 @@ def _of_site(before: Published, status: Status, answer: Answer) -> Iterable[str]
             site.intersection(view.published or ()),
         )
         left, entered = left + len(was - now), entered + len(now - was)
-        if why := _why_not(status, name):
+        if why := _why_out_of_sync(status, name):
             open_.setdefault(why, []).append(name)
     for count, verb in ((left, "left"), (entered, "entered")):
         if count:
@@ -142,7 +146,7 @@ def _of_site(before: Published, status: Status, answer: Answer) -> Iterable[str]
     if not (left or entered or open_):
         yield "nothing had to change in DNS"
     for why, names in open_.items():
-        yield f"DNS is not updated yet for {listed(names)}: {why}"
+        yield f"DNS is not updated yet for {join_limited(names)}: {why}"
 
 
 def _reason(view: LoadBalancerView, address: str) -> str:
@@ -151,17 +155,17 @@ def _reason(view: LoadBalancerView, address: str) -> str:
 
 
 def _because(status: Status, name: str) -> str:
-    why = _why_not(status, name)
+    why = _why_out_of_sync(status, name)
     return f": {why}" if why else ""
 
 
-def _why_not(status: Status, name: str) -> str | None:
+def _why_out_of_sync(status: Status, name: str) -> str | None:
     """Return why the records of ``name`` differ from the desired ones, or None if they match."""
     view = status.loadbalancers.get(name)
     if view is None:
         return None
     is_wanted = view.published is not None and set(view.published) == set(view.desired)
-    if is_wanted and not is_unsure(status, view):
+    if is_wanted and not has_unconfirmed_write(status, view):
         return None
     if (why := why_stopped(status, view)) is not None:
         return why
@@ -180,7 +184,7 @@ def _why_not(status: Status, name: str) -> str | None:
     return _why_left_alone(status, name) or _UNDER_WAY
 
 
-def is_unsure(status: Status, view: LoadBalancerView) -> bool:
+def has_unconfirmed_write(status: Status, view: LoadBalancerView) -> bool:
     """Return whether a write with an unknown outcome may still change this name's records."""
     zone = status.zones.get(view.zone or "")
     return zone is not None and view.name in zone.unsure
@@ -197,7 +201,7 @@ def why_held(change: ChangeView) -> str:
     return f"held as {change.id}, awaiting approval: {change.reason}"
 
 
-def _why_standing(status: Status, name: str) -> str | None:
+def _why_not_deleted(status: Status, name: str) -> str | None:
     """Return what blocks the deletion of a released name's records, or None if nothing does."""
     if (why := _why_left_alone(status, name)) is not None:
         return why
@@ -210,7 +214,7 @@ def _why_standing(status: Status, name: str) -> str | None:
 
 
 def _why_left_alone(status: Status, name: str) -> str | None:
-    rows = (row for row in status.attention if row.kind in OF_ONE_NAME)
+    rows = (row for row in status.attention if row.kind in SINGLE_NAME_KINDS)
     return next((row.sentence for row in rows if row.subject.partition(" ")[0] == name), None)
 
 
@@ -263,22 +267,24 @@ def _zones_of(status: Status, subject: str) -> list[str]:
     if subject == ANY_SCOPE:
         return list(status.zones)
     try:
-        scope = to_shown_name(subject)
+        scope = to_qualified_name(subject)
     except InvalidValue:
         return []
-    if zones := status.meant(scope, status.zones):
+    if zones := status.matching_names(scope, status.zones):
         return zones
-    views = (status.loadbalancers[name] for name in status.meant(scope, status.loadbalancers))
+    views = (
+        status.loadbalancers[name] for name in status.matching_names(scope, status.loadbalancers)
+    )
     return [view.zone for view in views if view.zone is not None and view.zone in status.zones]
 
 
-def _of_zone(zone: ZoneView) -> str:
+def _describe_zone(zone: ZoneView) -> str:
     if zone.error is not None:
         return f"zone {zone.name}: {zone.error}"
     return f"zone {zone.name} was read and compared"
 
 
-def _of_resumed(status: Status) -> Iterable[str]:
+def _describe_resumed(status: Status) -> Iterable[str]:
     """Yield a line for each DNS change that will be written now that the pause has ended."""
     for change in status.changes:
         if change.state in ("pending", "applying"):

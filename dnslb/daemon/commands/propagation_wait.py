@@ -10,11 +10,11 @@ import math
 from collections.abc import Iterable, Iterator
 from itertools import takewhile
 
-from dnslb.daemon.commands.outcome import is_unsure, why_held, why_stopped
+from dnslb.daemon.commands.outcome import has_unconfirmed_write, why_held, why_stopped
 from dnslb.decide import phrases
-from dnslb.decide.balancer import override_of
+from dnslb.decide.balancer import find_override
 from dnslb.decide.change_history import DONE_MAX
-from dnslb.decide.events import Answer
+from dnslb.decide.events import RespondToCommand
 from dnslb.model.loadbalancer import rtype_of
 from dnslb.model.operator_commands import Command, Override
 from dnslb.model.records import RRsetKey
@@ -23,14 +23,14 @@ from dnslb.model.status import ChangeView, LoadBalancerView, Status
 _LONGER_FOR = "give a longer --for"
 
 
-def why_in_vain(status: Status, command: Command, answer: Answer) -> str | None:
+def why_blocked(status: Status, command: Command, answer: RespondToCommand) -> str | None:
     """Return why the command cannot take effect without operator action, or None if waiting can
     help.
     """
-    for view, address in _meant(status, answer):
-        order = _order_on(status, view, address)
+    for view, address in _affected_addresses(status, answer):
+        order = _override_on(status, view, address)
         if command.kind == "clear" and order is not None:
-            return f"{address} is still {phrases.spoken(order)}"
+            return f"{address} is still {phrases.describe_override(order)}"
         if command.kind == "drain" and order is None:
             if (command.expires_wall or math.inf) <= status.at.wall:
                 return f"the drain of {address} at {view.name} expired too soon: {_LONGER_FOR}"
@@ -43,14 +43,16 @@ def why_in_vain(status: Status, command: Command, answer: Answer) -> str | None:
     return None
 
 
-def is_in_force(status: Status, answer: Answer) -> bool:
+def is_override_active(status: Status, answer: RespondToCommand) -> bool:
     """Return whether every address that the command named still has an override."""
-    return all(_order_on(status, view, address) for view, address in _meant(status, answer))
+    return all(
+        _override_on(status, view, address) for view, address in _affected_addresses(status, answer)
+    )
 
 
-def _order_on(status: Status, view: LoadBalancerView, address: str) -> Override | None:
+def _override_on(status: Status, view: LoadBalancerView, address: str) -> Override | None:
     mine = (one.endpoint for one in view.endpoints if one.endpoint.address == address)
-    orders = (override_of(status.operator, view.name, endpoint) for endpoint in mine)
+    orders = (find_override(status.operator, view.name, endpoint) for endpoint in mine)
     return next((order for order in orders if order is not None), None)
 
 
@@ -68,7 +70,9 @@ def _why_stopped(status: Status, view: LoadBalancerView, address: str) -> str | 
     return next(map(why_held, mine), None)
 
 
-def since_wall(status: Status, command: Command, answer: Answer, began_wall: float) -> float | None:
+def effective_wall(
+    status: Status, command: Command, answer: RespondToCommand, began_wall: float
+) -> float | None:
     """Return the time from which clients see the command's effect, or None if it is not known yet.
 
     The time is in the future while cached responses have yet to expire. ``began_wall`` is the start
@@ -78,9 +82,9 @@ def since_wall(status: Status, command: Command, answer: Answer, began_wall: flo
     done = [c for c in status.changes if c.state in ("applied", "published")]
     if len(done) >= DONE_MAX:
         began_wall = max(began_wall, done[-1].ended_wall)
-    for view, address in _meant(status, answer):
+    for view, address in _affected_addresses(status, answer):
         is_wanted = address in view.desired
-        if command.kind == "clear" and not _lives(view, address):
+        if command.kind == "clear" and not _is_healthy(view, address):
             return None
         if command.kind == "drain" and is_wanted:
             return None
@@ -91,18 +95,20 @@ def since_wall(status: Status, command: Command, answer: Answer, began_wall: flo
             return None
         found.append(answered)
         if not is_wanted:
-            found += _run_out(view, address, mine, answered)
+            found += _cache_expiries(view, address, mine, answered)
     return max(found)
 
 
-def _meant(status: Status, answer: Answer) -> Iterator[tuple[LoadBalancerView, str]]:
+def _affected_addresses(
+    status: Status, answer: RespondToCommand
+) -> Iterator[tuple[LoadBalancerView, str]]:
     for name in answer.lbs:
         if (view := status.loadbalancers.get(name)) is not None:
             configured = {one.endpoint.address for one in view.endpoints}
             yield from ((view, address) for address in answer.addresses if address in configured)
 
 
-def _lives(view: LoadBalancerView, address: str) -> bool:
+def _is_healthy(view: LoadBalancerView, address: str) -> bool:
     return any(e.endpoint.address == address and e.counts_as == "living" for e in view.endpoints)
 
 
@@ -122,7 +128,7 @@ def _answered_wall(
     is_wanted, zone = address in view.desired, status.zones.get(view.zone or "")
     if zone is None or view.published is None or (address in view.published) != is_wanted:
         return None
-    if is_unsure(status, view):
+    if has_unconfirmed_write(status, view):
         return None
     since = [*takewhile(lambda change: (address in change.after) == is_wanted, changes)]
     if seen := [one.published_wall for one in since if one.published_wall is not None]:
@@ -134,7 +140,7 @@ def _answered_wall(
     return None
 
 
-def _run_out(
+def _cache_expiries(
     view: LoadBalancerView, address: str, changes: list[ChangeView], gone_wall: float
 ) -> Iterator[float]:
     """Yield the times at which cached responses that contain the address expire.
@@ -146,27 +152,31 @@ def _run_out(
     yield from (change.ended_wall + change.ttl_before for change in had)
 
 
-def why_too_late(status: Status, answer: Answer, done_wall: float, *, is_over: bool) -> str:
+def why_too_late(
+    status: Status, answer: RespondToCommand, done_wall: float, *, is_over: bool
+) -> str:
     """Return the message for a wait that cannot finish in time because of resolver caches.
 
     ``is_over`` means that the drain expires before the cached responses do.
     """
-    unseen = next(_unseen(status, answer), None)
+    unseen = next(_verification_gaps(status, answer), None)
     gone = "no name server returns the address any more"
     if unseen is not None:
         gone = f"{unseen}; the address has left the zone"
-    until = phrases.instant(done_wall)
+    until = phrases.format_time(done_wall)
     late = f"{gone}, but resolvers may cache it until {until}"
     if is_over:
         return f"{late}, after the drain expires: {_LONGER_FOR}"
     return f"{late}: wait until then, or give a longer --timeout"
 
 
-def seen(status: Status, command: Command, answer: Answer) -> tuple[str, ...]:
+def describe_propagation(
+    status: Status, command: Command, answer: RespondToCommand
+) -> tuple[str, ...]:
     """Return the closing lines of a successful wait: what was verified in DNS, and what could not
     be.
     """
-    unseen = [*_unseen(status, answer)]
+    unseen = [*_verification_gaps(status, answer)]
     if command.kind == "drain":
         end = "cached responses have expired"
         return (
@@ -176,7 +186,7 @@ def seen(status: Status, command: Command, answer: Answer) -> tuple[str, ...]:
     return tuple(unseen) or ("all name servers return the updated records",)
 
 
-def _unseen(status: Status, answer: Answer) -> Iterator[str]:
+def _verification_gaps(status: Status, answer: RespondToCommand) -> Iterator[str]:
     for name in _zones(status, answer):
         if (zone := status.zones.get(name)) is None:
             continue
@@ -185,17 +195,20 @@ def _unseen(status: Status, answer: Answer) -> Iterator[str]:
                 f"the change could not be verified on the name servers of {name}: {zone.unverified}"
             )
         elif zone.unasked:
-            yield f"some name servers of {name} cannot be queried: {phrases.listed(zone.unasked)}"
+            yield (
+                f"some name servers of {name} cannot be queried: "
+                f"{phrases.join_limited(zone.unasked)}"
+            )
         if proxied := sorted(zone.proxied.intersection(answer.lbs)):
-            yield f"DNS queries cannot verify proxied names ({phrases.listed(proxied)})"
+            yield f"DNS queries cannot verify proxied names ({phrases.join_limited(proxied)})"
 
 
-def lagging(status: Status, answer: Answer) -> Iterator[str]:
+def lagging(status: Status, answer: RespondToCommand) -> Iterator[str]:
     """Yield a line for each name server that does not serve the written records yet."""
     for name in _zones(status, answer):
         zone = status.zones.get(name)
         yield from (f"{lag.server}: {lag.sentence}" for lag in (zone.lagging if zone else ()))
 
 
-def _zones(status: Status, answer: Answer) -> Iterable[str]:
-    return dict.fromkeys(view.zone or "" for view, _ in _meant(status, answer))
+def _zones(status: Status, answer: RespondToCommand) -> Iterable[str]:
+    return dict.fromkeys(view.zone or "" for view, _ in _affected_addresses(status, answer))

@@ -11,14 +11,14 @@ from collections.abc import Mapping, Sequence
 import trio
 
 from dnslb.config.config import Config
-from dnslb.control.handlers import Handlers
-from dnslb.election.interfaces import Successors, Surroundings
+from dnslb.control.handlers import ControlHandlers
+from dnslb.election.interfaces import DaemonServices, Successors
 from dnslb.errors import CommandRefused
 from dnslb.model.cluster import Backup, MemberAnswers
 from dnslb.model.health import Report
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.model.records import Plan
-from dnslb.model.status import Attention
+from dnslb.model.status import StatusAlert
 from dnslb.ports import Alerts, Cluster, Elector, Fence, Source, StateStore
 
 
@@ -34,7 +34,7 @@ class Coordinator:
     voters: tuple[str, ...] = ()
     """The members that vote on endpoint health, as known at startup.
 
-    Later changes are reported through `Surroundings.voters`.
+    Later changes are reported through `DaemonServices.voters`.
     """
     sources: tuple[Source, ...] = ()
     """The sources that deliver health reports from other members."""
@@ -45,7 +45,7 @@ class Coordinator:
     """The instances that could take over the lease; None for a singleton."""
 
     def __init__(
-        self, daemon: Surroundings, store: StateStore, elector: Elector, cluster: Cluster
+        self, daemon: DaemonServices, store: StateStore, elector: Elector, cluster: Cluster
     ) -> None:
         self._daemon = daemon
         self.store = store
@@ -59,7 +59,9 @@ class Coordinator:
         await trio.lowlevel.checkpoint()
 
     async def serve(
-        self, handlers: Handlers, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
+        self,
+        handlers: ControlHandlers,
+        task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
         """Communicate with the other members until shut down or cancelled.
 
@@ -79,7 +81,7 @@ class Coordinator:
         """
         await self.elector.resign("stopping")
 
-    def shut(self) -> None:
+    def close_connections(self) -> None:
         """Close the connections to and from other members."""
 
     async def aclose(self) -> None:
@@ -152,5 +154,5 @@ class Coordinator:
         """The latest health report of each agent that was forwarded by other members."""
         return ()
 
-    def share_attention(self, rows: Sequence[Attention]) -> None:
+    def share_alerts(self, rows: Sequence[StatusAlert]) -> None:
         """Send these alerts to the other members to display, while this instance is the leader."""

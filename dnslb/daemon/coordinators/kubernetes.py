@@ -11,10 +11,10 @@ import trio
 
 from dnslb import __version__
 from dnslb.config.config import Config
-from dnslb.control.handlers import Handlers
+from dnslb.control.handlers import ControlHandlers
 from dnslb.daemon.alerts import CONFIG_REFUSED
 from dnslb.daemon.coordinators.base import Coordinator
-from dnslb.election.interfaces import Surroundings
+from dnslb.election.interfaces import DaemonServices
 from dnslb.election.kubernetes.client import KubernetesClient, connector
 from dnslb.election.kubernetes.cluster_status import KubernetesCluster
 from dnslb.election.kubernetes.elector import (
@@ -25,7 +25,7 @@ from dnslb.election.kubernetes.elector import (
     KubernetesElector,
     LeaseIdentity,
 )
-from dnslb.election.kubernetes.lease import LeaseContest, Timing
+from dnslb.election.kubernetes.lease import LeaseElection, LeaseTiming
 from dnslb.election.kubernetes.state_store import KubernetesStateStore
 from dnslb.election.kubernetes.successors import LeaseSuccessors
 from dnslb.errors import CommandRefused
@@ -40,7 +40,7 @@ class KubernetesCoordinator(Coordinator):
     """Coordinates replicas through a Kubernetes Lease and a ConfigMap."""
 
     def __init__(
-        self, config: Config, clock: Clock, counters: Counters, daemon: Surroundings
+        self, config: Config, clock: Clock, counters: Counters, daemon: DaemonServices
     ) -> None:
         kubernetes = config.kubernetes
         assert kubernetes is not None
@@ -65,12 +65,12 @@ class KubernetesCoordinator(Coordinator):
             owner_id=config.owner_id or config.instance_id,
             nonce=secrets.token_hex(8),
         )
-        timing = Timing(
+        timing = LeaseTiming(
             duration_s=int(kubernetes.lease_duration_s),
             deadline_s=kubernetes.renew_deadline_s,
             retry_s=kubernetes.retry_period_s,
         )
-        contest = self._contest = LeaseContest(place.identity, timing, SystemRandom().random)
+        contest = self._contest = LeaseElection(place.identity, timing, SystemRandom().random)
 
         def count_error() -> None:
             counters.kubernetes_errors += 1
@@ -99,17 +99,19 @@ class KubernetesCoordinator(Coordinator):
 
         Raises `ConfigError`.
         """
-        await self._client.load()
+        await self._client.load_config()
         self.reload(self._config)
 
     async def serve(
-        self, handlers: Handlers, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
+        self,
+        handlers: ControlHandlers,
+        task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
         task_status.started()
         with self._serving:
             await self._successors.serve()
 
-    def shut(self) -> None:
+    def close_connections(self) -> None:
         self._serving.cancel()
 
     def reload(self, config: Config) -> None:

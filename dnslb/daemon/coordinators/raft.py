@@ -11,13 +11,13 @@ import trio
 
 from dnslb import __version__
 from dnslb.config.config import Config
-from dnslb.config.digests import parts_of
-from dnslb.control.handlers import Handlers
+from dnslb.config.digests import digest_parts
+from dnslb.control.handlers import ControlHandlers
 from dnslb.daemon.alerts import CONFIG_REFUSED
 from dnslb.daemon.coordinators.base import Coordinator
 from dnslb.daemon.listeners import RaftListener
-from dnslb.daemon.publish.known_markers import KnownMarkers
-from dnslb.election.interfaces import Surroundings
+from dnslb.daemon.publish.known_markers import EpochCheckingFence
+from dnslb.election.interfaces import DaemonServices
 from dnslb.election.raft.member import MemberOptions, RaftElection
 from dnslb.election.raft.status import ADDRESS, LEADERLESS, REMOVED, MemberInfo
 from dnslb.election.raft.transport import dial_tcp
@@ -27,7 +27,7 @@ from dnslb.model.cluster import Backup, MemberAnswers
 from dnslb.model.health import Report
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.model.records import Plan
-from dnslb.model.status import Attention
+from dnslb.model.status import StatusAlert
 from dnslb.net.clock import Clock
 from dnslb.ports import Alerts, Fence
 
@@ -40,7 +40,7 @@ class RaftCoordinator(Coordinator):
     """
 
     def __init__(
-        self, config: Config, clock: Clock, counters: Counters, daemon: Surroundings
+        self, config: Config, clock: Clock, counters: Counters, daemon: DaemonServices
     ) -> None:
         raft = config.raft
         assert raft is not None
@@ -70,14 +70,14 @@ class RaftCoordinator(Coordinator):
             clock,
             random.SystemRandom(),
             dial=self._listener.secured(dial_tcp),
-            prove=self._listener.prove,
+            prove=self._listener.verify_peer,
         )
         super().__init__(daemon, member.store, member.watched_elector, member)
         self.successors = member.successors
         self._voting = VotingAgents(config.instance_id, member.voters)
         self.voters, self.sources = self._voting.agents, (member.source,)
         self.own_alerts = frozenset((LEADERLESS, REMOVED, ADDRESS, CONFIG_REFUSED, STATE_DIRECTORY))
-        member.tell_digest(config.digest, partial(parts_of, config))
+        member.announce_config_digest(config.digest, partial(digest_parts, config))
         # The other members count a voter as soon as it is in the log, whether committed or not.
         voters = member.node.member.configuration.voters
         if config.dry_run and config.instance_id in voters:
@@ -96,7 +96,9 @@ class RaftCoordinator(Coordinator):
             await self._listener.open()
 
     async def serve(
-        self, handlers: Handlers, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
+        self,
+        handlers: ControlHandlers,
+        task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
         if not self._takes_part:
             await super().serve(handlers, task_status)
@@ -113,11 +115,11 @@ class RaftCoordinator(Coordinator):
 
     async def _let_others_lead(self) -> None:
         with self._faulty:
-            await self._member.let_others_lead()
+            await self._member.yield_to_other_config()
 
     def reload(self, config: Config) -> None:
         self._faulty.cancel()
-        self._member.tell_digest(config.digest, partial(parts_of, config))
+        self._member.announce_config_digest(config.digest, partial(digest_parts, config))
 
     async def leave(self, *, clean: bool) -> None:
         """Give up leadership.
@@ -127,9 +129,9 @@ class RaftCoordinator(Coordinator):
         await self._member.elector.leave()
         await self._member.watch.check()
 
-    def shut(self) -> None:
+    def close_connections(self) -> None:
         self._listener.shut()
-        self._member.hang_up()
+        self._member.disconnect_peers()
         self._member_scope.cancel()
 
     async def aclose(self) -> None:
@@ -139,12 +141,12 @@ class RaftCoordinator(Coordinator):
             self._member.close()
 
     async def confirm(self, plan: Plan) -> str | None:
-        return await self._member.elector.confirm(plan.made_boot)
+        return await self._member.elector.confirm_leadership(plan.made_boot)
 
     def guard(self, fence: Fence) -> Fence:
         member = self._member
-        return KnownMarkers(
-            fence, member, new_epoch=self._new_epoch, alone_since=member.alone_since
+        return EpochCheckingFence(
+            fence, member, new_epoch=self._new_epoch, alone_since=member.sole_voter_since
         )
 
     @property
@@ -181,10 +183,10 @@ class RaftCoordinator(Coordinator):
 
     @property
     def shared_reports(self) -> tuple[Report, ...]:
-        return self._member.source.heard
+        return self._member.source.latest_reports
 
-    def share_attention(self, rows: Sequence[Attention]) -> None:
-        self._member.tell_needs(rows)
+    def share_alerts(self, rows: Sequence[StatusAlert]) -> None:
+        self._member.set_alerts(rows)
 
 
 class VotingAgents:

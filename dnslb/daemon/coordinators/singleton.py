@@ -6,12 +6,16 @@ import trio
 
 from dnslb import __version__
 from dnslb.config.config import Config
-from dnslb.control.handlers import Handlers
+from dnslb.control.handlers import ControlHandlers
 from dnslb.daemon.coordinators.base import Coordinator
-from dnslb.election.interfaces import Surroundings
+from dnslb.election.interfaces import DaemonServices
 from dnslb.election.singleton import STATE_NAME, SingletonElector, StateFileStore
 from dnslb.election.state_directory import StateDirectory
-from dnslb.election.store_watch import STATE_DIRECTORY, StoreWatch, WatchedElector
+from dnslb.election.store_watch import (
+    STATE_DIRECTORY,
+    DirectoryGuardedElector,
+    StateDirectoryMonitor,
+)
 from dnslb.errors import CommandRefused
 from dnslb.model.cluster import ClusterCommand, ClusterReply, ClusterView, MemberView, Role
 from dnslb.model.operator_commands import Command, CommandReply
@@ -26,10 +30,10 @@ class SingletonCoordinator(Coordinator):
     The constructor raises `LocalError` if the directory is unusable or locked by another process.
     """
 
-    def __init__(self, config: Config, clock: Clock, daemon: Surroundings) -> None:
+    def __init__(self, config: Config, clock: Clock, daemon: DaemonServices) -> None:
         self._directory = StateDirectory(config.state_dir)
         self._store = StateFileStore(self._directory.path / STATE_NAME, clock, self._directory)
-        self._watch = StoreWatch(
+        self._watch = StateDirectoryMonitor(
             self._directory, self._store, daemon.alerts, daemon.note, _RESTART_ADVICE
         )
         self._watching = trio.CancelScope()
@@ -37,11 +41,15 @@ class SingletonCoordinator(Coordinator):
             self._store, instance_id=config.instance_id, owner_id=config.owner_id or ""
         )
         members = _OneMember(config.instance_id, config.election, elector, self._watch)
-        super().__init__(daemon, self._store, WatchedElector(elector, self._watch), members)
+        super().__init__(
+            daemon, self._store, DirectoryGuardedElector(elector, self._watch), members
+        )
         self.own_alerts = frozenset((STATE_DIRECTORY,))
 
     async def serve(
-        self, handlers: Handlers, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
+        self,
+        handlers: ControlHandlers,
+        task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
         task_status.started()
         with self._watching:
@@ -57,7 +65,7 @@ class SingletonCoordinator(Coordinator):
         if clean and not self._watch.is_taken:
             await self._store.record_clean_stop()
 
-    def shut(self) -> None:
+    def close_connections(self) -> None:
         self._watching.cancel()
 
     async def aclose(self) -> None:
@@ -69,7 +77,11 @@ class _OneMember:
     """A `dnslb.ports.Cluster` that contains only this instance and rejects membership commands."""
 
     def __init__(
-        self, instance_id: str, election: str, elector: SingletonElector, watch: StoreWatch
+        self,
+        instance_id: str,
+        election: str,
+        elector: SingletonElector,
+        watch: StateDirectoryMonitor,
     ) -> None:
         self._watch = watch
         self._instance_id = instance_id

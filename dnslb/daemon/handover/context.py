@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 
-from dnslb.daemon.publish.provider_bundle import Publication
-from dnslb.election.interfaces import Note
+from dnslb.daemon.publish.provider_bundle import ProviderBundle
+from dnslb.election.interfaces import EventRecorder
 from dnslb.model.decision_settings import Settings
 from dnslb.model.status import ChangeView
 from dnslb.ports import Alerts
@@ -17,7 +17,7 @@ class HandoverContext:
     """The parts of the running instance that the leadership handover uses."""
 
     instance_id: str
-    publications: Mapping[str, Publication]
+    publications: Mapping[str, ProviderBundle]
     """The open providers by name; a reload changes this mapping."""
     settings: Callable[[], Settings]
     changes: Callable[[], Iterable[ChangeView]]
@@ -26,7 +26,7 @@ class HandoverContext:
     is_ready: Callable[[], bool]
     """Whether this instance runs with a valid configuration, and could take the lease now."""
     alerts: Alerts
-    note: Note
+    note: EventRecorder
 
 
 def unreachable(errors: Mapping[str, str]) -> str:

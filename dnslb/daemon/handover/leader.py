@@ -19,12 +19,19 @@ import trio
 from dnslb.daemon.handover.context import HandoverContext, unreachable
 from dnslb.daemon.handover.follower import TICK_S, Follower
 from dnslb.daemon.handover.probe import ProviderProbe, ProviderProbes
-from dnslb.decide.events import Event, FenceTaken, MarkerRead, WriteEnded, ZoneFound, ZoneRead
+from dnslb.decide.events import (
+    Event,
+    MarkerClaimEnded,
+    MarkerRead,
+    WriteEnded,
+    ZoneLookupEnded,
+    ZoneRead,
+)
 from dnslb.election.handover import HandoverPolicy
 from dnslb.election.interfaces import Successors
 from dnslb.errors import CommandRefused
 from dnslb.model.handover import ROUND_S, ProbeReply, ProbeRequest, ProbeTarget
-from dnslb.model.records import Failure, Receipt, ZoneReading
+from dnslb.model.records import Failure, WriteReceipt, ZoneReading
 from dnslb.net.clock import mono_s
 
 POLL_S = 2.0
@@ -78,16 +85,16 @@ class Handover:
                 self._record_result(outcome.zone, outcome.result)
             case WriteEnded(outcome):
                 provider = self._record_result(outcome.plan.zone, outcome.result)
-                if isinstance(outcome.result, Receipt):
+                if isinstance(outcome.result, WriteReceipt):
                     self._write_s[provider] = outcome.took_s
-            case ZoneFound(name, Failure() as failure):
+            case ZoneLookupEnded(name, Failure() as failure):
                 self._record_result(name, failure)
-            case FenceTaken(zone, _, Failure() as failure) | MarkerRead(
+            case MarkerClaimEnded(zone, _, Failure() as failure) | MarkerRead(
                 zone, _, Failure() as failure
             ):
                 self._record_result(zone, failure)
 
-    def _record_result(self, name: str, result: ZoneReading | Receipt | Failure) -> str:
+    def _record_result(self, name: str, result: ZoneReading | WriteReceipt | Failure) -> str:
         provider = self._context.settings().provider_of(name).name
         if isinstance(result, Failure) and result.kind == "gated":
             return provider
@@ -175,7 +182,7 @@ class Handover:
         for provider, probe in probes.items():
             self._record_round(provider, probe, targets[provider], began_mono)
         is_limited = {name: probe.is_limited for name, probe in self._probes.of(targets).items()}
-        successor = policy.successor(is_limited, self._replies, mono_s())
+        successor = policy.choose_successor(is_limited, self._replies, mono_s())
         if successor is not None and self._context.leads():
             await self._hand_over(successor, targets)
 
@@ -201,12 +208,12 @@ class Handover:
             provider: replace(targets[provider], failing_s=now - outage.since_mono)
             for provider, outage in outages.items()
         }
-        digest, handovers = self._context.settings().digest, self._policy.handovers(now)
+        digest, handovers = self._context.settings().digest, self._policy.recent_handovers(now)
         request = ProbeRequest(digest, {**targets, **failing}, handovers)
-        self._replies = await self._successors.ask(request)
+        self._replies = await self._successors.request_probes(request)
 
     async def _hand_over(self, member: str, targets: Mapping[str, ProbeTarget]) -> None:
-        lost = self._probes.of(sorted(self._policy.lost(mono_s())))
+        lost = self._probes.of(sorted(self._policy.lost_providers(mono_s())))
         errors = {provider: probe.error or "no response" for provider, probe in lost.items()}
         servers = {provider: probe.silent_server for provider, probe in lost.items()}
         instance, why = self._context.instance_id, unreachable(errors)

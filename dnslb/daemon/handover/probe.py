@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Mapping
 
 import trio
 
-from dnslb.daemon.publish.provider_bundle import Publication
+from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.daemon.publish.zone_worker import READ_S_MAX
 from dnslb.election.handover import SUCCESSES_MAX
 from dnslb.errors import ProviderError, ProviderRefusal, ProviderTemporary
@@ -32,7 +32,7 @@ class ProviderProbe:
     read through octoDNS can take longer than several rounds.
     """
 
-    def __init__(self, publication: Publication, members: int, nursery: trio.Nursery) -> None:
+    def __init__(self, publication: ProviderBundle, members: int, nursery: trio.Nursery) -> None:
         self.publication = publication
         self._nursery = nursery
         limits = publication.provider.capabilities.call_limits
@@ -133,7 +133,9 @@ class ProviderProbes:
     ``members`` returns the cluster size.
     """
 
-    def __init__(self, publications: Mapping[str, Publication], members: Callable[[], int]) -> None:
+    def __init__(
+        self, publications: Mapping[str, ProviderBundle], members: Callable[[], int]
+    ) -> None:
         self._publications = publications
         self._members = members
         self._probes: dict[str, ProviderProbe] = {}

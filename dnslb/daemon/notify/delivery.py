@@ -21,11 +21,11 @@ from dnslb.api.codec import encode, to_time
 from dnslb.config.http_options import read_headers
 from dnslb.config.notify import NotifyConfig, is_url, with_login
 from dnslb.config.value_parsing import format_duration
-from dnslb.control.serializers import attention_message
-from dnslb.daemon.logs import hide
-from dnslb.daemon.notify.incidents import Message
+from dnslb.control.serializers import alert_message
+from dnslb.daemon.logs import mask_secret
+from dnslb.daemon.notify.incidents import Notification
 from dnslb.errors import ConfigError, InvalidValue
-from dnslb.net.http.client import HttpAnswer, HttpClient, HttpFailure, TooSlow
+from dnslb.net.http.client import ClientResponse, HttpClient, HttpFailure, ResponseTimeout
 from dnslb.net.http.proxy import VARIABLES, proxy_for
 from dnslb.net.subprocesses import run_command, without_secrets
 from dnslb.net.tls import TlsFiles, client_context
@@ -39,7 +39,7 @@ PROBLEMS_MAX = 20
 _ANSWER_SHOWN_MAX = 200
 
 
-class Refused(NamedTuple):
+class DeliveryFailure(NamedTuple):
     """A failed attempt to deliver a notification or heartbeat."""
 
     why: str
@@ -48,7 +48,7 @@ class Refused(NamedTuple):
     """How long the receiver asked us to wait before retrying."""
 
 
-class WebReceiver:
+class WebhookClient:
     """An HTTP client for one webhook or heartbeat URL, which is usually a secret.
 
     Creating one takes about 20 ms, to load the CA certificates.
@@ -60,31 +60,33 @@ class WebReceiver:
 
     async def ask(
         self, method: str, wall: float, *, headers: Mapping[str, str] = {}, content: bytes = b""
-    ) -> Refused | None:
+    ) -> DeliveryFailure | None:
         """Send one request on a new connection; return None for a 2xx response, or else the
         failure.
         """
         try:
             answer = await self._answer(method, headers, content)
-        except TooSlow:
-            return Refused(f"did not answer within {ANSWER_S_MAX:g} s")
+        except ResponseTimeout:
+            return DeliveryFailure(f"did not answer within {ANSWER_S_MAX:g} s")
         except ConfigError as error:
-            return Refused(f"cannot be reached: {error}")
+            return DeliveryFailure(f"cannot be reached: {error}")
         except HttpFailure as failure:
-            return Refused(self._sentence(failure))
+            return DeliveryFailure(self._sentence(failure))
         if 200 <= answer.status <= 299:
             return None
         said = answer.body[:_ANSWER_SHOWN_MAX].decode(errors="replace")
         said = "".join(c if c.isprintable() else " " for c in said)
         retry_after_s = _retry_after_s(answer.headers.get("retry-after", ""), wall)
-        return Refused(f"answered {answer.status} {said}".rstrip(), retry_after_s)
+        return DeliveryFailure(f"answered {answer.status} {said}".rstrip(), retry_after_s)
 
-    async def _answer(self, method: str, headers: Mapping[str, str], content: bytes) -> HttpAnswer:
+    async def _answer(
+        self, method: str, headers: Mapping[str, str], content: bytes
+    ) -> ClientResponse:
         """Send the request, and return the response with at most the beginning of its body."""
         client = HttpClient(self._context, proxy=proxy_for(self._url))
         try:
-            request = client.request(method, self._url, headers=headers, content=content)
-            return await client.ask(request, s_max=ANSWER_S_MAX, bytes_max=_ANSWER_SHOWN_MAX)
+            request = client.build_request(method, self._url, headers=headers, content=content)
+            return await client.send(request, s_max=ANSWER_S_MAX, bytes_max=_ANSWER_SHOWN_MAX)
         except HttpFailure as failure:
             if failure.partial is None:
                 raise
@@ -119,13 +121,13 @@ class Delivery:
     def __init__(self, config: NotifyConfig, instance_id: str) -> None:
         self._config = config
         self._instance_id = instance_id
-        self._web = None if config.webhook is None else WebReceiver(config.webhook.reveal())
+        self._web = None if config.webhook is None else WebhookClient(config.webhook.reveal())
 
-    async def deliver(self, message: Message, wall: float) -> Refused | None:
+    async def deliver(self, message: Notification, wall: float) -> DeliveryFailure | None:
         """Send a notification; return None on success, or a failure whose ``why`` names the
         receiver.
         """
-        content = to_content(message, self._instance_id, wall)
+        content = build_payload(message, self._instance_id, wall)
         body = encode(content)
         if self._web is None:
             refused = await _run(self._config.command, content, body)
@@ -164,12 +166,12 @@ class Delivery:
         if not is_whole:
             return  # The files are being rewritten; keep the old values until the next failure.
         for one in config.secrets:
-            hide(one.reveal())
+            mask_secret(one.reveal())
         self._config = config
-        self._web = WebReceiver(url.reveal())
+        self._web = WebhookClient(url.reveal())
 
 
-def to_content(message: Message, instance_id: str, wall: float) -> dict[str, object]:
+def build_payload(message: Notification, instance_id: str, wall: float) -> dict[str, object]:
     """Build the JSON payload of a notification. Its keys are a stable public interface."""
     incident, rows = message.incident, message.rows[:PROBLEMS_MAX]
     return {
@@ -182,12 +184,12 @@ def to_content(message: Message, instance_id: str, wall: float) -> dict[str, obj
         "instance_id": instance_id,
         "since": to_time(incident.since_wall),
         "at": to_time(wall),
-        "problems": [attention_message(row) for row in rows],
+        "problems": [alert_message(row) for row in rows],
         "more_problems": len(message.rows) - len(rows),
     }
 
 
-def _to_text(message: Message, wall: float) -> str:
+def _to_text(message: Notification, wall: float) -> str:
     incident = message.incident
     if message.state == "resolved":
         lasted_s = max(0, round(wall - incident.since_wall))
@@ -202,7 +204,7 @@ def _to_text(message: Message, wall: float) -> str:
 
 async def _run(
     command: Sequence[str], content: Mapping[str, object], body: bytes
-) -> Refused | None:
+) -> DeliveryFailure | None:
     environment = without_secrets(os.environ)
     environment |= {name: os.environ[name] for name in VARIABLES if name in os.environ}
     for key in ("id", "message_id", "state", "severity", "summary"):
@@ -212,11 +214,11 @@ async def _run(
             command, COMMAND_S_MAX, environment=environment, stdin=body
         )
     except (OSError, ValueError) as error:
-        return Refused(f"cannot be started: {error}")
+        return DeliveryFailure(f"cannot be started: {error}")
     if code == 0:
         return None
     how = f"was killed after {COMMAND_S_MAX:g} s" if code is None else f"failed ({code})"
-    return Refused(f"{how}: {last_words}" if last_words else how)
+    return DeliveryFailure(f"{how}: {last_words}" if last_words else how)
 
 
 def signature(key: bytes, message_id: str, at: int, body: bytes) -> dict[str, str]:

@@ -23,7 +23,7 @@ from dnslb.net.clock import Backoff, Clock
 from dnslb.ports import Alerts, Watched
 
 if TYPE_CHECKING:
-    from dnslb.daemon.notify.delivery import Refused
+    from dnslb.daemon.notify.delivery import DeliveryFailure
 
 EVERY_S = 60.0
 LOOK_S = 1.0
@@ -34,7 +34,7 @@ _AGAIN = Backoff(first_s=10.0, max_s=EVERY_S)
 
 log = logging.getLogger("dnslb.daemon.heartbeat")  # JSON logs show this name
 
-Call = Callable[[float], Awaitable["Refused | None"]]
+Call = Callable[[float], Awaitable["DeliveryFailure | None"]]
 """Sends one heartbeat request, given the wall-clock time."""
 
 
@@ -79,7 +79,7 @@ class Heartbeat:
         while True:
             await trio.sleep(LOOK_S)
             try:
-                await self._look()
+                await self._send_if_due()
             except Exception as error:
                 # A bug in the heartbeat must not stop DNS failover.
                 log.exception("the heartbeat failed: this is a bug in dnslb")
@@ -88,7 +88,7 @@ class Heartbeat:
                 self._alert(f"this is a bug in dnslb ({name})", "report it, with the log")
                 await trio.sleep(DEFECT_S)
 
-    async def _look(self) -> None:
+    async def _send_if_due(self) -> None:
         url = self._url
         if url is None or not self._may_write():
             self._alerts.clear(FAILED)
@@ -128,8 +128,8 @@ async def _make_call(url: Secret) -> Call:
     """Create the heartbeat sender in a thread, because its imports would block the event loop."""
 
     def make() -> Call:
-        from dnslb.daemon.notify.delivery import WebReceiver  # noqa: PLC0415 - lazy: most need none
+        from dnslb.daemon.notify.delivery import WebhookClient  # noqa: PLC0415 - lazy: most need none
 
-        return partial(WebReceiver(url.reveal()).ask, "GET")
+        return partial(WebhookClient(url.reveal()).ask, "GET")
 
     return await trio.to_thread.run_sync(make)

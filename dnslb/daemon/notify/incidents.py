@@ -12,10 +12,10 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Literal, NamedTuple
 
-from dnslb.decide.alerts.root_causes import causes_in
+from dnslb.decide.alerts.root_causes import root_causes_by_subject
 from dnslb.model.incident import Incident
 from dnslb.model.instant import Now
-from dnslb.model.status import MORE, OUTAGE, SEVERITIES, Attention, Severity, Status, worst
+from dnslb.model.status import MORE, OUTAGE, SEVERITIES, Severity, Status, StatusAlert, worst
 
 CALM_S = 10.0
 """How long to wait after the latest critical alert, so that further ones join the same incident."""
@@ -39,19 +39,19 @@ Key = tuple[str, str]
 """The identity of an alert: its kind and subject."""
 
 
-def problems_in(status: Status) -> dict[Key, Attention]:
+def problems_in(status: Status) -> dict[Key, StatusAlert]:
     """Return the status's critical and warning alerts, keyed by a stable identity.
 
     Held changes are keyed by RRset, because their ids change with every address. The next leader
     finds the same alerts but may group them into different outages, so each effect of an outage has
     its own entry, which carries the text of the outage's summary alert.
     """
-    causes = causes_in(status.attention)
+    causes = root_causes_by_subject(status.attention)
     rows = [row for row in status.attention if row.severity != "info" and row.kind != OUTAGE]
     held = {}
     if any(row.kind.startswith("held-") for row in rows):
         held = {change.id: str(change.key) for change in status.changes}
-    found: dict[Key, Attention] = {}
+    found: dict[Key, StatusAlert] = {}
     for row in rows:
         cause = causes.get(row.part_of or "")
         told = row if cause is None else cause._replace(severity=row.severity)
@@ -60,12 +60,12 @@ def problems_in(status: Status) -> dict[Key, Attention]:
 
 
 @dataclass(frozen=True, slots=True)
-class Message:
+class Notification:
     """A notification that an incident is firing or has resolved."""
 
     incident: Incident
     state: Literal["firing", "resolved"]
-    rows: tuple[Attention, ...] = ()
+    rows: tuple[StatusAlert, ...] = ()
     """The incident's firing alerts, most severe first; empty once it has resolved."""
 
     @property
@@ -77,7 +77,7 @@ class Message:
         return f"{self.incident.id}-{_digest(text)}"
 
 
-class _Seen(NamedTuple):
+class _PendingAlert(NamedTuple):
     """When an alert that has not been notified yet was first and last seen (monotonic)."""
 
     first: float
@@ -97,14 +97,14 @@ class IncidentLog:
         # delivery, or an alert joining or leaving an incident.
         self.told = tuple(told)
         self._ends_count_from = now.mono + START_S - GONE_S
-        self._rows: Mapping[Key, Attention] = {}
-        self._new: dict[Key, _Seen] = {}
+        self._rows: Mapping[Key, StatusAlert] = {}
+        self._new: dict[Key, _PendingAlert] = {}
         self._gone: dict[Key, float] = {}
         self._undelivered: Incident | None = None
         self._attempts: dict[str, int] = {}
         self._begun_at: dict[Severity, float] = {}
 
-    def update(self, rows: Mapping[Key, Attention], now: Now) -> None:
+    def update(self, rows: Mapping[Key, StatusAlert], now: Now) -> None:
         """Update the incidents from ``rows``, the complete set of currently firing alerts."""
         self._rows = rows
         self._add_warnings()
@@ -116,7 +116,7 @@ class IncidentLog:
         for key, row in rows.items():
             severity = _find(known, key)
             if severity is None or worst((row.severity, severity)) != severity:
-                new[key] = _Seen(new[key].first if key in new else now.mono, now.mono)
+                new[key] = _PendingAlert(new[key].first if key in new else now.mono, now.mono)
             else:
                 new.pop(key, None)
         self._new = new
@@ -127,7 +127,7 @@ class IncidentLog:
         if ended:
             self.told = tuple(self._without(ended, incident) for incident in self.told)
 
-    def next_message(self, now: Now) -> Message | None:
+    def next_message(self, now: Now) -> Notification | None:
         """Return the notification that is due now, if any.
 
         Report its result with `delivered` or `failed`.
@@ -142,9 +142,9 @@ class IncidentLog:
             return None
         # Pick the one with the fewest attempts, so that a rejected notification does not block the
         # rest.
-        return Message(min(over, key=lambda one: self._attempts.get(one.id, 0)), "resolved")
+        return Notification(min(over, key=lambda one: self._attempts.get(one.id, 0)), "resolved")
 
-    def delivered(self, message: Message, now: Now) -> None:
+    def delivered(self, message: Notification, now: Now) -> None:
         incident = message.incident
         is_known = self._is_known(incident)
         self._forget(incident)
@@ -153,7 +153,7 @@ class IncidentLog:
             if not is_known:
                 self._begun_at[incident.severity] = now.mono
 
-    def failed(self, message: Message) -> None:
+    def failed(self, message: Notification) -> None:
         """Record a failed delivery.
 
         A firing incident is retried for as long as it lasts; a resolved one at most
@@ -222,7 +222,7 @@ class IncidentLog:
 
     # -------------------------------------------------------------------------------- what is new
 
-    def _next_firing(self, now: Now) -> Message | None:
+    def _next_firing(self, now: Now) -> Notification | None:
         """Return a due notification for all new alerts, or else for a known incident that got
         worse.
         """
@@ -256,7 +256,7 @@ class IncidentLog:
             return now.mono - min(since) >= WARNING_S
         return now.mono - max(since) >= CALM_S or now.mono - min(since) >= BURST_S_MAX
 
-    def _firing(self, before: Incident | None, keys: Sequence[Key], now: Now) -> Message:
+    def _firing(self, before: Incident | None, keys: Sequence[Key], now: Now) -> Notification:
         """Build a firing notification for the alerts in ``keys``, extending the incident ``before``
         if given.
         """
@@ -268,7 +268,7 @@ class IncidentLog:
         lasting = (self._rows[key] for key in problems if key in self._rows)
         ranked = sorted(lasting, key=lambda row: (SEVERITIES.index(row.severity), row.since_wall))
         # The effects of one cause all carry that cause's alert, so list it only once.
-        told: dict[Key, Attention] = {}
+        told: dict[Key, StatusAlert] = {}
         for row in ranked:
             told.setdefault((row.kind, row.subject), row)
         rows = tuple(told.values())
@@ -282,7 +282,7 @@ class IncidentLog:
             rows[0].sentence + more,
             _shortened(problems),
         )
-        return Message(incident, "firing", rows)
+        return Notification(incident, "firing", rows)
 
 
 def _find(known: Mapping[Key, Severity], key: Key) -> Severity | None:
@@ -304,7 +304,7 @@ def _shortened(problems: Mapping[Key, Severity]) -> tuple[tuple[str, str, Severi
     return tuple((*key, severity) for key, severity in short.items())
 
 
-def _new_id(row: Attention, now: Now) -> str:
+def _new_id(row: StatusAlert, now: Now) -> str:
     return _digest(f"{now.wall} {row.kind} {row.subject}")
 
 

@@ -17,8 +17,8 @@ import trio
 from dnslb.config.config import Config
 from dnslb.config.notify import NotifyConfig
 from dnslb.daemon.coordinators.base import Coordinator
-from dnslb.daemon.notify.incidents import IncidentLog, Message, problems_in
-from dnslb.election.interfaces import Note
+from dnslb.daemon.notify.incidents import IncidentLog, Notification, problems_in
+from dnslb.election.interfaces import EventRecorder
 from dnslb.errors import StoreError
 from dnslb.model.incident import Incident
 from dnslb.model.status import Status
@@ -27,7 +27,7 @@ from dnslb.net.clock import Backoff, Clock
 from dnslb.ports import Alerts, Watched
 
 if TYPE_CHECKING:
-    from dnslb.daemon.notify.delivery import Refused
+    from dnslb.daemon.notify.delivery import DeliveryFailure
 
 LOOK_S = 1.0
 DEFECT_S = 60.0
@@ -36,7 +36,7 @@ _AGAIN = Backoff(first_s=2.0, max_s=300.0)
 
 log = logging.getLogger("dnslb.daemon.notifier")  # JSON logs show this name
 
-Deliver = Callable[[Message, float], Awaitable["Refused | None"]]
+Deliver = Callable[[Notification, float], Awaitable["DeliveryFailure | None"]]
 """Sends one notification; see `dnslb.daemon.notify.delivery.Delivery.deliver`."""
 
 
@@ -46,7 +46,7 @@ class Store(Protocol):
     async def propose(self, changes: tuple[StateChange, ...]) -> StoredState: ...
 
 
-class Notifier:
+class AlertNotifier:
     """A background task that groups alerts into incidents and delivers their notifications.
 
     ``leads`` returns whether this instance holds the lease. ``own_store`` persists the incidents
@@ -64,12 +64,12 @@ class Notifier:
         leads: Callable[[], bool],
         own_store: Store,
         alerts: Alerts,
-        note: Note,
+        note: EventRecorder,
         make_delivery: Callable[[NotifyConfig, str], Awaitable[Deliver]] | None = None,
     ) -> None:
         # The notified incidents in the stored state that all instances share.
         self.known: tuple[Incident, ...] = ()
-        self._config = _telling(config.notify)
+        self._config = _config_if_enabled(config.notify)
         self._instance_id = config.instance_id
         self._clock = clock
         self._status = status
@@ -81,13 +81,13 @@ class Notifier:
         self._note = note
         self._make_delivery = make_delivery or _make_delivery
         self._deliver: Deliver | None = None
-        self._shared: _Book | None = None
+        self._shared: _StoredIncidentLog | None = None
         self._failures = 0
         self._failed_last: IncidentLog | None = None
         self._not_before_mono = float("-inf")
 
     def reconfigure(self, config: NotifyConfig | None) -> None:
-        config = _telling(config)
+        config = _config_if_enabled(config)
         if config != self._config:
             self._config, self._deliver = config, None
         self._not_before_mono = float("-inf")
@@ -96,14 +96,14 @@ class Notifier:
 
     async def run(self) -> None:
         """Send due notifications until cancelled."""
-        own: _Book | None = None
+        own: _StoredIncidentLog | None = None
         while True:
             await trio.sleep(LOOK_S)
             try:
                 if own is None:
                     told = await self._load_own()
-                    own = _Book(IncidentLog(told, self._clock.now()), self._own_store)
-                await self._look(own)
+                    own = _StoredIncidentLog(IncidentLog(told, self._clock.now()), self._own_store)
+                await self._process_alerts(own)
             except Exception as error:
                 # A bug in notifications must not stop DNS failover.
                 log.exception("sending notifications failed: this is a bug in dnslb")
@@ -112,12 +112,12 @@ class Notifier:
                 self._alert(f"this is a bug in dnslb ({name})", "report it, with the log")
                 await trio.sleep(DEFECT_S)
 
-    async def _look(self, own: _Book) -> None:
+    async def _process_alerts(self, own: _StoredIncidentLog) -> None:
         config, now = self._config, self._clock.now()
         if config is None or not self._leads():
             self._shared = None
         elif self._shared is None:
-            self._shared = _Book(IncidentLog(self.known, now), self._shared_store)
+            self._shared = _StoredIncidentLog(IncidentLog(self.known, now), self._shared_store)
         if config is None:
             return
         if self._deliver is None:
@@ -132,7 +132,7 @@ class Notifier:
             self._shared.incidents.update(others, now)
             books = [self._shared, own]
         if now.mono >= self._not_before_mono:
-            await self._tell_next([book.incidents for book in books], self._deliver)
+            await self._deliver_next([book.incidents for book in books], self._deliver)
         for book in books:
             await book.save()
         if self._shared is not None:
@@ -149,7 +149,7 @@ class Notifier:
             )
             return ()
 
-    async def _tell_next(self, logs: Sequence[IncidentLog], deliver: Deliver) -> None:
+    async def _deliver_next(self, logs: Sequence[IncidentLog], deliver: Deliver) -> None:
         """Deliver one due notification, firing incidents before resolved ones.
 
         After a failure the other incident log goes first, so that a rejected notification does not
@@ -181,7 +181,7 @@ class Notifier:
         self._alerts.put("warning", FAILED, FAILED, sentence, next_step)
 
 
-class _Book:
+class _StoredIncidentLog:
     """An incident log together with the store that persists it."""
 
     def __init__(self, incidents: IncidentLog, store: Store) -> None:
@@ -204,9 +204,9 @@ class _Book:
             )
 
 
-def _telling(config: NotifyConfig | None) -> NotifyConfig | None:
+def _config_if_enabled(config: NotifyConfig | None) -> NotifyConfig | None:
     """Return ``config`` if it configures a notification command or webhook, otherwise None."""
-    return config if config is not None and config.tells else None
+    return config if config is not None and config.sends_alerts else None
 
 
 async def _make_delivery(config: NotifyConfig, instance_id: str) -> Deliver:

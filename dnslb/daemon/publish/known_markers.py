@@ -22,7 +22,7 @@ from typing import Protocol
 
 import trio
 
-from dnslb.daemon.publish.provider_bundle import Publication
+from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.errors import FenceLost, ProviderError, ProviderRefusal, ProviderTemporary, StoreError
 from dnslb.model.lease import NOBODYS_EPOCH, FencingToken, Takeover
 from dnslb.ports import Fence, Provider
@@ -33,17 +33,17 @@ class MarkerMemory(Protocol):
 
     def knows_marker(self, zone: str) -> bool: ...
 
-    async def note_marker(self, zone: str) -> None:
+    async def record_marker(self, zone: str) -> None:
         """Record that the cluster has taken the zone's ownership marker. Raises `StoreError`."""
 
-    async def outbid(self, zone: str, epoch: int) -> None:
+    async def take_over_zone(self, zone: str, epoch: int) -> None:
         """Record the zone's marker, and immediately start a new term with an epoch above ``epoch``.
 
         Raises `StoreError`.
         """
 
 
-class KnownMarkers:
+class EpochCheckingFence:
     """A `dnslb.ports.Fence` that checks a marker's epoch and writer before the provider's fence
     takes it.
 
@@ -82,7 +82,7 @@ class KnownMarkers:
         listed = await self._fence.take(zone, token, how)
         self._met.add(zone)
         try:
-            await self._memory.note_marker(zone)
+            await self._memory.record_marker(zone)
         except StoreError as error:
             raise ProviderTemporary(
                 f"The ownership marker of {zone} was taken, but the cluster could not record "
@@ -97,7 +97,7 @@ class KnownMarkers:
             return
         why = "retrying with a newer epoch, as --raft-new-epoch requests"
         try:
-            await self._memory.outbid(zone, held.epoch)
+            await self._memory.take_over_zone(zone, held.epoch)
         except StoreError as error:
             why = f"--raft-new-epoch cannot raise the epoch yet: {error}"
         raise ProviderTemporary(
@@ -141,7 +141,9 @@ It is short because the instance already holds the Lease, and cannot use it unti
 AT_ONCE_MAX = 8
 
 
-async def newest_epoch(publication: Publication | None, owner_id: str, names: Iterable[str]) -> int:
+async def newest_epoch(
+    publication: ProviderBundle | None, owner_id: str, names: Iterable[str]
+) -> int:
     """Return the highest epoch among ``owner_id``'s markers in the zones of ``names``, or 0 if
     none.
 
@@ -150,7 +152,7 @@ async def newest_epoch(publication: Publication | None, owner_id: str, names: It
     """
     if publication is None or publication.fence is None:
         return 0
-    survey = _Survey(publication.provider, publication.fence, owner_id)
+    survey = _EpochSurvey(publication.provider, publication.fence, owner_id)
     waiting = iter(names)
     with trio.move_on_after(SURVEY_S_MAX):
         async with trio.open_nursery() as nursery:
@@ -159,7 +161,7 @@ async def newest_epoch(publication: Publication | None, owner_id: str, names: It
     return survey.newest
 
 
-class _Survey:
+class _EpochSurvey:
     """Reads the ownership marker of each zone once, and keeps the highest epoch of one owner."""
 
     def __init__(self, provider: Provider, fence: Fence, owner_id: str) -> None:

@@ -14,29 +14,29 @@ from dataclasses import replace
 
 import trio
 
-from dnslb.daemon.publish.provider_bundle import Publication
+from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.errors import ProviderRefusal, ProviderTemporary
 from dnslb.model.lease import FencingToken, Takeover
-from dnslb.model.names import at_provider, known_as, plain_name, provider_in
+from dnslb.model.names import plain_name, provider_in, qualify_if_known, qualify_name
 from dnslb.model.readiness import Caveat
 from dnslb.model.records import (
     Capabilities,
     Change,
-    Expected,
+    ExpectedRRset,
     Plan,
-    Receipt,
+    Rollback,
     RRset,
     RRsetKey,
-    Sighting,
-    TakeBack,
+    VerificationReport,
+    WriteReceipt,
     ZoneReading,
 )
-from dnslb.ports import Alerts, Fence, PreparedWrite, Provider, Standing, Verifier
+from dnslb.ports import Alerts, Fence, PreparedWrite, Provider, PublishedRecords, Verifier
 
 Rename = Callable[[str], str]
 
 
-class _Requests:
+class _InFlightRequests:
     """Counts a provider's in-flight requests, so that they can be drained before it is closed."""
 
     def __init__(self, provider: str) -> None:
@@ -69,18 +69,18 @@ class _Requests:
             await self._ended.wait()
 
 
-def with_views(publication: Publication, provider: str) -> Publication:
+def with_name_mapping(publication: ProviderBundle, provider: str) -> ProviderBundle:
     """Wrap a provider so that it accepts names qualified with ``provider`` and can drain its
     requests.
     """
-    requests = _Requests(provider)
+    requests = _InFlightRequests(provider)
     fence, review, rehearse = publication.fence, publication.review, publication.rehearse
 
-    async def review_plan(plan: Plan) -> TakeBack | None:
+    async def review_plan(plan: Plan) -> Rollback | None:
         assert review is not None
         with requests.one(is_new=False):
             found = await review(_plan(plan, plain_name))
-        return found and replace(found, undo=_plan(found.undo, _back(plan.zone)))
+        return found and replace(found, undo=_plan(found.undo, _qualifier_for(plan.zone)))
 
     async def rehearse_plainly(zone: str, names: Collection[str]) -> str:
         assert rehearse is not None
@@ -101,10 +101,10 @@ def with_views(publication: Publication, provider: str) -> Publication:
     )
 
 
-def _back(asked: str) -> Rename:
+def _qualifier_for(asked: str) -> Rename:
     """Return a function that qualifies a plain name with the same provider as ``asked``."""
     provider = provider_in(asked)
-    return (lambda name: at_provider(name, provider)) if provider else str
+    return (lambda name: qualify_name(name, provider)) if provider else str
 
 
 def _key(key: RRsetKey, rename: Rename) -> RRsetKey:
@@ -128,7 +128,7 @@ def _plan(plan: Plan, rename: Rename) -> Plan:
 class _Provider:
     """A `dnslb.ports.Provider` that translates between provider-qualified and plain names."""
 
-    def __init__(self, provider: Provider, requests: _Requests) -> None:
+    def __init__(self, provider: Provider, requests: _InFlightRequests) -> None:
         self._provider = provider
         self._requests = requests
 
@@ -139,7 +139,7 @@ class _Provider:
     async def find_zone(self, name: str) -> str | None:
         with self._requests.one():
             zone = await self._provider.find_zone(plain_name(name))
-        return zone and _back(name)(zone)
+        return zone and _qualifier_for(name)(zone)
 
     async def read(
         self,
@@ -152,7 +152,7 @@ class _Provider:
         with self._requests.one():
             if not provider_in(zone):
                 return await self._provider.read(zone, names, scan=scan, configured=configured)
-            asked, back = frozenset(map(plain_name, names)), _back(zone)
+            asked, back = frozenset(map(plain_name, names)), _qualifier_for(zone)
             keys = frozenset(_key(key, plain_name) for key in configured)
             found = await self._provider.read(plain_name(zone), asked, scan=scan, configured=keys)
         return replace(
@@ -172,7 +172,7 @@ class _Provider:
         with ExitStack() as request:
             request.enter_context(self._requests.one())
             write = await self._provider.prepare(plain, token)
-            return _Write(write, _back(plan.zone), request.pop_all())
+            return _Write(write, _qualifier_for(plan.zone), request.pop_all())
 
 
 class _Write:
@@ -183,7 +183,7 @@ class _Write:
         self._request = request
         self._back = back
 
-    async def send(self) -> Receipt:
+    async def send(self) -> WriteReceipt:
         receipt = await self._write.send()
         return replace(receipt, rrsets=tuple(_rrset(one, self._back) for one in receipt.rrsets))
 
@@ -195,7 +195,7 @@ class _Write:
 class _Fence:
     """A `dnslb.ports.Fence` that translates between provider-qualified and plain names."""
 
-    def __init__(self, fence: Fence, requests: _Requests) -> None:
+    def __init__(self, fence: Fence, requests: _InFlightRequests) -> None:
         self._fence = fence
         self._requests = requests
 
@@ -208,14 +208,16 @@ class _Fence:
     ) -> tuple[str, ...]:
         plain = replace(how, names=tuple(map(plain_name, how.names)))
         with self._requests.one():
-            return tuple(map(_back(zone), await self._fence.take(plain_name(zone), token, plain)))
+            return tuple(
+                map(_qualifier_for(zone), await self._fence.take(plain_name(zone), token, plain))
+            )
 
     async def reset(self, zone: str, *, only: FencingToken | None = None) -> None:
         with self._requests.one():
             await self._fence.reset(plain_name(zone), only=only)
 
 
-class SeparateZones:
+class DuplicateZoneFence:
     """A `dnslb.ports.Fence` that detects two providers writing to the same copy of a zone.
 
     Two providers can be misconfigured to reach the same zone, for example through two addresses of
@@ -265,7 +267,7 @@ class SeparateZones:
         await self._fence.reset(zone, only=only)
 
 
-class VerifierOfViews:
+class NameMappingVerifier:
     """A `dnslb.ports.Verifier` that translates between names qualified with ``provider`` and plain
     names.
     """
@@ -275,7 +277,7 @@ class VerifierOfViews:
         self._provider = provider
         self._zones: set[str] = set()
 
-    def expect_nowait(self, zone: str, expected: Mapping[RRsetKey, Expected]) -> None:
+    def expect_nowait(self, zone: str, expected: Mapping[RRsetKey, ExpectedRRset]) -> None:
         self._zones.add(zone)
         plain = {}
         for key, one in expected.items():
@@ -285,19 +287,19 @@ class VerifierOfViews:
         self._verifier.expect_nowait(plain_name(zone), plain)
 
     async def run(
-        self, tell: Callable[[Sighting], None], standing: Standing, alerts: Alerts
+        self, tell: Callable[[VerificationReport], None], standing: PublishedRecords, alerts: Alerts
     ) -> None:
-        def tell_back(sighting: Sighting) -> None:
-            zone = known_as(sighting.zone, self._provider, self._zones)
+        def tell_back(sighting: VerificationReport) -> None:
+            zone = qualify_if_known(sighting.zone, self._provider, self._zones)
             tell(_sighting(sighting, zone) if provider_in(zone) else sighting)
 
         await self._verifier.run(tell_back, standing, alerts)
 
 
-def _sighting(sighting: Sighting, zone: str) -> Sighting:
-    back = _back(zone)
+def _sighting(sighting: VerificationReport, zone: str) -> VerificationReport:
+    back = _qualifier_for(zone)
 
-    def expected(one: Expected) -> Expected:
+    def expected(one: ExpectedRRset) -> ExpectedRRset:
         return one._replace(key=_key(one.key, back), rrset=one.rrset and _rrset(one.rrset, back))
 
     def shown(key: str) -> str:

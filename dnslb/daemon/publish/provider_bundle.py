@@ -10,8 +10,8 @@ import trio
 
 from dnslb.config.config import Config
 from dnslb.model.readiness import Caveat
-from dnslb.model.records import Plan, TakeBack
-from dnslb.ports import Alerts, Fence, Provider, ZoneNews
+from dnslb.model.records import Plan, Rollback
+from dnslb.ports import Alerts, Fence, Provider, ZoneChangeListener
 
 if TYPE_CHECKING:
     from dnslb.net.dns.wire import Signer
@@ -25,7 +25,7 @@ async def _nothing_to_close() -> None:
 
 
 @dataclass(frozen=True, slots=True)
-class Publication:
+class ProviderBundle:
     """A DNS provider together with its fence and the optional hooks that it supports."""
 
     provider: Provider
@@ -56,11 +56,11 @@ class Publication:
     """Returns the TSIG key that the primary name server accepts."""
     run: Callable[[Alerts], Awaitable[None]] | None = None
     """The provider's background task, which runs until cancelled."""
-    watch: Callable[[ZoneNews], Awaitable[None]] | None = None
+    watch: Callable[[ZoneChangeListener], Awaitable[None]] | None = None
     """A task that detects external changes to the zones; None if that would be too expensive."""
     is_watched: bool = False
     """Whether ``watch`` detects external changes within seconds rather than minutes."""
-    review: Callable[[Plan], Awaitable[TakeBack | None]] | None = None
+    review: Callable[[Plan], Awaitable[Rollback | None]] | None = None
     """Given a plan that was written, returns the part that the name servers rejected, to be rolled
     back.
     """

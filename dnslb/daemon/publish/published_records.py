@@ -4,16 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 
-from dnslb.decide.events import Event, ZonesTouched
+from dnslb.decide.events import Event, ZonesPossiblyChanged
 from dnslb.model.loadbalancer import rtype_of
-from dnslb.model.names import known_as, plain_name
+from dnslb.model.names import plain_name, qualify_if_known
 from dnslb.model.records import RRsetKey
 from dnslb.model.status import Status
 from dnslb.ports import Watched
 
 
-class StandingRecords:
-    """A view of the published records in the latest status. Implements `dnslb.ports.Standing`.
+class StatusPublishedRecords:
+    """A view of the published records in the latest status. Implements
+    `dnslb.ports.PublishedRecords`.
 
     ``leads`` returns whether this instance is the leader. ``provider`` is the provider's name if
     there are several.
@@ -37,7 +38,9 @@ class StandingRecords:
 
     def records(self, name: str) -> tuple[str, dict[RRsetKey, tuple[str, ...]]] | None:
         status = self._status.value
-        view = status.loadbalancers.get(known_as(name, self._provider, status.loadbalancers))
+        view = status.loadbalancers.get(
+            qualify_if_known(name, self._provider, status.loadbalancers)
+        )
         zone = None if view is None else status.zones.get(view.zone or "")
         if view is None or zone is None or not self._leads() or zone.provider != self._provider:
             return None
@@ -51,7 +54,7 @@ class StandingRecords:
             found[key] = (*found.get(key, ()), address)
         return plain_name(zone.name), found
 
-    def dead(self) -> dict[str, set[str]]:
+    def withdrawn_as_down(self) -> dict[str, set[str]]:
         found: dict[str, set[str]] = {}
         for view in self._status.value.loadbalancers.values() if self._leads() else ():
             left = {death.address for death in view.deaths}.difference(view.published or ())
@@ -59,9 +62,9 @@ class StandingRecords:
                 found[plain_name(view.name)] = left
         return found
 
-    def doubt(self, zone: str) -> None:
+    def report_mismatch(self, zone: str) -> None:
         zones = self._status.value.zones
-        known = zones.get(known_as(zone, self._provider, zones))
+        known = zones.get(qualify_if_known(zone, self._provider, zones))
         # a failing zone is reread as soon as possible anyway
         if known is not None and not known.error:
-            self._tell(ZonesTouched((known.name,)))
+            self._tell(ZonesPossiblyChanged((known.name,)))

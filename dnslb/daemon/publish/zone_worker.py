@@ -17,14 +17,14 @@ import trio
 
 from dnslb.decide.events import (
     Event,
-    FenceTaken,
+    MarkerClaimEnded,
     MarkerRead,
     ReadMarker,
     ReadZone,
     WriteEnded,
-    ZoneFound,
+    ZoneLookupEnded,
     ZoneRead,
-    ZonesTouched,
+    ZonesPossiblyChanged,
 )
 from dnslb.errors import (
     FenceLost,
@@ -36,16 +36,16 @@ from dnslb.errors import (
     ProviderTemporary,
 )
 from dnslb.model.lease import FencingToken, Lease, Takeover
-from dnslb.model.names import known_as, plain_name
-from dnslb.model.operator_commands import Pause, scopes_over
+from dnslb.model.names import plain_name, qualify_if_known
+from dnslb.model.operator_commands import Pause, covering_scopes
 from dnslb.model.records import (
     Failure,
     FailureKind,
     Plan,
     ReadOutcome,
-    Receipt,
-    TakeBack,
+    Rollback,
     WriteOutcome,
+    WriteReceipt,
     ZoneReading,
 )
 from dnslb.model.status import DNS_SERVER, AlertFacts, Status
@@ -75,7 +75,7 @@ class WriteGate:
         self._clock = clock
         self._margin_s = margin_s
         self._lease: Lease | None = None
-        self._under_way: dict[trio.CancelScope, Passage] = {}
+        self._under_way: dict[trio.CancelScope, WriteScope] = {}
         self._rest = trio.Event()
         self._rest.set()
         self._barred: FencingToken | None = None
@@ -131,7 +131,7 @@ class WriteGate:
             return f"not sent: it was planned under term {token.term}, which is over"
         if lease.token == self._barred:
             return "not sent: the leadership is being handed over"
-        if not lease.holds(self._clock.now().boot + self._margin_s):
+        if not lease.is_valid_at(self._clock.now().boot + self._margin_s):
             return "not sent: the lease expires too soon"
         return None
 
@@ -139,12 +139,12 @@ class WriteGate:
         if not self.pauses:
             return None
         names = (change.key.name for change in plan.changes)
-        for scope in scopes_over(self.provider_of(plan.zone), plan.zone, *names):
+        for scope in covering_scopes(self.provider_of(plan.zone), plan.zone, *names):
             if (pause := self.pauses.get(scope)) is not None:
                 return f"not sent: paused by {pause.by}: {pause.reason}"
         return None
 
-    def pass_through(self, token: FencingToken, limit_s: float) -> Passage:
+    def pass_through(self, token: FencingToken, limit_s: float) -> WriteScope:
         """Return the cancel scope in which to send a write.
 
         It is cancelled after ``limit_s`` seconds, a safety margin before the lease expires, or when
@@ -154,14 +154,14 @@ class WriteGate:
         assert lease is not None
         limit_mono = self._clock.now().mono + limit_s
         scope = trio.CancelScope(deadline=min(limit_mono, self._lease_end_mono(lease)))
-        return Passage(self, scope, token, limit_mono)
+        return WriteScope(self, scope, token, limit_mono)
 
-    def _enter(self, passage: Passage) -> None:
+    def _enter(self, passage: WriteScope) -> None:
         self._under_way[passage.scope] = passage
         if self._rest.is_set():
             self._rest = trio.Event()
 
-    def _leave(self, passage: Passage) -> None:
+    def _leave(self, passage: WriteScope) -> None:
         del self._under_way[passage.scope]
         if not self._under_way:
             self._rest.set()
@@ -170,14 +170,14 @@ class WriteGate:
         now = self._clock.now()
         return now.mono + (lease.good_until_boot - self._margin_s - now.boot)
 
-    def bar(self, token: FencingToken | None) -> None:
+    def block_token(self, token: FencingToken | None) -> None:
         """Block new writes under ``token``, or unblock them if it is None.
 
         Writes in progress continue.
         """
         self._barred = token
 
-    async def wait_rest(self) -> None:
+    async def wait_idle(self) -> None:
         """Wait until no write is in progress."""
         await trio.lowlevel.checkpoint()
         while self._under_way:
@@ -190,7 +190,7 @@ class WriteGate:
 
 
 @dataclass(frozen=True, slots=True)
-class Passage:
+class WriteScope:
     """A context manager that registers one write with the gate and acts as its cancel scope."""
 
     gate: WriteGate
@@ -233,7 +233,7 @@ Job = ReadZone | ReadMarker | FencingToken | Plan
 Tell = Callable[[Event], None]
 Jitter = Callable[[], float]
 Confirm = Callable[[Plan], Awaitable[str | None]]
-Review = Callable[[Plan], Awaitable[TakeBack | None]]
+Review = Callable[[Plan], Awaitable[Rollback | None]]
 
 _KINDS: tuple[tuple[type[ProviderError], FailureKind], ...] = (
     (ProviderTemporary, "temporary"),
@@ -250,12 +250,12 @@ async def _confirmed(plan: Plan) -> str | None:
     return None
 
 
-async def _accepted(plan: Plan) -> TakeBack | None:
+async def _accepted(plan: Plan) -> Rollback | None:
     """Request no rollback: the default for providers that reject bad writes immediately."""
     return None
 
 
-class Turns:
+class JobLimiters:
     """Separate concurrency limits for reads, marker operations, withdrawals and other writes.
 
     One kind of job therefore never waits for another. ``at_once`` is infinite for providers that
@@ -293,9 +293,9 @@ class WorkerContext:
     review: Review = _accepted
     """Returns the part of a written plan that must be rolled back, if any."""
     finds_at_once: int = 8
-    turns: Turns = field(default_factory=Turns)
+    turns: JobLimiters = field(default_factory=JobLimiters)
 
-    def patience_s(self, limit_s: float) -> float:
+    def timeout_with_queueing_s(self, limit_s: float) -> float:
         """Return the timeout ``limit_s`` plus the queueing time at a rate-limited provider."""
         return limit_s + (0 if self.provider.capabilities.calls_per_s is None else TURN_S_MAX)
 
@@ -399,7 +399,7 @@ class ZoneWorker:
             began = self._context.clock.now().mono
             result = await self._write(job)
             self._end(job, result, self._context.clock.now().mono - began)
-            if isinstance(result, Receipt):
+            if isinstance(result, WriteReceipt):
                 self._drop_outdated(job)
             elif result.kind == "refused":
                 self._clear_slot("planned before a change was refused")
@@ -410,12 +410,12 @@ class ZoneWorker:
         else:
             self._context.tell(await self._take_fence(job))
 
-    def _end(self, plan: Plan, result: Receipt | Failure, took_s: float = 0.0) -> None:
+    def _end(self, plan: Plan, result: WriteReceipt | Failure, took_s: float = 0.0) -> None:
         self._context.tell(WriteEnded(WriteOutcome(plan, result, took_s)))
 
     # ---------------------------------------------------------------------------- the marker
 
-    async def _take_fence(self, token: FencingToken) -> FenceTaken:
+    async def _take_fence(self, token: FencingToken) -> MarkerClaimEnded:
         """Write our token into the zone's ownership marker.
 
         This needs no separate prepare step: the write is conditional on the marker that it
@@ -424,22 +424,22 @@ class ZoneWorker:
         context, zone = self._context, self._zone
         assert context.fence is not None
         if (refusal := context.gate.refuses_token(token)) is not None:
-            return FenceTaken(zone, token, Failure("gated", refusal, jitter=context.jitter()))
+            return MarkerClaimEnded(zone, token, Failure("gated", refusal, jitter=context.jitter()))
         lease = context.gate.lease
         how = Takeover(runs=None if lease is None else lease.runs, names=self._names)
         try:
-            with context.gate.pass_through(token, context.patience_s(FENCE_S_MAX)):
+            with context.gate.pass_through(token, context.timeout_with_queueing_s(FENCE_S_MAX)):
                 listed = await context.fence.take(zone, token, how)
-                return FenceTaken(zone, token, names=listed)
+                return MarkerClaimEnded(zone, token, names=listed)
         except ProviderError as error:
-            return FenceTaken(zone, token, context.failure(error))
+            return MarkerClaimEnded(zone, token, context.failure(error))
         sentence = "taking the ownership marker was interrupted; its outcome is unknown"
-        return FenceTaken(zone, token, Failure("unknown", sentence, jitter=context.jitter()))
+        return MarkerClaimEnded(zone, token, Failure("unknown", sentence, jitter=context.jitter()))
 
     async def _read_marker(self) -> MarkerRead:
         context = self._context
         assert context.fence is not None
-        with trio.move_on_after(context.patience_s(READ_S_MAX)):
+        with trio.move_on_after(context.timeout_with_queueing_s(READ_S_MAX)):
             try:
                 return MarkerRead(self._zone, await context.fence.read(self._zone))
             except ProviderError as error:
@@ -452,7 +452,7 @@ class ZoneWorker:
     async def _read(self, wanted: ReadZone) -> None:
         context = self._context
         result: ZoneReading | Failure | None = None
-        with trio.move_on_after(context.patience_s(READ_S_MAX)):
+        with trio.move_on_after(context.timeout_with_queueing_s(READ_S_MAX)):
             try:
                 result = await context.provider.read(
                     self._zone, wanted.names, scan=wanted.scan, configured=wanted.configured
@@ -466,21 +466,21 @@ class ZoneWorker:
 
     # ------------------------------------------------------------------------------- writing
 
-    async def _write(self, plan: Plan) -> Receipt | Failure:
+    async def _write(self, plan: Plan) -> WriteReceipt | Failure:
         """Write the plan in as many batches as the provider needs; stop at the first failure."""
-        done: list[Receipt] = []
-        for planned in _parts(plan, self._context.provider.capabilities.batch_max):
+        done: list[WriteReceipt] = []
+        for planned in _split_into_batches(plan, self._context.provider.capabilities.batch_max):
             basis = done[-1].basis if done else None
             part = planned if basis is None else replace(planned, basis=basis)
             result = await self._write_part(part)
-            if isinstance(result, Receipt):
+            if isinstance(result, WriteReceipt):
                 result = await self._review(part, result)
             if isinstance(result, Failure):
-                return result if not done else _in_part(result, len(done))
+                return result if not done else _partial_failure(result, len(done))
             done.append(result)
-        return _whole(done)
+        return _merge_receipts(done)
 
-    async def _review(self, plan: Plan, receipt: Receipt) -> Receipt | Failure:
+    async def _review(self, plan: Plan, receipt: WriteReceipt) -> WriteReceipt | Failure:
         """Roll back any part of a written plan that the name servers rejected, through the same
         write gate.
         """
@@ -493,7 +493,7 @@ class ZoneWorker:
             sentence += f"; the rollback failed: {undone.sentence}"
         return Failure("refused", sentence, jitter=self._context.jitter())
 
-    async def _write_part(self, plan: Plan) -> Receipt | Failure:
+    async def _write_part(self, plan: Plan) -> WriteReceipt | Failure:
         context = self._context
         # Check the gate before preparing too, so that a write that cannot be sent wastes no
         # provider calls.
@@ -505,7 +505,7 @@ class ZoneWorker:
         prepared = None
         began_mono = context.clock.now().mono
         try:
-            with trio.move_on_after(context.patience_s(PREPARE_S_MAX)):
+            with trio.move_on_after(context.timeout_with_queueing_s(PREPARE_S_MAX)):
                 prepared = await context.provider.prepare(plan, lease.token)
             if prepared is not None:
                 took_s = context.clock.now().mono - began_mono
@@ -520,7 +520,7 @@ class ZoneWorker:
 
     async def _send(
         self, plan: Plan, token: FencingToken, prepared: PreparedWrite, took_s: float
-    ) -> Receipt | Failure:
+    ) -> WriteReceipt | Failure:
         context = self._context
         try:
             refusal = self._refuses(plan, token)
@@ -540,14 +540,14 @@ class ZoneWorker:
                 await prepared.aclose()
 
 
-def _parts(plan: Plan, batch_max: int) -> list[Plan]:
+def _split_into_batches(plan: Plan, batch_max: int) -> list[Plan]:
     if len(plan.changes) <= batch_max:
         return [plan]
     starts = range(0, len(plan.changes), batch_max)
     return [replace(plan, changes=plan.changes[at : at + batch_max]) for at in starts]
 
 
-def _in_part(failure: Failure, writes: int) -> Failure:
+def _partial_failure(failure: Failure, writes: int) -> Failure:
     """Adjust the failure of a plan whose earlier batches were already written.
 
     The kind "gated" would mean that nothing was written, so it becomes "unknown", which makes the
@@ -558,8 +558,8 @@ def _in_part(failure: Failure, writes: int) -> Failure:
     return replace(failure, kind=kind, sentence=sentence)
 
 
-def _whole(receipts: list[Receipt]) -> Receipt:
-    return Receipt(
+def _merge_receipts(receipts: list[WriteReceipt]) -> WriteReceipt:
+    return WriteReceipt(
         rrsets=tuple(rrset for receipt in receipts for rrset in receipt.rrsets),
         basis=receipts[-1].basis,
         notices=tuple(notice for receipt in receipts for notice in receipt.notices),
@@ -597,7 +597,7 @@ class ZoneFinder:
                     self._wanted = trio.Event()
                 await self._wanted.wait()
             name = self._names.popleft()
-            self._context.tell(ZoneFound(name, await self._find(name)))
+            self._context.tell(ZoneLookupEnded(name, await self._find(name)))
             # Yield explicitly: a cached lookup never does, and there can be thousands of names.
             await trio.lowlevel.checkpoint()
 
@@ -619,8 +619,8 @@ SERVER_SILENT = "server-silent"
 class StatusZoneNews:
     """Passes a provider's zone change and outage notices to the controller and the alerts.
 
-    Implements `dnslb.ports.ZoneNews`. ``may_read`` returns whether this instance currently reads
-    zones. ``provider`` is the provider's name if there are several.
+    Implements `dnslb.ports.ZoneChangeListener`. ``may_read`` returns whether this instance
+    currently reads zones. ``provider`` is the provider's name if there are several.
     """
 
     def __init__(
@@ -646,12 +646,16 @@ class StatusZoneNews:
             return zones.keys()
         return [plain_name(name) for name, zone in zones.items() if zone.provider == self._provider]
 
-    def touched(self, zones: Collection[str]) -> None:
+    def report_changed(self, zones: Collection[str]) -> None:
         if zones:
             known = self._status.value.zones
-            self._tell(ZonesTouched(tuple(known_as(z, self._provider, known) for z in zones)))
+            self._tell(
+                ZonesPossiblyChanged(
+                    tuple(qualify_if_known(z, self._provider, known) for z in zones)
+                )
+            )
 
-    def silent(self, error: ProviderError | None) -> None:
+    def report_unresponsive(self, error: ProviderError | None) -> None:
         if error is None:
             # Only clear an alert raised here: a follower shows the leader's alert under the same
             # key.
@@ -677,7 +681,7 @@ class StatusZoneNews:
         failing = [name for name, zone in zones.items() if zone.failures]
         mine = [name for name in failing if zones[name].provider == self._provider]
         if mine and self._may_read():
-            self._tell(ZonesTouched(tuple(mine)))
+            self._tell(ZonesPossiblyChanged(tuple(mine)))
 
 
 WRITE_S_MAX = 2.5
@@ -692,34 +696,34 @@ async def finish_writes(gate: WriteGate) -> bool:
     The gate must already be refusing new writes.
     """
     with trio.move_on_after(WRITE_S_MAX):
-        await gate.wait_rest()
+        await gate.wait_idle()
     if gate.under_way == 0:
         return True
     log.warning("cancelling the write in progress; the zone will be read again")
     gate.cancel_all()
     with trio.move_on_after(CUT_OFF_S_MAX):
-        await gate.wait_rest()
+        await gate.wait_idle()
     return False
 
 
 class WriteDrain:
     """Drains DNS writes before a shutdown or leadership transfer.
 
-    When `rest` returns, no write is in progress and none can start under that token (`safety.md`
+    When `quiesce` returns, no write is in progress and none can start under that token (`safety.md`
     1.5, 5.7). ``wait_quiet`` waits until the result of the last write has been stored. Implements
-    `dnslb.election.interfaces.Workers`.
+    `dnslb.election.interfaces.DnsWriters`.
     """
 
     def __init__(self, gate: WriteGate, wait_quiet: Callable[[], Awaitable[None]]) -> None:
         self._gate = gate
         self._wait_quiet = wait_quiet
 
-    async def rest(self, token: FencingToken) -> None:
-        self._gate.bar(token)
+    async def quiesce(self, token: FencingToken) -> None:
+        self._gate.block_token(token)
         await finish_writes(self._gate)
-        await self._gate.wait_rest()
+        await self._gate.wait_idle()
         with trio.move_on_after(STORE_S_MAX):
             await self._wait_quiet()
 
     def resume(self, token: FencingToken) -> None:
-        self._gate.bar(None)
+        self._gate.block_token(None)

@@ -16,33 +16,33 @@ from typing import Literal, NamedTuple
 
 from dnslb.api import legacy_text
 from dnslb.decide import phrases
-from dnslb.decide.approvals import Question
+from dnslb.decide.approvals import HeldChange
 from dnslb.model.decision_settings import Settings
 from dnslb.model.status import (
     MORE,
     NO_FACTS,
     OUTAGE,
     AlertFacts,
-    Attention,
-    Death,
+    DownAddress,
     LoadBalancerView,
     Severity,
+    StatusAlert,
     worst,
 )
 
-TOGETHER_S = 10.0
+OUTAGE_GAP_S = 10.0
 """A failure within this many seconds of an outage's latest failure joins that outage."""
-LASTS_S_MAX = 60.0
+OUTAGE_SPAN_S_MAX = 60.0
 """A failure more than this many seconds after an outage began starts a new outage."""
 _APPROVED_MAX = 100
 """The maximum number of change ids that one ``dnslbctl approve`` command accepts."""
 _NAMED_MAX = 2
 """The maximum number of load balancers that an outage alert mentions by name."""
-_TOLD_MAX = 100
+_OUTAGE_ALERTS_MAX = 100
 """Only this many of the newest outages get an alert; older ones show as their effects."""
 _first = attrgetter("first_mono")
 
-Fate = Literal["withdrawn", "published", "absent", "unknown"]
+DnsStatus = Literal["withdrawn", "published", "absent", "unknown"]
 """What happened in DNS to a failed address.
 
 "absent" means that it was not published when it failed. "unknown" means that the name's records
@@ -50,7 +50,7 @@ have not been read.
 """
 
 
-class _Dead(NamedTuple):
+class _FailedAddress(NamedTuple):
     """A failed address of one load balancer, and the outage that it belongs to."""
 
     outage: _Outage
@@ -59,10 +59,10 @@ class _Dead(NamedTuple):
     endpoints: int
 
 
-class _Loss(NamedTuple):
+class _AddressStatus(NamedTuple):
     """A failed address with its DNS status, its site and its number of endpoints."""
 
-    fate: Fate
+    fate: DnsStatus
     site: str
     address: str
     endpoints: int
@@ -77,7 +77,7 @@ class _Outage:
     """The time of the first failure; -inf if the addresses were down from startup."""
     newest_mono: float
     """The time of the latest failure."""
-    names: dict[str, list[_Loss]] = field(default_factory=dict)
+    names: dict[str, list[_AddressStatus]] = field(default_factory=dict)
     """The failed addresses of each load balancer."""
     fates: dict[str, int] = field(default_factory=dict)
     """The number of failed endpoints by DNS status."""
@@ -88,7 +88,7 @@ class _Outage:
     down: dict[str, None] = field(default_factory=dict)
     """The affected load balancers that have no healthy endpoint left, as an ordered set."""
 
-    def put(self, name: str, losses: list[_Loss], *, down: bool) -> None:
+    def put(self, name: str, losses: list[_AddressStatus], *, down: bool) -> None:
         """Replace the failed addresses of the load balancer ``name``, and update the totals."""
         self._count(self.names.pop(name, ()), -1)
         self._count(losses, 1)
@@ -98,23 +98,23 @@ class _Outage:
             if down:
                 self.down[name] = None
 
-    def _count(self, losses: Iterable[_Loss], sign: int) -> None:
+    def _count(self, losses: Iterable[_AddressStatus], sign: int) -> None:
         for fate, site, address, endpoints in losses:
-            _add(self.fates, fate, sign * endpoints)
-            _add(self.sites, site, sign * endpoints)
-            _add(self.addresses, address, sign * endpoints)
+            _add_count(self.fates, fate, sign * endpoints)
+            _add_count(self.sites, site, sign * endpoints)
+            _add_count(self.addresses, address, sign * endpoints)
 
     @property
     def endpoints(self) -> int:
         return sum(self.fates.values())
 
-    def may_have(self, mono: float) -> bool:
+    def covers_time(self, mono: float) -> bool:
         """Return whether a failure at time ``mono`` is close enough to belong to this outage."""
-        latest = min(self.newest_mono + TOGETHER_S, self.first_mono + LASTS_S_MAX)
-        return self.first_mono - TOGETHER_S <= mono <= latest
+        latest = min(self.newest_mono + OUTAGE_GAP_S, self.first_mono + OUTAGE_SPAN_S_MAX)
+        return self.first_mono - OUTAGE_GAP_S <= mono <= latest
 
 
-def _add(counts: dict[str, int], key: str, number: int) -> None:
+def _add_count(counts: dict[str, int], key: str, number: int) -> None:
     """Add to a counter, deleting it at zero so that ``len(counts)`` counts only present keys."""
     if left := counts.get(key, 0) + number:
         counts[key] = left
@@ -123,7 +123,7 @@ def _add(counts: dict[str, int], key: str, number: int) -> None:
 
 
 @dataclass(slots=True)
-class _Waiting:
+class _HeldWithdrawals:
     """The held withdrawals of one outage: change ids, load balancers and endpoint count."""
 
     ids: list[str] = field(default_factory=list)
@@ -131,16 +131,16 @@ class _Waiting:
     endpoints: int = 0
 
 
-_NOTHING_WAITS = _Waiting()
+_NOTHING_HELD = _HeldWithdrawals()
 
 
-class DeathBook:
+class OutageGrouper:
     """Tracks all failed addresses, assigns each to an outage, and builds the outage alerts."""
 
     def __init__(self) -> None:
         # Incremented on every change, so that callers can cache the alerts.
         self.revision = 0
-        self._dead: dict[str, dict[str, _Dead]] = {}
+        self._dead: dict[str, dict[str, _FailedAddress]] = {}
         self._views: dict[str, LoadBalancerView] = {}
         self._total = 0
         self._outages: list[_Outage] = []
@@ -152,24 +152,24 @@ class DeathBook:
         before = self._views.pop(name, None)
         if view is not None:
             self._views[name] = view
-        if _basis(before) == _basis(view):
+        if _change_key(before) == _change_key(view):
             return
         self.revision += 1
         self._total += (0 if view is None else view.total) - (0 if before is None else before.total)
         deaths = () if view is None else view.deaths
         is_read = view is not None and view.published is not None
         known = self._dead.pop(name, {})
-        dead: dict[str, _Dead] = {}
-        losses: dict[_Outage, list[_Loss]] = {}
+        dead: dict[str, _FailedAddress] = {}
+        losses: dict[_Outage, list[_AddressStatus]] = {}
         for death in deaths:
             one = known.get(death.address)
-            if one is not None and one.outage.may_have(death.at_mono):
+            if one is not None and one.outage.covers_time(death.at_mono):
                 outage, was_published = one.outage, one.was_published
             else:
-                outage, was_published = self._outage_of(name, death), death.published
-            dead[death.address] = _Dead(outage, was_published, death.endpoints)
-            fate = _fate(death, was_published=was_published) if is_read else "unknown"
-            loss = _Loss(fate, death.site, death.address, death.endpoints)
+                outage, was_published = self._find_or_create_outage(name, death), death.published
+            dead[death.address] = _FailedAddress(outage, was_published, death.endpoints)
+            fate = _dns_status(death, was_published=was_published) if is_read else "unknown"
+            loss = _AddressStatus(fate, death.site, death.address, death.endpoints)
             losses.setdefault(outage, []).append(loss)
         if dead:
             self._dead[name] = dead
@@ -180,15 +180,17 @@ class DeathBook:
                 self._outages.remove(outage)
                 self._subjects.remove(outage.subject)
 
-    def _outage_of(self, name: str, death: Death) -> _Outage:
+    def _find_or_create_outage(self, name: str, death: DownAddress) -> _Outage:
         """Return the outage that a failed address belongs to, creating one if necessary."""
         mono = death.at_mono
-        if place := bisect(self._outages, mono + TOGETHER_S, key=_first):
+        if place := bisect(self._outages, mono + OUTAGE_GAP_S, key=_first):
             outage = self._outages[place - 1]
-            if outage.may_have(mono):
+            if outage.covers_time(mono):
                 outage.newest_mono = max(outage.newest_mono, mono)
                 return outage
-        subject = next(s for s in _subjects(name, death.address) if s not in self._subjects)
+        subject = next(
+            s for s in _subject_candidates(name, death.address) if s not in self._subjects
+        )
         outage = _Outage(subject, mono, mono)
         self._subjects.add(subject)
         insort(self._outages, outage, key=_first)
@@ -196,24 +198,24 @@ class DeathBook:
 
     # ------------------------------------------------------------------------------ what is told
 
-    def with_outages(
-        self, rows: Iterable[Attention], held: Mapping[str, Question], settings: Settings
-    ) -> list[Attention]:
+    def add_outage_alerts(
+        self, rows: Iterable[StatusAlert], held: Mapping[str, HeldChange], settings: Settings
+    ) -> list[StatusAlert]:
         """Return the alerts in ``rows``, preceded by one alert for each of the newest outages.
 
         Alerts that are effects of an outage are marked as part of it, and the outage gets the
         highest of their severities. ``held`` has the held changes by id.
         """
-        waiting = self._waiting_in(held.values())
+        waiting = self._held_by_outage(held.values())
         outages = [
-            self._to_row(outage, waiting.get(outage, _NOTHING_WAITS), settings)
-            for outage in islice(reversed(self._outages), _TOLD_MAX)
+            self._build_alert(outage, waiting.get(outage, _NOTHING_HELD), settings)
+            for outage in islice(reversed(self._outages), _OUTAGE_ALERTS_MAX)
         ]
         severities: dict[str, Severity] = {one.subject: "info" for one in outages}
         parts: dict[str, set[str | None]] = {}
         listed = []
         for row in rows:
-            subject = self._told_by(row, held)
+            subject = self._causing_outage(row, held)
             of_kind = parts.setdefault(row.kind, set())
             if row.subject == MORE and len(of_kind) == 1:
                 (subject,) = of_kind
@@ -225,21 +227,21 @@ class DeathBook:
             listed.append(row)
         return [*(one._replace(severity=severities[one.subject]) for one in outages), *listed]
 
-    def _told_by(self, row: Attention, held: Mapping[str, Question]) -> str | None:
+    def _causing_outage(self, row: StatusAlert, held: Mapping[str, HeldChange]) -> str | None:
         """Return the subject of the outage that caused this alert, or None."""
         match row.kind:
             case "all-down" | "degraded" | "family-down":
-                return self._newest_of(row.subject)
+                return self._newest_outage(row.subject)
             case "site-down" | "site-degraded":
                 return next(
                     (o.subject for o in reversed(self._outages) if row.subject in o.sites), None
                 )
             case "held-withdrawal":
                 question = held.get(row.subject)
-                return question and self._newest_of(question.lb, question.addresses)
+                return question and self._newest_outage(question.lb, question.addresses)
         return None
 
-    def _newest_of(self, name: str, addresses: Collection[str] = ()) -> str | None:
+    def _newest_outage(self, name: str, addresses: Collection[str] = ()) -> str | None:
         """Return the subject of the newest outage that affects the load balancer ``name``.
 
         If ``addresses`` is not empty, only outages of those addresses count.
@@ -248,50 +250,56 @@ class DeathBook:
         found = [one.outage for a, one in dead.items() if not addresses or a in addresses]
         return max(found, key=_first).subject if found else None
 
-    def _waiting_in(self, held: Iterable[Question]) -> dict[_Outage, _Waiting]:
+    def _held_by_outage(self, held: Iterable[HeldChange]) -> dict[_Outage, _HeldWithdrawals]:
         """Group the held withdrawals that have not been rejected by outage."""
-        waiting: dict[_Outage, _Waiting] = {}
+        waiting: dict[_Outage, _HeldWithdrawals] = {}
         for question in held:
             if question.kind != "withdrawal" or question.dropped_by is not None:
                 continue
             dead = self._dead.get(question.lb, {})
             for one in [dead[a] for a in question.addresses if a in dead]:
-                ours = waiting.setdefault(one.outage, _Waiting())
+                ours = waiting.setdefault(one.outage, _HeldWithdrawals())
                 if not ours.ids or ours.ids[-1] != question.id:
                     ours.ids.append(question.id)
                 ours.names.add(question.lb)
                 ours.endpoints += one.endpoints
         return waiting
 
-    def _to_row(self, outage: _Outage, waiting: _Waiting, settings: Settings) -> Attention:
+    def _build_alert(
+        self, outage: _Outage, waiting: _HeldWithdrawals, settings: Settings
+    ) -> StatusAlert:
         """Build an outage's alert, key facts first because narrow terminals truncate it."""
-        what = self._what(outage)
-        became = ", ".join(_became(outage, waiting, _limit(waiting, settings)))
+        what = self._describe_failures(outage)
+        became = ", ".join(
+            _describe_dns_status(outage, waiting, _describe_limit(waiting, settings))
+        )
         name, down = next(iter(outage.names)), [*outage.down]
         if len(outage.names) > 1:
             sentence = f"{what}: {became}"
             if len(down) == 1:
                 sentence = f"{what}, {down[0]} is down: {became}"
             elif down:
-                which = phrases.listed(down, _NAMED_MAX)
+                which = phrases.join_limited(down, _NAMED_MAX)
                 sentence = f"{what}, {len(down)} names are down: {became}; down: {which}"
         elif down:
             sentence = f"{name} is down: {what}, {became}"
             if "published" not in outage.fates:
-                shown = phrases.published(self._views[name].published)
+                shown = phrases.describe_published(self._views[name].published)
                 sentence += f"; in DNS now: {shown}"
         else:
             view = self._views[name]
             sentence = f"{what}: {became}, {view.living} of {view.total} healthy"
         if halved := [name for name in outage.names if self._views[name].families_lost]:
             (family,) = self._views[halved[0]].families_lost
-            sentence += f"; no healthy {family} address for {phrases.listed(halved, _NAMED_MAX)}"
+            sentence += (
+                f"; no healthy {family} address for {phrases.join_limited(halved, _NAMED_MAX)}"
+            )
         mentioned = down[:_NAMED_MAX] if len(outage.names) > 1 else [name]
-        next_step, facts = _next(outage, waiting)
+        next_step, facts = _next_step(outage, waiting)
         facts = facts._replace(names=tuple(dict.fromkeys([*mentioned, *halved[:_NAMED_MAX]])))
-        return Attention.new("info", OUTAGE, outage.subject, sentence, next_step, facts)
+        return StatusAlert.new("info", OUTAGE, outage.subject, sentence, next_step, facts)
 
-    def _what(self, outage: _Outage) -> str:
+    def _describe_failures(self, outage: _Outage) -> str:
         """Describe which endpoints failed, e.g. ``12 of 40 endpoints failed together``."""
         seen, names = outage.first_mono > -math.inf, len(outage.names)
         name, total = next(iter(outage.names)), self._total
@@ -305,13 +313,15 @@ class DeathBook:
             return f"{address}{where} {'failed' if seen else 'was down when first checked'}"
         text = f"{outage.endpoints} of {total} endpoints{where} "
         took_s = outage.newest_mono - outage.first_mono if seen else 0.0
-        died = "failed together" if took_s <= TOGETHER_S else f"failed within {math.ceil(took_s)} s"
+        died = (
+            "failed together" if took_s <= OUTAGE_GAP_S else f"failed within {math.ceil(took_s)} s"
+        )
         text += died if seen else "were down when first checked"
         site = next(iter(outage.sites)) if len(outage.sites) == 1 else ""
         return f"{text}, all at site {site}" if site else text
 
 
-def _subjects(name: str, address: str) -> Iterator[str]:
+def _subject_candidates(name: str, address: str) -> Iterator[str]:
     """Yield possible alert subjects for a new outage, in order of preference.
 
     They name the first failed address, so the subject stays the same when the outage grows.
@@ -320,7 +330,7 @@ def _subjects(name: str, address: str) -> Iterator[str]:
     return chain((address, of), (f"{of} ({number})" for number in count(2)))
 
 
-def _basis(view: LoadBalancerView | None) -> tuple[object, ...]:
+def _change_key(view: LoadBalancerView | None) -> tuple[object, ...]:
     """Return the parts of a view that affect outages, for detecting changes."""
     if view is None:
         return ()
@@ -328,13 +338,13 @@ def _basis(view: LoadBalancerView | None) -> tuple[object, ...]:
     return (view.deaths, *counts, view.deaths and (view.published, view.families_lost))
 
 
-def _fate(death: Death, *, was_published: bool) -> Fate:
+def _dns_status(death: DownAddress, *, was_published: bool) -> DnsStatus:
     if death.published:
         return "published"
     return "withdrawn" if was_published else "absent"
 
 
-def _became(outage: _Outage, waiting: _Waiting, limit: str) -> Iterator[str]:
+def _describe_dns_status(outage: _Outage, waiting: _HeldWithdrawals, limit: str) -> Iterator[str]:
     """Yield the DNS status of an outage's endpoints, e.g. ``20 withdrawn`` and ``6 not in DNS``.
 
     The number is omitted if all endpoints have the same status.
@@ -351,7 +361,7 @@ def _became(outage: _Outage, waiting: _Waiting, limit: str) -> Iterator[str]:
             yield words if endpoints == outage.endpoints else f"{endpoints} {words}"
 
 
-def _limit(waiting: _Waiting, settings: Settings) -> str:
+def _describe_limit(waiting: _HeldWithdrawals, settings: Settings) -> str:
     """Describe the global withdrawal limit, or return "" if a held name has its own limit."""
     guard = settings.guard
     shares = {settings.by_name[n].policy.max_withdraw for n in waiting.names}
@@ -361,7 +371,7 @@ def _limit(waiting: _Waiting, settings: Settings) -> str:
     return f" (limit {guard.max_withdraw_total * 100:g}% {window})"
 
 
-def _next(outage: _Outage, waiting: _Waiting) -> tuple[str, AlertFacts]:
+def _next_step(outage: _Outage, waiting: _HeldWithdrawals) -> tuple[str, AlertFacts]:
     """Return the next step for an outage (approve its held changes, or investigate) with facts."""
     if waiting.ids:
         ids, more = waiting.ids[:_APPROVED_MAX], len(waiting.ids) - _APPROVED_MAX

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Container, Mapping
 
-from dnslb.decide.phrases import listed
-from dnslb.decide.zones.zone import Zone
+from dnslb.decide.phrases import join_limited
+from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.decision_settings import Settings
 from dnslb.model.readiness import Blocker
 from dnslb.model.records import RRsetKey
-from dnslb.model.status import NOT_READY, Attention
+from dnslb.model.status import NOT_READY, StatusAlert
 
 CAUSES_MAX = 10
 """The maximum number of causes listed per zone; each of thousands of names may have its own."""
@@ -20,9 +20,9 @@ class ReadinessAlerts:
     """Caches each zone's readiness alerts until its blockers or the configuration change."""
 
     def __init__(self) -> None:
-        self._built: dict[str, tuple[object, Settings, list[Attention], frozenset[str]]] = {}
+        self._built: dict[str, tuple[object, Settings, list[StatusAlert], frozenset[str]]] = {}
 
-    def alerts(self, name: str, zone: Zone | None, settings: Settings) -> list[Attention]:
+    def alerts(self, name: str, zone: ZoneState | None, settings: Settings) -> list[StatusAlert]:
         """Return the alerts of the zone ``name``; ``zone`` is None if it is no longer managed."""
         if zone is None or not (zone.blockers or zone.proxied):
             self._built.pop(name, None)
@@ -52,18 +52,20 @@ def names_by_blocker(
 
 def _alerts(
     zone: str, blockers: Mapping[RRsetKey, Blocker], configured: Container[str]
-) -> list[Attention]:
+) -> list[StatusAlert]:
     """Return one critical alert for each cause. Its subject is the first name with that cause."""
     groups = list(names_by_blocker(blockers, configured).items())
-    rows: dict[str, Attention] = {}
+    rows: dict[str, StatusAlert] = {}
     for blocker, names in groups[:CAUSES_MAX]:
-        text = f"{listed(names, 3)} cannot fail over: {blocker.cause}"
+        text = f"{join_limited(names, 3)} cannot fail over: {blocker.cause}"
         # Subjects identify alerts, and the A and AAAA records of a name can have different causes.
         subject = f"{names[0]} AAAA" if names[0] in rows else names[0]
-        rows[subject] = Attention.new("critical", NOT_READY, subject, text, blocker.fix or _RECHECK)
+        rows[subject] = StatusAlert.new(
+            "critical", NOT_READY, subject, text, blocker.fix or _RECHECK
+        )
     if rest := sorted({name for _, names in groups[CAUSES_MAX:] for name in names}):
-        text = f"{listed(rest, 3)} in zone {zone} also cannot fail over"
+        text = f"{join_limited(rest, 3)} in zone {zone} also cannot fail over"
         step = "run 'dnslb check provider --config FILE' to list every cause"
         subject = f"{zone} (more)"
-        rows[subject] = Attention.new("critical", NOT_READY, subject, text, step)
+        rows[subject] = StatusAlert.new("critical", NOT_READY, subject, text, step)
     return list(rows.values())

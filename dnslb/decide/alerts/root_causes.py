@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from dnslb.model.status import DNS_SERVER, OUTAGE, Attention, ZoneView
+from dnslb.model.status import DNS_SERVER, OUTAGE, StatusAlert, ZoneView
 
 ZONE_ERRORS = "zone-errors"
 """The alert kind for several failing zones at one provider."""
@@ -22,17 +22,19 @@ _CAUSES = frozenset(
 )
 
 
-_NO_VERDICT = ("unknown", "disagreement")
+_NO_MAJORITY_KINDS = ("unknown", "disagreement")
 """The alert kinds for load balancers with endpoints that lack a majority vote."""
 
 
-def causes_in(rows: Iterable[Attention]) -> dict[str, Attention]:
-    """Return the alerts that can be root causes, keyed as `Attention.part_of` refers to them."""
+def root_causes_by_subject(rows: Iterable[StatusAlert]) -> dict[str, StatusAlert]:
+    """Return the alerts that can be root causes, keyed as `StatusAlert.part_of` refers to them."""
     return {row.subject: row for row in rows if row.kind in _CAUSES and row.part_of is None}
 
 
-def with_causes(rows: Iterable[Attention], zones: Mapping[str, ZoneView]) -> list[Attention]:
-    """Return the alerts, with `Attention.part_of` set on each one that has a root cause.
+def link_to_root_causes(
+    rows: Iterable[StatusAlert], zones: Mapping[str, ZoneView]
+) -> list[StatusAlert]:
+    """Return the alerts, with `StatusAlert.part_of` set on each one that has a root cause.
 
     ``zones`` is used to look up the provider for an alert about a zone.
     """
@@ -43,7 +45,7 @@ def with_causes(rows: Iterable[Attention], zones: Mapping[str, ZoneView]) -> lis
             subjects.setdefault(row.kind, []).append(row.subject)
     if not subjects:
         return rows
-    disputed = {row.subject for row in rows if row.kind in _NO_VERDICT}
+    disputed = {row.subject for row in rows if row.kind in _NO_MAJORITY_KINDS}
     rejected = {
         row.facts.provider_error: row.subject
         for row in rows
@@ -53,13 +55,14 @@ def with_causes(rows: Iterable[Attention], zones: Mapping[str, ZoneView]) -> lis
         row._replace(part_of=cause)
         if row.part_of is None
         and (row.kind != "degraded" or row.subject in disputed)
-        and (cause := _quoted(row, rejected) or _cause_of(row, subjects, zones)) is not None
+        and (cause := _credentials_cause(row, rejected) or _find_root_cause(row, subjects, zones))
+        is not None
         else row
         for row in rows
     ]
 
 
-def _quoted(row: Attention, rejected: Mapping[str, str]) -> str | None:
+def _credentials_cause(row: StatusAlert, rejected: Mapping[str, str]) -> str | None:
     """Return the provider whose rejected credentials explain a zone's alert, or None.
 
     dnslb does not retry with rejected credentials, so the zone alert's advice would be wrong.
@@ -71,8 +74,8 @@ def _quoted(row: Attention, rejected: Mapping[str, str]) -> str | None:
     return next((subject for rejection, subject in rejected.items() if rejection in error), None)
 
 
-def _cause_of(
-    row: Attention, subjects: Mapping[str, list[str]], zones: Mapping[str, ZoneView]
+def _find_root_cause(
+    row: StatusAlert, subjects: Mapping[str, list[str]], zones: Mapping[str, ZoneView]
 ) -> str | None:
     """Return the subject of the alert that explains ``row``, or None."""
     silent = subjects.get("raft-silent", [])
@@ -80,30 +83,32 @@ def _cause_of(
         case "agent-silent" if row.subject in [*silent, *subjects.get("agent-refused", [])]:
             return row.subject
         case "agent-silent":
-            return _only(subjects.get("no-quorum-of-agents", []))
+            return _single_or_none(subjects.get("no-quorum-of-agents", []))
         case "unknown" | "disagreement" | "disagreements" | "degraded":
             causes = ["no-quorum-of-agents", "agent-suspect"]
             if row.kind in ("disagreement", "degraded"):
                 causes.append(DISAGREEMENTS)
-            found = (_only(subjects.get(kind, [])) for kind in causes)
+            found = (_single_or_none(subjects.get(kind, [])) for kind in causes)
             return next((one for one in found if one is not None), None)
         case "raft-no-reserve":
-            return _only(silent)
+            return _single_or_none(silent)
         case "raft-refused" if row.severity == "info":
-            leaderless = _only(subjects.get("raft-no-leader", []))
+            leaderless = _single_or_none(subjects.get("raft-no-leader", []))
             return row.subject if row.subject in silent else leaderless
         case "zone-error" | "zone-errors" | "zone-unknown" | "not-published":
             # An instance that was fenced out does not retry, so that is the cause to report.
-            return _only(subjects.get("resigned", [])) or _failing(row, subjects, zones)
+            return _single_or_none(subjects.get("resigned", [])) or _zone_failure_cause(
+                row, subjects, zones
+            )
     return None
 
 
-def _only(subjects: list[str]) -> str | None:
+def _single_or_none(subjects: list[str]) -> str | None:
     return subjects[0] if len(subjects) == 1 else None
 
 
-def _failing(
-    row: Attention, subjects: Mapping[str, list[str]], zones: Mapping[str, ZoneView]
+def _zone_failure_cause(
+    row: StatusAlert, subjects: Mapping[str, list[str]], zones: Mapping[str, ZoneView]
 ) -> str | None:
     """Return the subject of the root cause of a zone's alert, or None.
 
@@ -118,11 +123,11 @@ def _failing(
     silent = f"{DNS_SERVER} ({provider})" if provider else DNS_SERVER
     if silent in subjects.get("server-silent", ()):
         return silent
-    failing = called(provider)
+    failing = provider_alert_subject(provider)
     is_part = row.kind == "zone-error" and failing in subjects.get(ZONE_ERRORS, ())
     return failing if is_part else None
 
 
-def called(provider: str) -> str:
+def provider_alert_subject(provider: str) -> str:
     """Return the subject of the alert that covers all failing zones of a provider."""
     return f"zones at {provider}" if provider else "zones"

@@ -11,14 +11,14 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from dnslb.api import legacy_text
 from dnslb.decide import phrases
-from dnslb.decide.alerts.root_causes import DISAGREEMENTS, ZONE_ERRORS, called
-from dnslb.decide.approvals import Question
+from dnslb.decide.alerts.root_causes import DISAGREEMENTS, ZONE_ERRORS, provider_alert_subject
+from dnslb.decide.approvals import HeldChange
 from dnslb.decide.votes import SKEW_S_MAX
 from dnslb.decide.zones.failure_backoff import FailureStreak
-from dnslb.decide.zones.registry import Zones
-from dnslb.decide.zones.zone import Zone
+from dnslb.decide.zones.registry import ZoneRegistry
+from dnslb.decide.zones.zone import ZoneState
 from dnslb.errors import PlanRefused
-from dnslb.model.config_warnings import pitfalls
+from dnslb.model.config_warnings import find_config_warnings
 from dnslb.model.decision_settings import ProviderSettings, Settings
 from dnslb.model.health import UNKNOWN, UP
 from dnslb.model.instant import Now
@@ -33,20 +33,20 @@ from dnslb.model.status import (
     NO_PROVIDER,
     AgentView,
     AlertFacts,
-    Attention,
     ChangeView,
     LoadBalancerView,
     Severity,
     SiteView,
+    StatusAlert,
 )
 
-OF_ONE_NAME = frozenset({"cname", "drift", "rival-writer", "would-empty"})
+SINGLE_NAME_KINDS = frozenset({"cname", "drift", "rival-writer", "would-empty"})
 """The alert kinds that explain why the planner leaves one name unchanged."""
-_OF_STATES = ("all-down", "degraded", "disagreement", "family-down", "unknown")
+_HEALTH_KINDS = ("all-down", "degraded", "disagreement", "family-down", "unknown")
 """The alert kinds for load balancers with unhealthy or unknown endpoints."""
-_ENDLESS_S = 3600.0
+_NO_EXPIRY_WARNING_S = 3600.0
 """An override or pause without an expiry becomes a warning after this many seconds."""
-_ENDLESS_DRAIN_S = 7 * 86400.0
+_NO_EXPIRY_DRAIN_WARNING_S = 7 * 86400.0
 """A drain without an expiry becomes a warning only after a week, since long drains are normal."""
 _ENDS_SOON_SHARE = 0.1
 _ENDS_SOON_S_MIN, _ENDS_SOON_S_MAX = 45.0, 3600.0
@@ -62,7 +62,7 @@ _RESTORED_S = 3600.0
 _SYNC = "fix the error; dnslb retries automatically, or run dnslbctl sync to retry now"
 
 
-def of_loadbalancer(view: LoadBalancerView, settings: Settings) -> list[Attention]:
+def load_balancer_alerts(view: LoadBalancerView, settings: Settings) -> list[StatusAlert]:
     """Return the alerts about the health and configuration of one load balancer."""
     next_step = f"dnslbctl why {view.name}"
     lb = settings.by_name.get(view.name)
@@ -71,59 +71,59 @@ def of_loadbalancer(view: LoadBalancerView, settings: Settings) -> list[Attentio
         if lb is not None and lb.fault:
             step = "fix the configuration, then run dnslbctl reload"
         text = f"{view.name} is frozen and cannot fail over: {view.frozen}"
-        return [Attention.new("critical", "frozen", view.name, text, step)]
+        return [StatusAlert.new("critical", "frozen", view.name, text, step)]
     rows = []
     if lb is not None and settings.providers:
-        found = pitfalls(lb, view.desired, settings.by_name)
+        found = find_config_warnings(lb, view.desired, settings.by_name)
         rows += [
-            Attention.new("warning", one.kind, view.name, one.sentence, one.mend) for one in found
+            StatusAlert.new("warning", one.kind, view.name, one.sentence, one.mend) for one in found
         ]
         ttl_min = settings.provider_of(view.name).capabilities.ttl_min
         ttl_min = view.ttl if view.ttl_is_minimum else ttl_min
         if view.published and (slow := long_ttl(view.name, lb.policy, view.ttl, ttl_min)):
-            rows.append(Attention.new("info", slow.kind, view.name, slow.sentence, slow.mend))
+            rows.append(StatusAlert.new("info", slow.kind, view.name, slow.sentence, slow.mend))
     if view.state == "down":
-        shown = phrases.published(view.published)
+        shown = phrases.describe_published(view.published)
         text = f"{view.name} is down: {view.sentence}; in DNS now: {shown}"
-        rows.append(Attention.new("critical", "all-down", view.name, text, next_step))
+        rows.append(StatusAlert.new("critical", "all-down", view.name, text, next_step))
     elif view.unserved:
         pass  # The zone's alert gives the reason.
     elif view.state == "unknown":
         text = f"{view.name}: {view.sentence}"
-        rows.append(Attention.new("warning", "unknown", view.name, text, next_step))
+        rows.append(StatusAlert.new("warning", "unknown", view.name, text, next_step))
     elif view.state == "degraded":
         text = f"{view.name}: {view.living} of {view.total} endpoints healthy"
         if isinstance(least := settings.warn_below, float):
             least = share_of(least, view.total)
         severity: Severity = "warning" if 0 < view.dead > view.total - least else "info"
-        rows.append(Attention.new(severity, "degraded", view.name, text, next_step))
+        rows.append(StatusAlert.new(severity, "degraded", view.name, text, next_step))
     if view.families_lost:
         family = " and ".join(view.families_lost)
         text = f"{view.name}: all {family} addresses are down, so it has no {family} record in DNS"
-        rows.append(Attention.new("warning", "family-down", view.name, text, next_step))
+        rows.append(StatusAlert.new("warning", "family-down", view.name, text, next_step))
     if view.awaited:
-        shown = phrases.listed(view.awaited, 3)
+        shown = phrases.join_limited(view.awaited, 3)
         text = (
             f"{view.name}: the health of {shown} is still unknown, so the addresses removed "
             "from the configuration stay in DNS"
         )
         step = "check that the agents have the same configuration and can reach the new address"
-        rows.append(Attention.new("warning", "awaited", view.name, text, step))
+        rows.append(StatusAlert.new("warning", "awaited", view.name, text, step))
     if view.disputed and view.state != "unknown":
-        names = phrases.listed(view.disputed, 3)
+        names = phrases.join_limited(view.disputed, 3)
         text = f"{view.name}: the agents disagree on {names} (no majority), so DNS is unchanged"
-        rows.append(Attention.new("info", "disagreement", view.name, text, next_step))
+        rows.append(StatusAlert.new("info", "disagreement", view.name, text, next_step))
     return rows
 
 
-def of_visitors(name: str, sentence: str, next_step: str) -> Attention:
+def check_detection_alert(name: str, sentence: str, next_step: str) -> StatusAlert:
     """Return the alert for a problem with the auto-detected check of a name."""
-    return Attention.new("warning", "visitors", name, sentence, next_step)
+    return StatusAlert.new("warning", "visitors", name, sentence, next_step)
 
 
-def of_agents(
+def agent_alerts(
     agents: tuple[AgentView, ...], settings: Settings, started: bool, restarting: Collection[str]
-) -> list[Attention]:
+) -> list[StatusAlert]:
     """Return the alerts about agents: no quorum, not reporting, or suspect.
 
     ``started`` is true once the agents have had time for their first report. ``restarting`` names
@@ -154,46 +154,50 @@ def of_agents(
             )
         elif is_anchor_missing:
             step = "check that the anchors are up, and check the agents' network"
-        rows.append(Attention.new(severity, "no-quorum-of-agents", "agents", text, step))
+        rows.append(StatusAlert.new(severity, "no-quorum-of-agents", "agents", text, step))
     for agent in agents:
-        next_step = _way_to(agent, is_anchor_seen=fresh > 0)
+        next_step = _agent_next_step(agent, is_anchor_seen=fresh > 0)
         if not agent.fresh and started:
             severity = "info" if agent.name in restarting else "warning"
             rows.append(
-                Attention.new(severity, "agent-silent", agent.name, agent.sentence, next_step)
+                StatusAlert.new(severity, "agent-silent", agent.name, agent.sentence, next_step)
             )
         elif agent.suspect:
             rows.append(
-                Attention.new("warning", "agent-suspect", agent.name, agent.sentence, next_step)
+                StatusAlert.new("warning", "agent-suspect", agent.name, agent.sentence, next_step)
             )
         elif started and _has_no_vote(agent, settings):
             text = f"{agent.name} is reporting, but all its health checks are inconclusive"
             next_step = f"check the network on the host of agent {agent.name}"
-            if reason := _reason_of(agent):
+            if reason := _unknown_vote_reason(agent):
                 text += f": {reason}"
                 next_step = f"fix that on the host of agent {agent.name}"
-            rows.append(Attention.new("warning", "agent-suspect", agent.name, text, next_step))
+            rows.append(StatusAlert.new("warning", "agent-suspect", agent.name, text, next_step))
     return rows
 
 
-def of_closed_gate(why: str, agents: Sequence[AgentView], settings: Settings) -> list[Attention]:
+def startup_gate_alerts(
+    why: str, agents: Sequence[AgentView], settings: Settings
+) -> list[StatusAlert]:
     """Return the alert for a startup gate that stays closed although enough agents report."""
     fresh = [agent for agent in agents if agent.fresh]
     if len(fresh) < settings.quorum:
-        return []  # `of_agents` reports this.
+        return []  # `agent_alerts` reports this.
     late = [agent.name for agent in fresh if agent.report and not agent.report.complete]
     step = (
-        f"check the log and the load of {phrases.listed(late, 3) if late else 'the agents'}; "
+        f"check the log and the load of {phrases.join_limited(late, 3) if late else 'the agents'}; "
         "the first round of health checks has not finished"
     )
-    return [Attention.new("critical", "gate-closed", "agents", f"failover is blocked: {why}", step)]
+    return [
+        StatusAlert.new("critical", "gate-closed", "agents", f"failover is blocked: {why}", step)
+    ]
 
 
 def _is_skewed(agent: AgentView) -> bool:
     return abs(agent.skew_s or 0.0) > SKEW_S_MAX
 
 
-def _way_to(agent: AgentView, *, is_anchor_seen: bool) -> str:
+def _agent_next_step(agent: AgentView, *, is_anchor_seen: bool) -> str:
     """Return the next step for an agent that is suspect or whose votes are ignored."""
     # Reports in etcd are timestamped by the Go healthd, so its clock matters too.
     is_dated = agent.report is not None and agent.report.via == "etcd"
@@ -225,7 +229,7 @@ def _has_no_vote(agent: AgentView, settings: Settings) -> bool:
     return next(votes, UP) == UNKNOWN and not any(votes)
 
 
-def _reason_of(agent: AgentView) -> str:
+def _unknown_vote_reason(agent: AgentView) -> str:
     """Return the reason that an agent gives most often for its unknown votes, or ""."""
     report = agent.report
     said = report.reasons.items() if report is not None else ()
@@ -235,24 +239,24 @@ def _reason_of(agent: AgentView) -> str:
     )
 
 
-def of_more(last: Attention, more: int) -> Attention:
+def overflow_alert(last: StatusAlert, more: int) -> StatusAlert:
     """Return a summary alert for ``more`` alerts of one kind that are not listed."""
     text = f"{more} more alerts of kind {last.kind} are not shown, including {last.subject}"
     step = "resolve the listed alerts to see the rest"
     if last.kind.startswith("held-") or last.kind == "dropped":
         step = "run dnslbctl changes to list them all"
-    elif last.kind in _OF_STATES:
+    elif last.kind in _HEALTH_KINDS:
         step = "run dnslbctl endpoints --sort state to list them all"
-    return Attention.new(last.severity, last.kind, MORE, text, step)
+    return StatusAlert.new(last.severity, last.kind, MORE, text, step)
 
 
-def of_disputes(names: int) -> Attention:
+def disagreements_alert(names: int) -> StatusAlert:
     """Return the summary alert for several load balancers on which the agents disagree."""
     text = f"the agents disagree on endpoints of {names} names (no majority), so DNS is unchanged"
-    return Attention.new("info", DISAGREEMENTS, "verdicts", text, "dnslbctl endpoints")
+    return StatusAlert.new("info", DISAGREEMENTS, "verdicts", text, "dnslbctl endpoints")
 
 
-def of_questions(questions: Iterable[Question], settings: Settings) -> list[Attention]:
+def held_change_alerts(questions: Iterable[HeldChange], settings: Settings) -> list[StatusAlert]:
     """Return one alert for each held change.
 
     Addresses that await manual failback share one alert per site or, without a site, per name.
@@ -265,7 +269,7 @@ def of_questions(questions: Iterable[Question], settings: Settings) -> list[Atte
         if question.dropped_by is not None:
             text = f"{question.dropped_by} rejected the change to {change.key}: {change.reason}"
             step = legacy_text.approve_step([id_])
-            rows.append(Attention.new("info", "dropped", id_, text, step, facts))
+            rows.append(StatusAlert.new("info", "dropped", id_, text, step, facts))
             continue
         if question.kind == "return":
             for address in question.addresses:
@@ -280,17 +284,17 @@ def of_questions(questions: Iterable[Question], settings: Settings) -> list[Atte
         elif question.kind == "wildcard":
             step = f"first add any records that must keep resolving to the zone; or {step}"
         rows.append(
-            Attention.new(severity, f"held-{question.kind}", id_, change.reason, step, facts)
+            StatusAlert.new(severity, f"held-{question.kind}", id_, change.reason, step, facts)
         )
     for subject, addresses in returning.items():
-        text = f"{subject}: {phrases.awaiting_approval(sorted(addresses))}"
+        text = f"{subject}: {phrases.describe_pending_failback(sorted(addresses))}"
         step = legacy_text.approve_step([subject], f"or dnslbctl drop {subject} to reject it")
         facts = AlertFacts(held=(subject,))
-        rows.append(Attention.new("warning", "held-return", subject, text, step, facts))
+        rows.append(StatusAlert.new("warning", "held-return", subject, text, step, facts))
     return rows
 
 
-def of_sites(sites: Iterable[SiteView]) -> list[Attention]:
+def site_alerts(sites: Iterable[SiteView]) -> list[StatusAlert]:
     """Return an alert for each site that is down, degraded or overridden."""
     rows = []
     for name, names, counts, override in sites:
@@ -298,21 +302,21 @@ def of_sites(sites: Iterable[SiteView]) -> list[Attention]:
         if counts.dead == counts.total:
             text = f"site {name} is down: 0 of {counts.total} addresses healthy in {where}"
             step = "check the site, and the network path from the agents to it"
-            rows.append(Attention.new("warning", "site-down", name, text, step))
+            rows.append(StatusAlert.new("warning", "site-down", name, text, step))
         elif override is not None:
-            text = f"site {name} is {phrases.spoken(override)}"
+            text = f"site {name} is {phrases.describe_override(override)}"
             step = f"dnslbctl clear {override.endpoint}"
-            rows.append(Attention.new("info", "site-overridden", name, text, step))
+            rows.append(StatusAlert.new("info", "site-overridden", name, text, step))
         elif counts.dead:
             text = f"site {name}: {counts.dead} of {counts.total} addresses down in {where}"
             step = f"dnslbctl endpoints --site {name} --state down"
-            rows.append(Attention.new("info", "site-degraded", name, text, step))
+            rows.append(StatusAlert.new("info", "site-degraded", name, text, step))
     return rows
 
 
-def of_zone(zone: Zone, provider: str, now: Now) -> list[Attention]:
+def zone_failure_alerts(zone: ZoneState, provider: str, now: Now) -> list[StatusAlert]:
     """Return the alert for a zone that cannot be read or written, if it is failing."""
-    trouble = zone.trouble
+    trouble = zone.current_failure
     if trouble is None:
         return []
     where = f" at {provider}" if provider else ""
@@ -326,14 +330,16 @@ def of_zone(zone: Zone, provider: str, now: Now) -> list[Attention]:
     if trouble.failures > 1:
         text += f" (failed {trouble.failures} times)"
     severity = _severity([trouble], now)
-    return [Attention.new(severity, "zone-error", zone.name, text, _SYNC, _facts_of(trouble))]
+    return [StatusAlert.new(severity, "zone-error", zone.name, text, _SYNC, _facts_of(trouble))]
 
 
 def _facts_of(trouble: FailureStreak) -> AlertFacts:
     return AlertFacts(server=trouble.silent_server, provider_error=trouble.error)
 
 
-def of_failing(failing: Mapping[str, Mapping[str, FailureStreak]], now: Now) -> list[Attention]:
+def provider_failure_alerts(
+    failing: Mapping[str, Mapping[str, FailureStreak]], now: Now
+) -> list[StatusAlert]:
     """Return one summary alert for each provider that has several failing zones."""
     rows = []
     for provider, zones in failing.items():
@@ -342,25 +348,29 @@ def of_failing(failing: Mapping[str, Mapping[str, FailureStreak]], now: Now) -> 
             where = f" at {provider}" if provider else ""
             text = f"{len(zones)} zones{where} cannot be read or written: {oldest.error}"
             severity, facts = _severity([oldest], now), _facts_of(oldest)
-            rows.append(Attention.new(severity, ZONE_ERRORS, called(provider), text, _SYNC, facts))
+            rows.append(
+                StatusAlert.new(
+                    severity, ZONE_ERRORS, provider_alert_subject(provider), text, _SYNC, facts
+                )
+            )
     return rows
 
 
-def escalates_in_s(zone: Zone, now: Now) -> float:
+def escalates_in_s(zone: ZoneState, now: Now) -> float:
     """Return the seconds until a failing zone's alert becomes critical, or at most 0 if none."""
-    trouble = zone.trouble
+    trouble = zone.current_failure
     return 0.0 if trouble is None else trouble.since_wall + _ZONE_CRITICAL_AFTER_S - now.wall
 
 
-def of_publication(zone: Zone, provider: str) -> list[Attention]:
+def propagation_alerts(zone: ZoneState, provider: str) -> list[StatusAlert]:
     """Return alerts for a zone's overdue name servers, and for a zone that cannot be verified."""
     rows = [
-        Attention.new(
+        StatusAlert.new(
             "warning" if lag.is_fault else "info",
             "not-published",
             f"{zone.name} at {lag.server}",
-            f"zone {zone.name}: {phrases.of_lag(lag)}",
-            phrases.way_to_the_newest(lag, provider),
+            f"zone {zone.name}: {phrases.describe_lag(lag)}",
+            phrases.lag_next_step(lag, provider),
         )
         for lag in zone.lagging
         if lag.overdue
@@ -371,25 +381,25 @@ def of_publication(zone: Zone, provider: str) -> list[Attention]:
             f"{zone.unverified}"
         )
         step = "list the name servers to query in --verify-servers, or set it to off"
-        rows.append(Attention.new("info", "not-verified", zone.name, text, step))
+        rows.append(StatusAlert.new("info", "not-verified", zone.name, text, step))
     return rows
 
 
-def of_unserved(name: str, provider: ProviderSettings) -> Attention:
+def missing_zone_alert(name: str, provider: ProviderSettings) -> StatusAlert:
     """Return the alert for a name whose zone does not exist at the provider."""
     asked = f"provider {provider.name}" if provider.name else "the provider"
-    return Attention.new(
+    return StatusAlert.new(
         "critical",
         "no-zone",
         name,
         f"{name} is not published: {asked} has no zone for it",
-        phrases.way_to_a_zone(name, provider.kind),
+        phrases.missing_zone_next_step(name, provider.kind),
     )
 
 
-def of_unasked(
+def zone_lookup_alerts(
     troubles: Mapping[str, FailureStreak], settings: Settings, now: Now
-) -> list[Attention]:
+) -> list[StatusAlert]:
     """Return alerts for names whose zone lookup failed, one per error and provider."""
     alike: dict[tuple[str, str], list[str]] = {}
     for name, trouble in troubles.items():
@@ -399,10 +409,11 @@ def of_unasked(
         severity = _severity((troubles[name] for name in names), now)
         where = f" at {provider}" if provider else ""
         text = (
-            f"{phrases.listed(names, 3)}: zone lookup{where} failed, so DNS is not updated: {error}"
+            f"{phrases.join_limited(names, 3)}: zone lookup{where} failed, so DNS is not updated: "
+            f"{error}"
         )
         facts = _facts_of(troubles[names[0]])
-        rows.append(Attention.new(severity, "zone-unknown", names[0], text, _SYNC, facts))
+        rows.append(StatusAlert.new(severity, "zone-unknown", names[0], text, _SYNC, facts))
     return rows
 
 
@@ -414,7 +425,9 @@ def _severity(troubles: Iterable[FailureStreak], now: Now) -> Severity:
     return "critical" if is_critical else "warning"
 
 
-def of_released(names: Iterable[str], operator: OperatorState, zones: Zones) -> list[Attention]:
+def released_name_alerts(
+    names: Iterable[str], operator: OperatorState, zones: ZoneRegistry
+) -> list[StatusAlert]:
     """Return an alert for each name that has records of ours but is no longer configured."""
     rows = []
     for name in names:
@@ -431,30 +444,33 @@ def of_released(names: Iterable[str], operator: OperatorState, zones: Zones) -> 
         if (order := operator.deletions.get(name)) is not None:
             text = f"{order.by} requested deletion of the records of {name}; it is still pending"
             step = f"to cancel it, for example if the zone is gone, run dnslbctl release {name}"
-        rows.append(Attention.new("warning", "released", name, text, step))
+        rows.append(StatusAlert.new("warning", "released", name, text, step))
     return rows
 
 
-def of_restored(restored: Iterable[ChangeView], now: Now) -> list[Attention]:
+def reverted_drift_alerts(restored: Iterable[ChangeView], now: Now) -> list[StatusAlert]:
     """Return an alert for each RRset where dnslb reverted an external change recently.
 
     The alert stays for `_RESTORED_S`, so that operators who were not watching still see it.
     """
-    rows: dict[str, Attention] = {}
+    rows: dict[str, StatusAlert] = {}
     for change in restored:
         assert change.applied_wall is not None
         if now.wall - change.applied_wall < _RESTORED_S and (key := str(change.key)) not in rows:
             text = (
                 f"{key} was changed outside "
-                f"dnslb{phrases.edited(change.before, change.after, is_past=True)}; dnslb "
-                f"restored it at {phrases.instant(change.applied_wall)}"
+                "dnslb"
+                f"{phrases.describe_external_edit(change.before, change.after, is_past=True)}; "
+                f"dnslb restored it at {phrases.format_time(change.applied_wall)}"
             )
             step = "find out what changed it; make permanent changes in dnslb's configuration"
-            rows[key] = Attention.new("info", DRIFT_RESTORED, key, text, step)
+            rows[key] = StatusAlert.new("info", DRIFT_RESTORED, key, text, step)
     return list(rows.values())
 
 
-def of_operator(operator: OperatorState, settings: Settings, now: Now) -> list[Attention]:
+def override_and_pause_alerts(
+    operator: OperatorState, settings: Settings, now: Now
+) -> list[StatusAlert]:
     """Return alerts for all pauses, and for overrides that expire soon or may be forgotten."""
     rows = []
     for pause in operator.pauses.values():
@@ -463,16 +479,16 @@ def of_operator(operator: OperatorState, settings: Settings, now: Now) -> list[A
             f"DNS updates{' for ' + pause.scope if pause.scope else ''} paused by {pause.by}: "
             f"{pause.reason}"
         )
-        endless = pause.expires_wall is None and now.wall >= _told_wall(pause)
+        endless = pause.expires_wall is None and now.wall >= _warning_time_wall(pause)
         severity: Severity = "warning" if endless else "info"
         step = f"dnslbctl resume{' ' + pause.scope if pause.scope else ''}"
-        rows.append(Attention.new(severity, "paused", where, text, step))
+        rows.append(StatusAlert.new(severity, "paused", where, text, step))
     for override in operator.overrides.values():
-        if now.wall < _told_wall(override):
+        if now.wall < _warning_time_wall(override):
             continue
         where = f" in {override.lb}" if override.lb else ""
-        text = f"{override.endpoint}{where} is {phrases.spoken(override)}"
-        facts = AlertFacts(name=settings.alone(override.lb) if override.lb else "")
+        text = f"{override.endpoint}{where} is {phrases.describe_override(override)}"
+        facts = AlertFacts(name=settings.unambiguous_name(override.lb) if override.lb else "")
         only = f" --lb {facts.name}" if facts.name else ""
         subject = shlex.quote(override.endpoint)
         if override.expires_wall is None:
@@ -483,11 +499,11 @@ def of_operator(operator: OperatorState, settings: Settings, now: Now) -> list[A
             step = (
                 f"to extend it, run dnslbctl{only} {override.kind} {subject} --reason ... --for ..."
             )
-        rows.append(Attention.new("warning", kind, override.endpoint, text, step, facts))
+        rows.append(StatusAlert.new("warning", kind, override.endpoint, text, step, facts))
     return rows
 
 
-def _told_wall(order: Override | Pause) -> float:
+def _warning_time_wall(order: Override | Pause) -> float:
     """Return when an override or pause becomes a warning, as wall-clock time.
 
     That is shortly before it expires or, without an expiry, once it has been active for long.
@@ -497,31 +513,31 @@ def _told_wall(order: Override | Pause) -> float:
         notice_s = min(_ENDS_SOON_S_MAX, _ENDS_SOON_SHARE * length_s)
         return order.expires_wall - (notice_s if notice_s >= _ENDS_SOON_S_MIN else 0.0)
     is_drain = isinstance(order, Override) and order.kind == "drain"
-    return order.created_wall + (_ENDLESS_DRAIN_S if is_drain else _ENDLESS_S)
+    return order.created_wall + (_NO_EXPIRY_DRAIN_WARNING_S if is_drain else _NO_EXPIRY_WARNING_S)
 
 
-def orders_due(operator: OperatorState, now: Now) -> float | None:
+def next_override_warning_s(operator: OperatorState, now: Now) -> float | None:
     """Return the seconds until the next override or pause becomes a warning, or None."""
     orders: list[Override | Pause] = [*operator.overrides.values(), *operator.pauses.values()]
-    waits = [_told_wall(order) - now.wall for order in orders]
+    waits = [_warning_time_wall(order) - now.wall for order in orders]
     return min((wait for wait in waits if wait > 0), default=None)
 
 
-def of_settings(settings: Settings) -> list[Attention]:
+def read_only_alerts(settings: Settings) -> list[StatusAlert]:
     """Return an alert if the settings prevent all writes: a dry run, or no provider."""
     if not settings.providers and settings.loadbalancers:
         text = "no DNS provider is configured, so health is checked but DNS is not updated"
-        return [Attention.new("info", NO_PROVIDER, "dnslb", text, "configure a DNS provider")]
+        return [StatusAlert.new("info", NO_PROVIDER, "dnslb", text, "configure a DNS provider")]
     if settings.providers and settings.dry_run:
         text = "dry run: changes are shown but not written to DNS"
         step = "restart without --dry-run to write to DNS"
-        return [Attention.new("info", "dry-run", "dnslb", text, step)]
+        return [StatusAlert.new("info", "dry-run", "dnslb", text, step)]
     return []
 
 
-def of_resigned(why: str) -> Attention:
+def fenced_out_alert(why: str) -> StatusAlert:
     """Return the alert for an instance that stopped writing because it was fenced out."""
-    return Attention.new(
+    return StatusAlert.new(
         "critical",
         "resigned",
         "dnslb",
@@ -533,26 +549,26 @@ def of_resigned(why: str) -> Attention:
     )
 
 
-def of_store(sentence: str) -> Attention:
+def state_store_alert(sentence: str) -> StatusAlert:
     """Return the alert for a state store that cannot be written."""
-    return Attention.new(
+    return StatusAlert.new(
         "critical",
         "state-store",
         "state",
         f"cannot save state, so DNS updates are blocked: {sentence}",
-        phrases.WAY_TO_THE_STORE,
+        phrases.STORE_NEXT_STEP,
     )
 
 
 # ------------------------------------------------------ why a plan leaves a name or a zone alone
 
 
-def cname(name: str, target: str) -> Attention:
+def cname_alert(name: str, target: str) -> StatusAlert:
     """Return the alert for a load balancer whose name is a CNAME.
 
     Address records cannot coexist with a CNAME (RFC 1034 3.6.2), and dnslb never replaces one.
     """
-    return Attention.new(
+    return StatusAlert.new(
         "critical",
         "cname",
         name,
@@ -562,29 +578,30 @@ def cname(name: str, target: str) -> Attention:
     )
 
 
-def drift(key: RRsetKey, there: Sequence[str], wanted: Sequence[str]) -> Attention:
+def drift_alert(key: RRsetKey, there: Sequence[str], wanted: Sequence[str]) -> StatusAlert:
     """Return the alert for an external change that is left in place (``drift = report``)."""
-    return Attention.new(
+    return StatusAlert.new(
         "warning",
         "drift",
         str(key),
-        f"{key} was changed outside dnslb{phrases.edited(there, wanted)}; dnslb would publish "
-        f"{phrases.listed(wanted)} but does not restore it (drift = report)",
+        f"{key} was changed outside dnslb{phrases.describe_external_edit(there, wanted)}; "
+        f"dnslb would publish {phrases.join_limited(wanted)} but does not restore it (drift = "
+        "report)",
         "fix the record manually, or set drift to restore",
     )
 
 
-def rival(key: RRsetKey, pause: Pause | None, *, dry_run: bool) -> Attention:
+def competing_writer_alert(key: RRsetKey, pause: Pause | None, *, dry_run: bool) -> StatusAlert:
     """Return the alert for an RRset that another writer keeps changing."""
     how, then = "restores it, with a back-off of up to 5 minutes", "dnslbctl sync"
     if dry_run:
         how, then = "does not restore it in a dry run", "restart without --dry-run"
     elif pause is not None:
         how, then = (
-            f"does not restore it: {phrases.paused(pause)}",
+            f"does not restore it: {phrases.describe_pause(pause)}",
             f"dnslbctl resume {pause.scope}".strip(),
         )
-    return Attention.new(
+    return StatusAlert.new(
         "warning",
         "rival-writer",
         str(key),
@@ -594,9 +611,9 @@ def rival(key: RRsetKey, pause: Pause | None, *, dry_run: bool) -> Attention:
     )
 
 
-def would_empty(key: RRsetKey) -> Attention:
+def would_empty_alert(key: RRsetKey) -> StatusAlert:
     """Return the alert for a change that is skipped because it would leave no address."""
-    return Attention.new(
+    return StatusAlert.new(
         "warning",
         "would-empty",
         str(key),
@@ -605,9 +622,9 @@ def would_empty(key: RRsetKey) -> Attention:
     )
 
 
-def refused(zone: str, why: PlanRefused) -> Attention:
+def unsafe_plan_alert(zone: str, why: PlanRefused) -> StatusAlert:
     """Return the alert for a plan that failed its final safety check, which indicates a bug."""
-    return Attention.new(
+    return StatusAlert.new(
         "warning",
         "plan-refused",
         zone,
@@ -616,13 +633,13 @@ def refused(zone: str, why: PlanRefused) -> Attention:
     )
 
 
-def not_deleted(key: RRsetKey, existing: RRset) -> Attention:
+def not_deleted_alert(key: RRsetKey, existing: RRset) -> StatusAlert:
     """Return the alert for a released RRset that is not deleted because it was changed."""
-    return Attention.new(
+    return StatusAlert.new(
         "warning",
         "drift",
         str(key),
-        f"{key} was changed outside dnslb to {phrases.listed(existing.values)}, so it is not "
+        f"{key} was changed outside dnslb to {phrases.join_limited(existing.values)}, so it is not "
         "deleted",
         f"delete it manually, or run dnslbctl release {key.name} to keep it",
     )

@@ -11,19 +11,19 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from operator import is_
 
-from dnslb.decide.record_diff import Difference
+from dnslb.decide.record_diff import RRsetDifference
 from dnslb.model.decision_settings import Settings
 from dnslb.model.fingerprint import digest_of
 from dnslb.model.loadbalancer import Endpoint, LoadBalancer
-from dnslb.model.stored_state import Precedent
+from dnslb.model.stored_state import ConfigDigests
 
-_PRINT_BYTES = 5
+_DIGEST_BYTES = 5
 _FALLBACK = -1
 """The pseudo-priority under which fallback addresses are hashed."""
 
 
-def _print(*facts: object) -> bytes:
-    return digest_of(facts, _PRINT_BYTES)
+def _digest(*facts: object) -> bytes:
+    return digest_of(facts, _DIGEST_BYTES)
 
 
 def _priorities(endpoints: Iterable[Endpoint]) -> dict[str, object]:
@@ -37,7 +37,7 @@ def _priorities(endpoints: Iterable[Endpoint]) -> dict[str, object]:
     }
 
 
-def prints_of(lb: LoadBalancer) -> bytes:
+def load_balancer_digests(lb: LoadBalancer) -> bytes:
     """Return the concatenated digests of a load balancer, stored for the next leader to compare.
 
     The first digest covers the whole load balancer. The rest cover each address with its monitors,
@@ -45,18 +45,18 @@ def prints_of(lb: LoadBalancer) -> bytes:
     all members use the same discovery results.
     """
     checks: dict[str, list[str]] = {}
-    listed = _listed(lb)
+    listed = _configured_endpoints(lb)
     for endpoint in listed:
         checks.setdefault(endpoint.address, []).append(endpoint.monitor.id)
     priorities = {**dict.fromkeys(lb.policy.fallback, _FALLBACK), **_priorities(listed)}
-    parts = {_print(address, sorted(ids)) for address, ids in checks.items()}
-    parts |= {_print(address, priority) for address, priority in priorities.items()}
-    sources = (_print(lb.sources),) if lb.sources else ()
-    whole = _print(lb.policy, sorted(endpoint.fingerprint() for endpoint in listed), *sources)
+    parts = {_digest(address, sorted(ids)) for address, ids in checks.items()}
+    parts |= {_digest(address, priority) for address, priority in priorities.items()}
+    sources = (_digest(lb.sources),) if lb.sources else ()
+    whole = _digest(lb.policy, sorted(endpoint.fingerprint() for endpoint in listed), *sources)
     return whole + b"".join(sorted(parts.union(sources)))
 
 
-def _listed(lb: LoadBalancer) -> tuple[Endpoint, ...]:
+def _configured_endpoints(lb: LoadBalancer) -> tuple[Endpoint, ...]:
     """Return the endpoints as configured, without discovered ones or auto-detected checks."""
     listed = lb.endpoints[: len(lb.endpoints) - len(lb.found)]
     if not lb.visits.servers:
@@ -64,38 +64,38 @@ def _listed(lb: LoadBalancer) -> tuple[Endpoint, ...]:
     return (*(one for one in listed if one not in lb.visits.checks), *lb.visits.servers)
 
 
-class _Known:
+class _DigestComparison:
     """Compares one of our load balancers with its digests in the active configuration."""
 
     def __init__(self, prints: bytes, ours: LoadBalancer) -> None:
-        step = _PRINT_BYTES
+        step = _DIGEST_BYTES
         self._prints = {prints[i : i + step] for i in range(step, len(prints), step)}
         self._checks: dict[str, list[str]] = {}
         fallback = dict.fromkeys(ours.policy.fallback, _FALLBACK)
-        self._priorities = {**fallback, **_priorities((*_listed(ours), *ours.found))}
+        self._priorities = {**fallback, **_priorities((*_configured_endpoints(ours), *ours.found))}
         self._found = {endpoint.address for endpoint in ours.found}
-        self._found_alike = bool(ours.sources) and _print(ours.sources) in self._prints
-        for endpoint in (*_listed(ours), *ours.found):
+        self._found_alike = bool(ours.sources) and _digest(ours.sources) in self._prints
+        for endpoint in (*_configured_endpoints(ours), *ours.found):
             self._checks.setdefault(endpoint.address, []).append(endpoint.monitor.id)
 
-    def checked_alike(self, address: str) -> bool:
+    def has_same_monitors(self, address: str) -> bool:
         """Return whether the address has the same monitors in both configurations."""
         if address in self._found:
             return self._found_alike
         ids = self._checks.get(address)
-        return ids is not None and _print(address, sorted(ids)) in self._prints
+        return ids is not None and _digest(address, sorted(ids)) in self._prints
 
-    def placed_alike(self, address: str) -> bool:
+    def has_same_priority_and_monitors(self, address: str) -> bool:
         """Return whether the address has the same priority and monitors in both configurations."""
         if address in self._found:
             return self._found_alike
         priority = self._priorities.get(address)
-        if priority is None or _print(address, priority) not in self._prints:
+        if priority is None or _digest(address, priority) not in self._prints:
             return False
-        return address not in self._checks or self.checked_alike(address)
+        return address not in self._checks or self.has_same_monitors(address)
 
 
-def _without_configuration_changes(d: Difference, prints: bytes | None) -> Difference:
+def _without_configuration_changes(d: RRsetDifference, prints: bytes | None) -> RRsetDifference:
     """Return the difference ``d`` without the changes that only our configuration would cause.
 
     ``prints`` has the load balancer's digests in the active configuration, or is None if that has
@@ -104,19 +104,21 @@ def _without_configuration_changes(d: Difference, prints: bytes | None) -> Diffe
     existing = d.existing
     if prints is None:
         return d._replace(wanted=d.before, ttl=existing.ttl if existing else d.ttl)
-    balancer, known = d.balancer, _Known(prints, d.balancer.lb)
-    ours = frozenset(a for values in (d.owned.may_show if d.owned else ()) for a in values)
-    alike = all(map(known.placed_alike, balancer.desired.addresses))
+    balancer, known = d.balancer, _DigestComparison(prints, d.balancer.lb)
+    ours = frozenset(a for values in (d.owned.possible_values if d.owned else ()) for a in values)
+    alike = all(map(known.has_same_priority_and_monitors, balancer.desired.addresses))
 
     def may_leave(address: str) -> bool:
         if address in balancer.operator_out or address not in ours:
             return True
         if address in balancer.living:
-            return alike and known.placed_alike(address)
-        return known.checked_alike(address) or (alike and known.placed_alike(address))
+            return alike and known.has_same_priority_and_monitors(address)
+        return known.has_same_monitors(address) or (
+            alike and known.has_same_priority_and_monitors(address)
+        )
 
     leaving = {a for a in d.withdrawn if may_leave(a)}
-    coming = {a for a in d.wanted if a in ours or known.placed_alike(a)}
+    coming = {a for a in d.wanted if a in ours or known.has_same_priority_and_monitors(a)}
     ttl = d.owned.ttl if d.owned else existing.ttl if existing else d.ttl
     return d._replace(wanted=tuple(sorted((set(d.before) - leaving) | coming)), ttl=ttl)
 
@@ -134,14 +136,14 @@ class ActiveConfiguration:
         # The digests of our load balancers, by name.
         self._mine: dict[str, bytes] = {}
         self._agreed = ""
-        self._stored = Precedent()
+        self._stored = ConfigDigests()
         self._looked_at: tuple[object, ...] = ()
         # The names for which our configuration is to become active.
         self._meant: set[str] = set()
         self._faulty: set[str] = set()
         """The names whose configuration here is invalid, so the active one stays in effect."""
         # The configuration that is to become active but is not stored yet.
-        self.due: Precedent | None = None
+        self.due: ConfigDigests | None = None
         # Incremented whenever ``in_force`` or ``due`` may have changed.
         self.revision = 0
 
@@ -158,7 +160,7 @@ class ActiveConfiguration:
             return
         same = {lb.name for lb, old in zip(lbs, self._printed, strict=False) if lb is old}
         self._mine = {
-            lb.name: before[lb.name] if lb.name in same else prints_of(lb)
+            lb.name: before[lb.name] if lb.name in same else load_balancer_digests(lb)
             for lb in lbs
             if not lb.fault
         }
@@ -180,7 +182,7 @@ class ActiveConfiguration:
         """Drop pending activations, since another instance may now activate its own."""
         self._looked_at, self._meant, self.due = (), set(), None
 
-    def look(self, stored: Precedent, *, storable: bool) -> None:
+    def refresh(self, stored: ConfigDigests, *, storable: bool) -> None:
         """Compare the stored configuration with ours, and set ``due`` if it must be updated.
 
         The lease holder calls this before planning. ``storable`` is false after a failed commit:
@@ -203,32 +205,32 @@ class ActiveConfiguration:
             self.due = due
 
     @property
-    def in_force(self) -> Precedent | None:
+    def current(self) -> ConfigDigests | None:
         """The active configuration; None if no other instance takes part or none is stored."""
         judged_by = self.due or self._stored
         return judged_by if self._digest and judged_by.digest else None
 
     def differs(self, name: str) -> bool:
         """Return whether the active configuration of this load balancer differs from ours."""
-        in_force = self.in_force
+        in_force = self.current
         return in_force is not None and in_force.prints.get(name) != self._mine.get(name)
 
-    def part_of(self, d: Difference) -> Difference:
+    def allowed_part(self, d: RRsetDifference) -> RRsetDifference:
         """Return the part of a difference that needs no approval, which may be ``d`` itself."""
-        in_force, name = self.in_force, d.balancer.lb.name
+        in_force, name = self.current, d.balancer.lb.name
         if in_force is None or not self.differs(name):
             return d
         free = _without_configuration_changes(d, in_force.prints.get(name))
         return d if (free.wanted, free.ttl) == (d.wanted, d.ttl) else free
 
-    def approved(self, names: Iterable[str]) -> Precedent:
+    def after_approving(self, names: Iterable[str]) -> ConfigDigests:
         """Return the active configuration as it would be after approving ours for these names."""
         return self._with_ours(self._stored, self._meant.union(names))
 
-    def _with_ours(self, base: Precedent, names: set[str]) -> Precedent:
+    def _with_ours(self, base: ConfigDigests, names: set[str]) -> ConfigDigests:
         names = names - self._faulty
         prints: Mapping[str, bytes] = {
             **{name: one for name, one in base.prints.items() if name not in names},
             **{name: self._mine[name] for name in names & self._mine.keys()},
         }
-        return Precedent(self._digest if prints == self._mine else base.digest, prints)
+        return ConfigDigests(self._digest if prints == self._mine else base.digest, prints)

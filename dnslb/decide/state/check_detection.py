@@ -10,29 +10,29 @@ from typing import NamedTuple
 
 from dnslb.decide.balancer import Balancer
 from dnslb.decide.events import Commit
-from dnslb.decide.phrases import WAY_TO_THE_STORE
-from dnslb.decide.state.store import Store
+from dnslb.decide.phrases import STORE_NEXT_STEP
+from dnslb.decide.state.store import StoreClient
 from dnslb.decide.votes import VoteDetails
 from dnslb.model.auto_checks import (
-    Known,
-    Seen,
-    Way,
-    Ways,
-    agreed,
-    checked_by,
-    is_common,
+    AutoCheck,
+    AutoChecks,
+    DetectionResult,
+    StoredAutoCheck,
+    describe_check,
+    describe_detection_failure,
+    detect_check,
+    detection_failure_advice,
+    detection_result,
+    healthy_results,
     is_weaker,
-    learn,
-    living_by,
-    next_step,
-    seen_by,
-    told,
+    majority_result,
+    works_for_majority,
 )
 from dnslb.model.decision_settings import Settings
 from dnslb.model.instant import Now
 from dnslb.model.loadbalancer import HTTP_PROTOCOLS, LoadBalancer
 from dnslb.model.reason import Reason
-from dnslb.model.stored_state import RecordWays
+from dnslb.model.stored_state import RecordAutoChecks
 
 RELEARN_S = 30.0
 """How long all servers must be down and respond differently before their check is replaced."""
@@ -41,25 +41,25 @@ _NAMES_AT_ONCE = 100
 _NAMES_A_SECOND = 500.0
 
 
-class Note(NamedTuple):
+class DetectionProblem(NamedTuple):
     """A problem with a name's auto-detected check, and the next step for the operator."""
 
     sentence: str
     step: str
 
 
-class Learning:
+class CheckDetector:
     """Detects which health check suits each name that is configured with bare addresses.
 
-    `look` examines the agents' reports, `propose` commits newly detected checks, and `adopt` puts
+    `detect` examines the agents' reports, `propose` commits newly detected checks, and `adopt` puts
     the stored result into effect. A check is replaced automatically only by one that is not weaker.
     """
 
     def __init__(self) -> None:
         # The stored checks, by name.
-        self.in_force: Ways = {}
+        self.in_force: AutoChecks = {}
         # The current problem of each name that has one.
-        self.notes: dict[str, Note] = {}
+        self.notes: dict[str, DetectionProblem] = {}
         # The names whose entry in ``notes`` changed; the status builder clears this set.
         self.renoted: set[str] = set()
         # The load balancers whose detection is incomplete.
@@ -67,12 +67,12 @@ class Learning:
         self._configured: frozenset[str] = frozenset()
         self._quorum = 1
         # Detected checks that are not stored yet.
-        self._news: dict[str, Known] = {}
+        self._news: dict[str, StoredAutoCheck] = {}
         # The candidate check of each name whose responses changed, and when it was first seen.
-        self._turning: dict[str, tuple[Way, float]] = {}
+        self._turning: dict[str, tuple[AutoCheck, float]] = {}
         self._ticket: int | None = None
         self._not_before_mono = float("-inf")
-        self._proposed: dict[str, Known | None] = {}
+        self._proposed: dict[str, StoredAutoCheck | None] = {}
         # Why the last commit failed; "" if it succeeded.
         self._refusal = ""
         self._heard: list[tuple[bytes, Mapping[int, Reason]]] = []
@@ -91,14 +91,14 @@ class Learning:
         self._turning = {n: way for n, way in self._turning.items() if n in self._configured}
         self._news.clear()
         for name in self.notes.keys() - self._configured:
-            self._note(name, None)
+            self._set_problem(name, None)
 
-    def adopt(self, ways: Ways) -> bool:
+    def adopt(self, ways: AutoChecks) -> bool:
         """Put the stored checks into effect, and return whether they changed."""
         before, self.in_force = self.in_force, ways
         return ways != before
 
-    def look(
+    def detect(
         self,
         balancers: Mapping[str, Balancer],
         evaluated: Iterable[str],
@@ -117,13 +117,15 @@ class Learning:
             self._heard = heard
             names = names.union(self._open)
         for name in sorted(names.union(self._turning)):
-            note = self._look_at(balancers[name], details, now)
+            note = self._detect_one(balancers[name], details, now)
             if name in self._news and self._refusal:
                 text = f"cannot save the auto-detected check of {name}"
-                note = Note(f"{text}, so DNS is unchanged: {self._refusal}", WAY_TO_THE_STORE)
-            self._note(name, note)
+                note = DetectionProblem(
+                    f"{text}, so DNS is unchanged: {self._refusal}", STORE_NEXT_STEP
+                )
+            self._set_problem(name, note)
 
-    def _note(self, name: str, note: Note | None) -> None:
+    def _set_problem(self, name: str, note: DetectionProblem | None) -> None:
         if note == self.notes.get(name):
             return
         self.renoted.add(name)
@@ -132,65 +134,73 @@ class Learning:
         else:
             self.notes[name] = note
 
-    def _look_at(self, balancer: Balancer, details: VoteDetails, now: Now) -> Note | None:
+    def _detect_one(
+        self, balancer: Balancer, details: VoteDetails, now: Now
+    ) -> DetectionProblem | None:
         """Run detection for one load balancer, and return its problem, if it has one."""
         lb = balancer.lb
         known = self.in_force.get(lb.name)
         if known is None or known.way.protocol == "tcp":
-            seen = self._seen(lb, details)
-            way = learn(seen)
+            seen = self._agreed_responses(lb, details)
+            way = detect_check(seen)
             # An ACME client can listen on port 80 for a few seconds, even on a mail server.
             is_new = known is None and lb.name in self.notes
             is_brief = way is not None and way.protocol == "http" and is_new
-            if not self._lasts(lb.name, way if is_brief else None, now) and is_brief:
+            if not self._is_stable(lb.name, way if is_brief else None, now) and is_brief:
                 text = (
                     f"the servers of {lb.name} started to respond over HTTP; DNS is unchanged until"
                 )
-                return Note(f"{text} that has lasted for {RELEARN_S:g} s", "no action needed")
+                return DetectionProblem(
+                    f"{text} that has lasted for {RELEARN_S:g} s", "no action needed"
+                )
             if way is not None and (known is None or way.protocol != "tcp"):
-                self._news[lb.name] = _by(way, seen)
+                self._news[lb.name] = _to_detected_check(way, seen)
             elif known is not None:
-                self._note_living(balancer, known)
+                self._record_first_pass(balancer, known)
             if way is not None and way.protocol != "tcp":
                 return None
-            return _unclear(lb.name, seen, known)
+            return _no_page_problem(lb.name, seen, known)
         if balancer.living:
             self._turning.pop(lb.name, None)
-            self._note_living(balancer, known)
-            return _unseen(balancer, details)
+            self._record_first_pass(balancer, known)
+            return _never_passed_problem(balancer, details)
         if lb.visits.asked:
-            self._learn_again(lb, known.way, self._seen(lb, details), now)
-        return _weaker(lb, known.way, details)
+            self._redetect(lb, known.way, self._agreed_responses(lb, details), now)
+        return _changed_response_problem(lb, known.way, details)
 
-    def _note_living(self, balancer: Balancer, known: Known) -> None:
+    def _record_first_pass(self, balancer: Balancer, known: StoredAutoCheck) -> None:
         """Record the addresses that have passed their check for the first time."""
         alive = [a for a in balancer.lb.visits.unseen if balancer.dampers[a].state == "up"]
         if alive:
             lived = tuple(sorted({*known.lived, *alive}))
             self._news[balancer.lb.name] = known._replace(lived=lived)
 
-    def _seen(self, lb: LoadBalancer, details: VoteDetails) -> list[Seen]:
+    def _agreed_responses(self, lb: LoadBalancer, details: VoteDetails) -> list[DetectionResult]:
         """Return each server's HTTP responses, or [] until a quorum has checked them all."""
         found = []
         for one in (*lb.visits.checks, *lb.visits.asked):
             if one.monitor.protocol in HTTP_PROTOCOLS:
                 failures = details.failures(details.monitors.index_of[one.monitor])
-                seen = agreed([seen_by(one, why) for why in failures], self._quorum)
+                seen = majority_result(
+                    [detection_result(one, why) for why in failures], self._quorum
+                )
                 if seen is None:
                     return []
                 found.append(seen)
         return found
 
-    def _learn_again(self, lb: LoadBalancer, old: Way, seen: list[Seen], now: Now) -> None:
+    def _redetect(
+        self, lb: LoadBalancer, old: AutoCheck, seen: list[DetectionResult], now: Now
+    ) -> None:
         """Replace a name's check once all servers have consistently responded in a new way."""
-        way = learn(seen)
-        if way is None or is_weaker(way, old) or not is_common(way, seen):
+        way = detect_check(seen)
+        if way is None or is_weaker(way, old) or not works_for_majority(way, seen):
             self._turning.pop(lb.name, None)
             return
-        if self._lasts(lb.name, way, now):
-            self._news[lb.name] = _by(way, seen)
+        if self._is_stable(lb.name, way, now):
+            self._news[lb.name] = _to_detected_check(way, seen)
 
-    def _lasts(self, name: str, way: Way | None, now: Now) -> bool:
+    def _is_stable(self, name: str, way: AutoCheck | None, now: Now) -> bool:
         """Return whether detection has given the same new check for at least `RELEARN_S`."""
         if way is None:
             self._turning.pop(name, None)
@@ -205,43 +215,43 @@ class Learning:
         due.append(self._not_before_mono)
         return min((at for at in due if at > now.mono), default=None)
 
-    def take(self) -> Ways:
+    def take_for_dry_run(self) -> AutoChecks:
         """Return all checks including the new ones, for a dry run, which stores nothing."""
         news, self._news = self._news, {}
         return {**self.in_force, **news}
 
-    def propose(self, store: Store, now: Now) -> list[Commit]:
+    def propose(self, store: StoreClient, now: Now) -> list[Commit]:
         """Return a commit that stores new checks and removes unconfigured names."""
         if self._ticket is not None or now.mono < self._not_before_mono:
             return []
-        changes: dict[str, Known | None] = {
+        changes: dict[str, StoredAutoCheck | None] = {
             name: known for name, known in self._news.items() if self.in_force.get(name) != known
         }
         changes |= dict.fromkeys(self.in_force.keys() - self._configured)
         self._news.clear()
         if not changes:
             return []
-        commit = store.propose_alone(RecordWays(changes))
+        commit = store.propose_change(RecordAutoChecks(changes))
         self._ticket, self._proposed = commit.ticket, changes
         # Limit the rate: each commit rebuilds the settings, which is slow with thousands of names.
         many = max(0, len(self._configured) - _NAMES_AT_ONCE)
         self._not_before_mono = now.mono + many / _NAMES_A_SECOND
         return [commit]
 
-    def committed(self, ticket: int) -> dict[str, str]:
+    def on_committed(self, ticket: int) -> dict[str, str]:
         """Handle a successful commit; if it was ours, describe each name's changed check."""
         if self._ticket != ticket:
             return {}
         self._ticket, self._refusal = None, ""
         changes, self._proposed = self._proposed, {}
         return {
-            name: checked_by(name, known.way)
+            name: describe_check(name, known.way)
             for name, known in changes.items()
             if known is not None
             and (name not in self.in_force or self.in_force[name].way != known.way)
         }
 
-    def failed(self, ticket: int, sentence: str, now: Now) -> bool:
+    def on_commit_failed(self, ticket: int, sentence: str, now: Now) -> bool:
         """Handle a failed commit, and return whether it was ours; ours is retried after a delay."""
         if self._ticket != ticket:
             return False
@@ -250,20 +260,25 @@ class Learning:
         return True
 
 
-def _by(way: Way, seen: Iterable[Seen]) -> Known:
-    lived = {one.host for one in living_by(way.protocol, seen)}
-    return Known(way, tuple(sorted(lived)))
+def _to_detected_check(way: AutoCheck, seen: Iterable[DetectionResult]) -> StoredAutoCheck:
+    lived = {one.host for one in healthy_results(way.protocol, seen)}
+    return StoredAutoCheck(way, tuple(sorted(lived)))
 
 
-def _unclear(name: str, seen: list[Seen], known: Known | None) -> Note | None:
+def _no_page_problem(
+    name: str, seen: list[DetectionResult], known: StoredAutoCheck | None
+) -> DetectionProblem | None:
     """Return the problem for a name whose servers return no page that could be checked."""
     if not seen:
         return None
     stays = "DNS is unchanged" if known is None else "only the TCP ports are checked"
-    return Note(f"{told(name, seen)}; meanwhile {stays}", next_step(seen))
+    return DetectionProblem(
+        f"{describe_detection_failure(name, seen)}; meanwhile {stays}",
+        detection_failure_advice(seen),
+    )
 
 
-def _unseen(balancer: Balancer, details: VoteDetails) -> Note | None:
+def _never_passed_problem(balancer: Balancer, details: VoteDetails) -> DetectionProblem | None:
     """Return the problem for a name where some servers have never passed their check."""
     lb = balancer.lb
     failing: dict[str, Reason] = {}
@@ -275,25 +290,27 @@ def _unseen(balancer: Balancer, details: VoteDetails) -> Note | None:
         return None
     address, why = next(iter(failing.items()))
     others = f" and {len(failing) - 1} more" if len(failing) > 1 else ""
-    return Note(
+    return DetectionProblem(
         f"{address}{others} never passed the health check of {lb.name} ({why}), so its health "
         "is unknown and its record is unchanged",
         f"fix the server, or run dnslbctl drain {address} --lb {lb.name} --reason down",
     )
 
 
-def _weaker(lb: LoadBalancer, way: Way, details: VoteDetails) -> Note | None:
+def _changed_response_problem(
+    lb: LoadBalancer, way: AutoCheck, details: VoteDetails
+) -> DetectionProblem | None:
     """Return the problem for a name whose servers all respond but fail their check.
 
     The new response may be intentional, so the operator is asked to accept it.
     """
     pages = [one for one in lb.visits.checks if one.monitor.protocol == way.protocol]
     why = [details.why_down(details.monitors.index_of[one.monitor]) for one in pages]
-    seen = list(map(seen_by, pages, why))
-    if not all(why) or not all(one.lives for one in seen):
+    seen = list(map(detection_result, pages, why))
+    if not all(why) or not all(one.is_working for one in seen):
         return None
     answers = ", ".join(dict.fromkeys(str(one) for one in seen))
-    return Note(
+    return DetectionProblem(
         f"all servers of {lb.name} respond ({answers}), but no longer as the auto-detected "
         "check expects",
         f"if that response is correct, run dnslbctl learn {lb.name}",

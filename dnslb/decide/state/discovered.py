@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 from dnslb.decide.events import Commit
-from dnslb.decide.state.store import Store
+from dnslb.decide.state.store import StoreClient
 from dnslb.model.decision_settings import Settings
-from dnslb.model.discovery import Found, Target, places_of
+from dnslb.model.discovery import DiscoveredTargets, Target, discovery_sources
 from dnslb.model.instant import Now
-from dnslb.model.stored_state import RecordFound
+from dnslb.model.stored_state import RecordDiscovered
 
 _FOUND_RETRY_S = 5.0
 
 
-class FoundEndpoints:
+class DiscoveredEndpoints:
     """Tracks discovered endpoints and commits their changes to the store.
 
     A result takes effect only once it is stored, so that all members check and publish the same
@@ -21,17 +21,17 @@ class FoundEndpoints:
 
     def __init__(self) -> None:
         # The stored endpoints, by discovery source.
-        self.in_force: Found = {}
+        self.in_force: DiscoveredTargets = {}
         self._news: dict[str, tuple[Target, ...]] = {}
         self._compared_with: Settings | None = None
         self._ticket: int | None = None
         self._not_before_mono = float("-inf")
 
-    def add(self, found: Found) -> None:
+    def add(self, found: DiscoveredTargets) -> None:
         """Queue the latest results of one or more discovery sources for storing."""
         self._news.update(found)
 
-    def adopt(self, found: Found) -> bool:
+    def adopt(self, found: DiscoveredTargets) -> bool:
         """Put the stored endpoints into effect, and return whether they changed."""
         before, self.in_force = self.in_force, found
         return found != before
@@ -40,7 +40,7 @@ class FoundEndpoints:
         """Drop unstored results; the next leader runs its own discovery."""
         self._news.clear()
 
-    def propose(self, settings: Settings, store: Store, now: Now) -> list[Commit]:
+    def propose(self, settings: Settings, store: StoreClient, now: Now) -> list[Commit]:
         """Return a commit that stores new results and removes sources that are no longer
         configured.
         """
@@ -48,7 +48,7 @@ class FoundEndpoints:
             return []
         if self._ticket is not None or now.mono < self._not_before_mono:
             return []
-        self._compared_with, places = settings, places_of(settings.loadbalancers)
+        self._compared_with, places = settings, discovery_sources(settings.loadbalancers)
         changes: dict[str, tuple[Target, ...] | None] = {
             place: targets
             for place, targets in self._news.items()
@@ -58,11 +58,11 @@ class FoundEndpoints:
         self._news.clear()
         if not changes:
             return []
-        commit = store.propose_alone(RecordFound(changes))
+        commit = store.propose_change(RecordDiscovered(changes))
         self._ticket = commit.ticket
         return [commit]
 
-    def ended(self, ticket: int, failed: Now | None = None) -> bool:
+    def on_commit_ended(self, ticket: int, failed: Now | None = None) -> bool:
         """Handle the end of a commit, and return whether it was the one from `propose`.
 
         ``failed`` is the time of the failure, if it failed. The next discovery result is the retry.

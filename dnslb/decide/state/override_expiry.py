@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from dnslb.model.instant import Now
 from dnslb.model.operator_commands import OperatorState, Override, Pause
 
-STEADY_S = 60.0
+CLOCK_TRUST_DELAY_S = 60.0
 """The wall clock is trusted this many seconds after startup or after its last step."""
 JUMP_S_MIN = 10.0
 """The smallest clock change that counts as a step.
@@ -21,15 +21,15 @@ Slewing moves the clock by up to 1.8 s per hour, and an hour can pass between tw
 """
 _TOLERANCE_S = 1.0
 
-Order = Override | Pause
+OverrideOrPause = Override | Pause
 _Period = tuple[float, float]
 """The creation and expiry time of an override; its copies at other providers share them."""
 
 
-class OrderEnds:
+class OverrideExpiry:
     """Computes the remaining time of overrides and pauses from the wall and boot clocks.
 
-    Call `look` in every pass, and `adopt` with every new stored state.
+    Call `detect_clock_step` in every pass, and `adopt` with every new stored state.
     """
 
     def __init__(self) -> None:
@@ -38,13 +38,13 @@ class OrderEnds:
         self._operator = OperatorState()
         self._ends_boot: dict[_Period, float] = {}
 
-    def look(self, now: Now) -> float:
+    def detect_clock_step(self, now: Now) -> float:
         """Return by how many seconds the wall clock was stepped since the last call, or 0."""
         last, self._last = self._last, now
         jump_s = 0.0 if last is None else (now.wall - last.wall) - (now.boot - last.boot)
         if last is not None and abs(jump_s) < JUMP_S_MIN:
             return 0.0
-        self._steady_boot = now.boot + STEADY_S
+        self._steady_boot = now.boot + CLOCK_TRUST_DELAY_S
         return jump_s
 
     def adopt(self, operator: OperatorState, now: Now, *, first: bool) -> None:
@@ -63,7 +63,7 @@ class OrderEnds:
             lasts_s = left_s if 0 < left_s < given_s else given_s
             self._ends_boot[created_wall, expires_wall] = now.boot + lasts_s - _TOLERANCE_S
 
-    def left_s(self, order: Order, now: Now) -> float | None:
+    def remaining_s(self, order: OverrideOrPause, now: Now) -> float | None:
         """Return the seconds until an override or pause expires, or None if it never does."""
         if order.expires_wall is None:
             return None
@@ -72,5 +72,5 @@ class OrderEnds:
 
 
 def _periods(operator: OperatorState) -> Iterator[_Period]:
-    orders: list[Order] = [*operator.overrides.values(), *operator.pauses.values()]
+    orders: list[OverrideOrPause] = [*operator.overrides.values(), *operator.pauses.values()]
     return ((one.created_wall, one.expires_wall) for one in orders if one.expires_wall is not None)

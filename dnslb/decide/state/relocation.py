@@ -4,21 +4,21 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Set as AbstractSet
 
-from dnslb.decide.event_log import Journal
+from dnslb.decide.event_log import EventLogBuffer
 from dnslb.decide.events import MarkerRead, ReadMarker
-from dnslb.decide.record_diff import is_as_left
-from dnslb.decide.state.store import Store
-from dnslb.decide.zones.registry import Zones
-from dnslb.decide.zones.zone import Zone
+from dnslb.decide.record_diff import matches_our_write
+from dnslb.decide.state.store import StoreClient
+from dnslb.decide.zones.registry import ZoneRegistry
+from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.decision_settings import Settings
 from dnslb.model.instant import Now
 from dnslb.model.lease import NOBODYS_EPOCH
 from dnslb.model.names import is_within
 from dnslb.model.records import RRsetKey
-from dnslb.model.stored_state import Owned
+from dnslb.model.stored_state import OwnedRRset
 
 
-class Relocation:
+class RelocatedOwnership:
     """Decides whether records owned at a zone's previous location are also ours at the new one.
 
     A location (``place``) is the provider, server, account and owner id. It can change with a
@@ -35,7 +35,7 @@ class Relocation:
     from the configuration while their records stayed, so those are read and released again.
     """
 
-    def __init__(self, zones: Zones, store: Store, journal: Journal) -> None:
+    def __init__(self, zones: ZoneRegistry, store: StoreClient, journal: EventLogBuffer) -> None:
         self._zones = zones
         self._store = store
         self._journal = journal
@@ -51,7 +51,7 @@ class Relocation:
     def _settings(self) -> Settings:
         return self._store.decisions.settings
 
-    def requests(self, leads: bool, now: Now) -> list[ReadMarker]:
+    def due_marker_reads(self, leads: bool, now: Now) -> list[ReadMarker]:
         """Return the marker reads that are due; those zones are not touched until ownership is
         known.
         """
@@ -65,7 +65,7 @@ class Relocation:
         for name in zones.to_ask:
             if (zone := zones.by_name.get(name)) is None:
                 continue
-            unknown = name in decisions.in_doubt
+            unknown = name in decisions.zones_with_unknown_ownership
             if not self._settings.provider_of(name).capabilities.marked:
                 zone.in_doubt = False
                 continue
@@ -79,17 +79,17 @@ class Relocation:
         """Decide a zone's ownership from its marker, and return the names to evaluate again."""
         self._asked.discard(event.zone)
         zone = self._zones.by_name.get(event.zone)
-        if zone is None or zone.name not in self._store.decisions.in_doubt:
+        if zone is None or zone.name not in self._store.decisions.zones_with_unknown_ownership:
             return frozenset()
         if event.failure is not None:
             zone.record_marker_failure(event.failure, now)
-            self._zones.search_for(zone.name, event.failure)
+            self._zones.recheck_zone_after_refusal(zone.name, event.failure)
             self._journal.count("fence_failures")
             self._journal.log("zone-error", f"zone {zone.name}: {event.failure.sentence}", now)
             return frozenset()
         zone.fence_trouble = None
         token = event.token
-        known = self._store.decisions.set_aside(zone.name).keys()
+        known = self._store.decisions.set_aside_rrsets(zone.name).keys()
         # An operator's command can write a marker with this epoch to any zone, so it proves
         # nothing.
         ours = (
@@ -97,12 +97,12 @@ class Relocation:
             and token.owner_id == self._settings.owner_id
             and token.epoch != NOBODYS_EPOCH
         )
-        self._judge(zone, known if ours else frozenset(), now)
+        self._resolve_ownership(zone, known if ours else frozenset(), now)
         if not ours:
             self._judged[zone.name] = self._store.awaited_version = self._store.decisions.version
         return self._zones.names_in(zone.name)
 
-    def record_listed_names(self, zone: Zone, names: Iterable[str]) -> None:
+    def record_listed_names(self, zone: ZoneState, names: Iterable[str]) -> None:
         """Start tracking the unconfigured names that a zone's marker listed before it was claimed.
 
         This applies only if no record in the zone is known as ours. Otherwise an unknown name was
@@ -118,9 +118,9 @@ class Relocation:
         if left and all(one.zone != zone.name for one in self._store.decisions.owned.values()):
             for name in left:
                 self.left_behind[name] = zone.name
-                self._zones.place(name, zone.name)
+                self._zones.assign_name(name, zone.name)
 
-    def record_reading(self, zone: Zone, now: Now) -> None:
+    def record_reading(self, zone: ZoneState, now: Now) -> None:
         """Record left-behind names as owned, and decide ownership in a zone that has no marker."""
         capabilities = self._settings.provider_of(zone.name).capabilities
         decisions = self._store.decisions
@@ -129,28 +129,28 @@ class Relocation:
                 del self.left_behind[name]
                 for key, rrset in zone.rrsets.items():
                     if key.name == name and name not in self._settings.by_name:
-                        decisions.remember(key, Owned(zone.name, rrset.ttl, rrset.values))
-        if zone.name not in decisions.in_doubt or capabilities.marked:
+                        decisions.set_owned(key, OwnedRRset(zone.name, rrset.ttl, rrset.values))
+        if zone.name not in decisions.zones_with_unknown_ownership or capabilities.marked:
             return
-        known = decisions.set_aside(zone.name)
+        known = decisions.set_aside_rrsets(zone.name)
         seen = zone.names_read - zone.hidden
         changed = {
             key
             for key, one in known.items()
-            if key.name in seen and not is_as_left(zone.rrsets.get(key), one)
+            if key.name in seen and not matches_our_write(zone.rrsets.get(key), one)
         }
         same = known.keys() - changed
         stands = any(known[key].values for key in same if key.name in seen)
-        self._judge(zone, same if stands else frozenset(), now)
+        self._resolve_ownership(zone, same if stands else frozenset(), now)
 
-    def _judge(self, zone: Zone, ours: AbstractSet[RRsetKey], now: Now) -> None:
+    def _resolve_ownership(self, zone: ZoneState, ours: AbstractSet[RRsetKey], now: Now) -> None:
         """Keep the RRsets in ``ours`` as owned, forget the zone's others, and log any loss."""
         decisions = self._store.decisions
-        known = decisions.set_aside(zone.name).keys()
-        decisions.judge(zone.name, ours)
+        known = decisions.set_aside_rrsets(zone.name).keys()
+        decisions.resolve_ownership(zone.name, ours)
         for name in {key.name for key in ours}:
             if name not in self._zones.of_owner:
-                self._zones.place(name, zone.name)
+                self._zones.assign_name(name, zone.name)
         if ours == known:
             return
         rest = "records that changed since then" if ours else "its records"

@@ -15,10 +15,10 @@ from msgspec import UNSET
 from dnslb.decide.balancer import Balancer
 from dnslb.decide.events import Action, Commit
 from dnslb.decide.state.inherited_drains import inherited_overrides
-from dnslb.decide.state.operator_commands import Accepted
-from dnslb.decide.state.override_expiry import OrderEnds
-from dnslb.decide.withdrawal_guard import APPROVAL_S_MAX, Guard
-from dnslb.decide.zones.failure_backoff import Backoff
+from dnslb.decide.state.operator_commands import AcceptedCommand
+from dnslb.decide.state.override_expiry import OverrideExpiry
+from dnslb.decide.withdrawal_guard import APPROVAL_S_MAX, WithdrawalGuard
+from dnslb.decide.zones.failure_backoff import RetryBackoff
 from dnslb.model.decision_settings import Settings
 from dnslb.model.instant import Now
 from dnslb.model.names import of_closest_zone, plain_name
@@ -29,23 +29,23 @@ from dnslb.model.operator_commands import (
     Command,
     OperatorState,
     Override,
+    RemoveSettledEntries,
     RequestDeletion,
     SetOverrides,
-    Settle,
 )
 from dnslb.model.records import RRsetKey
 from dnslb.model.stored_state import (
+    ActivateConfig,
     Checkpoint,
+    ConfigDigests,
     Flaps,
     Member,
-    Owned,
-    Precedent,
-    PutInForce,
+    OwnedRRset,
     RecordDecisions,
     StateChange,
     StoredState,
 )
-from dnslb.model.zone_holder import PLACE_OF_ALL, Holder
+from dnslb.model.zone_holder import PLACE_OF_ALL, ZoneHolder
 
 _RETRY_S = 1.0
 _RETRY_S_MAX = 60.0
@@ -63,7 +63,7 @@ _APART_REST = 5.0
 _APART_S_MAX = 2.0
 
 
-class Decisions:
+class WriteAheadState:
     """The state that must be durable before a write is sent: owned RRsets and the guard's state.
 
     It is loaded from the store, and runs ahead of the store while this instance holds the lease.
@@ -72,23 +72,23 @@ class Decisions:
 
     An RRset is owned at one location (``place``): provider, server, account and owner id. The
     leader sets aside the RRsets that were stored for a different location, zone by zone, until
-    `judge` says which are ours at the new one (`safety.md` 3.8). A follower sets nothing aside:
-    what the leader stored is in DNS, however the follower spells the location.
+    `resolve_ownership` says which are ours at the new one (`safety.md` 3.8). A follower sets
+    nothing aside: what the leader stored is in DNS, however the follower spells the location.
     """
 
     def __init__(self) -> None:
-        self.guard = Guard()
-        self._owned: dict[RRsetKey, Owned] = {}
+        self.guard = WithdrawalGuard()
+        self._owned: dict[RRsetKey, OwnedRRset] = {}
         # The changes to ``_owned`` that have not been proposed to the store yet.
-        self._changed: dict[RRsetKey, Owned | None] = {}
+        self._changed: dict[RRsetKey, OwnedRRset | None] = {}
         self._configured = self._settings = Settings()
         # The location of each zone's owned records; the key `PLACE_OF_ALL` has the default.
         self._places: dict[str, str] = {}
         self._places_changed: dict[str, str] = {}
-        self._naming: dict[str, Holder] = {}
-        self._naming_changed: dict[str, Holder | None] = {}
+        self._naming: dict[str, ZoneHolder] = {}
+        self._naming_changed: dict[str, ZoneHolder | None] = {}
         # By zone, the RRsets that were owned at a different location.
-        self._aside: dict[str, dict[RRsetKey, Owned]] = {}
+        self._aside: dict[str, dict[RRsetKey, OwnedRRset]] = {}
         self._guard_version = self.guard.version
         self.version = 0
         # Incremented when the set of owned names may have changed.
@@ -103,7 +103,7 @@ class Decisions:
         """The names whose records were behind the provider's proxy when they were last read."""
 
     @property
-    def owned(self) -> Mapping[RRsetKey, Owned]:
+    def owned(self) -> Mapping[RRsetKey, OwnedRRset]:
         return self._owned
 
     def names(self) -> set[str]:
@@ -112,13 +112,15 @@ class Decisions:
 
     @property
     def settings(self) -> Settings:
-        """The settings from `settle_at`, with each provider's names as they are stored."""
+        """The settings from `use_locations`, with each provider's names as they are stored."""
         return self._settings
 
     def load(self, checkpoint: Checkpoint, guard_age_s: float, now: Now, *, leads: bool) -> None:
         """Replace all decisions with those in a stored checkpoint."""
         if checkpoint.places != self._places or checkpoint.naming != self._naming:
-            self._settings = self._settings.named_by(checkpoint.naming, checkpoint.places)
+            self._settings = self._settings.with_provider_naming(
+                checkpoint.naming, checkpoint.places
+            )
         self.loads += 1
         self.emptied.update(key.name for key in self._owned.keys() - checkpoint.owned.keys())
         self._owned = dict(checkpoint.owned)
@@ -132,14 +134,17 @@ class Decisions:
         self._naming_changed.clear()
         self._guard_version = self.guard.version
         self.committed = self.version
-        self._set_aside(leads)
+        self._set_aside_relocated(leads)
 
-    def settle_at(self, settings: Settings, *, leads: bool) -> None:
+    def use_locations(self, settings: Settings, *, leads: bool) -> None:
         """Use these settings' provider locations, setting aside records owned elsewhere."""
         if settings is self._configured:
             return
         self._configured = settings
-        before, self._settings = self._settings, settings.named_by(self._naming, self._places)
+        before, self._settings = (
+            self._settings,
+            settings.with_provider_naming(self._naming, self._places),
+        )
         if settings.providers == before.providers:
             return
         for entries in self._aside.values():
@@ -147,20 +152,20 @@ class Decisions:
                 self._owned.setdefault(key, owned)
             self.names_revision += 1
         self._aside = {}
-        self._set_aside(leads)
+        self._set_aside_relocated(leads)
 
     @property
-    def _usual_place(self) -> str:
+    def _default_location(self) -> str:
         """The location of zones without an entry in ``_places``; "" if there is no provider."""
         providers = self._settings.providers
         return self._settings.provider_of("").place or (providers[0].place if providers else "")
 
-    def _place_of(self, zone: str) -> str:
+    def _location_of(self, zone: str) -> str:
         return self._settings.provider_of(zone).place
 
-    def _set_aside(self, leads: bool) -> None:
+    def _set_aside_relocated(self, leads: bool) -> None:
         """Move the RRsets stored for a different location from ``_owned`` to ``_aside``."""
-        usual = self._usual_place
+        usual = self._default_location
         if not (leads or self._settings.dry_run):
             return
         naming = self._settings.naming
@@ -173,7 +178,7 @@ class Decisions:
         places = {PLACE_OF_ALL: usual}
         ended = {} if naming else self._naming
         for key, owned in list(self._owned.items()):
-            here = self._place_of(owned.zone)
+            here = self._location_of(owned.zone)
             # Older releases stored no locations, so assume the current one.
             place = self._places.get(owned.zone, before) or here
             holder = of_closest_zone(plain_name(owned.zone), ended) if ended else None
@@ -189,12 +194,12 @@ class Decisions:
             if place != here:
                 self._aside.setdefault(owned.zone, {})[key] = self._owned.pop(key)
                 self.names_revision += 1
-        self._note_places(places, dict(naming))
+        self._record_locations(places, dict(naming))
 
-    def _note_places(self, places: dict[str, str], naming: dict[str, Holder]) -> None:
+    def _record_locations(self, places: dict[str, str], naming: dict[str, ZoneHolder]) -> None:
         changed = dict.fromkeys(self._places.keys() - places.keys(), "")
         changed |= {zone: p for zone, p in places.items() if self._places.get(zone) != p}
-        holders: dict[str, Holder | None] = dict.fromkeys(self._naming.keys() - naming.keys())
+        holders: dict[str, ZoneHolder | None] = dict.fromkeys(self._naming.keys() - naming.keys())
         holders |= {zone: one for zone, one in naming.items() if self._naming.get(zone) != one}
         if changed or holders:
             self._places, self._naming = places, naming
@@ -202,9 +207,9 @@ class Decisions:
             self._naming_changed |= holders
             self.version += 1
 
-    def _note_present_place(self, zone: str) -> None:
-        here = self._place_of(zone)
-        place = "" if here == self._usual_place else here
+    def _record_current_location(self, zone: str) -> None:
+        here = self._location_of(zone)
+        place = "" if here == self._default_location else here
         if self._places.get(zone, "") == place:
             return
         if place:
@@ -214,7 +219,7 @@ class Decisions:
         self._places_changed[zone] = place
         self.version += 1
 
-    def compare_places(self, stored: Checkpoint) -> None:
+    def resend_missing_locations(self, stored: Checkpoint) -> None:
         """Queue locations that the store lacks for the next commit; older members drop them."""
         if stored.places != self._places:
             missing = {zone: p for zone, p in self._places.items() if stored.places.get(zone) != p}
@@ -223,15 +228,15 @@ class Decisions:
         self._naming_changed = {**holders, **self._naming_changed}
 
     @property
-    def in_doubt(self) -> AbstractSet[str]:
+    def zones_with_unknown_ownership(self) -> AbstractSet[str]:
         """The zones with set-aside records whose ownership at the current location is undecided."""
         return self._aside.keys()
 
-    def set_aside(self, zone: str) -> Mapping[RRsetKey, Owned]:
+    def set_aside_rrsets(self, zone: str) -> Mapping[RRsetKey, OwnedRRset]:
         """Return the zone's RRsets that were owned at a different location."""
         return self._aside.get(zone, {})
 
-    def judge(self, zone: str, ours: AbstractSet[RRsetKey]) -> None:
+    def resolve_ownership(self, zone: str, ours: AbstractSet[RRsetKey]) -> None:
         """Restore the zone's set-aside RRsets that are in ``ours``, and forget the others."""
         for key, owned in self._aside.pop(zone, {}).items():
             if key in self._owned:
@@ -241,9 +246,9 @@ class Decisions:
             else:
                 self._changed[key] = None
         self.names_revision += 1
-        self._note_present_place(zone)
+        self._record_current_location(zone)
 
-    def remember(self, key: RRsetKey, owned: Owned | None) -> None:
+    def set_owned(self, key: RRsetKey, owned: OwnedRRset | None) -> None:
         """Record an RRset as owned, or as no longer owned if None; the next commit stores this."""
         if owned is not None and (owned.proxied is True) != self.was_proxied(key.name):
             owned = replace(owned, proxied=self.was_proxied(key.name) or UNSET)
@@ -257,14 +262,14 @@ class Decisions:
         else:
             self._owned[key] = owned
         self._changed[key] = owned
-        if (usual := self._usual_place) and not (self._places or self._naming):
-            self._note_places({PLACE_OF_ALL: usual}, {})
+        if (usual := self._default_location) and not (self._places or self._naming):
+            self._record_locations({PLACE_OF_ALL: usual}, {})
         if (
             owned is not None
             and owned.zone not in self._aside
-            and self._places.get(owned.zone, usual) != self._place_of(owned.zone)
+            and self._places.get(owned.zone, usual) != self._location_of(owned.zone)
         ):
-            self._note_present_place(owned.zone)
+            self._record_current_location(owned.zone)
         self.version += 1
 
     def was_proxied(self, name: str) -> bool:
@@ -279,9 +284,9 @@ class Decisions:
         changed = sorted(name for name in names if (name in proxied) != self.was_proxied(name))
         self._proxied.symmetric_difference_update(changed)
         for key in (RRsetKey(name, rtype) for name in changed for rtype in ("A", "AAAA")):
-            self.remember(key, self._owned.get(key))
+            self.set_owned(key, self._owned.get(key))
 
-    def note_charges(self) -> None:
+    def note_guard_changes(self) -> None:
         """Increment the version if the guard's state changed; call after the guard has run."""
         if self.guard.version != self._guard_version:
             self._guard_version = self.guard.version
@@ -289,7 +294,7 @@ class Decisions:
 
     def to_record(self, flaps: Mapping[Member, Flaps], now: Now) -> RecordDecisions:
         """Return all changes since the last call as one store update; call `retry` if it fails."""
-        guard = self.guard.to_memory(flaps, now)
+        guard = self.guard.to_stored(flaps, now)
         record = RecordDecisions(
             dict(self._changed), guard, dict(self._places_changed), dict(self._naming_changed)
         )
@@ -311,14 +316,14 @@ class CommandResult(NamedTuple):
 
     ticket: int
     command: Command
-    accepted: Accepted
+    accepted: AcceptedCommand
     error: str | None
     """Why the commit failed; None if it succeeded."""
     uncertain: bool = False
     """Whether the command may have been stored despite the error."""
 
 
-class _Proposed(NamedTuple):
+class _PendingCommit(NamedTuple):
     """A commit of decisions that is in flight, with its version and the time it was built."""
 
     ticket: int
@@ -327,25 +332,26 @@ class _Proposed(NamedTuple):
     composed_mono: float
 
 
-class Store:
+class StoreClient:
     """Holds the last stored state, builds commits, and tracks them until they are durable.
 
     The store is not ready until `load`. After the lease is acquired it is *taking over*: it waits
     for any commit of decisions that is still in flight, and then adopts the stored decisions. Plans
     are made only when it `is_ready`.
 
-    Each commit has a ticket, and ends in `committed` or `failed`. There are four main kinds:
+    Each commit has a ticket, and ends in `on_committed` or `on_commit_failed`. There are four main
+    kinds:
 
-    - Decisions (`propose_record`): one at a time, batched, and retried with back-off.
+    - Decisions (`propose_decisions`): one at a time, batched, and retried with back-off.
     - Commands (`propose_command`): effective only once durable, and never retried.
-    - The active configuration (`propose_precedent`): one at a time, with its own back-off.
-    - Cleanup (`upkeep`): removes expired or consumed entries, but never while a command is in
-      flight.
+    - The active configuration (`propose_configuration`): one at a time, with its own back-off.
+    - Cleanup (`propose_cleanup`): removes expired or consumed entries, but never while a command is
+      in flight.
     """
 
     def __init__(self) -> None:
-        self.decisions = Decisions()
-        self.ends = OrderEnds()
+        self.decisions = WriteAheadState()
+        self.ends = OverrideExpiry()
         self._settings = Settings()
         # The overrides that new providers inherit, until they are stored.
         self._inherited: tuple[Override, ...] = ()
@@ -363,13 +369,13 @@ class Store:
         self._flaps: Mapping[Member, Flaps] = {}
         self._taking_over = False
         self._tickets = 0
-        self._record: _Proposed | None = None
-        self._commands: dict[int, tuple[int, Command, Accepted]] = {}
+        self._record: _PendingCommit | None = None
+        self._commands: dict[int, tuple[int, Command, AcceptedCommand]] = {}
         self._releases_composed_mono: dict[int, float] = {}
-        self._upkeep: tuple[int, Settle] | None = None
+        self._upkeep: tuple[int, RemoveSettledEntries] | None = None
         self._precedent: int | None = None
-        self._precedent_backoff = Backoff(_RETRY_S, _RETRY_S_MAX)
-        self._backoff = Backoff(_RETRY_S, _RETRY_S_MAX)
+        self._precedent_backoff = RetryBackoff(_RETRY_S, _RETRY_S_MAX)
+        self._backoff = RetryBackoff(_RETRY_S, _RETRY_S_MAX)
         self._not_awaited: deque[float] = deque(maxlen=_NOT_AWAITED_MAX)
         # Consumed approvals and finished deletions that are not yet removed from the store.
         self._spent_ids: set[str] = set()
@@ -391,7 +397,7 @@ class Store:
         return self._state.checkpoint
 
     @property
-    def precedent(self) -> Precedent:
+    def active_configuration(self) -> ConfigDigests:
         """The active configuration as last stored."""
         return self._state.checkpoint.precedent
 
@@ -403,8 +409,8 @@ class Store:
         operator = state.operator
         if self._inherited:
             operator = SetOverrides(self._inherited).apply(operator)
-        spent = Settle(tuple(self._spent_ids), tuple(self._spent_names))
-        self._operator = spent.apply(operator) if spent != Settle() else operator
+        spent = RemoveSettledEntries(tuple(self._spent_ids), tuple(self._spent_names))
+        self._operator = spent.apply(operator) if spent != RemoveSettledEntries() else operator
 
     def _inherit(self) -> None:
         overrides = self._state.operator.overrides
@@ -448,7 +454,7 @@ class Store:
         Failures under the previous lease are forgotten.
         """
         self.error = None
-        self._backoff.end()
+        self._backoff.reset()
         self._taking_over = True
         self.finish_takeover(now)
 
@@ -473,7 +479,7 @@ class Store:
             self._flaps = {}
         return flaps
 
-    def remembered(self, name: str) -> tuple[str, ...] | None:
+    def owned_addresses(self, name: str) -> tuple[str, ...] | None:
         """Return the addresses that dnslb last wrote or adopted at ``name``; None if not owned."""
         owned = self.decisions.owned
         mine = [owned.get(RRsetKey(name, rtype)) for rtype in ("A", "AAAA")]
@@ -481,7 +487,7 @@ class Store:
             return None
         return tuple(value for one in mine if one is not None for value in one.values)
 
-    def remembered_ttl(self, name: str) -> tuple[int | None, bool]:
+    def owned_ttl(self, name: str) -> tuple[int | None, bool]:
         """Return the stored TTL of our records at ``name``, and whether the provider raised it."""
         found = (self.decisions.owned.get(RRsetKey(name, rtype)) for rtype in ("A", "AAAA"))
         ttls = (
@@ -495,7 +501,7 @@ class Store:
         self,
         ticket: int,
         command: Command,
-        accepted: Accepted,
+        accepted: AcceptedCommand,
         flapped: Iterable[Balancer],
         now: Now,
     ) -> Commit:
@@ -509,7 +515,7 @@ class Store:
             changes = (SetOverrides(self._inherited), *changes)
         if accepted.forget:
             keys = [key for key in self.decisions.owned if key.name in accepted.forget]
-            guard = self.decisions.guard.to_memory(_flaps_of(flapped, now), now)
+            guard = self.decisions.guard.to_stored(_collect_flap_history(flapped, now), now)
             changes = (*changes, RecordDecisions(dict.fromkeys(keys), guard))
         commit = self._commit(changes)
         if accepted.forget:
@@ -526,11 +532,11 @@ class Store:
         self._tickets += 1
         return Commit(self._tickets, changes)
 
-    def propose_alone(self, change: StateChange) -> Commit:
+    def propose_change(self, change: StateChange) -> Commit:
         """Return a commit of one change whose result the caller tracks by its ticket."""
         return self._commit((change,))
 
-    def propose_record(
+    def propose_decisions(
         self, balancers: Iterable[Balancer], now: Now, *, awaited: bool = True, more: bool = False
     ) -> Commit | None:
         """Return a commit of all decisions that are not durable yet, or None if none is due.
@@ -545,25 +551,25 @@ class Store:
         if now.mono < self._backoff.until_mono:
             return None
         if not awaited and self.awaited_version <= decisions.committed:
-            if now.mono < self._gather_until_mono:
+            if now.mono < self._batch_until_mono:
                 return None
             self._not_awaited.append(now.mono)
-        elif more and now.mono < self._proposed_mono + self._apart_s:
-            self._put_off_until_mono = self._proposed_mono + self._apart_s
+        elif more and now.mono < self._proposed_mono + self._commit_spacing_s:
+            self._put_off_until_mono = self._proposed_mono + self._commit_spacing_s
             return None
         self._proposed_mono = now.mono
-        record = decisions.to_record(_flaps_of(balancers, now), now)
+        record = decisions.to_record(_collect_flap_history(balancers, now), now)
         commit = self._commit((record,))
-        self._record = _Proposed(commit.ticket, record, decisions.version, now.mono)
+        self._record = _PendingCommit(commit.ticket, record, decisions.version, now.mono)
         return commit
 
     @property
-    def _apart_s(self) -> float:
+    def _commit_spacing_s(self) -> float:
         """The minimum time between two commits while more writes are expected."""
         return min(max(_APART_S, _APART_REST * self._took_s), _APART_S_MAX)
 
     @property
-    def _gather_until_mono(self) -> float:
+    def _batch_until_mono(self) -> float:
         """The earliest time for the next commit that no write is waiting for."""
         rest_s = min(_NOT_AWAITED_REST * self._took_s, _NOT_AWAITED_REST_S_MAX)
         rested_mono = self._proposed_mono + rest_s
@@ -571,23 +577,23 @@ class Store:
             return rested_mono
         return max(rested_mono, self._not_awaited[0] + _NOT_AWAITED_S)
 
-    def can_put_in_force(self, now: Now) -> bool:
+    def can_store_configuration(self, now: Now) -> bool:
         """Return whether the back-off for storing the active configuration has ended."""
         return now.mono >= self._precedent_backoff.until_mono
 
-    def propose_precedent(self, due: Precedent | None, now: Now) -> Commit | None:
+    def propose_configuration(self, due: ConfigDigests | None, now: Now) -> Commit | None:
         """Return a commit that makes ``due`` the active configuration, or None if none is due.
 
         It is separate from the decisions because members of an older release do not understand it,
         and only this commit should fail then.
         """
-        if due is None or self._precedent is not None or not self.can_put_in_force(now):
+        if due is None or self._precedent is not None or not self.can_store_configuration(now):
             return None
-        commit = self._commit((PutInForce(due),))
+        commit = self._commit((ActivateConfig(due),))
         self._precedent = commit.ticket
         return commit
 
-    def committed(self, ticket: int, state: StoredState, now: Now) -> CommandResult | None:
+    def on_committed(self, ticket: int, state: StoredState, now: Now) -> CommandResult | None:
         """Record a successful commit, and return the result of its command, if it had one."""
         if self._upkeep is not None and self._upkeep[0] == ticket:
             self._spent_ids.difference_update(self._upkeep[1].held_ids)
@@ -595,14 +601,14 @@ class Store:
             self._upkeep = None
         if self._precedent == ticket:
             self._precedent = None
-            self._precedent_backoff.end()
+            self._precedent_backoff.reset()
         self._set_state(state)
         self.ends.adopt(state.operator, now, first=False)
         self.error = None
-        self._backoff.end()
+        self._backoff.reset()
         if self._record is not None and self._record.ticket == ticket:
             self.decisions.committed = self._record.version
-            self.decisions.compare_places(state.checkpoint)
+            self.decisions.resend_missing_locations(state.checkpoint)
             self._composed_mono = self._record.composed_mono
             self._took_s = now.mono - self._record.composed_mono
             self._record = None
@@ -610,7 +616,7 @@ class Store:
         waiting = self._commands.pop(ticket, None)
         return None if waiting is None else CommandResult(*waiting, None)
 
-    def failed(
+    def on_commit_failed(
         self, ticket: int, sentence: str, now: Now, uncertain: bool = False
     ) -> CommandResult | None:
         """Record a failed commit, and return the result of the command that it carried, if any."""
@@ -622,16 +628,16 @@ class Store:
             self._upkeep = None
         if self._precedent == ticket:
             self._precedent = None
-            self._precedent_backoff.failed(now.mono)
+            self._precedent_backoff.record_failure(now.mono)
             return None
         self.error = sentence
-        self._backoff.failed(now.mono)
+        self._backoff.record_failure(now.mono)
         waiting = self._commands.pop(ticket, None)
         return None if waiting is None else CommandResult(*waiting, sentence, uncertain)
 
-    def settle(self, held_ids: Iterable[str] = (), names: Iterable[str] = ()) -> None:
+    def mark_consumed(self, held_ids: Iterable[str] = (), names: Iterable[str] = ()) -> None:
         """Remove consumed approvals and finished deletions: now in memory, and with the next
-        `upkeep` in the store.
+        `propose_cleanup` in the store.
         """
         ids, done = set(held_ids), set(names)
         if ids or done:
@@ -639,26 +645,26 @@ class Store:
             self._spent_names |= done
             self._set_state(self._state)
 
-    def _can_keep_up(self, now: Now) -> bool:
-        """Return whether `upkeep` may commit now.
+    def _can_clean_up(self, now: Now) -> bool:
+        """Return whether `propose_cleanup` may commit now.
 
         It must wait for commands in flight, or it could undo one: for example, by removing an
         expired override that has just been renewed.
         """
         return self._upkeep is None and not self._commands and now.mono >= self._backoff.until_mono
 
-    def upkeep(self, lapsed: Iterable[str], now: Now) -> list[Action]:
+    def propose_cleanup(self, lapsed: Iterable[str], now: Now) -> list[Action]:
         """Return a commit that stores inherited overrides and removes expired or consumed entries.
 
         ``lapsed`` has the ids of rejected changes that are no longer held.
         """
-        if not self._can_keep_up(now):
+        if not self._can_clean_up(now):
             return []
         decisions, operator = self.decisions, self._state.operator
         changes: list[StateChange] = []
         if self._inherited:
             changes.append(SetOverrides(self._inherited))
-        left_s = self.ends.left_s
+        left_s = self.ends.remaining_s
         if keys := tuple(k for k, o in self._operator.overrides.items() if left_s(o, now) == 0):
             changes.append(ClearOverrides(keys))
         if scopes := tuple(s for s, p in operator.pauses.items() if left_s(p, now) == 0):
@@ -666,8 +672,10 @@ class Store:
         self._spent_ids &= operator.approvals.keys() | operator.dropped.keys()
         self._spent_names &= operator.deletions.keys()
         ids = self._spent_ids.union(lapsed)
-        ids |= {i for i, a in operator.approvals.items() if _is_stale(a.created_wall, now)}
-        settled = Settle(tuple(sorted(ids)), tuple(sorted(self._spent_names)))
+        ids |= {
+            i for i, a in operator.approvals.items() if _is_approval_expired(a.created_wall, now)
+        }
+        settled = RemoveSettledEntries(tuple(sorted(ids)), tuple(sorted(self._spent_names)))
         # A failed command is not retried, so commit an empty change to detect the store's recovery.
         must_probe = self.error is not None and decisions.version == decisions.committed
         if settled.held_ids or settled.names or must_probe:
@@ -684,23 +692,23 @@ class Store:
         Only the lease holder needs this.
         """
         operator = self.operator
-        left = [self.ends.left_s(order, now) for order in operator.overrides.values()]
-        left += [self.ends.left_s(order, now) for order in operator.pauses.values()]
+        left = [self.ends.remaining_s(order, now) for order in operator.overrides.values()]
+        left += [self.ends.remaining_s(order, now) for order in operator.pauses.values()]
         left += [a.created_wall + APPROVAL_S_MAX - now.wall for a in operator.approvals.values()]
         due = [now.mono + max(0.0, left_s) for left_s in left if left_s is not None]
-        if not self._can_keep_up(now):
+        if not self._can_clean_up(now):
             due = []
         waits = (
             self._backoff.until_mono,
             self._precedent_backoff.until_mono,
-            self._gather_until_mono,
+            self._batch_until_mono,
             self._put_off_until_mono,
         )
         due += [at for at in waits if at > now.mono]
         return min(due, default=None)
 
 
-def _flaps_of(balancers: Iterable[Balancer], now: Now) -> dict[Member, Flaps]:
+def _collect_flap_history(balancers: Iterable[Balancer], now: Now) -> dict[Member, Flaps]:
     return {
         (balancer.lb.name, address): remembered
         for balancer in balancers
@@ -709,7 +717,7 @@ def _flaps_of(balancers: Iterable[Balancer], now: Now) -> dict[Member, Flaps]:
     }
 
 
-def _is_stale(created_wall: float, now: Now) -> bool:
+def _is_approval_expired(created_wall: float, now: Now) -> bool:
     """Return whether an approval has expired.
 
     One dated far in the future counts as expired too, so that it cannot become valid later.

@@ -18,13 +18,13 @@ REFUSED_S_MAX = 300.0
 """The longest wait after a refusal, which needs an operator; ``dnslbctl sync`` retries at once."""
 
 
-def doubled_s(times: int, first_s: float, most_s: float) -> float:
+def exponential_wait_s(times: int, first_s: float, most_s: float) -> float:
     """Return the wait after ``times`` failures: ``first_s``, doubling up to ``most_s``."""
     return min(first_s * 2.0 ** min(times - 1, 20), most_s)
 
 
 @dataclass(slots=True)
-class Backoff:
+class RetryBackoff:
     """Exponential back-off for one repeated operation."""
 
     first_s: float
@@ -33,11 +33,11 @@ class Backoff:
     until_mono: float = float("-inf")
     """The earliest time for the next attempt."""
 
-    def failed(self, mono: float) -> None:
+    def record_failure(self, mono: float) -> None:
         self.failures += 1
-        self.until_mono = mono + doubled_s(self.failures, self.first_s, self.most_s)
+        self.until_mono = mono + exponential_wait_s(self.failures, self.first_s, self.most_s)
 
-    def end(self) -> None:
+    def reset(self) -> None:
         """Reset the back-off, after a success or when the cause may be gone."""
         self.failures, self.until_mono = 0, float("-inf")
 
@@ -48,7 +48,7 @@ def backoff_s(failures: int, failure: Failure) -> float:
     first, most = (REFUSED_S, REFUSED_S_MAX) if is_refusal else (_BACKOFF_S, BACKOFF_S_MAX)
     if is_refusal and failure.refused_s_max is not None:
         most = failure.refused_s_max
-    waited = doubled_s(failures, first, most) * (0.5 + failure.jitter / 2)
+    waited = exponential_wait_s(failures, first, most) * (0.5 + failure.jitter / 2)
     return max(waited, failure.retry_after_s or 0.0)
 
 
@@ -81,12 +81,12 @@ def add_failure(before: FailureStreak | None, failure: Failure, now: Now) -> Fai
     )
 
 
-class _Refused(NamedTuple):
+class _RefusedRRset(NamedTuple):
     trouble: FailureStreak
     not_before_mono: float
 
 
-def _units(changes: Iterable[Change]) -> dict[RRsetKey, list[Change]]:
+def _group_into_write_units(changes: Iterable[Change]) -> dict[RRsetKey, list[Change]]:
     """Group changes into the smallest units that can be written separately, normally RRsets.
 
     If an RRset is deleted, both RRsets of its name form one unit (with type ""), since the name may
@@ -100,7 +100,7 @@ def _units(changes: Iterable[Change]) -> dict[RRsetKey, list[Change]]:
     return units
 
 
-class Quarantine:
+class RefusalQuarantine:
     """Isolates the RRsets that a provider refuses in one zone, so that other changes continue.
 
     A provider that refuses a plan does not say which change is at fault. First, A and AAAA records
@@ -123,7 +123,7 @@ class Quarantine:
         self._has_accepted = False
         # The most RRsets per write during a search; None if no search is in progress.
         self._at_most: int | None = None
-        self._refused: dict[RRsetKey, _Refused] = {}
+        self._refused: dict[RRsetKey, _RefusedRRset] = {}
         self._blockers: Mapping[RRsetKey, Blocker] = {}
         self._disproved: set[Blocker] = set()
         """The blockers that a successful write has disproved; their RRsets are sent normally."""
@@ -137,7 +137,7 @@ class Quarantine:
         if self._disproved:
             self._disproved.intersection_update(blockers.values())
 
-    def foresaw(self, changes: Collection[Change], failure: Failure) -> bool:
+    def is_explained_by_blocker(self, changes: Collection[Change], failure: Failure) -> bool:
         """Return whether a failed write is explained by a known blocker, rather than by the zone.
 
         Not every refusal is recognizable: Knot's has no signature, so its outcome is unknown.
@@ -155,8 +155,8 @@ class Quarantine:
 
         Changes at the ``skipped`` names are not chosen, but keep their back-off.
         """
-        units = _units(changes)
-        self.keep(units)
+        units = _group_into_write_units(changes)
+        self.retain_only(units)
         if skipped:
             units = {unit: some for unit, some in units.items() if unit.name not in skipped}
         blocked = {u for u in units if self._blockers_of(units[u])} if self._blockers else set()
@@ -186,7 +186,7 @@ class Quarantine:
 
         It may if the refused RRset is now known, or if the search for it continues.
         """
-        units = _units(changes)
+        units = _group_into_write_units(changes)
         if len(units) != 1:
             if not self._is_split and len({unit.rtype for unit in units}) > 1:
                 self._is_split, self._at_most = True, None
@@ -199,7 +199,7 @@ class Quarantine:
         before = self._refused.get(unit)
         trouble = add_failure(before.trouble if before else None, failure, now)
         wait_s = backoff_s(trouble.failures, failure)
-        self._refused[unit] = _Refused(trouble, now.mono + wait_s)
+        self._refused[unit] = _RefusedRRset(trouble, now.mono + wait_s)
         self._blocked_until_mono |= dict.fromkeys(self._blockers_of(changes), now.mono + wait_s)
         if failure.refused_s_max is not None:
             # One retry shows whether the cause is gone, so the refused RRsets take turns.
@@ -214,12 +214,12 @@ class Quarantine:
         if self._blockers:
             # A test write leaves the RRset alone, so it proves nothing about its blocker.
             self._disproved |= self._blockers_of(c for c in changes if not c.renews)
-        units = _units(changes)
+        units = _group_into_write_units(changes)
         if self._refused.keys() & units.keys():
-            self.keep(self._refused.keys() - units.keys())
+            self.retain_only(self._refused.keys() - units.keys())
             self.retry()
 
-    def keep(self, units: Collection[RRsetKey]) -> None:
+    def retain_only(self, units: Collection[RRsetKey]) -> None:
         """Forget all refusals except those of ``units``, the RRsets that still need a change."""
         if not units:
             self._is_split, self._blocked_until_mono = False, {}
@@ -243,7 +243,7 @@ class Quarantine:
         return tuple(sorted({unit.name for unit in self._refused}))
 
     @property
-    def trouble(self) -> FailureStreak | None:
+    def oldest_failure(self) -> FailureStreak | None:
         """The oldest refusal, with its name and the number of other refused names; or None."""
         if not self._refused:
             return None

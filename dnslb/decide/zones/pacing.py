@@ -29,7 +29,7 @@ _SEARCH_SHARE = 0.25
 """The share of the budget for repeated lookups of zones that the provider does not have."""
 
 
-class Routine(IntEnum):
+class RoutineWork(IntEnum):
     """The kinds of routine work, in the order in which they get their turn."""
 
     RECHECK = 0
@@ -45,30 +45,30 @@ class _Grant(NamedTuple):
     until_mono: float
 
 
-class _Account:
+class _ProviderBudget:
     """The rate limit budget of one provider, and the zones that are waiting for it."""
 
     def __init__(self, limits: CallLimits) -> None:
         self.limits = limits
         self.budget = RoutineBudget(limits)
-        self.queues: dict[Routine, dict[str, Cost]] = {kind: {} for kind in Routine}
-        self.grants: dict[tuple[str, Routine], _Grant] = {}
+        self.queues: dict[RoutineWork, dict[str, Cost]] = {kind: {} for kind in RoutineWork}
+        self.grants: dict[tuple[str, RoutineWork], _Grant] = {}
 
-    def _first(self) -> tuple[str, Routine, Cost] | None:
+    def _first(self) -> tuple[str, RoutineWork, Cost] | None:
         for kind, queue in self.queues.items():
             for zone, cost in queue.items():
                 return zone, kind, cost
         return None
 
-    def _ready_mono(self, kind: Routine, cost: Cost) -> float:
-        return self.budget.ready_mono(cost, _SCAN_RESERVE if kind is Routine.SCAN else 0.0)
+    def _ready_mono(self, kind: RoutineWork, cost: Cost) -> float:
+        return self.budget.ready_mono(cost, _SCAN_RESERVE if kind is RoutineWork.SCAN else 0.0)
 
     @property
     def due_mono(self) -> float:
         first = self._first()
         return math.inf if first is None else self._ready_mono(*first[1:])
 
-    def serve(self, mono: float) -> list[str]:
+    def issue_grants(self, mono: float) -> list[str]:
         """Issue all grants that the budget allows now, and return their zones."""
         served = []
         while (first := self._first()) and self._ready_mono(*first[1:]) <= mono:
@@ -78,11 +78,11 @@ class _Account:
             served.append(zone)
         return served
 
-    def _grant(self, zone: str, kind: Routine, cost: Cost, mono: float) -> None:
+    def _grant(self, zone: str, kind: RoutineWork, cost: Cost, mono: float) -> None:
         self.budget.spend(cost, mono)
         self.grants[zone, kind] = _Grant(cost, mono + _GRANT_S)
 
-    def ask(self, zone: str, kind: Routine, cost: Cost, mono: float) -> Cost | None:
+    def request_grant(self, zone: str, kind: RoutineWork, cost: Cost, mono: float) -> Cost | None:
         """Return what the zone's grant covers, or None if it has to wait for its turn."""
         grant = self.grants.get((zone, kind))
         if grant is not None and mono <= grant.until_mono:
@@ -94,18 +94,18 @@ class _Account:
         self._grant(zone, kind, cost, mono)
         return cost
 
-    def drop(self, zone: str, *kinds: Routine) -> None:
+    def drop(self, zone: str, *kinds: RoutineWork) -> None:
         for kind in kinds:
             self.queues[kind].pop(zone, None)
             self.grants.pop((zone, kind), None)
 
 
-class Pacing:
+class RateLimitPacer:
     """Decides when routine reads and repairs may start; without rate limits, they always may."""
 
     def __init__(self) -> None:
         self._settings = Settings()
-        self._accounts: dict[str, _Account] = {}
+        self._accounts: dict[str, _ProviderBudget] = {}
         self._read_calls: dict[str, int] = {}
         """By zone, the number of API calls in its last read that made any."""
         self._estimates: dict[str, int] = {}
@@ -119,9 +119,11 @@ class Pacing:
             if (limits := provider.capabilities.call_limits) is not None:
                 known = before.get(provider.name)
                 is_same = known is not None and known.limits == limits
-                self._accounts[provider.name] = known if known and is_same else _Account(limits)
+                self._accounts[provider.name] = (
+                    known if known and is_same else _ProviderBudget(limits)
+                )
 
-    def _account(self, name: str) -> _Account | None:
+    def _account(self, name: str) -> _ProviderBudget | None:
         if not self._accounts:
             return None
         return self._accounts.get(self._settings.provider_of(name).name)
@@ -131,18 +133,18 @@ class Pacing:
         """When the next waiting zone gets its turn."""
         return min((account.due_mono for account in self._accounts.values()), default=math.inf)
 
-    def serve(self, mono: float) -> list[str]:
+    def issue_grants(self, mono: float) -> list[str]:
         """Return the zones whose turn has come."""
-        return [zone for account in self._accounts.values() for zone in account.serve(mono)]
+        return [zone for account in self._accounts.values() for zone in account.issue_grants(mono)]
 
     def forget(self, zone: str) -> None:
         """Drop all state for a zone that no longer has any managed names."""
         self._read_calls.pop(zone, None)
         self._estimates.pop(zone, None)
         for account in self._accounts.values():
-            account.drop(zone, *Routine)
+            account.drop(zone, *RoutineWork)
 
-    def may_read(self, zone: str, kind: Routine | None, mono: float) -> bool:
+    def may_read(self, zone: str, kind: RoutineWork | None, mono: float) -> bool:
         """Return whether a read may begin now. ``kind`` is None for one that is not routine."""
         account = self._account(zone)
         if account is None:
@@ -151,9 +153,9 @@ class Pacing:
         if kind is not None:
             cost = Cost(self._read_calls.get(zone, 1))
             self._estimates[zone] = cost.calls
-            if account.ask(zone, kind, cost, mono) is None:
+            if account.request_grant(zone, kind, cost, mono) is None:
                 return False
-        account.drop(zone, Routine.RECHECK, Routine.SCAN)
+        account.drop(zone, RoutineWork.RECHECK, RoutineWork.SCAN)
         return True
 
     def has_unfinished_read(self, zone: str) -> bool:
@@ -174,7 +176,7 @@ class Pacing:
         if estimate is not None:
             account.budget.spend(Cost(calls - estimate), mono)
 
-    def admit(
+    def admit_changes(
         self, zone: str, changes: Sequence[Change], repairs: Collection[str], mono: float
     ) -> list[Change]:
         """Return those of ``changes`` that may go out now.
@@ -188,9 +190,9 @@ class Pacing:
         records: dict[str, int] = {}
         for change in changes:
             if change.key.name in repairs:
-                records[change.key.name] = records.get(change.key.name, 0) + _records(change)
+                records[change.key.name] = records.get(change.key.name, 0) + _record_count(change)
         if not records:
-            account.drop(zone, Routine.REPAIR)
+            account.drop(zone, RoutineWork.REPAIR)
             return list(changes)
         costs: dict[str, Cost] = {}
         read_calls, total = self._read_calls.get(zone, 1), 0
@@ -200,18 +202,18 @@ class Pacing:
             costs[name] = cost = account.limits.write_cost(read_calls, total)
             if account.budget.fits_burst(cost.calls):
                 wanted = cost
-        granted = account.ask(zone, Routine.REPAIR, wanted, mono)
+        granted = account.request_grant(zone, RoutineWork.REPAIR, wanted, mono)
         left_out = {name for name, cost in costs.items() if granted is None or cost > granted}
         if granted is not None and len(left_out) == len(costs):
             # The records changed while the zone waited, and its grant covers none of them.
-            account.drop(zone, Routine.REPAIR)
-            return self.admit(zone, changes, repairs, mono)
+            account.drop(zone, RoutineWork.REPAIR)
+            return self.admit_changes(zone, changes, repairs, mono)
         return [change for change in changes if change.key.name not in left_out]
 
     def record_write(self, zone: str) -> None:
         """Use up the zone's grant for a repair, if it has one."""
         if (account := self._account(zone)) is not None:
-            account.grants.pop((zone, Routine.REPAIR), None)
+            account.grants.pop((zone, RoutineWork.REPAIR), None)
 
     def search_interval_s(self, name: str) -> float:
         """Return the minimum time between two lookups of a zone that does not exist."""
@@ -225,7 +227,7 @@ class Pacing:
                 account.budget.spend(Cost(1), mono)
 
 
-def _records(change: Change) -> int:
+def _record_count(change: Change) -> int:
     """Return how many records a change may add, remove or rewrite."""
     before, after = (rrset.values if rrset else () for rrset in (change.before, change.after))
     return len({*before, *after})

@@ -8,17 +8,22 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Set as AbstractSet
 from dataclasses import dataclass, field
 
-from dnslb.decide.events import Action, FindZones, ReadZone, TakeFence
-from dnslb.decide.zones.failure_backoff import FailureStreak, add_failure, backoff_s, doubled_s
-from dnslb.decide.zones.pacing import Pacing, Routine
-from dnslb.decide.zones.schedule import NEVER, Backlog, Schedule
-from dnslb.decide.zones.zone import Zone
+from dnslb.decide.events import Action, ClaimMarker, FindZones, ReadZone
+from dnslb.decide.zones.failure_backoff import (
+    FailureStreak,
+    add_failure,
+    backoff_s,
+    exponential_wait_s,
+)
+from dnslb.decide.zones.pacing import RateLimitPacer, RoutineWork
+from dnslb.decide.zones.schedule import NEVER, DueTimes, WorkQueue
+from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.decision_settings import NO_PROVIDER, Settings
 from dnslb.model.instant import Now
 from dnslb.model.lease import FencingToken
 from dnslb.model.loadbalancer import LoadBalancer, rtype_of
 from dnslb.model.names import plain_name
-from dnslb.model.operator_commands import scopes_over
+from dnslb.model.operator_commands import covering_scopes
 from dnslb.model.records import (
     Failure,
     RRsetKey,
@@ -34,7 +39,7 @@ If the lookups take longer, the zone is read at this interval for the names foun
 
 
 @dataclass(slots=True)
-class _Contact:
+class _ProviderState:
     """The lookup and retry state of one provider, kept separately so providers never block each
     other.
     """
@@ -43,17 +48,17 @@ class _Contact:
     """The number of zone lookups in flight."""
     read_from_mono: float = float("-inf")
     """Until this time, reads wait for those lookups."""
-    waiting: Schedule = field(default_factory=Schedule)
+    waiting: DueTimes = field(default_factory=DueTimes)
     """The zones whose read is waiting, each with the end of its wait."""
     missed: set[str] = field(default_factory=set)
     """The zones and names that first failed after the provider's last success."""
 
 
 @dataclass(slots=True)
-class _Search:
+class _ZoneLookup:
     """The state of the lookup for the zone that contains one name."""
 
-    asked: _Contact | None = None
+    asked: _ProviderState | None = None
     """The provider whose response is pending; None if no lookup is in flight."""
     missing: bool = False
     """Whether the provider has no zone for the name."""
@@ -62,7 +67,7 @@ class _Search:
     not_before_mono: float = float("-inf")
 
 
-_ASKED_A_PASS = 50
+_REQUESTS_PER_PASS = 50
 """The most zone requests that start in one pass."""
 
 
@@ -71,23 +76,24 @@ def _rrsets_of(lb: LoadBalancer) -> set[RRsetKey]:
     return {RRsetKey(lb.name, rtype_of(one)) for one in (*lb.addresses, *lb.policy.fallback)}
 
 
-class Zones:
+class ZoneRegistry:
     """The registry of all managed zones, and of the zone that each name belongs to.
 
-    For each name, `requests` first looks up its zone. It then claims that zone's ownership marker,
-    if the provider keeps one, and reads the zone. A zone can be planned only after that read.
+    For each name, `due_requests` first looks up its zone. It then claims that zone's ownership
+    marker, if the provider keeps one, and reads the zone. A zone can be planned only after that
+    read.
     """
 
     def __init__(self) -> None:
-        self.by_name: dict[str, Zone] = {}
+        self.by_name: dict[str, ZoneState] = {}
         # The zone of each owner name.
         self.of_owner: dict[str, str] = {}
         # The owner names in each zone.
         self._members: dict[str, set[str]] = {}
-        self._searches: dict[str, _Search] = {}
+        self._searches: dict[str, _ZoneLookup] = {}
         self._search_due_mono = float("inf")
         self._settings = Settings()
-        self._contacts: dict[str, _Contact] = {}
+        self._contacts: dict[str, _ProviderState] = {}
         # The names whose lookup failed or found no zone.
         self._unfound: set[str] = set()
         # The lookup errors that have been logged since the last success.
@@ -99,11 +105,11 @@ class Zones:
         self.news: set[str] = set()
         # The zones that may need a read or a marker claim.
         self.to_ask: set[str] = set()
-        self._due = Schedule()
+        self._due = DueTimes()
         self._paused: set[str] = set()
         """The zones whose marker claim is delayed by one of ``_pauses``."""
         self._pauses: frozenset[str] = frozenset()
-        self.pacing = Pacing()
+        self.pacing = RateLimitPacer()
 
     def configure(self, settings: Settings) -> list[str]:
         """Use new settings, and return the zones whose provider location changed.
@@ -118,7 +124,7 @@ class Zones:
         old, new = before.provider_of, settings.provider_of
         moved = [zone for zone in self.by_name if old(zone).place != new(zone).place]
         for zone in moved:
-            self.by_name[zone].leave_writes_behind()
+            self.by_name[zone].abandon_writes_in_flight()
         return moved
 
     def _recheck_new_rtypes(self, before: Settings) -> None:
@@ -131,7 +137,7 @@ class Zones:
             if zone is None or old is lb or (old and _rrsets_of(old) == _rrsets_of(lb)):
                 continue
             if settings.provider_of(zone).capabilities.probes_rrsets:
-                self.touch([zone])
+                self.mark_possibly_changed([zone])
 
     def _to_probe(self, zone: str, names: Iterable[str]) -> frozenset[RRsetKey]:
         """Return the RRsets that a failover of ``names`` may write, if the provider probes them."""
@@ -141,13 +147,13 @@ class Zones:
         lbs = (settings.by_name[name] for name in names if name in settings.by_name)
         return frozenset(key for lb in lbs for key in _rrsets_of(lb))
 
-    def _contact(self, name: str) -> _Contact:
+    def _provider_state(self, name: str) -> _ProviderState:
         """Return the state of the provider that serves this name or zone."""
-        return self._contacts.setdefault(self._settings.provider_of(name).name, _Contact())
+        return self._contacts.setdefault(self._settings.provider_of(name).name, _ProviderState())
 
-    def look(self, mono: float) -> None:
+    def begin_pass(self, mono: float) -> None:
         """Start a pass by adding the zones that are due to ``news``."""
-        self.news.update(self._due.pop_due(mono), self.pacing.serve(mono))
+        self.news.update(self._due.pop_due(mono), self.pacing.issue_grants(mono))
         self.to_ask |= self.news
         for contact in self._contacts.values():
             self.to_ask.update(contact.waiting.pop_due(mono if contact.searches else NEVER))
@@ -157,11 +163,15 @@ class Zones:
         upload_s = self._settings.upload_interval_s
         for name in self.news:
             zone = self.by_name.get(name)
-            due = NEVER if zone is None else zone.next_due(self._download_s(zone), upload_s, mono)
+            due = (
+                NEVER
+                if zone is None
+                else zone.next_due(self._read_interval_s(zone), upload_s, mono)
+            )
             self._due.put(name, due)
         self.news.clear()
 
-    def _download_s(self, zone: Zone) -> float:
+    def _read_interval_s(self, zone: ZoneState) -> float:
         """Return the interval between two reads of a zone.
 
         Where reads are cheap, a failed readiness check is repeated sooner: fixing a permission
@@ -171,18 +181,18 @@ class Zones:
         if not zone.blockers:
             return interval_s
         first_s = self._settings.provider_of(zone.name).capabilities.refused_s_max
-        return doubled_s(zone.blocked_readings, first_s or interval_s, interval_s)
+        return exponential_wait_s(zone.blocked_readings, first_s or interval_s, interval_s)
 
-    def want(self, names: Iterable[str]) -> None:
+    def track_names(self, names: Iterable[str]) -> None:
         """Set the owner names to track, starting lookups for new ones and forgetting all others."""
         wanted = set(names)
         for name in [n for n in self._searches if n not in wanted]:
-            self._end_search(name)
+            self._remove_lookup(name)
         misplaced = {n for n, zone in self.of_owner.items() if not self.may_be_in(n, zone)}
         for name in (self.of_owner.keys() - wanted) | misplaced:
             self._members[self.of_owner.pop(name)].discard(name)
         for name in wanted - self.of_owner.keys() - self._searches.keys():
-            self._searches[name] = _Search()
+            self._searches[name] = _ZoneLookup()
         self._drop_empty()
         self._search_due_mono = float("-inf")
 
@@ -199,24 +209,24 @@ class Zones:
             return owner is not NO_PROVIDER
         return owner is settings.provider_of(name)
 
-    def search_again(self, names: Iterable[str]) -> None:
+    def repeat_lookups(self, names: Iterable[str]) -> None:
         """Look up the zones of these names again; each keeps its zone until another is found."""
         for name in names:
             if name in self.of_owner and name not in self._searches:
-                self._searches[name] = _Search()
+                self._searches[name] = _ZoneLookup()
                 self._search_due_mono = float("-inf")
 
-    def search_for(self, zone: str, failure: Failure) -> None:
+    def recheck_zone_after_refusal(self, zone: str, failure: Failure) -> None:
         """After a zone-wide refusal, check whether the zone still exists.
 
         Looking up one name is enough: if it has moved, the others are looked up too.
         """
         if failure.kind == "refused":
-            self.search_again(sorted(self.names_in(zone))[:1])
+            self.repeat_lookups(sorted(self.names_in(zone))[:1])
 
-    def place(self, name: str, zone: str) -> None:
+    def assign_name(self, name: str, zone: str) -> None:
         """Assign ``name`` to ``zone``, as a lookup or the stored state indicates."""
-        self._end_search(name)
+        self._remove_lookup(name)
         before = self.of_owner.get(name)
         if before is not None and before != zone:
             self._members[before].discard(name)
@@ -226,17 +236,17 @@ class Zones:
         self.of_owner[name] = zone
         self._members.setdefault(zone, set()).add(name)
         if zone not in self.by_name:
-            self.by_name[zone] = Zone(zone, read_after_mono=self._read_after_mono(zone))
+            self.by_name[zone] = ZoneState(zone, read_after_mono=self._read_after_mono(zone))
         if before is not None and before != zone:
             self.by_name[zone].came_from[name] = before
         self.news.add(zone)
 
-    def _end_search(self, name: str) -> None:
+    def _remove_lookup(self, name: str) -> None:
         if (search := self._searches.pop(name, None)) is not None:
-            self._end_question(search)
+            self._finish_lookup_request(search)
             self._unfound.discard(name)
 
-    def _end_question(self, search: _Search) -> None:
+    def _finish_lookup_request(self, search: _ZoneLookup) -> None:
         if search.asked is not None:
             search.asked.searches -= 1
             search.asked = None
@@ -248,7 +258,7 @@ class Zones:
                 self.pacing.forget(zone)
                 self.news.add(zone)
 
-    def check_owner(self, name: str, result: str | Failure | None) -> str | Failure | None:
+    def check_zone_provider(self, name: str, result: str | Failure | None) -> str | Failure | None:
         """Return a lookup's result, or a failure if the zone is assigned to a different provider.
 
         Each zone belongs to one provider. Another provider that also hosts it must not write there.
@@ -268,7 +278,7 @@ class Zones:
             f"provider {asked.name} has it in zone {result}, which is assigned to {whose}: {step}",
         )
 
-    def record_search_result(self, name: str, result: str | Failure | None, now: Now) -> bool:
+    def record_lookup_result(self, name: str, result: str | Failure | None, now: Now) -> bool:
         """Record the result of a zone lookup, and return whether it is a failure to log.
 
         Each error is logged once until a lookup succeeds, because thousands of names can fail for
@@ -277,17 +287,17 @@ class Zones:
         search = self._searches.get(name)
         if search is None:
             return False
-        self._end_question(search)
+        self._finish_lookup_request(search)
         if not isinstance(result, Failure):
             self._told.clear()
         if isinstance(result, str):
             before = self.of_owner.get(name)
-            self.place(name, result)
+            self.assign_name(name, result)
             if before is not None and before != result:
-                self.search_again(self.names_in(before))
+                self.repeat_lookups(self.names_in(before))
             return False
         if name in self.of_owner:
-            self._end_search(name)
+            self._remove_lookup(name)
             if result is None:
                 self.by_name[self.of_owner[name]].missing = True
             return False
@@ -298,7 +308,7 @@ class Zones:
             search.not_before_mono = now.mono + wait_s
         else:
             search.missing, search.trouble = False, add_failure(search.trouble, result, now)
-            self._note_missed(name, search.trouble, result)
+            self._record_outage_failure(name, search.trouble, result)
             search.not_before_mono = now.mono + backoff_s(search.trouble.failures, result)
         self._search_due_mono = min(self._search_due_mono, search.not_before_mono)
         if result is None or result.sentence in self._told:
@@ -306,7 +316,7 @@ class Zones:
         self._told.add(result.sentence)
         return True
 
-    def note_answer(
+    def record_provider_result(
         self, zone: str, failure: Failure | None, trouble: FailureStreak | None
     ) -> None:
         """Record whether a provider call for a zone succeeded.
@@ -315,9 +325,9 @@ class Zones:
         it. A zone that fails while others succeed keeps backing off.
         """
         if failure is not None:
-            self._note_missed(zone, trouble, failure)
+            self._record_outage_failure(zone, trouble, failure)
             return
-        contact = self._contact(zone)
+        contact = self._provider_state(zone)
         missed, contact.missed = contact.missed - {zone}, set()
         for name in missed:
             if (other := self.by_name.get(name)) is not None:
@@ -327,16 +337,18 @@ class Zones:
                 search.not_before_mono = float("-inf")
                 self._search_due_mono = float("-inf")
 
-    def _note_missed(self, name: str, trouble: FailureStreak | None, failure: Failure) -> None:
+    def _record_outage_failure(
+        self, name: str, trouble: FailureStreak | None, failure: Failure
+    ) -> None:
         is_first = trouble is not None and trouble.failures == 1
         if is_first and failure.kind == "temporary" and failure.retry_after_s is None:
-            self._contact(name).missed.add(name)
+            self._provider_state(name).missed.add(name)
 
-    def unserved(self) -> list[str]:
+    def names_without_zone(self) -> list[str]:
         """Return the names for which the provider reports that it has no zone."""
         return [name for name in sorted(self._unfound) if self._searches[name].missing]
 
-    def unasked(self) -> dict[str, FailureStreak]:
+    def failing_lookups(self) -> dict[str, FailureStreak]:
         """Return the names whose zone lookup is failing, with their failures."""
         found = ((name, self._searches[name].trouble) for name in sorted(self._unfound))
         return {name: trouble for name, trouble in found if trouble is not None}
@@ -344,7 +356,7 @@ class Zones:
     def names_in(self, zone: str) -> frozenset[str]:
         return frozenset(self._members.get(zone, ()))
 
-    def has_any(self, zone: str, names: Backlog) -> bool:
+    def has_any(self, zone: str, names: WorkQueue) -> bool:
         """Return whether any of ``names`` is in ``zone``."""
         return names.has_any(self._members.get(zone, frozenset()))
 
@@ -353,7 +365,7 @@ class Zones:
         zone = self.by_name.get(self.of_owner.get(name, ""))
         return zone is not None and ((name, "A") in zone.rrsets or (name, "AAAA") in zone.rrsets)
 
-    def requests(
+    def due_requests(
         self, token: FencingToken | None, now: Now, pauses: Collection[str] = ()
     ) -> list[Action]:
         """Return the zone lookups, marker claims and reads that are due.
@@ -375,7 +387,7 @@ class Zones:
             # Look up new names first, grouped by zone, so that each zone is read and written once.
             names.sort(key=lambda n: (n in self.of_owner, n.split(".")[::-1]))
             for name in names:
-                self._searches[name].asked = contact = self._contact(name)
+                self._searches[name].asked = contact = self._provider_state(name)
                 contact.searches += 1
                 contact.read_from_mono = now.mono + _SEARCH_S_MAX
             if names:
@@ -388,29 +400,29 @@ class Zones:
             )
         to_ask, self.to_ask = sorted(self.to_ask), set()
         for i, name in enumerate(to_ask):
-            if len(actions) >= _ASKED_A_PASS:
+            if len(actions) >= _REQUESTS_PER_PASS:
                 self.to_ask.update(to_ask[i:])
                 break
             zone, members = self.by_name.get(name), self._members.get(name)
             if zone is None or zone.in_doubt or not members:
                 continue
             marked = settings.provider_of(name).capabilities.marked
-            if (wait_until_mono := self._waits_for_names(zone)) > now.mono:
-                self._contact(name).waiting.put(name, wait_until_mono)
+            if (wait_until_mono := self._lookup_wait_until_mono(zone)) > now.mono:
+                self._provider_state(name).waiting.put(name, wait_until_mono)
             elif (
                 marked
                 and token is not None
                 and zone.fence != token
-                and self._may_mark(name, pauses)
+                and self._may_claim_marker(name, pauses)
             ):
-                if zone.needs_fence(token, now.mono):
+                if zone.needs_marker_claim(token, now.mono):
                     zone.taking = token
                     # The marker may not have room for all names, so list the unconfigured ones
                     # first.
                     names = sorted(members, key=lambda one: (one in settings.by_name, one))
-                    actions.append(TakeFence(name, token, tuple(names)))
-            elif zone.needs_reading(members, self._download_s(zone), now.mono):
-                if not self.pacing.may_read(name, self._routine(zone, members), now.mono):
+                    actions.append(ClaimMarker(name, token, tuple(names)))
+            elif zone.needs_reading(members, self._read_interval_s(zone), now.mono):
+                if not self.pacing.may_read(name, self._routine_read_kind(zone, members), now.mono):
                     continue
                 scan = not (zone.touched or zone.is_unread(members))
                 zone.begin_reading()
@@ -419,30 +431,30 @@ class Zones:
                 self.news.add(name)
         return actions
 
-    def _may_mark(self, zone: str, pauses: Collection[str]) -> bool:
+    def _may_claim_marker(self, zone: str, pauses: Collection[str]) -> bool:
         """Return whether the marker may be written. A paused zone is only read, as in a dry run."""
-        scopes = scopes_over(self._settings.provider_of(zone).name, zone) if pauses else ()
+        scopes = covering_scopes(self._settings.provider_of(zone).name, zone) if pauses else ()
         if not any(scope in pauses for scope in scopes):
             return True
         self._paused.add(zone)
         self._pauses = frozenset(pauses)
         return False
 
-    def _routine(self, zone: Zone, members: AbstractSet[str]) -> Routine | None:
+    def _routine_read_kind(self, zone: ZoneState, members: AbstractSet[str]) -> RoutineWork | None:
         """Return which kind of routine work the next read is; None if a write may depend on it."""
         if not zone.is_unread(members):
-            return Routine.RECHECK if zone.touched else Routine.SCAN
+            return RoutineWork.RECHECK if zone.touched else RoutineWork.SCAN
         is_retry = zone.read_trouble is not None and self.pacing.has_unfinished_read(zone.name)
-        return Routine.RECHECK if is_retry and members <= zone.names_read else None
+        return RoutineWork.RECHECK if is_retry and members <= zone.names_read else None
 
-    def hurry(self, zone: str) -> None:
+    def prioritize_read(self, zone: str) -> None:
         """Exempt the zone's next read from the budget, since a change is waiting for it."""
         self.pacing.exempt_read(zone)
         self.to_ask.add(zone)
 
-    def _waits_for_names(self, zone: Zone) -> float:
+    def _lookup_wait_until_mono(self, zone: ZoneState) -> float:
         """Return the time until which a zone's requests wait for pending zone lookups."""
-        contact = self._contact(zone.name)
+        contact = self._provider_state(zone.name)
         if not contact.searches or (zone.stale and zone.read_mono is not None):
             return float("-inf")
         last_mono = float("-inf") if zone.read_mono is None else zone.read_mono
@@ -457,7 +469,7 @@ class Zones:
         calm = capabilities.fenced or self._is_calm
         return self._alone_since_mono + (0.0 if calm else capabilities.write_s_max)
 
-    def read_anew(self, zones: Collection[str], clean: bool, mono: float) -> None:
+    def invalidate(self, zones: Collection[str], clean: bool, mono: float) -> None:
         """Mark zones to be claimed and read again, after a change of leader or provider location.
 
         ``clean`` means that no other instance had a write in flight.
@@ -476,32 +488,36 @@ class Zones:
         for name in self.news & self.by_name.keys():
             self.by_name[name].on_lease_lost()
 
-    def touch(self, zones: Iterable[str]) -> None:
+    def mark_possibly_changed(self, zones: Iterable[str]) -> None:
         """Schedule a read of zones that the provider reports as possibly changed."""
         for name in zones:
             if (zone := self.by_name.get(name)) is not None:
-                zone.touch()
+                zone.mark_possibly_changed()
                 self.news.add(name)
 
     def reread(self, names: AbstractSet[str]) -> None:
         """Read zones again now and end all back-off; ``names`` are zones, or names in them."""
         for name in {self.of_owner.get(name, name) for name in names} & self.by_name.keys():
             self.by_name[name].stale = True
-        self.retry()
+        self.end_backoff()
 
-    def retry(self) -> None:
+    def end_backoff(self) -> None:
         """End all back-off and repeat all zone lookups, because a failure's cause may be gone."""
         for zone in self.by_name.values():
-            if zone.stale or zone.not_before_mono > float("-inf") or zone.trouble is not None:
+            if (
+                zone.stale
+                or zone.not_before_mono > float("-inf")
+                or zone.current_failure is not None
+            ):
                 zone.not_before_mono = float("-inf")
                 zone.quarantine.retry()
                 self.news.add(zone.name)
-        self.search_again(self.of_owner)
+        self.repeat_lookups(self.of_owner)
         for search in self._searches.values():
             search.not_before_mono = float("-inf")
         self._search_due_mono = float("-inf")
 
-    def why_unserved(self, name: str) -> str:
+    def not_served_reason(self, name: str) -> str:
         """Return why DNS does not serve the records published at ``name``; "" if no reason is
         known.
         """
@@ -521,7 +537,7 @@ class Zones:
             return f"it is a CNAME to {zone.cnames[name]}"
         return ""
 
-    def is_lost(self, name: str) -> bool:
+    def are_records_gone(self, name: str) -> bool:
         """Return whether our records at ``name`` are gone: its zone was deleted, or it has moved to
         a zone that has not been read yet.
         """
@@ -545,7 +561,7 @@ class Zones:
         found = [zone.rrsets[key].ttl for key in keys if key in zone.rrsets] if zone else []
         return max(found, default=None)
 
-    def is_readable(self, zone: Zone) -> bool:
+    def is_ready_to_plan(self, zone: ZoneState) -> bool:
         """Return whether the zone's known records are current enough for planning.
 
         They are during a periodic scan too, because a zone's reads and writes run in the order in

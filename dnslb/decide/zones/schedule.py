@@ -7,10 +7,10 @@ from collections.abc import Callable, Iterable, Mapping, Set as AbstractSet
 
 NEVER = float("inf")
 _STALE_MAX = 64
-"""The number of outdated heap entries that a `Schedule` tolerates before it may compact."""
+"""The number of outdated heap entries that a `DueTimes` tolerates before it may compact."""
 
 
-class Schedule:
+class DueTimes:
     """A due time for each key, on any clock, with a heap to find the due keys quickly."""
 
     def __init__(self) -> None:
@@ -52,7 +52,7 @@ class Schedule:
         self._heap.clear()
 
 
-class Backlog:
+class WorkQueue:
     """A queue of names to process, with urgent names first and then the newest first.
 
     A new failure therefore never waits behind thousands of older entries. Names that are added
@@ -89,7 +89,7 @@ class Backlog:
             self.discard(name)
             (self._urgent if is_urgent else self._others)[name] = None
 
-    def hurry(self, names: AbstractSet[str]) -> None:
+    def mark_urgent(self, names: AbstractSet[str]) -> None:
         """Mark those of ``names`` that are queued as urgent."""
         for name in sorted(self._others.keys() & names):
             self._urgent[name] = self._others.pop(name)

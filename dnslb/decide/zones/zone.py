@@ -6,7 +6,12 @@ from collections.abc import Mapping, Set as AbstractSet
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from dnslb.decide.zones.failure_backoff import FailureStreak, Quarantine, add_failure, backoff_s
+from dnslb.decide.zones.failure_backoff import (
+    FailureStreak,
+    RefusalQuarantine,
+    add_failure,
+    backoff_s,
+)
 from dnslb.model.decision_settings import Settings
 from dnslb.model.instant import Now
 from dnslb.model.lease import FencingToken
@@ -17,11 +22,11 @@ from dnslb.model.records import (
     PAUSE_S_MAX,
     Change,
     Failure,
-    Lag,
     Plan,
-    Receipt,
     RRset,
     RRsetKey,
+    ServerLag,
+    WriteReceipt,
     ZoneReading,
 )
 from dnslb.model.status import ZoneView
@@ -34,7 +39,7 @@ GATED_WAIT_S = 0.05
 """The retry delay after the lease check stopped a write."""
 
 
-class Unanswered(NamedTuple):
+class UnconfirmedWrite(NamedTuple):
     """A change that was sent without a response, so it may or may not have been applied."""
 
     change: Change
@@ -44,7 +49,7 @@ class Unanswered(NamedTuple):
 
 
 @dataclass(slots=True)
-class Zone:
+class ZoneState:
     """The last known records of one zone, and the state of its reads, writes and marker.
 
     A zone starts out ``stale``. Under each lease its ownership marker is claimed, it is read, and
@@ -81,7 +86,7 @@ class Zone:
     """The writes in flight, by plan id."""
     left_behind: set[str] = field(default_factory=set)
     """The ids of writes in flight at the zone's previous location, whose outcome is ignored."""
-    unanswered: dict[RRsetKey, list[Unanswered]] = field(default_factory=dict)
+    unanswered: dict[RRsetKey, list[UnconfirmedWrite]] = field(default_factory=dict)
     """The writes with an unknown outcome, kept until their RRset is read."""
     fence: FencingToken | None = None
     """The fencing token that the zone's ownership marker is known to hold."""
@@ -90,7 +95,7 @@ class Zone:
     fence_trouble: FailureStreak | None = None
     read_trouble: FailureStreak | None = None
     write_trouble: FailureStreak | None = None
-    quarantine: Quarantine = field(default_factory=Quarantine)
+    quarantine: RefusalQuarantine = field(default_factory=RefusalQuarantine)
     not_before_mono: float = float("-inf")
     """The end of the back-off after a failure."""
     written_mono: float = float("-inf")
@@ -103,8 +108,10 @@ class Zone:
     """Incremented whenever ``rrsets`` changes."""
     told_overdue: frozenset[str] = frozenset()
     """The name servers that have been logged as overdue."""
-    lagging: tuple[Lag, ...] = ()
-    """The lagging name servers; this and the next four fields are copied from `Sighting`."""
+    lagging: tuple[ServerLag, ...] = ()
+    """The lagging name servers; this and the next four fields are copied from
+    `VerificationReport`.
+    """
     unasked: tuple[str, ...] = ()
     not_serving: tuple[str, ...] = ()
     unverified: str | None = None
@@ -113,7 +120,9 @@ class Zone:
     is_answered: bool = False
     """Whether the name servers that can be queried have returned all of our records."""
     in_doubt: bool = False
-    """Whether the zone is on hold until `Relocation` has determined which records are ours."""
+    """Whether the zone is on hold until `RelocatedOwnership` has determined which
+    records are ours.
+    """
     came_from: dict[str, str] = field(default_factory=dict)
     """The previous zone of each name that moved here, until this zone has been read."""
     missing: bool = False
@@ -146,10 +155,10 @@ class Zone:
         self.lagging, self.unasked, self.answered, self.silent = (), (), (), False
         self.not_serving = ()
         self.told_overdue = frozenset()
-        self.quarantine.keep(())
+        self.quarantine.retain_only(())
         self._note_blockers({})
 
-    def touch(self) -> None:
+    def mark_possibly_changed(self) -> None:
         """Schedule an immediate read because the zone may have changed, even during a back-off.
 
         Refused changes are retried too: they may be allowed now, as after `rndc thaw`.
@@ -176,14 +185,14 @@ class Zone:
         self.came_from.pop(name, None)
         self.revision += 1
 
-    def needs_fence(self, token: FencingToken, mono: float) -> bool:
+    def needs_marker_claim(self, token: FencingToken, mono: float) -> bool:
         """Return whether to claim the ownership marker now.
 
         It is claimed once per lease, and again after a write finds it missing (`safety.md` 2.2).
         """
         return self.fence != token and self.taking is None and mono >= self.not_before_mono
 
-    def record_fence(self, token: FencingToken, failure: Failure | None, now: Now) -> None:
+    def record_marker_claim(self, token: FencingToken, failure: Failure | None, now: Now) -> None:
         """Record the result of a marker claim.
 
         On success the zone becomes stale, since an earlier read may predate another writer's last
@@ -201,9 +210,9 @@ class Zone:
     def record_marker_failure(self, failure: Failure, now: Now) -> None:
         """Record a failure to read or claim the ownership marker, and back off."""
         self.fence_trouble = add_failure(self.fence_trouble, failure, now)
-        self._wait_after(self.fence_trouble, failure, now)
+        self._back_off(self.fence_trouble, failure, now)
 
-    def _wait_after(self, trouble: FailureStreak, failure: Failure, now: Now) -> None:
+    def _back_off(self, trouble: FailureStreak, failure: Failure, now: Now) -> None:
         """Delay all requests for this zone until the back-off for ``failure`` has ended."""
         until_mono = now.mono + backoff_s(trouble.failures, failure)
         self.not_before_mono = max(self.not_before_mono, until_mono)
@@ -253,7 +262,7 @@ class Zone:
             self.blockers = blockers
             self.quarantine.note_blockers(blockers)
 
-    def record_receipt(self, plan: Plan, receipt: Receipt, now: Now) -> None:
+    def record_receipt(self, plan: Plan, receipt: WriteReceipt, now: Now) -> None:
         """Update the known records after the provider accepted a plan."""
         self.revision += 1
         new = {rrset.key: rrset for rrset in receipt.rrsets}
@@ -290,10 +299,10 @@ class Zone:
             used.setdefault(key, {})[id_] = addresses
         for change in plan.changes:
             earlier = self.unanswered.get(change.key, [])[-_UNANSWERED_MAX:]
-            newest = Unanswered(change, plan.id, used.get(change.key, {}))
+            newest = UnconfirmedWrite(change, plan.id, used.get(change.key, {}))
             self.unanswered[change.key] = [*earlier, newest]
 
-    def leave_writes_behind(self) -> None:
+    def abandon_writes_in_flight(self) -> None:
         """Stop tracking the writes in flight, because the zone's provider location has changed."""
         self.left_behind.update(self.outstanding)
         self.outstanding.clear()
@@ -304,7 +313,7 @@ class Zone:
         self.reading = self.reading_is_void = False
         self.stale = True
         self.read_trouble = add_failure(self.read_trouble, failure, now)
-        self._wait_after(self.read_trouble, failure, now)
+        self._back_off(self.read_trouble, failure, now)
 
     def record_write_failure(self, failure: Failure, now: Now) -> None:
         """Record a failed write, and schedule a read after a back-off.
@@ -317,7 +326,7 @@ class Zone:
             self.fence = None
         self.write_trouble = add_failure(self.write_trouble, failure, now)
         if failure.kind not in ("conflict", "unmarked") or self.write_trouble.failures > 1:
-            self._wait_after(self.write_trouble, failure, now)
+            self._back_off(self.write_trouble, failure, now)
 
     def record_refusal(self, plan: Plan, failure: Failure, now: Now) -> None:
         """Record a refused write, which affects either one quarantined RRset or the whole zone.
@@ -329,19 +338,19 @@ class Zone:
         else:
             self.record_write_failure(failure, now)
 
-    def nothing_to_write(self) -> None:
+    def clear_write_failures(self) -> None:
         """Clear write failures, because the zone is already in its desired state."""
-        self.quarantine.keep(())
+        self.quarantine.retain_only(())
         if not self.outstanding:
             self.write_trouble = None
 
     @property
-    def trouble(self) -> FailureStreak | None:
+    def current_failure(self) -> FailureStreak | None:
         """The zone's current failure, including a quarantined RRset's; None if there is none."""
-        return self._own_trouble or self.quarantine.trouble
+        return self._zone_wide_failure or self.quarantine.oldest_failure
 
     @property
-    def _own_trouble(self) -> FailureStreak | None:
+    def _zone_wide_failure(self) -> FailureStreak | None:
         """The current failure that affects all names in the zone, or None."""
         return self.fence_trouble or self.read_trouble or self.write_trouble
 
@@ -355,7 +364,7 @@ class Zone:
             self.is_unread(names) or self.read_mono is None or mono >= self.read_mono + download_s
         )
 
-    def keys_under_way(self) -> set[RRsetKey]:
+    def keys_in_flight(self) -> set[RRsetKey]:
         """Return the RRsets that have a write in flight."""
         return {change.key for plan in self.outstanding.values() for change in plan.changes}
 
@@ -393,7 +402,7 @@ class Zone:
         return {**proxy_blockers(lbs), **self.blockers}
 
     def to_view(self, settings: Settings) -> ZoneView:
-        trouble, provider = self.trouble, settings.provider_of(self.name)
+        trouble, provider = self.current_failure, settings.provider_of(self.name)
         return ZoneView(
             name=self.name,
             last_read_wall=self.read_wall,
@@ -402,7 +411,7 @@ class Zone:
             failures=trouble.failures if trouble else 0,
             error=trouble.error if trouble else None,
             failed_wall=trouble.last_wall if trouble else None,
-            refused=() if self._own_trouble else self.quarantine.names,
+            refused=() if self._zone_wide_failure else self.quarantine.names,
             blocked=self.blocked,
             lagging=self.lagging,
             unasked=self.unasked,
@@ -413,7 +422,7 @@ class Zone:
             answered=dict(self.answered),
             is_answered=self.is_answered,
             silent=self.silent,
-            unsure=frozenset(key.name for key in (*self.keys_under_way(), *self.unanswered)),
+            unsure=frozenset(key.name for key in (*self.keys_in_flight(), *self.unanswered)),
             proxied=self.proxied,
             blockers=self.all_blockers(settings),
         )

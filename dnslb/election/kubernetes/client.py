@@ -17,32 +17,32 @@ from typing import TYPE_CHECKING
 import trio
 
 from dnslb.election.kubernetes.codec import (
-    Answer,
-    Call,
-    Kind,
+    ApiRequest,
+    ApiResponse,
     KubernetesObject,
+    ObjectKind,
     Payload,
     Verb,
     WatchEvent,
-    from_answer,
-    from_listing,
-    from_watch_line,
-    to_new,
-    to_replacement,
+    decode_list_response,
+    decode_response,
+    decode_watch_event,
+    encode_create,
+    encode_update,
 )
 from dnslb.election.kubernetes.threads import CancellableCall, cancellable_call, run_in_thread
 from dnslb.errors import (
     ConfigError,
-    KubernetesNonsense,
+    KubernetesInvalidResponse,
+    KubernetesOutcomeUnknown,
     KubernetesRefusal,
     KubernetesTemporary,
     KubernetesThrottled,
-    KubernetesUnknown,
 )
 from dnslb.net.clock import Backoff, mono_s
 
 if TYPE_CHECKING:
-    from dnslb.election.kubernetes.connection import Connection, WatchLines
+    from dnslb.election.kubernetes.connection import ApiServerConnection, WatchLines
 
 CALLS_MAX = 8
 """The limit on threads making API calls, including those whose caller was cancelled."""
@@ -59,47 +59,49 @@ class KubernetesClient:
     `ConfigError`.
     """
 
-    def __init__(self, namespace: str, connect: Callable[[], Connection]) -> None:
+    def __init__(self, namespace: str, connect: Callable[[], ApiServerConnection]) -> None:
         self.namespace = namespace
         self._connect = connect
-        self._connection: Connection | None = None
+        self._connection: ApiServerConnection | None = None
         self._loading = trio.Lock()
         self._calls = trio.CapacityLimiter(CALLS_MAX)
         self._watches = trio.CapacityLimiter(WATCHES_MAX)
 
-    async def load(self) -> str:
+    async def load_config(self) -> str:
         """Load the client configuration and return the API server's URL, without sending a request.
 
         Raises `ConfigError` if the configuration is unusable.
         """
         return (await self._connected()).server
 
-    async def read(self, kind: Kind, name: str) -> KubernetesObject | None:
-        call = self._call("get", kind, name)
-        return from_answer(call, await self._ask(call))
+    async def read(self, kind: ObjectKind, name: str) -> KubernetesObject | None:
+        call = self._describe_request("get", kind, name)
+        return decode_response(call, await self._request(call))
 
-    async def create(self, kind: Kind, name: str, payload: Payload) -> KubernetesObject:
-        call = self._call("create", kind, name)
-        return _written(call, await self._ask(call, to_new(call, payload)))
+    async def create(self, kind: ObjectKind, name: str, payload: Payload) -> KubernetesObject:
+        call = self._describe_request("create", kind, name)
+        return _decode_write_response(call, await self._request(call, encode_create(call, payload)))
 
     async def replace(self, existing: KubernetesObject, payload: Payload) -> KubernetesObject:
-        call = self._call("update", existing.kind, existing.name)
-        return _written(call, await self._ask(call, to_replacement(call, existing, payload)))
+        call = self._describe_request("update", existing.kind, existing.name)
+        return _decode_write_response(
+            call, await self._request(call, encode_update(call, existing, payload))
+        )
 
-    def watch(self, kind: Kind, name: str) -> ObjectWatch:
+    def watch(self, kind: ObjectKind, name: str) -> ObjectWatch:
         return ObjectWatch(self, kind, name)
 
-    async def list_one(self, kind: Kind, name: str) -> tuple[KubernetesObject | None, str]:
+    async def list_one(self, kind: ObjectKind, name: str) -> tuple[KubernetesObject | None, str]:
         """Return the named object (None if absent) and the resource version to watch from."""
-        call = self._call("list", kind, name)
-        return from_listing(call, await self._ask(call))
+        call = self._describe_request("list", kind, name)
+        return decode_list_response(call, await self._request(call))
 
-    async def follow(self, kind: Kind, name: str, since: str) -> WatchStream:
+    async def open_watch(self, kind: ObjectKind, name: str, since: str) -> WatchStream:
         """Open a watch stream on the named object, starting at resource version ``since``."""
-        call = self._call("watch", kind, name)
+        call = self._describe_request("watch", kind, name)
         connection = await self._connected_for(call)
         cancellable = cancellable_call()
-        follow = partial(connection.follow, call, since, cancellable)
+        follow = partial(connection.open_watch, call, since, cancellable)
         stream = await run_in_thread(follow, self._watches, cancellable)
         return WatchStream(call, stream, cancellable, self._watches)
 
@@ -108,31 +110,31 @@ class KubernetesClient:
         """The number of threads in calls and watches, including those of cancelled callers."""
         return int(self._calls.borrowed_tokens + self._watches.borrowed_tokens)
 
-    def _call(self, verb: Verb, kind: Kind, name: str) -> Call:
-        return Call(verb, kind, self.namespace, name)
+    def _describe_request(self, verb: Verb, kind: ObjectKind, name: str) -> ApiRequest:
+        return ApiRequest(verb, kind, self.namespace, name)
 
-    async def _ask(self, call: Call, body: bytes | None = None) -> Answer:
+    async def _request(self, call: ApiRequest, body: bytes | None = None) -> ApiResponse:
         connection = await self._connected_for(call)
         cancellable = cancellable_call()
-        ask = partial(connection.ask, call, body, cancellable)
+        ask = partial(connection.request, call, body, cancellable)
         answer = await run_in_thread(ask, self._calls, cancellable)
         if answer.status == 401:
             # A 401 means the request had no effect, so retry with freshly loaded credentials.
             # Tokens and certificates get rotated, and the kubernetes package does not reload every
             # kind.
-            self._forget(connection)
+            self._discard_connection(connection)
             connection = await self._connected_for(call)
-            ask = partial(connection.ask, call, body, cancellable)
+            ask = partial(connection.request, call, body, cancellable)
             answer = await run_in_thread(ask, self._calls, cancellable)
         return answer
 
-    async def _connected_for(self, call: Call) -> Connection:
+    async def _connected_for(self, call: ApiRequest) -> ApiServerConnection:
         try:
             return await self._connected()
         except ConfigError as error:
             raise KubernetesRefusal(f"The {call} was not sent: {error}") from error
 
-    async def _connected(self) -> Connection:
+    async def _connected(self) -> ApiServerConnection:
         async with self._loading:
             if self._connection is None:
                 self._connection = await run_in_thread(
@@ -140,7 +142,7 @@ class KubernetesClient:
                 )
             return self._connection
 
-    def _forget(self, connection: Connection) -> None:
+    def _discard_connection(self, connection: ApiServerConnection) -> None:
         if self._connection is connection:
             self._connection = None
         connection.close()
@@ -149,7 +151,7 @@ class KubernetesClient:
         """Close the connection. Call this only after the last request has finished."""
         await trio.lowlevel.checkpoint()
         if self._connection is not None:
-            self._forget(self._connection)
+            self._discard_connection(self._connection)
 
 
 class ObjectWatch:
@@ -159,7 +161,7 @@ class ObjectWatch:
     exponential backoff.
     """
 
-    def __init__(self, client: KubernetesClient, kind: Kind, name: str) -> None:
+    def __init__(self, client: KubernetesClient, kind: ObjectKind, name: str) -> None:
         self._client = client
         self._kind = kind
         self._name = name
@@ -190,7 +192,7 @@ class ObjectWatch:
             self._retry_after_s = 0.0
             try:
                 event = await self._next()
-            except (KubernetesTemporary, KubernetesNonsense) as error:
+            except (KubernetesTemporary, KubernetesInvalidResponse) as error:
                 # Fall back to a list request, which raises if the API server has a real problem.
                 event = WatchEvent(False, None, "")
                 if isinstance(error, KubernetesThrottled):
@@ -207,10 +209,10 @@ class ObjectWatch:
     async def _next(self) -> WatchEvent | None:
         """Return the next watch event, or None if the stream ended and must be reopened."""
         if self._stream is None:
-            self._stream = await self._client.follow(self._kind, self._name, self._version)
+            self._stream = await self._client.open_watch(self._kind, self._name, self._version)
         event = await self._stream.next()
         if event is None:
-            self._failures = 0 if self._stream.lasted else self._failures + 1
+            self._failures = 0 if self._stream.is_long_lived else self._failures + 1
             self._stop()
         return event
 
@@ -225,7 +227,7 @@ class WatchStream:
 
     def __init__(
         self,
-        call: Call,
+        call: ApiRequest,
         stream: WatchLines,
         cancellable: CancellableCall,
         limiter: trio.CapacityLimiter,
@@ -238,7 +240,7 @@ class WatchStream:
         self._since = mono_s()
 
     @property
-    def lasted(self) -> bool:
+    def is_long_lived(self) -> bool:
         """Whether the stream has been open long enough for its end to count as a normal timeout."""
         return mono_s() - self._since >= _LASTING_S
 
@@ -249,16 +251,16 @@ class WatchStream:
             if lines is None:
                 return None
             self._lines.extend(lines)
-        return from_watch_line(self._call, self._lines.popleft())
+        return decode_watch_event(self._call, self._lines.popleft())
 
     def close(self) -> None:
         self._errand.abandon()
 
 
-def _written(call: Call, answer: Answer) -> KubernetesObject:
-    written = from_answer(call, answer)
+def _decode_write_response(call: ApiRequest, answer: ApiResponse) -> KubernetesObject:
+    written = decode_response(call, answer)
     if written is None:
-        raise KubernetesUnknown(f"The response to the {call} does not contain the object.")
+        raise KubernetesOutcomeUnknown(f"The response to the {call} does not contain the object.")
     return written
 
 
@@ -267,7 +269,7 @@ def is_installed() -> bool:
     return find_spec("kubernetes") is not None
 
 
-def connector(kubeconfig: Path | None) -> Callable[[], Connection]:
+def connector(kubeconfig: Path | None) -> Callable[[], ApiServerConnection]:
     """Return the blocking ``connect`` function for `KubernetesClient`.
 
     The slow import of the `kubernetes` package happens in the thread that connects. Raises
@@ -280,9 +282,9 @@ def connector(kubeconfig: Path | None) -> Callable[[], Connection]:
             "kubernetes"
         )
 
-    def connect() -> Connection:
-        from dnslb.election.kubernetes.connection import Connection  # noqa: PLC0415 - lazy
+    def connect() -> ApiServerConnection:
+        from dnslb.election.kubernetes.connection import ApiServerConnection  # noqa: PLC0415 - lazy
 
-        return Connection(kubeconfig)
+        return ApiServerConnection(kubeconfig)
 
     return connect

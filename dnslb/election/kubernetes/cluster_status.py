@@ -12,13 +12,13 @@ from dataclasses import replace
 import trio
 
 from dnslb.election.kubernetes.elector import LeaseIdentity
-from dnslb.election.kubernetes.lease import LeaseContest
+from dnslb.election.kubernetes.lease import LeaseElection
 from dnslb.errors import CommandRefused
 from dnslb.model.cluster import ClusterCommand, ClusterReply, ClusterView, MemberView, Role
 from dnslb.model.lease import Lease
 from dnslb.net.clock import Clock
 
-_MOVING = ("leadership_transfer", "leadership_transfer_to_server", "shutdown")
+_HANDOVER_COMMANDS = ("leadership_transfer", "leadership_transfer_to_server", "shutdown")
 
 
 class KubernetesCluster:
@@ -31,7 +31,7 @@ class KubernetesCluster:
         self,
         identity: LeaseIdentity,
         version: str,
-        contest: LeaseContest,
+        contest: LeaseElection,
         clock: Clock,
         lease: Callable[[], Lease | None],
         *,
@@ -53,7 +53,7 @@ class KubernetesCluster:
             f"where the Lease {identity.subject} determines the leader and there are no "
             "members to manage"
         )
-        if command.name in _MOVING:
+        if command.name in _HANDOVER_COMMANDS:
             sentence += (
                 "; to move the leadership, stop the leader: kubectl delete pod "
                 f"{self.leader_name() or 'POD'} -n {identity.namespace}"
@@ -65,7 +65,7 @@ class KubernetesCluster:
         if self._lease() is not None:
             return self._identity.instance_id
         leader = self._contest.leader(self._clock.now().boot)
-        return "" if leader == self._identity.identity else name_of(leader)
+        return "" if leader == self._identity.identity else instance_id_of(leader)
 
     def view(self) -> ClusterView:
         identity, contest, leader = self._identity, self._contest, self.leader_name()
@@ -88,7 +88,7 @@ class KubernetesCluster:
         return "follower" if leader else "candidate"
 
 
-def name_of(identity: str) -> str:
+def instance_id_of(identity: str) -> str:
     """Return the instance id in a holderIdentity, or the host name if the Go dnslb wrote it."""
     name, _, nonce = identity.rpartition("_")
     return name or nonce

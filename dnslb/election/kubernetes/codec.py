@@ -2,7 +2,7 @@
 
 Each update names the object that it replaces by uid and resource version. An object counts as
 missing only if a Status with reason NotFound names it. A write with an ambiguous outcome raises
-`KubernetesUnknown`. Text from the server is truncated to one line before it is shown.
+`KubernetesOutcomeUnknown`. Text from the server is truncated to one line before it is shown.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ from dnslb.errors import (
     KubernetesAdmissionRefusal,
     KubernetesConflict,
     KubernetesError,
-    KubernetesNonsense,
+    KubernetesInvalidResponse,
+    KubernetesOutcomeUnknown,
     KubernetesRefusal,
     KubernetesTemporary,
     KubernetesThrottled,
-    KubernetesUnknown,
 )
 
 JsonValue = str | int | float | bool | None | list["JsonValue"] | dict[str, "JsonValue"]
@@ -34,7 +34,7 @@ Payload = Mapping[str, JsonValue]
 """The content of an object: the ``spec`` of a Lease, or the ``data`` of a ConfigMap."""
 
 
-class Kind(Enum):
+class ObjectKind(Enum):
     """The kinds of Kubernetes object that dnslb uses."""
 
     LEASE = "Lease"
@@ -45,7 +45,7 @@ class Kind(Enum):
 class KubernetesObject:
     """A Lease or ConfigMap as the API server returned it."""
 
-    kind: Kind
+    kind: ObjectKind
     name: str
     uid: str
     """Changes when an object is deleted and recreated under the same name."""
@@ -80,14 +80,14 @@ class KubernetesObjects(Protocol):
     server may still execute a cancelled call; its response is discarded.
 
     All methods may raise `KubernetesConflict`, `KubernetesRefusal`, `KubernetesTemporary` (whose
-    subclass `KubernetesThrottled` carries a retry delay) and `KubernetesNonsense`. `create` and
-    `replace` may also raise `KubernetesUnknown`; read the object to learn whether the write was
-    applied.
+    subclass `KubernetesThrottled` carries a retry delay) and `KubernetesInvalidResponse`. `create`
+    and `replace` may also raise `KubernetesOutcomeUnknown`; read the object to learn whether the
+    write was applied.
     """
 
-    async def read(self, kind: Kind, name: str) -> KubernetesObject | None: ...
+    async def read(self, kind: ObjectKind, name: str) -> KubernetesObject | None: ...
 
-    async def create(self, kind: Kind, name: str, payload: Payload) -> KubernetesObject:
+    async def create(self, kind: ObjectKind, name: str, payload: Payload) -> KubernetesObject:
         """Create an object. Raises `KubernetesConflict` if the name already exists."""
 
     async def replace(self, existing: KubernetesObject, payload: Payload) -> KubernetesObject:
@@ -96,7 +96,7 @@ class KubernetesObjects(Protocol):
         Raises `KubernetesConflict` if the object has since been changed, deleted or recreated.
         """
 
-    def watch(self, kind: Kind, name: str) -> AbstractAsyncContextManager[Changes]:
+    def watch(self, kind: ObjectKind, name: str) -> AbstractAsyncContextManager[Changes]:
         """Watch an object, as a context manager that yields an async iterator of its versions.
 
         After a lost connection or an expired resource version, the object is read again with
@@ -106,7 +106,7 @@ class KubernetesObjects(Protocol):
 
 BYTES_MAX = 4 * 1024 * 1024
 """The response size limit. A ConfigMap holds at most 1 MiB, which JSON escapes can double."""
-_SAID_MAX = 400
+_MESSAGE_CHARS_MAX = 400
 _RETRY_AFTER_S_MAX = 3600.0
 _TEMPORARY = frozenset({408, 410, 500, 502, 503, 504})
 """HTTP statuses worth retrying. 410 means that a watch's resource version has expired."""
@@ -126,20 +126,20 @@ class _Resource(NamedTuple):
     """The value of the object's ``app.kubernetes.io/component`` label."""
 
 
-_RESOURCES: Mapping[Kind, _Resource] = {
-    Kind.LEASE: _Resource(
+_RESOURCES: Mapping[ObjectKind, _Resource] = {
+    ObjectKind.LEASE: _Resource(
         "coordination.k8s.io/v1", "/apis/coordination.k8s.io/v1", "leases", "spec", "lease"
     ),
-    Kind.CONFIG_MAP: _Resource("v1", "/api/v1", "configmaps", "data", "state"),
+    ObjectKind.CONFIG_MAP: _Resource("v1", "/api/v1", "configmaps", "data", "state"),
 }
 
 
 @dataclass(frozen=True, slots=True)
-class Call:
+class ApiRequest:
     """A description of one API request, safe to log: the verb and the object that it targets."""
 
     verb: Verb
-    kind: Kind
+    kind: ObjectKind
     namespace: str
     name: str
 
@@ -166,7 +166,7 @@ class Call:
         return f"{self.verb} of {self.kind.value} {self.namespace}/{self.name}"
 
 
-class Answer(NamedTuple):
+class ApiResponse(NamedTuple):
     """An HTTP response from the API server."""
 
     status: int
@@ -179,7 +179,7 @@ _decoder = msgspec.json.Decoder(dict[str, Any])
 _encoder = msgspec.json.Encoder()
 
 
-def _labels(kind: Kind) -> dict[str, JsonValue]:
+def _labels(kind: ObjectKind) -> dict[str, JsonValue]:
     """Return the recommended Kubernetes labels for an object that dnslb manages.
 
     ``app.kubernetes.io/instance`` is left out on purpose: Argo CD can track an application's
@@ -192,7 +192,7 @@ def _labels(kind: Kind) -> dict[str, JsonValue]:
     }
 
 
-def to_new(call: Call, payload: Payload) -> bytes:
+def encode_create(call: ApiRequest, payload: Payload) -> bytes:
     """Return the request body that creates an object with ``payload``."""
     resource = _RESOURCES[call.kind]
     return _encoder.encode(
@@ -209,7 +209,7 @@ def to_new(call: Call, payload: Payload) -> bytes:
     )
 
 
-def to_replacement(call: Call, existing: KubernetesObject, payload: Payload) -> bytes:
+def encode_update(call: ApiRequest, existing: KubernetesObject, payload: Payload) -> bytes:
     """Return the request body that updates ``existing`` with a new payload.
 
     The body includes the uid, so the server refuses to overwrite a recreated object or to recreate
@@ -239,43 +239,47 @@ def to_replacement(call: Call, existing: KubernetesObject, payload: Payload) -> 
     return _encoder.encode(document)
 
 
-def from_answer(call: Call, answer: Answer) -> KubernetesObject | None:
+def decode_response(call: ApiRequest, answer: ApiResponse) -> KubernetesObject | None:
     """Decode the response to a get, create or update. Return None if a get found no object.
 
     Raises the errors that `KubernetesObjects` documents.
     """
     if answer.status in (200, 201):
         try:
-            return from_document(call, _document(answer.body))
-        except KubernetesNonsense as error:
+            return decode_object(call, _parse_json_object(answer.body))
+        except KubernetesInvalidResponse as error:
             if call.writes:
-                raise KubernetesUnknown(f"{error} The write may have been applied.") from error
+                raise KubernetesOutcomeUnknown(
+                    f"{error} The write may have been applied."
+                ) from error
             raise
     if answer.status != 404 or call.verb != "get" or not _is_not_found(call, answer.body):
         raise_failure(call, answer)
     return None
 
 
-def from_listing(call: Call, answer: Answer) -> tuple[KubernetesObject | None, str]:
+def decode_list_response(
+    call: ApiRequest, answer: ApiResponse
+) -> tuple[KubernetesObject | None, str]:
     """Decode a list response into its single object (or None) and the version to watch from."""
     if answer.status != 200:
         raise_failure(call, answer)
-    document = _document(answer.body)
+    document = _parse_json_object(answer.body)
     items, version = document.get("items"), _text(document.get("metadata"), "resourceVersion")
     if document.get("kind") != f"{call.kind.value}List" or version is None:
-        raise _nonsense(call, "it is not a list")
+        raise _invalid_response(call, "it is not a list")
     # Go encodes an empty (nil) slice as null, so null is valid but a missing key is not.
     if "items" not in document or not isinstance(items, list | None):
-        raise _nonsense(call, "its items are missing or malformed")
+        raise _invalid_response(call, "its items are missing or malformed")
     # List items carry neither kind nor apiVersion, so add them before decoding.
     resource = _RESOURCES[call.kind]
     heading = {"apiVersion": resource.api_version, "kind": call.kind.value}
     found = [
-        from_document(call, heading | item) if isinstance(item, dict) else None
+        decode_object(call, heading | item) if isinstance(item, dict) else None
         for item in items or ()
     ]
     if len(found) > 1 or None in found:
-        raise _nonsense(call, "it lists objects that were not requested")
+        raise _invalid_response(call, "it lists objects that were not requested")
     return (found[0] if found else None), version
 
 
@@ -290,79 +294,82 @@ class WatchEvent(NamedTuple):
     """The resource version to resume from, or "" if it has expired and a new list is needed."""
 
 
-def from_watch_line(call: Call, line: bytes) -> WatchEvent:
+def decode_watch_event(call: ApiRequest, line: bytes) -> WatchEvent:
     """Decode one line of a watch stream.
 
     An ERROR event raises like a failed response, unless it only reports an expired version.
     """
-    event = _document(line)
+    event = _parse_json_object(line)
     what, document = event.get("type"), event.get("object")
     if not isinstance(document, dict):
-        raise _nonsense(call, "a watch event has no object")
+        raise _invalid_response(call, "a watch event has no object")
     if what == "ERROR":
         code = document.get("code")
         if code == 410 or document.get("reason") in ("Expired", "Gone"):
             return WatchEvent(False, None, "")
         status = code if isinstance(code, int) else 500
-        raise_failure(call, Answer(status, _encoder.encode(document)))
+        raise_failure(call, ApiResponse(status, _encoder.encode(document)))
     if what == "BOOKMARK":
         version = _text(document.get("metadata"), "resourceVersion")
         if version is None:
-            raise _nonsense(call, "a bookmark has no resourceVersion")
+            raise _invalid_response(call, "a bookmark has no resourceVersion")
         return WatchEvent(False, None, version)
-    present = from_document(call, document)
+    present = decode_object(call, document)
     if what == "DELETED":
         return WatchEvent(True, None, present.resource_version)
     if what in ("ADDED", "MODIFIED"):
         return WatchEvent(True, present, present.resource_version)
-    raise _nonsense(call, "a watch event has an unknown type")
+    raise _invalid_response(call, "a watch event has an unknown type")
 
 
-def from_document(call: Call, document: Mapping[str, Any]) -> KubernetesObject:
-    """Validate and convert a JSON object. Raises `KubernetesNonsense` if it is not as requested."""
+def decode_object(call: ApiRequest, document: Mapping[str, Any]) -> KubernetesObject:
+    """Validate and convert a JSON object.
+
+    Raises `KubernetesInvalidResponse` if it is not as requested.
+    """
     resource = _RESOURCES[call.kind]
     if (document.get("kind"), document.get("apiVersion")) != (
         call.kind.value,
         resource.api_version,
     ):
-        raise _nonsense(call, f"it is not a {call.kind.value} of {resource.api_version}")
+        raise _invalid_response(call, f"it is not a {call.kind.value} of {resource.api_version}")
     metadata = document.get("metadata")
     uid, version = _text(metadata, "uid"), _text(metadata, "resourceVersion")
     if uid is None or version is None:
-        raise _nonsense(call, "it has no uid or no resourceVersion")
+        raise _invalid_response(call, "it has no uid or no resourceVersion")
     if (_text(metadata, "namespace"), _text(metadata, "name")) != (call.namespace, call.name):
-        raise _nonsense(call, "it is not the requested object")
+        raise _invalid_response(call, "it is not the requested object")
     payload: dict[str, JsonValue] | None = document.get(resource.payload_key, {})
     if not isinstance(payload, dict | None):
-        raise _nonsense(call, f"its {resource.payload_key} is not a mapping")
-    if call.kind is Kind.CONFIG_MAP and not all(
+        raise _invalid_response(call, f"its {resource.payload_key} is not a mapping")
+    if call.kind is ObjectKind.CONFIG_MAP and not all(
         isinstance(value, str) for value in (payload or {}).values()
     ):
-        raise _nonsense(call, "its data contains a value that is not a string")
+        raise _invalid_response(call, "its data contains a value that is not a string")
     return KubernetesObject(call.kind, call.name, uid, version, payload or {}, document)
 
 
-def raise_failure(call: Call, answer: Answer) -> NoReturn:
+def raise_failure(call: ApiRequest, answer: ApiResponse) -> NoReturn:
     """Raise the `KubernetesError` subclass that matches an unsuccessful response."""
-    status, said = answer.status, _said(answer.body)
+    status, said = answer.status, _error_message(answer.body)
     what = f"The API server returned {status} for the {call}: {said}"
     if status == 409 or (status == 404 and call.verb == "update"):
         raise KubernetesConflict(what)
     if status == 429:
-        raise KubernetesThrottled(what, _seconds(answer.retry_after))
+        raise KubernetesThrottled(what, _parse_retry_after(answer.retry_after))
     if status in _TEMPORARY or status >= 500:
         # A write that timed out in the API server's etcd has usually been applied anyway.
-        raise (KubernetesUnknown if call.writes else KubernetesTemporary)(what)
+        raise (KubernetesOutcomeUnknown if call.writes else KubernetesTemporary)(what)
     if status == 403 and call.writes and not _is_denied_by_rbac(call, answer.body):
         raise KubernetesAdmissionRefusal(what, status)
     if 400 <= status < 500:
         raise KubernetesRefusal(f"{what} {_advice(call, status)}".rstrip(), status)
     if call.writes:
-        raise KubernetesUnknown(f"{what} The write may have been applied.")
-    raise KubernetesNonsense(what)
+        raise KubernetesOutcomeUnknown(f"{what} The write may have been applied.")
+    raise KubernetesInvalidResponse(what)
 
 
-def _is_denied_by_rbac(call: Call, body: bytes) -> bool:
+def _is_denied_by_rbac(call: ApiRequest, body: bytes) -> bool:
     """Return whether a 403 came from RBAC rather than admission control, judging by its Status.
 
     The authorizer names the resource and gives no causes. For a `create` it names no object, since
@@ -370,8 +377,8 @@ def _is_denied_by_rbac(call: Call, body: bytes) -> bool:
     gives causes, and a webhook gives no details.
     """
     try:
-        details = _document(body).get("details")
-    except KubernetesNonsense:
+        details = _parse_json_object(body).get("details")
+    except KubernetesInvalidResponse:
         return False
     return (
         isinstance(details, dict)
@@ -381,7 +388,7 @@ def _is_denied_by_rbac(call: Call, body: bytes) -> bool:
     )
 
 
-def _advice(call: Call, status: int) -> str:
+def _advice(call: ApiRequest, status: int) -> str:
     resource = _RESOURCES[call.kind]
     if status == 401:
         return (
@@ -406,11 +413,11 @@ def _advice(call: Call, status: int) -> str:
     return ""
 
 
-def _is_not_found(call: Call, body: bytes) -> bool:
+def _is_not_found(call: ApiRequest, body: bytes) -> bool:
     """Return whether a 404 body names this object; proxies and unknown paths also return 404."""
     try:
-        document = _document(body)
-    except KubernetesNonsense:
+        document = _parse_json_object(body)
+    except KubernetesInvalidResponse:
         return False
     details = document.get("details")
     return (
@@ -421,13 +428,17 @@ def _is_not_found(call: Call, body: bytes) -> bool:
     )
 
 
-def _document(body: bytes) -> dict[str, Any]:
+def _parse_json_object(body: bytes) -> dict[str, Any]:
     if len(body) > BYTES_MAX:
-        raise KubernetesNonsense(f"The API server's response is larger than {BYTES_MAX} bytes.")
+        raise KubernetesInvalidResponse(
+            f"The API server's response is larger than {BYTES_MAX} bytes."
+        )
     try:
         return _decoder.decode(body)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as e:
-        raise KubernetesNonsense(f"The API server's response is not a JSON object: {e}") from e
+        raise KubernetesInvalidResponse(
+            f"The API server's response is not a JSON object: {e}"
+        ) from e
 
 
 def _text(mapping: object, key: str) -> str | None:
@@ -435,25 +446,27 @@ def _text(mapping: object, key: str) -> str | None:
     return value if isinstance(value, str) and value else None
 
 
-def _said(body: bytes) -> str:
+def _error_message(body: bytes) -> str:
     """Return the message of a Status response, or the start of any other response body."""
     text: str | None = None
     try:
-        text = _text(_document(body), "message")
+        text = _text(_parse_json_object(body), "message")
     except KubernetesError:
-        text = body[: _SAID_MAX * 4].decode("utf-8", "replace")
+        text = body[: _MESSAGE_CHARS_MAX * 4].decode("utf-8", "replace")
     return one_line(text or "") or "nothing."
 
 
 def one_line(text: str) -> str:
     """Return ``text`` as one printable line of bounded length that ends with a period."""
-    line = " ".join("".join(c if c.isprintable() else " " for c in text[: _SAID_MAX * 2]).split())
-    if len(line) > _SAID_MAX:
-        line = line[: _SAID_MAX - 1] + "…"
+    line = " ".join(
+        "".join(c if c.isprintable() else " " for c in text[: _MESSAGE_CHARS_MAX * 2]).split()
+    )
+    if len(line) > _MESSAGE_CHARS_MAX:
+        line = line[: _MESSAGE_CHARS_MAX - 1] + "…"
     return line if not line or line.endswith((".", "…", "!")) else line + "."
 
 
-def _seconds(text: str) -> float | None:
+def _parse_retry_after(text: str) -> float | None:
     """Parse a Retry-After value in seconds.
 
     Dates are ignored: they depend on the server's clock.
@@ -465,5 +478,5 @@ def _seconds(text: str) -> float | None:
     return min(seconds, _RETRY_AFTER_S_MAX) if math.isfinite(seconds) and seconds >= 0 else None
 
 
-def _nonsense(call: Call, why: str) -> KubernetesNonsense:
-    return KubernetesNonsense(f"Invalid response from the API server to the {call}: {why}.")
+def _invalid_response(call: ApiRequest, why: str) -> KubernetesInvalidResponse:
+    return KubernetesInvalidResponse(f"Invalid response from the API server to the {call}: {why}.")

@@ -18,7 +18,13 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from dnslb.election.kubernetes.codec import KubernetesObject, Payload
-from dnslb.election.state_codec import Saved, from_bytes, join, split, to_bytes
+from dnslb.election.state_codec import (
+    SavedState,
+    from_bytes,
+    join_formats,
+    split_by_format,
+    to_bytes,
+)
 from dnslb.errors import StoreError
 from dnslb.model.stored_state import Flaps
 
@@ -38,7 +44,7 @@ class Claim(NamedTuple):
     term: int
     nonce: str
 
-    def continues(self, before: Claim | None) -> bool:
+    def keeps_epoch_of(self, before: Claim | None) -> bool:
         """Return whether this claim can keep the epoch of the previous claim, ``before``.
 
         It cannot if the Lease was recreated or its term went backwards: fencing tokens must only
@@ -52,7 +58,7 @@ class Claim(NamedTuple):
 class ClaimedState(NamedTuple):
     """The content of the ConfigMap: the stored state and the claim under which it was written."""
 
-    saved: Saved
+    saved: SavedState
     claim: Claim | None
     """None until a leader has claimed the state for the first time."""
 
@@ -81,26 +87,26 @@ def is_immutable(found: KubernetesObject) -> bool:
     return found.document.get("immutable") is True
 
 
-def to_data(kept: ClaimedState, where: str) -> Payload:
+def encode_configmap(kept: ClaimedState, where: str) -> Payload:
     """Encode the state and its claim as ConfigMap data, compressed if necessary.
 
     Raises `StoreError` if the result is too large or could not be decoded again. Takes a second or
     two for 20,000 names.
     """
     claim = kept.claim
-    plain, additions = split(kept.saved)
+    plain, additions = split_by_format(kept.saved)
     data = {STATE: to_bytes(plain).decode()}
-    if additions != Saved():
+    if additions != SavedState():
         data[ADDITIONS] = to_bytes(additions).decode()
     if _size(data) > STATE_BYTES_MAX - _CLAIM_BYTES_MAX:
         # Older releases reject a ConfigMap without the `STATE` key, so they cannot misread this
         # one.
-        data = {PACKED: _packed(_in_whole_seconds(kept.saved))}
+        data = {PACKED: _compress(_in_whole_seconds(kept.saved))}
     has_flaps = bool(kept.saved.state.checkpoint.guard.flaps)
     if has_flaps and _size(data) > STATE_BYTES_MAX - _CLAIM_BYTES_MAX:
         # Drop the flap history. The only cost: flapping endpoints are republished sooner after a
         # leader change.
-        data = {PACKED: _packed(_in_whole_seconds(kept.saved, with_flaps=False))}
+        data = {PACKED: _compress(_in_whole_seconds(kept.saved, with_flaps=False))}
     if claim is not None:
         data[CLAIM] = f"{claim.lease_uid} {claim.term} {claim.nonce}"
     if (size := _size(data)) > STATE_BYTES_MAX:
@@ -119,7 +125,7 @@ def _size(data: Mapping[str, str]) -> int:
     return sum(len(value.encode()) for value in data.values())
 
 
-def from_object(found: KubernetesObject, where: str, namespace: str) -> ClaimedState:
+def decode_configmap(found: KubernetesObject, where: str, namespace: str) -> ClaimedState:
     """Decode the ConfigMap. Raises `StoreError` if it is corrupt or has a newer format."""
     target = f"-n {namespace} configmap {found.name}"
     way_out = (
@@ -129,8 +135,8 @@ def from_object(found: KubernetesObject, where: str, namespace: str) -> ClaimedS
     state, claim = _payload_text(found.payload, STATE), _payload_text(found.payload, CLAIM)
     packed = _payload_text(found.payload, PACKED)
     if packed is not None and state is None:
-        saved = from_bytes(_unpacked(packed, where, way_out), where, way_out)
-        return ClaimedState(saved, _claim(claim, where, way_out))
+        saved = from_bytes(_decompress(packed, where, way_out), where, way_out)
+        return ClaimedState(saved, _parse_claim(claim, where, way_out))
     if state is None:
         raise StoreError(
             f"{where} has no {STATE}. dnslb never resets its state automatically; {way_out}."
@@ -138,11 +144,13 @@ def from_object(found: KubernetesObject, where: str, namespace: str) -> ClaimedS
     saved = from_bytes(state.encode(), where, way_out)
     additions = _payload_text(found.payload, ADDITIONS)
     if additions is not None:
-        saved = join(saved, from_bytes(additions.encode(), f"{ADDITIONS} in {where}", way_out))
-    return ClaimedState(saved, _claim(claim, where, way_out))
+        saved = join_formats(
+            saved, from_bytes(additions.encode(), f"{ADDITIONS} in {where}", way_out)
+        )
+    return ClaimedState(saved, _parse_claim(claim, where, way_out))
 
 
-def _in_whole_seconds(saved: Saved, *, with_flaps: bool = True) -> Saved:
+def _in_whole_seconds(saved: SavedState, *, with_flaps: bool = True) -> SavedState:
     """Return ``saved`` with the withdrawal guard's ages rounded to whole seconds.
 
     The fractions take more space than everything else, and the guard works in minutes.
@@ -164,11 +172,11 @@ def _in_whole_seconds(saved: Saved, *, with_flaps: bool = True) -> Saved:
     return replace(saved, state=replace(saved.state, checkpoint=checkpoint))
 
 
-def _packed(saved: Saved) -> str:
+def _compress(saved: SavedState) -> str:
     return base64.b64encode(lzma.compress(to_bytes(saved), filters=_XZ)).decode()
 
 
-def _unpacked(text: str, where: str, way_out: str) -> bytes:
+def _decompress(text: str, where: str, way_out: str) -> bytes:
     try:
         stream = lzma.LZMADecompressor(lzma.FORMAT_XZ)
         data = stream.decompress(base64.b64decode(text, validate=True), UNPACKED_BYTES_MAX)
@@ -179,7 +187,7 @@ def _unpacked(text: str, where: str, way_out: str) -> bytes:
     return data
 
 
-def _claim(text: str | None, where: str, way_out: str) -> Claim | None:
+def _parse_claim(text: str | None, where: str, way_out: str) -> Claim | None:
     if text is None:
         return None
     match text.split(" "):

@@ -50,21 +50,27 @@ from urllib3.exceptions import (
 from urllib3.util.ssl_ import create_urllib3_context, resolve_cert_reqs
 
 from dnslb import __version__
-from dnslb.election.kubernetes.codec import BYTES_MAX, Answer, Call, one_line, raise_failure
+from dnslb.election.kubernetes.codec import (
+    BYTES_MAX,
+    ApiRequest,
+    ApiResponse,
+    one_line,
+    raise_failure,
+)
 from dnslb.election.kubernetes.error_advice import (
     captured_root_log,
     credentials_advice,
+    describe_plugin_failure,
     is_about_plugin,
-    plugin_failure,
 )
 from dnslb.election.kubernetes.threads import CancellableCall
 from dnslb.errors import (
     ConfigError,
     DnslbError,
-    KubernetesNonsense,
+    KubernetesInvalidResponse,
+    KubernetesOutcomeUnknown,
     KubernetesRefusal,
     KubernetesTemporary,
-    KubernetesUnknown,
 )
 from dnslb.net.clock import boot_s
 from dnslb.net.http.proxy import proxy_for
@@ -94,7 +100,7 @@ _SOCKET_OPTIONS = [
 ]
 
 
-class Connection:
+class ApiServerConnection:
     """A connection pool for one API server, using the configuration loaded at construction.
 
     ``kubeconfig`` is None inside a pod, where the environment gives the server's address and the
@@ -127,11 +133,11 @@ class Connection:
             # A URL without a scheme means http, as in urllib3.
             url = self.server if "://" in self.server else f"http://{self.server}"
             configuration.proxy = configuration.proxy or proxy_for(url)
-            self._pool = _keeping_sockets(RESTClientObject(configuration).pool_manager)
+            self._pool = _install_connection_classes(RESTClientObject(configuration).pool_manager)
             headers = self._headers()
         except Exception as e:
             # The package passes on any exception from YAML, base64, TLS or its own lookups.
-            raise ConfigError(self._unusable(e)) from e
+            raise ConfigError(self._config_error_message(e)) from e
         is_plain = self.server.startswith("http://")
         gave_some = "authorization" in headers or configuration.cert_file
         if kubeconfig and not gave_some and not is_plain:
@@ -140,7 +146,7 @@ class Connection:
             raise ConfigError(
                 f"{self._where} provided no credentials. {credentials_advice(kubeconfig, words)}"
             )
-        self._warn(words)
+        self._warn_plugin_failure(words)
 
     @property
     def server(self) -> str:
@@ -150,16 +156,18 @@ class Connection:
     def close(self) -> None:
         self._pool.clear()
 
-    def ask(self, call: Call, body: bytes | None, cancellable: CancellableCall) -> Answer:
+    def request(
+        self, call: ApiRequest, body: bytes | None, cancellable: CancellableCall
+    ) -> ApiResponse:
         """Send one request and return the complete response.
 
-        Raises `KubernetesUnknown` if a write was sent but got no response, and
+        Raises `KubernetesOutcomeUnknown` if a write was sent but got no response, and
         `KubernetesTemporary` if a read failed or the request was never sent.
         """
-        with _translated(call), self._send(call, call.target, body, cancellable) as response:
-            return _whole(call, response, cancellable)
+        with _translate_errors(call), self._send(call, call.target, body, cancellable) as response:
+            return _read_response(call, response, cancellable)
 
-    def follow(self, call: Call, since: str, cancellable: CancellableCall) -> WatchLines:
+    def open_watch(self, call: ApiRequest, since: str, cancellable: CancellableCall) -> WatchLines:
         """Open a watch from resource version ``since``. Raises the same errors as any read."""
         query = urlencode(
             {
@@ -169,27 +177,29 @@ class Connection:
                 "timeoutSeconds": str(WATCH_S),
             }
         )
-        with _translated(call):
+        with _translate_errors(call):
             response = self._send(call, f"{call.target}&{query}", None, cancellable)
             if response.status != 200:
                 with response:
-                    raise_failure(call, _whole(call, response, cancellable))
+                    raise_failure(call, _read_response(call, response, cancellable))
             # The headers arrived within the caller's deadline; from here on, long idle periods are
             # normal.
             if isinstance(connection := response.connection, _SocketKeeper):
-                connection.allow_silence(_SILENCE_S_MAX)
+                connection.set_read_timeout(_SILENCE_S_MAX)
             stream = WatchLines(call, response)
-            cancellable.hold(stream.close)
+            cancellable.on_abandon(stream.close)
             return stream
 
     def _send(
-        self, call: Call, target: str, body: bytes | None, cancellable: CancellableCall
+        self, call: ApiRequest, target: str, body: bytes | None, cancellable: CancellableCall
     ) -> urllib3.BaseHTTPResponse:
         try:
             headers = self._headers()
         except Exception as e:
             # Refreshing a credential runs the same code as loading it, so it can raise anything.
-            raise KubernetesRefusal(f"The {call} was not sent: {self._unusable(e)}") from e
+            raise KubernetesRefusal(
+                f"The {call} was not sent: {self._config_error_message(e)}"
+            ) from e
         if body is not None:
             headers["Content-Type"] = "application/json"
         remaining = cancellable.remaining_s
@@ -221,16 +231,16 @@ class Connection:
                 # it.
                 if setting["in"] == "header" and len(str(setting["value"] or "").split()) > 1:
                     headers[setting["key"]] = str(setting["value"]).strip()
-        self._warn(words)
+        self._warn_plugin_failure(words)
         return headers
 
-    def _warn(self, words: list[str]) -> None:
+    def _warn_plugin_failure(self, words: list[str]) -> None:
         """Log a warning if the credential plugin failed while other credentials are still
         available.
 
         Each distinct failure is logged once, because the plugin is run for every request.
         """
-        if self._kubeconfig and words and (why := plugin_failure(words)) != self._trouble:
+        if self._kubeconfig and words and (why := describe_plugin_failure(words)) != self._trouble:
             self._trouble = why
             log.warning(
                 "%s could not refresh its credentials; trying the existing ones. %s",
@@ -238,14 +248,14 @@ class Connection:
                 credentials_advice(self._kubeconfig, words),
             )
 
-    def _unusable(self, error: Exception) -> str:
+    def _config_error_message(self, error: Exception) -> str:
         if self._kubeconfig and is_about_plugin(said := str(error)):
             return (
                 f"{self._where} provided no credentials. "
                 f"{credentials_advice(self._kubeconfig, [said])}"
             )
         hint = "" if self._kubeconfig else " Outside a pod, set --k8s-kubeconfig."
-        return f"{self._where} cannot be used: {_why(error)}{hint}"
+        return f"{self._where} cannot be used: {_describe_config_error(error)}{hint}"
 
 
 class _SocketKeeper(HTTPConnection):
@@ -263,14 +273,14 @@ class _SocketKeeper(HTTPConnection):
         self._answering = self.sock
         return super().getresponse()
 
-    def allow_silence(self, seconds: float) -> None:
+    def set_read_timeout(self, seconds: float) -> None:
         """Set the read timeout for the rest of the current response."""
         # A response without a body ends with its headers, so the socket may already be closed.
         if self._answering is not None and self._answering.fileno() >= 0:
             self._answering.settimeout(seconds)
 
 
-class _TrustingAsCurl(HTTPSConnection):
+class _CurlTrustConnection(HTTPSConnection):
     """An HTTPS connection that verifies certificates by the same rules as curl."""
 
     def connect(self) -> None:
@@ -285,12 +295,12 @@ class _TrustingAsCurl(HTTPSConnection):
         super().connect()
 
 
-def _keeping_sockets(manager: urllib3.PoolManager) -> urllib3.PoolManager:
-    """Mix `_SocketKeeper` and `_TrustingAsCurl` into the pools' connection classes."""
+def _install_connection_classes(manager: urllib3.PoolManager) -> urllib3.PoolManager:
+    """Mix `_SocketKeeper` and `_CurlTrustConnection` into the pools' connection classes."""
     pools = {}
     known: dict[str, type[urllib3.HTTPConnectionPool]] = manager.pool_classes_by_scheme
     for scheme, pool in known.items():
-        ours = (_SocketKeeper, _TrustingAsCurl) if scheme == "https" else (_SocketKeeper,)
+        ours = (_SocketKeeper, _CurlTrustConnection) if scheme == "https" else (_SocketKeeper,)
         connection = type("Connection", (*ours, pool.ConnectionCls), {})
         pools[scheme] = type(pool.__name__, (pool,), {"ConnectionCls": connection})
     manager.pool_classes_by_scheme = pools
@@ -300,7 +310,7 @@ def _keeping_sockets(manager: urllib3.PoolManager) -> urllib3.PoolManager:
 class WatchLines:
     """The raw lines of one watch response. Only one thread at a time may read them."""
 
-    def __init__(self, call: Call, response: urllib3.BaseHTTPResponse) -> None:
+    def __init__(self, call: ApiRequest, response: urllib3.BaseHTTPResponse) -> None:
         self._call = call
         self._response = response
         self._rest = b""
@@ -312,15 +322,15 @@ class WatchLines:
         """Block until complete lines arrive and return them, or return None at the end of the
         stream.
 
-        Raises `KubernetesTemporary` if the connection breaks, and `KubernetesNonsense` if a line
-        exceeds the size limit.
+        Raises `KubernetesTemporary` if the connection breaks, and `KubernetesInvalidResponse` if a
+        line exceeds the size limit.
         """
         with self._lock:
             if self._is_closed:
                 return None
             self._is_read = True
         try:
-            with _translated(self._call):
+            with _translate_errors(self._call):
                 return self._read()
         finally:
             self._finish_reading()
@@ -329,7 +339,7 @@ class WatchLines:
         while chunk := self._response.read1(_CHUNK_BYTES, decode_content=False):
             *lines, self._rest = (self._rest + chunk).split(b"\n")
             if len(self._rest) > BYTES_MAX:
-                raise KubernetesNonsense(f"The {self._call} returned an oversized line.")
+                raise KubernetesInvalidResponse(f"The {self._call} returned an oversized line.")
             if found := [line for line in lines if line.strip()]:
                 return found
         return None
@@ -354,7 +364,7 @@ class WatchLines:
             self._response.shutdown()
 
 
-def _why(error: Exception) -> str:
+def _describe_config_error(error: Exception) -> str:
     """Describe a configuration error without quoting the file, which may contain secrets.
 
     YAML error messages quote their input, so only their position is used.
@@ -367,7 +377,9 @@ def _why(error: Exception) -> str:
     return f"its content is invalid ({type(error).__name__})."
 
 
-def _whole(call: Call, response: urllib3.BaseHTTPResponse, cancellable: CancellableCall) -> Answer:
+def _read_response(
+    call: ApiRequest, response: urllib3.BaseHTTPResponse, cancellable: CancellableCall
+) -> ApiResponse:
     parts: list[bytes] = []
     size = 0
     # Use `read1`: `stream` would wait for a full chunk, however slowly its bytes arrive.
@@ -376,14 +388,18 @@ def _whole(call: Call, response: urllib3.BaseHTTPResponse, cancellable: Cancella
         size += len(part)
         if size > BYTES_MAX:
             sentence = f"The response to the {call} is larger than {BYTES_MAX} bytes."
-            raise KubernetesUnknown(sentence) if call.writes else KubernetesNonsense(sentence)
+            raise (
+                KubernetesOutcomeUnknown(sentence)
+                if call.writes
+                else KubernetesInvalidResponse(sentence)
+            )
         if boot_s() >= cancellable.ends_at:
             raise LateError("timed out reading the response")
-    return Answer(response.status, b"".join(parts), response.headers.get("Retry-After", ""))
+    return ApiResponse(response.status, b"".join(parts), response.headers.get("Retry-After", ""))
 
 
 @contextmanager
-def _translated(call: Call) -> Iterator[None]:
+def _translate_errors(call: ApiRequest) -> Iterator[None]:
     """Convert network and HTTP exceptions into the matching `KubernetesError`."""
     try:
         yield
@@ -398,12 +414,12 @@ def _translated(call: Call) -> Iterator[None]:
         _raise_unreachable(call, e)
 
 
-def _raise_unreachable(call: Call, error: Exception) -> NoReturn:
+def _raise_unreachable(call: ApiRequest, error: Exception) -> NoReturn:
     # urllib3 also classifies a refused connection or a failed DNS lookup as a timeout.
     was_sent = not isinstance(error, NewConnectionError | ConnectTimeoutError)
     is_late = isinstance(error, LateError) and not isinstance(error, NewConnectionError)
     what = f"The {call} timed out" if is_late else f"No response to the {call}"
-    if _is_certificate(error):
+    if _is_certificate_error(error):
         raise KubernetesTemporary(
             f"The API server's certificate failed verification for the {call}: "
             f"{one_line(str(error))} It must be signed by the CA in the kubeconfig or service "
@@ -411,11 +427,11 @@ def _raise_unreachable(call: Call, error: Exception) -> NoReturn:
         ) from error
     sentence = f"{what}: {one_line(str(error)) or type(error).__name__}"
     if call.writes and was_sent:
-        raise KubernetesUnknown(f"{sentence} The write may have been applied.") from error
+        raise KubernetesOutcomeUnknown(f"{sentence} The write may have been applied.") from error
     raise KubernetesTemporary(sentence) from error
 
 
-def _is_certificate(error: Exception) -> bool:
+def _is_certificate_error(error: Exception) -> bool:
     return isinstance(error, SSLError) and any(
         isinstance(cause, ssl.SSLCertVerificationError)
         for cause in (*error.args, error.__cause__, error.__context__)

@@ -1,6 +1,6 @@
 """Runs leader election on a Kubernetes Lease, and publishes this instance's lease to the daemon.
 
-`LeaseContest` decides which request to send to the API server; this module sends it. A lost right
+`LeaseElection` decides which request to send to the API server; this module sends it. A lost right
 to write is revoked in the same turn of the event loop. The Lease is released only when no DNS write
 is in flight; if that is uncertain, it is left to expire (`safety.md` 1.7, 5.7).
 """
@@ -14,28 +14,28 @@ from typing import Protocol
 
 import trio
 
-from dnslb.election.interfaces import Note, Workers
-from dnslb.election.kubernetes.codec import Kind, KubernetesObject, KubernetesObjects
+from dnslb.election.interfaces import DnsWriters, EventRecorder
+from dnslb.election.kubernetes.codec import KubernetesObject, KubernetesObjects, ObjectKind
 from dnslb.election.kubernetes.error_advice import next_step
 from dnslb.election.kubernetes.lease import (
     PAUSE_S_MAX,
-    Holding,
-    LeaseContest,
+    LeaseElection,
+    LeaseTenure,
     NextCall,
     ReadLease,
     Wait,
     WriteLease,
 )
-from dnslb.election.resignation import PAUSE_S_MIN, Resignations, was_clock_set
+from dnslb.election.resignation import PAUSE_S_MIN, ResignationBackoff, was_clock_set
 from dnslb.errors import (
     CommandRefused,
     InvalidValue,
     KubernetesConflict,
     KubernetesError,
-    KubernetesNonsense,
+    KubernetesInvalidResponse,
+    KubernetesOutcomeUnknown,
     KubernetesRefusal,
     KubernetesThrottled,
-    KubernetesUnknown,
     StoreError,
 )
 from dnslb.model.instant import Now
@@ -65,16 +65,16 @@ class TermStore(Protocol):
         """Stop accepting state changes until the next `begin_term`."""
 
 
-LOOK_AROUND_S = 1.0
+SLEEP_S_MAX = 1.0
 """The longest sleep, so that clock jumps are detected even when nothing else happens."""
 STEP_S = 0.001
 """The shortest sleep. Clocks differ slightly, so a shorter one could wake too early and spin."""
 CLAIM_S_MIN = 5.0
 """The minimum timeout for claiming the state. The Lease keeps being renewed meanwhile."""
-REST_S_MAX = 2.5
+QUIESCE_S_MAX = 2.5
 RELEASE_S_MAX = 1.2
 CALLS, WATCH, STATE, STUCK = "kubernetes", "kubernetes-watch", "lease-state", "lease-stuck"
-FAILURES_TOLD = 2
+FAILURES_BEFORE_ALERT = 2
 """The number of consecutive failed API calls that raises an alert."""
 
 
@@ -104,8 +104,8 @@ class ElectorContext:
 
     objects: KubernetesObjects
     term_store: TermStore
-    workers: Workers
-    note: Note
+    workers: DnsWriters
+    note: EventRecorder
     alerts: Alerts
     on_error: Callable[[], None]
     """Called for each failed API call, to count it."""
@@ -114,13 +114,13 @@ class ElectorContext:
 class KubernetesElector:
     """Implements `dnslb.ports.Elector` with a Kubernetes Lease.
 
-    Three tasks run: the main loop sends the requests that `LeaseContest` asks for, one watches the
+    Three tasks run: the main loop sends the requests that `LeaseElection` asks for, one watches the
     Lease, and one claims the stored state after each acquisition. The daemon gets a lease only
     while the Lease is held and the state is claimed for that term.
     """
 
     def __init__(
-        self, identity: LeaseIdentity, contest: LeaseContest, context: ElectorContext, clock: Clock
+        self, identity: LeaseIdentity, contest: LeaseElection, context: ElectorContext, clock: Clock
     ) -> None:
         self._identity = identity
         self._contest = contest
@@ -136,7 +136,7 @@ class KubernetesElector:
         self._failures = 0
         self._call: trio.CancelScope | None = None
         self._last: Now | None = None
-        self._resignations = Resignations()
+        self._resignations = ResignationBackoff()
         self.seen: Watchable[KubernetesObject | None] = Watchable(None)
         """The Lease as last reported by the watch."""
 
@@ -150,24 +150,24 @@ class KubernetesElector:
     async def run(self, publish_lease: PublishLease) -> None:
         self._publish = publish_lease
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._follow)
-            nursery.start_soon(self._claim)
+            nursery.start_soon(self._watch_lease)
+            nursery.start_soon(self._claim_state_loop)
             while True:
                 self._publish_lease()
                 next_call = self._contest.next_call(self._now())
-                self._tell_trouble()
-                await self._do(next_call)
+                self._update_stuck_alert()
+                await self._execute(next_call)
                 self._turned.set()
                 self._turned = trio.Event()
 
-    async def _do(self, next_call: NextCall) -> None:
+    async def _execute(self, next_call: NextCall) -> None:
         match next_call:
             case Wait(until):
                 await self._wait(until)
             case ReadLease() | WriteLease():
-                await self._ask(next_call)
+                await self._call_api(next_call)
 
-    def _tell_trouble(self) -> None:
+    def _update_stuck_alert(self) -> None:
         where, trouble = self._identity.subject, self._contest.trouble
         if trouble is None:
             self._context.alerts.clear(STUCK)
@@ -179,9 +179,9 @@ class KubernetesElector:
     async def _wait(self, until_boot: float) -> None:
         """Sleep until ``until_boot``, or until a watch event arrives or our lease expires."""
         now = self._clock.now()
-        holding = self._contest.holding(now.boot)
+        holding = self._contest.tenure_at(now.boot)
         ends_at = math.inf if holding is None else holding.good_until
-        wait_s = min(until_boot - now.boot, ends_at - now.boot, LOOK_AROUND_S)
+        wait_s = min(until_boot - now.boot, ends_at - now.boot, SLEEP_S_MAX)
         with trio.move_on_after(max(wait_s, STEP_S)):
             await self._woken.wait()
         self._woken = trio.Event()
@@ -190,7 +190,7 @@ class KubernetesElector:
         """Return the time, dropping the lease if the wall clock jumped (`safety.md` 1.1)."""
         now = self._clock.now()
         if self._last is not None and was_clock_set(self._last, now):
-            self._contest.drop(now)
+            self._contest.invalidate_tenure(now)
         self._last = now
         return now
 
@@ -201,7 +201,7 @@ class KubernetesElector:
 
     def _publish_lease(self) -> None:
         """Publish the current lease, or None, to the daemon if it has changed."""
-        holding = self._contest.holding(self._now().boot)
+        holding = self._contest.tenure_at(self._now().boot)
         claimed = holding is not None and self._claimed == (holding.uid, holding.term)
         if not claimed and self._claimed is not None:
             self._claimed = None
@@ -213,17 +213,17 @@ class KubernetesElector:
             self._published = lease
             self._publish(lease)
 
-    def _to_lease(self, holding: Holding) -> Lease:
+    def _to_lease(self, holding: LeaseTenure) -> Lease:
         identity = self._identity
         token = FencingToken(identity.owner_id, self._epoch, holding.term, identity.nonce)
         return Lease(identity.instance_id, token, holding.good_until)
 
-    async def _claim(self) -> None:
+    async def _claim_state_loop(self) -> None:
         """Claim the stored state after each acquisition, before any write happens in that term."""
         while True:
             await self._to_claim.wait()
             self._to_claim = trio.Event()
-            holding = self._contest.holding(self._clock.now().boot)
+            holding = self._contest.tenure_at(self._clock.now().boot)
             if holding is None or self._claimed == (holding.uid, holding.term):
                 continue
             deadline = self._clock.now().mono + self._contest.timing.deadline_s
@@ -234,7 +234,7 @@ class KubernetesElector:
                 await trio.sleep(self._contest.timing.retry_s / 2)
             self._publish_lease()
 
-    async def _claim_once(self, holding: Holding) -> bool:
+    async def _claim_once(self, holding: LeaseTenure) -> bool:
         """Try once to claim the stored state. Return False if the attempt should be retried."""
         within_s = max(self._contest.timing.deadline_s, CLAIM_S_MIN)
         try:
@@ -243,9 +243,11 @@ class KubernetesElector:
                     holding.uid, holding.term, self._identity.nonce
                 )
             if scope.cancelled_caught:
-                raise KubernetesUnknown(f"Claiming the ConfigMap timed out after {within_s:g} s.")
-        except (StoreError, KubernetesUnknown) as error:
-            if not self._still(holding):
+                raise KubernetesOutcomeUnknown(
+                    f"Claiming the ConfigMap timed out after {within_s:g} s."
+                )
+        except (StoreError, KubernetesOutcomeUnknown) as error:
+            if not self._still_holds(holding):
                 return True
             sentence = f"this instance acquired the Lease, but cannot update DNS: {error}"
             step = f"{next_step(error, self._identity.namespace)}; DNS is not updated until then"
@@ -256,52 +258,54 @@ class KubernetesElector:
         self._epoch, self._claimed = epoch, (holding.uid, holding.term)
         return True
 
-    def _still(self, holding: Holding) -> bool:
+    def _still_holds(self, holding: LeaseTenure) -> bool:
         """Return whether this instance still holds the Lease in the same term as ``holding``."""
-        now = self._contest.holding(self._clock.now().boot)
+        now = self._contest.tenure_at(self._clock.now().boot)
         return now is not None and (now.uid, now.term) == (holding.uid, holding.term)
 
     # -------------------------------------------------------------------------------- asking
 
-    async def _ask(self, next_call: ReadLease | WriteLease) -> None:
+    async def _call_api(self, next_call: ReadLease | WriteLease) -> None:
         contest = self._contest
         self._call = trio.CancelScope(deadline=self._clock.now().mono + next_call.within_s)
         try:
             with self._call:
                 await self._send(next_call)
-                self._answered()
+                self._on_call_succeeded()
                 return
-            self._failed(KubernetesUnknown(f"no response within {next_call.within_s:.1f} s"))
+            self._on_call_failed(
+                KubernetesOutcomeUnknown(f"no response within {next_call.within_s:.1f} s")
+            )
         except KubernetesConflict:
-            contest.conflict(self._now())
+            contest.on_conflict(self._now())
         except InvalidValue as error:
-            self._failed(KubernetesNonsense(str(error)))
+            self._on_call_failed(KubernetesInvalidResponse(str(error)))
         except KubernetesError as error:
-            self._failed(error)
+            self._on_call_failed(error)
         finally:
             self._call = None
 
     async def _send(self, next_call: ReadLease | WriteLease) -> None:
         objects, contest = self._context.objects, self._contest
         if isinstance(next_call, ReadLease):
-            contest.found(await objects.read(Kind.LEASE, self._identity.name), self._now())
+            contest.on_read(await objects.read(ObjectKind.LEASE, self._identity.name), self._now())
             return
         now = self._now()
-        held_before = contest.holding(now.boot) is not None
-        contest.begin(next_call, now)
+        held_before = contest.tenure_at(now.boot) is not None
+        contest.on_write_sent(next_call, now)
         if next_call.existing is None:
-            answer = await objects.create(Kind.LEASE, self._identity.name, next_call.payload)
+            answer = await objects.create(ObjectKind.LEASE, self._identity.name, next_call.payload)
         else:
             answer = await objects.replace(next_call.existing, next_call.payload)
-        contest.written(answer, self._now())
+        contest.on_write_succeeded(answer, self._now())
         if next_call.step != "renew" or not held_before:
             self._context.note("lease", _DONE[next_call.step].format(where=self._identity.subject))
 
-    def _answered(self) -> None:
+    def _on_call_succeeded(self) -> None:
         self._failures = 0
         self._context.alerts.clear(CALLS)
 
-    def _failed(self, error: KubernetesError) -> None:
+    def _on_call_failed(self, error: KubernetesError) -> None:
         """Handle a failed API call, and raise an alert if it was rejected or keeps failing.
 
         One transient failure raises no alert: there is time to retry before the Lease expires.
@@ -309,10 +313,10 @@ class KubernetesElector:
         self._context.on_error()
         self._failures += 1
         retry_after_s = error.retry_after_s if isinstance(error, KubernetesThrottled) else None
-        unknown = isinstance(error, KubernetesUnknown | KubernetesNonsense)
-        self._contest.failed(self._now(), unknown=unknown, retry_after_s=retry_after_s or 0.0)
+        unknown = isinstance(error, KubernetesOutcomeUnknown | KubernetesInvalidResponse)
+        self._contest.on_failure(self._now(), unknown=unknown, retry_after_s=retry_after_s or 0.0)
         refused = isinstance(error, KubernetesRefusal)
-        if self._failures >= FAILURES_TOLD or refused:
+        if self._failures >= FAILURES_BEFORE_ALERT or refused:
             where = self._identity.subject
             sentence = f"the Lease {where} cannot be read or written: {error}"
             step = f"{next_step(error, self._identity.namespace)}; {_WITHOUT_LEASE}"
@@ -320,12 +324,14 @@ class KubernetesElector:
 
     # ------------------------------------------------------------------------------ watching
 
-    async def _follow(self) -> None:
+    async def _watch_lease(self) -> None:
         """Watch the Lease for changes. Election still works without the watch, only more slowly."""
         while True:
             pause_s = self._contest.timing.retry_s
             try:
-                async with self._context.objects.watch(Kind.LEASE, self._identity.name) as changes:
+                async with self._context.objects.watch(
+                    ObjectKind.LEASE, self._identity.name
+                ) as changes:
                     async for found in changes:
                         self._on_watch_event(found)
                         self._context.alerts.clear(WATCH)
@@ -346,16 +352,16 @@ class KubernetesElector:
     def _on_watch_event(self, found: KubernetesObject | None) -> None:
         before = self._contest.holder
         try:
-            self._contest.see(found, self._now())
+            self._contest.on_watch_event(found, self._now())
         except InvalidValue:
             # Ignore a malformed Lease here; the next direct read reports it.
             return
         self.seen.set(found)
         if self._contest.holder != before:
-            self._note_holder()
+            self._log_holder_change()
         self._wake()
 
-    def _note_holder(self) -> None:
+    def _log_holder_change(self) -> None:
         holder = self._contest.holder
         if holder == self._identity.identity:
             return
@@ -382,7 +388,7 @@ class KubernetesElector:
         await trio.lowlevel.checkpoint()
         now = self._clock.now()
         contest = self._contest
-        if not contest.is_candidate or (contest.holding(now.boot) is None and contest.has_left):
+        if not contest.is_candidate or (contest.tenure_at(now.boot) is None and contest.has_left):
             return
         if backs_off:
             pause_s, text = self._resignations.add(reason, now.mono)
@@ -393,7 +399,7 @@ class KubernetesElector:
         self._contest.give_up(now.boot + pause_s)
         self._publish_lease()
         if token is not None:
-            await self._context.workers.rest(token)
+            await self._context.workers.quiesce(token)
         self._contest.allow_release()
         self._wake()
 
@@ -404,7 +410,7 @@ class KubernetesElector:
         """
         lease, contest = self._published, self._contest
         if lease is not None:
-            await self._context.workers.rest(lease.token)
+            await self._context.workers.quiesce(lease.token)
         if lease is None or self._published is None or self._published.token != lease.token:
             if lease is not None:
                 # A late renewal continues the same term, with the same token.
@@ -428,8 +434,8 @@ class KubernetesElector:
         """
         at_rest = self._published is None
         if self._published is not None:
-            with trio.move_on_after(REST_S_MAX):
-                await self._context.workers.rest(self._published.token)
+            with trio.move_on_after(QUIESCE_S_MAX):
+                await self._context.workers.quiesce(self._published.token)
                 at_rest = True
         self._contest.give_up(math.inf)
         self._publish_lease()

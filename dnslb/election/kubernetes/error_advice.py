@@ -18,7 +18,7 @@ from dnslb.errors import (
     DnslbError,
     KubernetesAdmissionRefusal,
     KubernetesError,
-    KubernetesNonsense,
+    KubernetesInvalidResponse,
     KubernetesRefusal,
     KubernetesTemporary,
     KubernetesThrottled,
@@ -54,7 +54,7 @@ def next_step(error: DnslbError, namespace: str) -> str:
             return "check the load on the API server"
         case KubernetesTemporary():
             return "check the API server, the network path to it, and TLS"
-        case KubernetesNonsense():
+        case KubernetesInvalidResponse():
             return "check the API server's URL: a proxy may be responding instead"
         case StoreError(__cause__=KubernetesError() as cause):
             return next_step(cause, namespace)
@@ -100,7 +100,7 @@ def captured_root_log() -> Iterator[list[str]]:
         _capture.words = before
 
 
-def plugin_failure(words: list[str]) -> str:
+def describe_plugin_failure(words: list[str]) -> str:
     """Describe how a credential plugin failed, without its output; "" if nothing was logged."""
     if not words:
         return ""
@@ -120,7 +120,7 @@ def is_about_plugin(text: str) -> bool:
 def credentials_advice(kubeconfig: Path, words: list[str]) -> str:
     """Return a sentence that explains why the kubeconfig gave no credentials, and what to do."""
     user = _user(kubeconfig)
-    why = plugin_failure(words)
+    why = describe_plugin_failure(words)
     if command := _command(user):
         became = f": {why}" if why else ""
         return f"Its credential plugin {command} failed{became}. {_BY_HAND}, and check its output."

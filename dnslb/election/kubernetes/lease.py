@@ -126,12 +126,12 @@ ACQUIRE_JITTER = 1.2
 PAUSE_S_MIN = 0.1
 PAUSE_S_MAX = 30.0
 CALL_S_MIN = 1.0
-MARKS_MAX = 8
+OWN_WRITES_MAX = 8
 """The maximum number of unconfirmed Lease updates that are remembered."""
 
 
 @dataclass(frozen=True, slots=True)
-class Timing:
+class LeaseTiming:
     """The lease duration, renew deadline and retry period, as in client-go.
 
     The configuration check ensures that ``deadline_s`` plus 10% is less than ``duration_s``.
@@ -143,7 +143,7 @@ class Timing:
 
 
 @dataclass(frozen=True, slots=True)
-class Holding:
+class LeaseTenure:
     """This instance's right to write, as holder of the Lease ``uid`` in ``term``."""
 
     uid: str
@@ -191,7 +191,7 @@ class _OwnWrite:
     basis: str
     record: LeaseRecord
 
-    def is_in(self, uid: str, record: LeaseRecord) -> bool:
+    def matches(self, uid: str, record: LeaseRecord) -> bool:
         """Return whether the observed Lease is this write, ignoring an edited lease duration."""
         return self.uid == uid and replace(self.record, duration_s=record.duration_s) == record
 
@@ -202,24 +202,24 @@ class _SentWrite:
     at: float
 
 
-class LeaseContest:
+class LeaseElection:
     """One instance's state machine for acquiring, renewing and releasing the Lease.
 
     The instance is in one of three states:
 
     - Candidate: it waits until the observed Lease has expired, then tries to acquire it.
-    - Holder: it renews every retry period. `holding` returns None once the renew deadline has
+    - Holder: it renews every retry period. `tenure_at` returns None once the renew deadline has
       passed, but a late renewal continues the same term if nobody else has acquired the Lease.
     - Leaving (after `give_up`): it has no right to write, releases the Lease once `allow_release`
       is called, and becomes a candidate again at the given time.
 
-    The caller executes `next_call`, one request at a time. It calls `begin` just before it sends a
-    write, and reports the outcome with `found`, `written`, `conflict` or `failed`. After a conflict
-    or failure, the Lease is always read before the next write. Watch events go to `see`, at any
-    time.
+    The caller executes `next_call`, one request at a time. It calls `on_write_sent` just before it
+    sends a write, and reports the outcome with `on_read`, `on_write_succeeded`, `on_conflict` or
+    `on_failure`. After a conflict or failure, the Lease is always read before the next write. Watch
+    events go to `on_watch_event`, at any time.
     """
 
-    def __init__(self, identity: str, timing: Timing, jitter: Jitter) -> None:
+    def __init__(self, identity: str, timing: LeaseTiming, jitter: Jitter) -> None:
         # The holderIdentity of this process: `<instance-id>_<nonce>`.
         self.identity = identity
         self.timing = timing
@@ -240,8 +240,8 @@ class LeaseContest:
         self._conflicts = 0
         self._own_writes: tuple[_OwnWrite, ...] = ()
         self._sent: _SentWrite | None = None
-        self._holding: Holding | None = None
-        # Renewals sent before this time grant no right to write; see `drop`.
+        self._holding: LeaseTenure | None = None
+        # Renewals sent before this time grant no right to write; see `invalidate_tenure`.
         self._counts_from = -math.inf
         # While leaving: when to compete again. None otherwise.
         self._candidate_from: float | None = None
@@ -250,7 +250,7 @@ class LeaseContest:
 
     # ------------------------------------------------------------------------ what it comes to
 
-    def holding(self, at: float) -> Holding | None:
+    def tenure_at(self, at: float) -> LeaseTenure | None:
         """Return this instance's right to write at boot time ``at``, or None if it has none."""
         holding = self._holding
         return holding if holding is not None and at < holding.good_until else None
@@ -263,7 +263,7 @@ class LeaseContest:
     def leader(self, at: float) -> str:
         """Return the identity of the holder at boot time ``at``, or "" if the Lease has expired."""
         if self.is_ours:
-            return self.holder if self.holding(at) is not None else ""
+            return self.holder if self.tenure_at(at) is not None else ""
         return self.holder if at < self._free_at else ""
 
     @property
@@ -279,11 +279,11 @@ class LeaseContest:
     def _is_ours(self, found: KubernetesObject | None, record: LeaseRecord | None) -> bool:
         if found is None or record is None:
             return False
-        return any(own_write.is_in(found.uid, record) for own_write in self._own_writes)
+        return any(own_write.matches(found.uid, record) for own_write in self._own_writes)
 
     # --------------------------------------------------------------------------- what is heard
 
-    def see(self, found: KubernetesObject | None, now: Now) -> None:
+    def on_watch_event(self, found: KubernetesObject | None, now: Now) -> None:
         """Process a watch event. Raises `InvalidValue` if the Lease is malformed.
 
         Watch events can be stale, so the holder does not act on a surprising one but reads the
@@ -291,11 +291,11 @@ class LeaseContest:
         """
         record = None if found is None else from_spec(found.payload)
         if self._holding is None:
-            self._take(found, record, now.boot)
-        elif not self._continues(found, record):
+            self._observe(found, record, now.boot)
+        elif not self._is_own_term(found, record):
             self._must_look = True
 
-    def _continues(self, found: KubernetesObject | None, record: LeaseRecord | None) -> bool:
+    def _is_own_term(self, found: KubernetesObject | None, record: LeaseRecord | None) -> bool:
         """Return whether this is a version, current or older, of the Lease in our own term."""
         ours = self.record
         if found is None or record is None or ours is None or self._holding is None:
@@ -304,7 +304,7 @@ class LeaseContest:
             ours, renewed=record.renewed, duration_s=record.duration_s
         )
 
-    def found(self, found: KubernetesObject | None, now: Now) -> None:
+    def on_read(self, found: KubernetesObject | None, now: Now) -> None:
         """Process the response to a `ReadLease`.
 
         Raises `InvalidValue` if the Lease is malformed.
@@ -317,16 +317,18 @@ class LeaseContest:
             self._own_writes = tuple(
                 m for m in self._own_writes if (m.uid, m.basis) == version_of(found)
             )
-        self._take(found, record, now.boot)
+        self._observe(found, record, now.boot)
 
-    def _take(self, found: KubernetesObject | None, record: LeaseRecord | None, at: float) -> None:
+    def _observe(
+        self, found: KubernetesObject | None, record: LeaseRecord | None, at: float
+    ) -> None:
         # Compare versions, not content: a holder with a frozen wall clock renews with identical
         # content.
         if version_of(found) != version_of(self._object):
-            self.changed_at, self._free_at = at, self._wait_until(found, record, at)
+            self.changed_at, self._free_at = at, self._expiry_of(found, record, at)
         self._object, self.record = found, record
 
-    def _wait_until(
+    def _expiry_of(
         self, found: KubernetesObject | None, record: LeaseRecord | None, at: float
     ) -> float:
         """Return when a Lease version that was first observed at ``at`` may be taken over."""
@@ -368,7 +370,7 @@ class LeaseContest:
                 return self._next_call_leaving(now)
             self._candidate_from, self._own_writes, self._may_release = None, (), False
         if self._must_look:
-            return ReadLease(self._within_s(at))
+            return ReadLease(self._request_timeout_s(at))
         record = self.record
         if record is None:
             return self._write("create", now, LeaseRecord(duration_s=self.timing.duration_s))
@@ -387,7 +389,7 @@ class LeaseContest:
         assert self._candidate_from is not None
         if self._may_release and self._own_writes:
             if self._must_look:
-                return ReadLease(self._within_s(now.boot))
+                return ReadLease(self._request_timeout_s(now.boot))
             if self.is_ours:
                 assert self.record is not None
                 return self._write("release", now, self.record)
@@ -410,11 +412,11 @@ class LeaseContest:
                 # client-go before 0.17 panics on a missing time, so set both. They must differ, or
                 # a Lease with a duration of 1 s would look released.
                 record = replace(record, acquired=micro_time(0), renewed=time)
-        return WriteLease(step, self._object, record, self._within_s(now.boot))
+        return WriteLease(step, self._object, record, self._request_timeout_s(now.boot))
 
-    def _within_s(self, at: float) -> float:
+    def _request_timeout_s(self, at: float) -> float:
         """Return the timeout for a request, short enough to leave time for a retry if it hangs."""
-        holding = self.holding(at)
+        holding = self.tenure_at(at)
         if holding is None:
             return max(self.timing.deadline_s / 2, CALL_S_MIN)
         left_s = holding.good_until - at
@@ -422,11 +424,11 @@ class LeaseContest:
 
     # -------------------------------------------------------------------------- what came of it
 
-    def begin(self, write: WriteLease, now: Now) -> None:
+    def on_write_sent(self, write: WriteLease, now: Now) -> None:
         """Record that ``write`` is about to be sent. The renew deadline counts from this moment."""
         self._sent = _SentWrite(write, now.boot)
 
-    def written(self, answer: KubernetesObject, now: Now) -> None:
+    def on_write_succeeded(self, answer: KubernetesObject, now: Now) -> None:
         """Process a successful write. Raises `InvalidValue` if the returned Lease is malformed."""
         sent, record = self._sent, from_spec(answer.payload)
         assert sent is not None
@@ -436,14 +438,14 @@ class LeaseContest:
             # renewal.
             self._must_look = True
             return
-        self._take(answer, record, now.boot)
+        self._observe(answer, record, now.boot)
         match sent.write.step:
             case "acquire" | "renew":
                 assert existing is not None
                 self._own_writes = (_OwnWrite(answer.uid, existing.resource_version, record),)
                 self._renew_at = sent.at + self.timing.retry_s
                 if self._candidate_from is None:
-                    self._holding = Holding(
+                    self._holding = LeaseTenure(
                         answer.uid, record.transitions, self._good_until(sent.at)
                     )
             case "release":
@@ -452,7 +454,7 @@ class LeaseContest:
     def _good_until(self, sent_at: float) -> float:
         return sent_at + self.timing.deadline_s if sent_at >= self._counts_from else -math.inf
 
-    def conflict(self, now: Now) -> None:
+    def on_conflict(self, now: Now) -> None:
         """Process a write that was rejected because the Lease had changed or was deleted."""
         self._sent, self._must_look = None, True
         # Reread at once after the first conflict, and back off if conflicts repeat.
@@ -460,7 +462,7 @@ class LeaseContest:
         self._conflicts += 1
         self._again_at = now.boot + min(pause_s, self.timing.retry_s)
 
-    def failed(self, now: Now, *, unknown: bool = False, retry_after_s: float = 0.0) -> None:
+    def on_failure(self, now: Now, *, unknown: bool = False, retry_after_s: float = 0.0) -> None:
         """Process a failed read or write, and schedule a new read of the Lease.
 
         ``unknown`` means that the write may have been applied anyway. ``retry_after_s`` is the
@@ -472,8 +474,8 @@ class LeaseContest:
             existing = sent.write.existing
             assert existing is not None
             own_write = _OwnWrite(existing.uid, existing.resource_version, sent.write.record)
-            self._own_writes = (*self._own_writes, own_write)[-MARKS_MAX:]
-        holding = self.holding(now.boot)
+            self._own_writes = (*self._own_writes, own_write)[-OWN_WRITES_MAX:]
+        holding = self.tenure_at(now.boot)
         if holding is None:
             pause_s = self.timing.retry_s * (1 + ACQUIRE_JITTER * self._jitter())
         else:
@@ -485,7 +487,7 @@ class LeaseContest:
 
     # ------------------------------------------------------------------------------ giving it up
 
-    def drop(self, now: Now) -> None:
+    def invalidate_tenure(self, now: Now) -> None:
         """Revoke the right to write, as after a clock jump, until a new renewal succeeds."""
         self._counts_from = now.boot
         if self._holding is not None:

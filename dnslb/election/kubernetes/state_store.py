@@ -26,31 +26,31 @@ from typing import Literal
 
 import trio
 
-from dnslb.election.interfaces import NewestEpoch, Note
+from dnslb.election.interfaces import EventRecorder, NewestEpoch
 from dnslb.election.kubernetes.codec import (
-    Kind,
     KubernetesObject,
     KubernetesObjects,
+    ObjectKind,
     Payload,
     version_of,
 )
 from dnslb.election.kubernetes.configmap_codec import (
     Claim,
     ClaimedState,
-    from_object,
+    decode_configmap,
+    encode_configmap,
     is_immutable,
     own_data,
-    to_data,
 )
 from dnslb.election.kubernetes.error_advice import next_step
-from dnslb.election.state_codec import Saved
+from dnslb.election.state_codec import SavedState
 from dnslb.errors import (
     DnslbError,
     KubernetesConflict,
     KubernetesError,
+    KubernetesOutcomeUnknown,
     KubernetesRefusal,
     KubernetesTemporary,
-    KubernetesUnknown,
     StoreError,
     StoreImmutable,
     StoreUncertain,
@@ -64,7 +64,7 @@ from dnslb.ports import Alerts, PublishState
 CONFLICTS_MAX = 5
 ENCODED_HERE_MAX = 500
 """A state with more RRsets than this is encoded in a thread, so as not to block the event loop."""
-LOOK_S_MAX = 5.0
+READ_BACK_S_MAX = 5.0
 """The timeout of the read that checks whether an unconfirmed write was applied."""
 CHECK_S_MAX = 10.0
 PROBE_EVERY_S = 30.0
@@ -79,7 +79,7 @@ LOST_ALERT_S = 3600.0
 """How long the lost-state alert stays active; dnslb cannot detect when it has been handled."""
 NOTICE, LOST = "kubernetes-state", "kubernetes-state-lost"
 _STAYS = "DNS is not updated"
-_AGAIN = Backoff(first_s=0.5, max_s=30.0)
+_RETRY_BACKOFF = Backoff(first_s=0.5, max_s=30.0)
 
 _Loss = Literal["deleted", "emptied", "damaged", "replaced"]
 _Alert = tuple[Severity, str, str]
@@ -130,7 +130,7 @@ class KubernetesStateStore:
         lease: Callable[[], Lease | None],
         newest_epoch: NewestEpoch,
         *,
-        note: Note = _no_note,
+        note: EventRecorder = _no_note,
         hand_over: Callable[[str], Awaitable[None]] | None = None,
     ) -> None:
         self._objects = objects
@@ -187,16 +187,16 @@ class KubernetesStateStore:
             except KubernetesError as error:
                 failures += 1
                 sentence = f"{self._where} cannot be read: {error}"
-                step = self._step(error, f"{_STAYS} unless another instance is the leader")
+                step = self._next_step(error, f"{_STAYS} unless another instance is the leader")
                 self._set_alert(("critical", sentence, step))
-            await trio.sleep(_AGAIN.delay_s(failures, random.random()))
+            await trio.sleep(_RETRY_BACKOFF.delay_s(failures, random.random()))
 
     async def _watch(self) -> None:
         """Watch the ConfigMap, and request a check whenever an unknown version appears."""
         failures = 0
         while True:
             try:
-                async with self._objects.watch(Kind.CONFIG_MAP, self._name) as changes:
+                async with self._objects.watch(ObjectKind.CONFIG_MAP, self._name) as changes:
                     async for found in changes:
                         failures, self._watch_alert = 0, None
                         self._set_alert(self._alert)
@@ -209,11 +209,11 @@ class KubernetesStateStore:
             except KubernetesError as error:
                 failures += 1
                 sentence = f"{self._where} cannot be watched: {error}"
-                step = self._step(error, f"dnslb polls it every {RETRY_S:g} s until then")
+                step = self._next_step(error, f"dnslb polls it every {RETRY_S:g} s until then")
                 self._watch_alert = ("warning", sentence, step)
                 self._set_alert(self._alert)
                 self._check_soon()
-            await trio.sleep(_AGAIN.delay_s(max(1, failures), random.random()))
+            await trio.sleep(_RETRY_BACKOFF.delay_s(max(1, failures), random.random()))
 
     def _check_soon(self) -> None:
         self._has_news = True
@@ -272,7 +272,7 @@ class KubernetesStateStore:
                     return False
                 try:
                     if seen.loss is None:
-                        await self._probe(seen)
+                        await self._probe_write_access(seen)
                     else:
                         await self._write(seen, seen.kept)
                 except KubernetesConflict:
@@ -281,7 +281,7 @@ class KubernetesStateStore:
             raise StoreError("Another client keeps changing it.")
         raise KubernetesTemporary(f"No response from the API server within {CHECK_S_MAX:g} s.")
 
-    async def _probe(self, seen: _LastSeen) -> None:
+    async def _probe_write_access(self, seen: _LastSeen) -> None:
         """Send a no-op update, to detect a missing permission before a failover depends on it.
 
         The API server runs authorization and admission for such an update, but does not store it.
@@ -309,9 +309,11 @@ class KubernetesStateStore:
             return
         if self._claim is None:
             if isinstance(error, StoreError):
-                self._set_alert(("critical", str(error), self._step(error, f"{_STAYS} until then")))
+                self._set_alert(
+                    ("critical", str(error), self._next_step(error, f"{_STAYS} until then"))
+                )
             else:
-                step = self._step(
+                step = self._next_step(
                     error, "dnslb reads it again when this instance becomes the leader"
                 )
                 self._set_alert(("warning", f"{self._where} cannot be read: {error}", step))
@@ -321,7 +323,7 @@ class KubernetesStateStore:
         meanwhile = "dnslb keeps retrying"
         if loss:
             meanwhile += "; do not restart this instance, which has the state in memory"
-        self._set_alert(("critical", sentence, self._step(error, meanwhile)))
+        self._set_alert(("critical", sentence, self._next_step(error, meanwhile)))
         # A successor cannot write an immutable ConfigMap either, and may not know a lost state.
         may_help = loss is None and not isinstance(error, StoreImmutable)
         if may_help and self._hand_over and now - self._failing_since >= HAND_OVER_AFTER_S:
@@ -334,26 +336,26 @@ class KubernetesStateStore:
 
         Raises `KubernetesError`, and `StoreError` if its content cannot be trusted.
         """
-        found = await self._objects.read(Kind.CONFIG_MAP, self._name)
+        found = await self._objects.read(ObjectKind.CONFIG_MAP, self._name)
         before = self._last_seen
         if found is None or not found.payload:
-            kept = ClaimedState(Saved(), None) if before is None else before.kept
+            kept = ClaimedState(SavedState(), None) if before is None else before.kept
             loss: _Loss = "deleted" if found is None else "emptied"
             seen = _LastSeen(kept, found, None if kept.claim is None else loss)
         elif before is not None and before.is_intact_in(found):
             seen = replace(before, found=found)
         else:
-            seen = self._compared(found, before)
+            seen = self._reconcile(found, before)
         self._last_seen, self._must_read = seen, False
         return seen
 
-    def _compared(self, found: KubernetesObject, before: _LastSeen | None) -> _LastSeen:
+    def _reconcile(self, found: KubernetesObject, before: _LastSeen | None) -> _LastSeen:
         """Choose between the changed ConfigMap and the state in memory.
 
         Raises `StoreError` if the ConfigMap is unreadable and this instance must not overwrite it.
         """
         try:
-            stored = from_object(found, self._where, self._namespace)
+            stored = decode_configmap(found, self._where, self._namespace)
         except StoreError:
             # If we do not have the claim, the unreadable data may be newer than ours. If the
             # ConfigMap has none of our keys, it belongs to another application.
@@ -371,9 +373,9 @@ class KubernetesStateStore:
             is_current = stored == known or (stored.claim == self._claim and is_late)
         return _LastSeen(stored, found) if is_current else _LastSeen(known, found, "replaced")
 
-    async def _confirm(self, claim: Claim) -> None:
+    async def _confirm_lease(self, claim: Claim) -> None:
         """Read the Lease, and raise `_Superseded` unless it still matches ``claim``."""
-        lease = await self._objects.read(Kind.LEASE, self._name)
+        lease = await self._objects.read(ObjectKind.LEASE, self._name)
         if (
             lease is None
             or lease.uid != claim.lease_uid
@@ -391,15 +393,15 @@ class KubernetesStateStore:
         await self._loaded.wait()
         claim, newest = Claim(lease_uid, term, nonce), None
         async with self._turn:
-            with self._translated("cannot be claimed"):
+            with self._as_store_error("cannot be claimed"):
                 for _ in range(CONFLICTS_MAX):
                     seen = await self._read()
                     saved, before = seen.kept
-                    if not claim.continues(before):
+                    if not claim.keeps_epoch_of(before):
                         if before is not None:
                             # The stored claim is either a successor's, or predates a recreated or
                             # restored Lease. Check which.
-                            await self._confirm(claim)
+                            await self._confirm_lease(claim)
                         newest = await self._newest_epoch() if newest is None else newest
                         epoch = next_epoch(self._clock.now().wall, saved.epoch, newest)
                         saved = replace(saved, epoch=epoch)
@@ -426,14 +428,14 @@ class KubernetesStateStore:
 
     async def propose(self, changes: tuple[StateChange, ...]) -> StoredState:
         async with self._turn:
-            claim, remaining_s = self._held()
-            with trio.move_on_after(remaining_s), self._translated("is unchanged"):
+            claim, remaining_s = self._require_claim()
+            with trio.move_on_after(remaining_s), self._as_store_error("is unchanged"):
                 for _ in range(CONFLICTS_MAX):
                     seen = await self._read() if self._must_read else self._seen
                     if seen.kept.claim != claim:
                         # The term ended while we waited, and a successor's state was read.
-                        await self._confirm(claim)
-                    saved = seen.kept.saved.changed(changes, self._clock.now().wall)
+                        await self._confirm_lease(claim)
+                    saved = seen.kept.saved.with_changes(changes, self._clock.now().wall)
                     try:
                         await self._write(seen, ClaimedState(saved, claim))
                     except KubernetesConflict:
@@ -452,13 +454,13 @@ class KubernetesStateStore:
                 "API server responded."
             )
 
-    def _held(self) -> tuple[Claim, float]:
+    def _require_claim(self) -> tuple[Claim, float]:
         """Return our claim and the seconds left on the lease, or raise `StoreError` if not the
         holder.
         """
         claim, lease, now = self._claim, self._lease(), self._clock.now()
         is_held = lease is not None and claim is not None and lease.term == claim.term
-        if claim is None or lease is None or not is_held or not lease.holds(now.boot):
+        if claim is None or lease is None or not is_held or not lease.is_valid_at(now.boot):
             raise StoreError(
                 "This instance does not hold the Lease, so nothing was changed; `dnslbctl "
                 "status` shows the leader."
@@ -482,15 +484,15 @@ class KubernetesStateStore:
         data = await self._encoded(kept)
         self._must_read = True
         if seen.loss is not None:
-            await self._confirm(claim)
+            await self._confirm_lease(claim)
         try:
             if seen.found is None:
-                found = await self._objects.create(Kind.CONFIG_MAP, self._name, data)
+                found = await self._objects.create(ObjectKind.CONFIG_MAP, self._name, data)
             else:
                 self._refuse_immutable(seen.found)
                 found = await self._objects.replace(seen.found, data)
-        except KubernetesUnknown as error:
-            found = await self._seen_after(data, error)
+        except KubernetesOutcomeUnknown as error:
+            found = await self._read_back(data, error)
         self._last_seen, self._must_read = _LastSeen(kept, found), False
         self._own_versions.append(version_of(found))
         self._postpone_probe()
@@ -503,15 +505,17 @@ class KubernetesStateStore:
 
     async def _encoded(self, kept: ClaimedState) -> Payload:
         if len(kept.saved.state.checkpoint.owned) <= ENCODED_HERE_MAX:
-            return to_data(kept, self._where)
-        return await trio.to_thread.run_sync(to_data, kept, self._where, abandon_on_cancel=True)
+            return encode_configmap(kept, self._where)
+        return await trio.to_thread.run_sync(
+            encode_configmap, kept, self._where, abandon_on_cancel=True
+        )
 
-    async def _seen_after(self, data: object, error: KubernetesUnknown) -> KubernetesObject:
+    async def _read_back(self, data: object, error: KubernetesOutcomeUnknown) -> KubernetesObject:
         """Return the ConfigMap if an unconfirmed write was applied, or raise `StoreUncertain`."""
         sentence = f"{self._where} may or may not have been updated: {error}"
-        with trio.move_on_after(LOOK_S_MAX):
+        with trio.move_on_after(READ_BACK_S_MAX):
             try:
-                found = await self._objects.read(Kind.CONFIG_MAP, self._name)
+                found = await self._objects.read(ObjectKind.CONFIG_MAP, self._name)
             except KubernetesError as again:
                 raise StoreUncertain(sentence) from again
             if found is not None and found.payload == data:
@@ -519,7 +523,7 @@ class KubernetesStateStore:
         raise StoreUncertain(sentence) from error
 
     @contextmanager
-    def _translated(self, outcome: str) -> Iterator[None]:
+    def _as_store_error(self, outcome: str) -> Iterator[None]:
         try:
             yield
         except KubernetesError as error:
@@ -545,7 +549,7 @@ class KubernetesStateStore:
         await trio.sleep(LOST_ALERT_S)
         self._alerts.clear(LOST)
 
-    def _step(self, error: DnslbError, meanwhile: str) -> str:
+    def _next_step(self, error: DnslbError, meanwhile: str) -> str:
         return f"{next_step(error, self._namespace)}; {meanwhile}"
 
     def _set_alert(self, alert: _Alert | None) -> None:

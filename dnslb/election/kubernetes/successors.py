@@ -20,8 +20,13 @@ import msgspec
 import trio
 
 from dnslb.election.interfaces import Probe
-from dnslb.election.kubernetes.cluster_status import name_of
-from dnslb.election.kubernetes.codec import JsonValue, Kind, KubernetesObject, KubernetesObjects
+from dnslb.election.kubernetes.cluster_status import instance_id_of
+from dnslb.election.kubernetes.codec import (
+    JsonValue,
+    KubernetesObject,
+    KubernetesObjects,
+    ObjectKind,
+)
 from dnslb.election.kubernetes.elector import KubernetesElector, LeaseIdentity
 from dnslb.errors import KubernetesConflict, KubernetesError
 from dnslb.model.handover import REPLY_S_MAX, ROUND_S, ProbeReply, ProbeRequest
@@ -71,20 +76,20 @@ class LeaseSuccessors:
         self._probe = probe
         self._numbers = count(1)
 
-    async def ask(self, request: ProbeRequest) -> Mapping[str, ProbeReply]:
+    async def request_probes(self, request: ProbeRequest) -> Mapping[str, ProbeReply]:
         asked = _Request(self._identity.identity, next(self._numbers), request)
         found: list[_Reply | None] = []
 
         def post(lease: KubernetesObject) -> Annotations | None:
             is_ours = _holder(lease) == asked.holder
-            return {**_foreign(lease), REQUEST: _encode(asked)} if is_ours else None
+            return {**_other_annotations(lease), REQUEST: _encode(asked)} if is_ours else None
 
         def collect(lease: KubernetesObject) -> Annotations | None:
             if _request_in(lease) != asked:
                 return None
             keys = (key for key in _annotations(lease) if key.startswith(f"{REQUEST}-"))
             found[:] = [_decode(lease, key, _Reply) for key in keys]
-            return _foreign(lease)
+            return _other_annotations(lease)
 
         await self._edit(post)
         await trio.sleep(_WAIT_S)
@@ -93,7 +98,7 @@ class LeaseSuccessors:
 
     async def hand_over(self, member: str) -> str:
         await self._elector.hand_over(member)
-        return name_of(member)
+        return instance_id_of(member)
 
     async def serve(self) -> None:
         """Reply to probe requests from the Lease holder, until cancelled."""
@@ -128,7 +133,7 @@ class LeaseSuccessors:
         with trio.move_on_after(_EDIT_S_MAX):
             while True:
                 try:
-                    lease = await self._objects.read(Kind.LEASE, self._identity.name)
+                    lease = await self._objects.read(ObjectKind.LEASE, self._identity.name)
                     if lease is not None and (annotations := edit(lease)) is not None:
                         await self._objects.replace(_annotated(lease, annotations), lease.payload)
                     return
@@ -154,7 +159,7 @@ def _annotations(lease: KubernetesObject) -> Annotations:
     return annotations if isinstance(annotations, dict) else {}
 
 
-def _foreign(lease: KubernetesObject) -> Annotations:
+def _other_annotations(lease: KubernetesObject) -> Annotations:
     """Return the annotations that are neither a request nor a reply."""
     return {key: text for key, text in _annotations(lease).items() if not key.startswith(REQUEST)}
 

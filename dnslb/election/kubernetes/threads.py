@@ -41,7 +41,7 @@ class CancellableCall:
         if release is not None:
             release()
 
-    def hold(self, release: Callable[[], None]) -> None:
+    def on_abandon(self, release: Callable[[], None]) -> None:
         """Have ``release`` called once, from either thread, when the call is abandoned."""
         with self._lock:
             if not self._is_abandoned:

@@ -12,10 +12,10 @@ from dataclasses import dataclass, field, replace
 import msgspec
 import trio
 
-from dnslb.election.interfaces import Note
+from dnslb.election.interfaces import EventRecorder
 from dnslb.election.raft.elector import RaftElector
 from dnslb.election.raft.forwarding import LeaderForwarding
-from dnslb.election.raft.log import Configuration, Member, Suffrage, majority
+from dnslb.election.raft.log import RaftConfiguration, RaftServer, Suffrage, majority
 from dnslb.election.raft.node import RaftNode, await_outcome
 from dnslb.election.raft.removals import RemovalNotices
 from dnslb.errors import CommandRefused, InvalidValue, NoLeader
@@ -73,14 +73,14 @@ class MembershipChanges:
         configuration's index is returned.
         """
         async with self._turn:
-            await self._begin(previous_index)
+            await self._check_preconditions(previous_index)
             before = self._configuration.find(member_id)
             if before is not None and before.suffrage == "voter" and suffrage == "nonvoter":
                 raise CommandRefused(
                     f"{member_id} is a voter: use demote_voter to make it a non-voter."
                 )
             try:
-                wanted = await self._probed(member_id, address, suffrage)
+                wanted = await self._probe_member(member_id, address, suffrage)
             except CommandRefused:
                 if before is None or (before.address, before.suffrage) != (address, suffrage):
                     raise
@@ -103,13 +103,13 @@ class MembershipChanges:
                 return await self._change(self._configuration.with_member(wanted))
             return await self._promote(before, wanted, timeout_s)
 
-    async def _probed(self, member_id: str, address: str, suffrage: Suffrage) -> Member:
+    async def _probe_member(self, member_id: str, address: str, suffrage: Suffrage) -> RaftServer:
         """Return the member found at ``address``; raise `CommandRefused` if it may not join."""
         us = self._node.identity()
         if member_id == us.id:
             own = self._configuration.find(member_id)
             if own is not None and self._configuration.voters == {us.id} and suffrage == "voter":
-                return _member(member_id, address, suffrage, own.incarnation)
+                return _validated_member(member_id, address, suffrage, own.incarnation)
             if own is None or (own.address, own.suffrage) != (address, suffrage):
                 raise CommandRefused(f"{member_id} is the leader: transfer the leadership first.")
             return own
@@ -117,7 +117,9 @@ class MembershipChanges:
         if taken and taken != [member_id]:
             gone = "" if taken[0] in self._living() else f": run remove_server {taken[0]} first"
             raise CommandRefused(f"{address} is the address of {taken[0]}{gone}.")
-        _member(member_id, address, suffrage, "0")  # validate the id and address before connecting
+        _validated_member(
+            member_id, address, suffrage, "0"
+        )  # validate the id and address before connecting
         hello = await self._node.transport.probe(member_id, address)
         if hello.command_version < us.command_version:
             raise CommandRefused(
@@ -129,9 +131,9 @@ class MembershipChanges:
                 "to add it here, first stop it, move its state directory away, and start it "
                 "without --raft-bootstrap."
             )
-        return _member(member_id, address, suffrage, hello.incarnation)
+        return _validated_member(member_id, address, suffrage, hello.incarnation)
 
-    async def _promote(self, before: Member | None, voter: Member, timeout_s: float) -> int:
+    async def _promote(self, before: RaftServer | None, voter: RaftServer, timeout_s: float) -> int:
         failure = f"{voter.id} did not catch up within {timeout_s:g} s."
         silent = replace(voter, suffrage="nonvoter")
         self.staged |= {voter.id}
@@ -139,7 +141,7 @@ class MembershipChanges:
             with trio.move_on_after(timeout_s):
                 if before != silent:
                     await self._change(self._configuration.with_member(silent))
-                await self._until(lambda: self._caught_up(voter.id))
+                await self._poll_until(lambda: self._caught_up(voter.id))
                 return await self._change(self._configuration.with_member(voter))
         except CommandRefused as e:
             failure = str(e)
@@ -148,7 +150,7 @@ class MembershipChanges:
         await self._roll_back(before, voter.id, failure)
         raise CommandRefused(f"{failure} The membership is unchanged.")
 
-    async def _roll_back(self, before: Member | None, member_id: str, failure: str) -> None:
+    async def _roll_back(self, before: RaftServer | None, member_id: str, failure: str) -> None:
         """Undo a failed promotion. Raises `CommandRefused` if that is not committed in time."""
         old = self._configuration
         undone = old.without(member_id) if before is None else old.with_member(before)
@@ -168,8 +170,8 @@ class MembershipChanges:
     async def demote(self, member_id: str, *, previous_index: int = 0) -> int:
         """Make a voter a non-voter, which still receives the log."""
         async with self._turn:
-            await self._begin(previous_index)
-            before = self._found(member_id)
+            await self._check_preconditions(previous_index)
+            before = self._require_member(member_id)
             if before.suffrage == "nonvoter":
                 return self._node.member.journal.configuration_index
             await self._check_electable(self._configuration.voters - {member_id})
@@ -179,30 +181,30 @@ class MembershipChanges:
     async def remove(self, member_id: str, *, previous_index: int = 0) -> int:
         """Remove a member from the cluster. Does nothing if it was already removed."""
         async with self._turn:
-            await self._begin(previous_index)
+            await self._check_preconditions(previous_index)
             node = self._node
             was_there = member_id in node.removed_members or node.member.journal.had_member(
                 member_id
             )
             if was_there and self._configuration.find(member_id) is None:
                 return node.member.journal.configuration_index
-            self._found(member_id)
+            self._require_member(member_id)
             await self._check_electable(self._configuration.voters - {member_id})
             return await self._change(self._configuration.without(member_id))
 
     async def raise_epoch(self, wanted: int) -> None:
         """Raise the cluster's epoch to ``wanted``, if it is lower."""
         async with self._turn:
-            await self._begin(0)
+            await self._check_preconditions(0)
             if self._configuration.epoch < wanted:
                 await self._change(replace(self._configuration, epoch=wanted))
 
-    async def check_leaving(self) -> None:
+    async def check_can_leave(self) -> None:
         """Raise `CommandRefused` unless the other voters could elect a leader without this one.
 
         Called before the leader hands over so that its successor can remove or demote it.
         """
-        await self._begin(0)
+        await self._check_preconditions(0)
         await self._check_electable(self._configuration.voters - {self._node.member.id})
 
     async def _check_electable(self, voters: frozenset[str]) -> None:
@@ -216,7 +218,7 @@ class MembershipChanges:
                 f"{only} is the only voter: without it, no leader could be elected."
             )
         with trio.move_on_after(self._node.member.settings.timings.election_s_max):
-            await self._until(lambda: why_not_electable(voters, self._living()) is None)
+            await self._poll_until(lambda: why_not_electable(voters, self._living()) is None)
         refusal = why_not_electable(voters, self._living())
         if refusal is not None:
             raise CommandRefused(refusal)
@@ -224,10 +226,10 @@ class MembershipChanges:
     # ---------------------------------------------------------------------------------- parts
 
     @property
-    def _configuration(self) -> Configuration:
+    def _configuration(self) -> RaftConfiguration:
         return self._node.member.configuration
 
-    def _found(self, member_id: str) -> Member:
+    def _require_member(self, member_id: str) -> RaftServer:
         found = self._configuration.find(member_id)
         if found is None:
             raise CommandRefused(f"{member_id} is not a member.")
@@ -239,7 +241,7 @@ class MembershipChanges:
             where = f"; the leader is {member.leader}" if member.leader else ""
             raise CommandRefused(f"{member.id} is not the leader{where}.")
 
-    async def _begin(self, previous_index: int) -> None:
+    async def _check_preconditions(self, previous_index: int) -> None:
         """Check the preconditions of a membership change, and raise `CommandRefused` if one fails.
 
         This member must be the leader, and ``previous_index`` must be 0 or the index of the current
@@ -247,7 +249,7 @@ class MembershipChanges:
         """
         member = self._node.member
         with trio.move_on_after(READY_S):
-            await self._until(lambda: member.role != "leader" or member.ready)
+            await self._poll_until(lambda: member.role != "leader" or member.ready)
         self._refuse_unless_leading()
         now = self._node.member.journal.configuration_index
         if previous_index not in (0, now):
@@ -264,22 +266,24 @@ class MembershipChanges:
         heard = (one for one in ids if (member.heard_at(one) or since - 1) >= since)
         return frozenset({member.id, *heard})
 
-    async def _change(self, new: Configuration) -> int:
-        finished = await await_outcome(self._node, lambda: self._node.change(new))
+    async def _change(self, new: RaftConfiguration) -> int:
+        finished = await await_outcome(self._node, lambda: self._node.propose_configuration(new))
         if finished is None or finished.outcome != "applied":
             raise CommandRefused(
                 "Leadership was lost during the change; check get_configuration for the result."
             )
         return finished.index
 
-    async def _until(self, condition: Callable[[], bool]) -> None:
+    async def _poll_until(self, condition: Callable[[], bool]) -> None:
         while not condition():  # noqa: ASYNC110 (several sources, and rarely asked)
             await trio.sleep(POLL_S)
 
 
-def _member(member_id: str, address: str, suffrage: Suffrage, incarnation: str) -> Member:
+def _validated_member(
+    member_id: str, address: str, suffrage: Suffrage, incarnation: str
+) -> RaftServer:
     try:
-        return Member(member_id, address, suffrage, incarnation)
+        return RaftServer(member_id, address, suffrage, incarnation)
     except InvalidValue as e:
         raise CommandRefused(f"{e}.") from e
 
@@ -340,7 +344,7 @@ class AsyncOperations:
         finally:
             one.over.set()
 
-    def knows(self, token: str) -> bool:
+    def has_token(self, token: str) -> bool:
         """Return whether this member issued the token and still has its operation."""
         return token in self._kept
 
@@ -389,14 +393,14 @@ ARGUMENTS: Mapping[str, int] = {
     **dict.fromkeys(("last_index", "leader", "leadership_transfer", "shutdown"), 0),
     **dict.fromkeys(("snapshot", "state", "stats", "verify_leader"), 0),
 }
-CHANGING = frozenset(
+MUTATING_COMMANDS = frozenset(
     (
         *("add_nonvoter", "add_voter", "apply_log", "barrier", "demote_voter"),
         *("leadership_transfer", "leadership_transfer_to_server", "remove_server"),
     )
 )
 TOKEN_COMMANDS = frozenset(("await", "forget"))
-AT_LEADER = CHANGING | TOKEN_COMMANDS | {"verify_leader"}
+LEADER_COMMANDS = MUTATING_COMMANDS | TOKEN_COMMANDS | {"verify_leader"}
 READ_ONLY = frozenset(("applied_index", "get_configuration", "last_index", "state", "stats"))
 """Commands that only read this member's local state."""
 OPAQUE_BYTES_MAX = 64 * 1024
@@ -421,7 +425,7 @@ class RaftCommands:
     forwarding: LeaderForwarding
     operations: AsyncOperations
     removals: RemovalNotices
-    note: Note
+    note: EventRecorder
     stop: Callable[[], None]
     """Asks the daemon to shut down."""
     _stopping: bool = field(default=False, init=False)
@@ -438,10 +442,10 @@ class RaftCommands:
             "remove_server": self._remove_or_demote,
         }
         self._queries: Mapping[str, Callable[[], ClusterReply]] = {
-            "applied_index": lambda: _index(self.node.member.applied),
+            "applied_index": lambda: _index_reply(self.node.member.applied),
             "get_configuration": self._configuration,
             "last_contact": self._last_contact,
-            "last_index": lambda: _index(self.node.member.journal.last),
+            "last_index": lambda: _index_reply(self.node.member.journal.last),
             "snapshot": self._snapshot,
             "state": self._state,
             "stats": self._stats,
@@ -451,11 +455,11 @@ class RaftCommands:
         """Execute a command locally, or forward it to the leader. Raises `CommandRefused`."""
         await trio.lowlevel.checkpoint()
         self._check(command)
-        if command.name in AT_LEADER:
-            if command.name in TOKEN_COMMANDS and self.operations.knows(command.arguments[0]):
+        if command.name in LEADER_COMMANDS:
+            if command.name in TOKEN_COMMANDS and self.operations.has_token(command.arguments[0]):
                 # A former leader still has the results of the operations that it started.
-                return await self.lead(command)
-            return await self._at_leader(command)
+                return await self.execute_as_leader(command)
+            return await self._route_to_leader(command)
         if command.name == "leader":
             return await self._leader()
         if command.name == "shutdown":
@@ -468,21 +472,21 @@ class RaftCommands:
             raise CommandRefused(f"unknown raft command {name[:40]!r}")
         if given != ARGUMENTS[name]:
             raise CommandRefused(f"{name} takes {ARGUMENTS[name]} arguments, not {given}")
-        if command.background and name not in CHANGING:
+        if command.background and name not in MUTATING_COMMANDS:
             raise CommandRefused(f"--async is for commands that change something, not for {name}")
 
-    async def _at_leader(self, command: ClusterCommand) -> ClusterReply:
+    async def _route_to_leader(self, command: ClusterCommand) -> ClusterReply:
         leader = await self.forwarding.find_leader()
         if leader != self.node.member.id:
-            return await self.forwarding.ask_raft(leader, command)
-        return await self.lead(command)
+            return await self.forwarding.forward_raft_command(leader, command)
+        return await self.execute_as_leader(command)
 
-    async def lead(self, command: ClusterCommand) -> ClusterReply:
+    async def execute_as_leader(self, command: ClusterCommand) -> ClusterReply:
         """Execute a leader-only command on this member."""
         self._check(command)
         operations = self.operations
         if command.name == "verify_leader":
-            return await self._verify()
+            return await self._verify_leader()
         if command.name == "await":
             return await operations.wait(command.arguments[0])
         if command.name == "forget":
@@ -494,7 +498,7 @@ class RaftCommands:
             try:
                 return await doing(command)
             except CommandRefused as refused:
-                self.note("raft-refused", f"{_words(command)}: {refused}", by=command.by)
+                self.note("raft-refused", f"{_command_line(command)}: {refused}", by=command.by)
                 raise
 
         token = operations.begin(command.name, work)
@@ -510,18 +514,18 @@ class RaftCommands:
         member_id, address, previous = command.arguments
         suffrage: Suffrage = "voter" if command.name == "add_voter" else "nonvoter"
         before = self.node.member.journal.configuration_index
-        previous_index = _number(previous, "previous_index")
+        previous_index = _parse_index(previous, "previous_index")
         index = await self.membership.add(
             member_id, address, suffrage, previous_index=previous_index
         )
         if index != before:
             text = f"{member_id} at {address} became a {suffrage} at index {index}"
             self.note("membership", f"{text}, by {command.by}", by=command.by, index=index)
-        return _index(index)
+        return _index_reply(index)
 
     async def _remove_or_demote(self, command: ClusterCommand) -> ClusterReply:
         member_id, previous = command.arguments
-        previous_index = _number(previous, "previous_index")
+        previous_index = _parse_index(previous, "previous_index")
         if member_id == self.node.member.id:
             return await self._remove_self(command)
         membership = self.membership
@@ -531,22 +535,22 @@ class RaftCommands:
         index = await take(member_id, previous_index=previous_index)
         if index == before:
             gone = f"# {member_id} was removed before: nothing was left to do"
-            return _index(index, *[gone] * removes)
+            return _index_reply(index, *[gone] * removes)
         if removes:
             self.removals.announce(member_id, command.by, index)
         what = "was removed from the cluster" if removes else "was demoted to a nonvoter"
         text = f"{member_id} {what} at index {index}, by {command.by}"
         self.note("membership", text, by=command.by, index=index)
-        return _index(index)
+        return _index_reply(index)
 
     async def _remove_self(self, command: ClusterCommand) -> ClusterReply:
         """Hand over the leadership, and have the successor remove or demote this member."""
-        await self.membership.check_leaving()
+        await self.membership.check_can_leave()
         successor, _ = await self.elector.hand_over(None)
         with trio.move_on_after(NEW_LEADER_S):
             while successor not in self.node.transport.peers:
                 await self.node.wait_event()
-        return await self.forwarding.ask_raft(successor, command)
+        return await self.forwarding.forward_raft_command(successor, command)
 
     async def _append(self, command: ClusterCommand) -> ClusterReply:
         data = b""
@@ -557,7 +561,7 @@ class RaftCommands:
         finished = await await_outcome(self.node, lambda: self.node.propose_opaque(data))
         if finished is None or finished.outcome != "applied":
             raise CommandRefused("leadership was lost before the entry was committed")
-        return _index(finished.index)
+        return _index_reply(finished.index)
 
     async def _transfer(self, command: ClusterCommand) -> ClusterReply:
         member, target = self.node.member, None
@@ -573,13 +577,13 @@ class RaftCommands:
             if known.suffrage != "voter":
                 raise CommandRefused(f"{target} is not a voter, so it cannot become the leader.")
         if target == member.id:
-            return self._leads(member.id, member.term)
+            return self._leader_reply(member.id, member.term)
         successor, term = await self.elector.hand_over(target)
         text = f"leadership transferred to {successor} (term {term}), by {command.by}"
         self.note("transfer", text, by=command.by, term=term)
-        return self._leads(successor, term)
+        return self._leader_reply(successor, term)
 
-    def _leads(self, leader: str, term: int) -> ClusterReply:
+    def _leader_reply(self, leader: str, term: int) -> ClusterReply:
         known = self.node.member.configuration.find(leader)
         address = known.address if known is not None else ""
         lines = (f'id: "{leader}"', f'address: "{address}"', f"term: {term}")
@@ -607,11 +611,11 @@ class RaftCommands:
         lines = (f'id: "{known.id}"', f'address: "{known.address}"')
         return ClusterReply(lines, {"id": known.id, "address": known.address})
 
-    async def _verify(self) -> ClusterReply:
+    async def _verify_leader(self) -> ClusterReply:
         member = self.node.member
         if member.role != "leader":
             raise CommandRefused(f"{member.id} is no longer the leader")
-        if not await self.node.verify(member.settings.timings.election_s_max):
+        if not await self.node.verify_leader(member.settings.timings.election_s_max):
             raise CommandRefused(f"no quorum confirmed {member.id} as the leader")
         return OK
 
@@ -684,15 +688,15 @@ class RaftCommands:
 OK = ClusterReply(("ok",), {"ok": True})
 
 
-def _index(index: int, *comments: str) -> ClusterReply:
+def _index_reply(index: int, *comments: str) -> ClusterReply:
     return ClusterReply((f"index: {index}", *comments), {"index": index})
 
 
-def _number(text: str, name: str) -> int:
+def _parse_index(text: str, name: str) -> int:
     if not (text.isascii() and text.isdecimal()) or len(text) > 18:
         raise CommandRefused(f"{name}: expected a whole number, not {text[:40]!r}")
     return int(text)
 
 
-def _words(command: ClusterCommand) -> str:
+def _command_line(command: ClusterCommand) -> str:
     return " ".join((command.name, *command.arguments))[:300]

@@ -8,8 +8,8 @@ import trio
 
 from dnslb.election import state_codec
 from dnslb.election.raft.node import RaftNode
-from dnslb.election.raft.state_machine import DecisionMachine
-from dnslb.election.state_codec import Saved
+from dnslb.election.raft.state_machine import ReplicatedStateMachine
+from dnslb.election.state_codec import SavedState
 from dnslb.errors import CommandRefused
 from dnslb.model.cluster import Backup, ClusterCommand, ClusterReply
 from dnslb.model.operator_commands import OperatorState
@@ -30,7 +30,7 @@ def is_empty(state: StoredState) -> bool:
 
 
 async def take_backup(
-    node: RaftNode, machine: DecisionMachine, execute: Execute, clock: Clock
+    node: RaftNode, machine: ReplicatedStateMachine, execute: Execute, clock: Clock
 ) -> Backup:
     """Return this member's replicated state as a state file, and whether it may be stale.
 
@@ -43,7 +43,7 @@ async def take_backup(
         raise CommandRefused(
             f"no snapshot was taken: {node.member.id} has no records or overrides{why}"
         )
-    saved = Saved(machine.state, saved_wall=clock.now().wall, guard_wall=machine.composed_wall)
+    saved = SavedState(machine.state, saved_wall=clock.now().wall, guard_wall=machine.composed_wall)
     return Backup(state_codec.to_bytes(saved), stale)
 
 

@@ -19,15 +19,15 @@ from dnslb.election.raft import message_text
 from dnslb.election.raft.admin import MembershipChanges
 from dnslb.election.raft.handshake import Hello
 from dnslb.election.raft.lease import PROFILES, promise_s
-from dnslb.election.raft.log import UNDATED, Configuration, Member
+from dnslb.election.raft.log import BOOTSTRAP_EPOCH, RaftConfiguration, RaftServer
 from dnslb.election.raft.node import RaftNode
 from dnslb.errors import CommandRefused
 from dnslb.model.lease import next_epoch
 from dnslb.net.clock import Clock
 
-LOOK_S = 0.5
+PROBE_INTERVAL_S = 0.5
 """The interval between attempts to reach the missing members."""
-ELSEWHERE_S = 5.0
+OTHER_CLUSTER_GRACE_S = 5.0
 """How long to wait before alerting that another initial member already belongs to a cluster.
 
 Usually that is the bootstrap member, which is about to add this one.
@@ -40,7 +40,7 @@ the host became a voter here, that lease has expired.
 """
 
 
-class FirstStart:
+class ClusterBootstrap:
     """One initial member's part in bootstrapping the cluster.
 
     ``first_members`` maps each initial member's id to its address, and is empty without
@@ -73,25 +73,25 @@ class FirstStart:
         """Take part in the bootstrap, and return once the cluster is allowed to write."""
         member = self._node.member
         while self.is_planned and not member.configuration.cluster_id:
-            await self._look()
+            await self._probe_all()
             if self._is_founder and len(self._met) == len(self._others):
-                self._node.found(self._first_configuration())
-            await trio.sleep(LOOK_S)
+                self._node.bootstrap(self._first_configuration())
+            await trio.sleep(PROBE_INTERVAL_S)
         while not member.has_begun:
             if member.ready:
-                await self._complete()
-                await trio.sleep(LOOK_S)
+                await self._finish_bootstrap()
+                await trio.sleep(PROBE_INTERVAL_S)
             else:
                 await self._node.wait_event()
 
-    async def _look(self) -> None:
+    async def _probe_all(self) -> None:
         """Probe all other initial members concurrently for their identities."""
         self._met = {}
         async with trio.open_nursery() as nursery:
             for one, address in self._others.items():
-                nursery.start_soon(self._ask, one, address)
+                nursery.start_soon(self._probe_member, one, address)
 
-    async def _ask(self, peer: str, address: str) -> None:
+    async def _probe_member(self, peer: str, address: str) -> None:
         since, _ = self._elsewhere.pop(peer, (self._clock.now().mono, ""))
         try:
             hello = await self._node.transport.probe(peer, address)
@@ -107,43 +107,49 @@ class FirstStart:
         else:
             self._met[peer] = hello
 
-    def _first_configuration(self) -> Configuration:
+    def _first_configuration(self) -> RaftConfiguration:
         incarnation = self._node.member.journal.incarnation
-        us = Member(self._node.member.id, self._address, "voter", incarnation)
+        us = RaftServer(self._node.member.id, self._address, "voter", incarnation)
         others = (
-            Member(one, address, "nonvoter", self._met[one].incarnation)
+            RaftServer(one, address, "nonvoter", self._met[one].incarnation)
             for one, address in self._others.items()
         )
-        return Configuration(secrets.token_hex(8), UNDATED, tuple(sorted((us, *others))))
+        return RaftConfiguration(
+            secrets.token_hex(8), BOOTSTRAP_EPOCH, tuple(sorted((us, *others)))
+        )
 
-    async def _complete(self) -> None:
+    async def _finish_bootstrap(self) -> None:
         """As the leader, promote all initial members to voters, and then set the first epoch."""
-        for one in self._without_vote():
+        for one in self._nonvoters():
             with suppress(CommandRefused):
                 await self._membership.add(one.id, one.address, "voter")
-        if not self._without_vote():
+        if not self._nonvoters():
             await trio.sleep(OLD_LEASE_S)
             with suppress(CommandRefused):
                 wall = self._clock.now().wall
-                await self._membership.raise_epoch(next_epoch(wall, UNDATED))
+                await self._membership.raise_epoch(next_epoch(wall, BOOTSTRAP_EPOCH))
 
-    def _without_vote(self) -> tuple[Member, ...]:
+    def _nonvoters(self) -> tuple[RaftServer, ...]:
         members = self._node.member.configuration.members
         return tuple(one for one in members if one.suffrage == "nonvoter")
 
     # --------------------------------------------------------------------------------- for people
 
-    def advice(self) -> message_text.Advice | None:
+    def waiting_alert(self) -> message_text.AlertText | None:
         """Return an alert about what the bootstrap is waiting for, or None."""
         member = self._node.member
         if member.configuration.cluster_id:
-            names = [one.id for one in self._without_vote()]
-            is_founding = member.configuration.epoch == UNDATED
-            return message_text.not_begun(names) if is_founding and names else None
+            names = [one.id for one in self._nonvoters()]
+            is_founding = member.configuration.epoch == BOOTSTRAP_EPOCH
+            return message_text.bootstrap_incomplete_alert(names) if is_founding and names else None
         if self._elsewhere:
             there = min(self._elsewhere)
             since, cluster_id = self._elsewhere[there]
-            if self._clock.now().mono < since + ELSEWHERE_S:
+            if self._clock.now().mono < since + OTHER_CLUSTER_GRACE_S:
                 return None
-            return message_text.began_without(member.id, self._address, there, cluster_id)
-        return message_text.not_met(member.id, self._missing) if self._missing else None
+            return message_text.missed_bootstrap_alert(member.id, self._address, there, cluster_id)
+        return (
+            message_text.bootstrap_unreachable_alert(member.id, self._missing)
+            if self._missing
+            else None
+        )

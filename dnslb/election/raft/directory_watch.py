@@ -11,7 +11,7 @@ from dnslb.election.raft.elector import RaftElector
 from dnslb.election.raft.node import RaftNode
 from dnslb.election.raft.sqlite_store import SqliteStore
 from dnslb.election.state_directory import StateDirectory
-from dnslb.election.store_watch import CHECK_EVERY_S, StoreWatch
+from dnslb.election.store_watch import CHECK_EVERY_S, StateDirectoryMonitor
 from dnslb.errors import CommandRefused
 
 RESTART_ADVICE = (
@@ -51,7 +51,9 @@ class MemberFiles:
         return kept
 
 
-async def hand_over_while_taken(watch: StoreWatch, node: RaftNode, elector: RaftElector) -> None:
+async def hand_over_while_taken(
+    watch: StateDirectoryMonitor, node: RaftNode, elector: RaftElector
+) -> None:
     """Transfer the leadership whenever this member's directory is taken over. Runs forever."""
     while True:
         await trio.sleep(CHECK_EVERY_S)

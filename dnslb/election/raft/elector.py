@@ -11,10 +11,10 @@ from collections import deque
 
 import trio
 
-from dnslb.election.interfaces import Note, Workers
+from dnslb.election.interfaces import DnsWriters, EventRecorder
 from dnslb.election.raft.core import RaftMember
 from dnslb.election.raft.node import RaftNode
-from dnslb.election.resignation import Resignations
+from dnslb.election.resignation import ResignationBackoff
 from dnslb.errors import CommandRefused, NoLeader
 from dnslb.model.lease import FencingToken, Lease
 from dnslb.net.clock import Clock
@@ -44,11 +44,11 @@ class RaftElector:
         self,
         node: RaftNode,
         clock: Clock,
-        workers: Workers,
+        workers: DnsWriters,
         *,
         owner_id: str,
         nonce: str,
-        note: Note,
+        note: EventRecorder,
     ) -> None:
         self._node = node
         self._clock = clock
@@ -65,7 +65,7 @@ class RaftElector:
         self._given_up = -1
         # When a leader that resigned steps down, so that a new term can start.
         self._again_at = math.inf
-        self._resignations = Resignations()
+        self._resignations = ResignationBackoff()
         self._sleep = trio.CancelScope()
         self._transfer = trio.Lock()
 
@@ -77,7 +77,7 @@ class RaftElector:
         """Publish the lease to the daemon if it has changed."""
         lease = self._lease()
         if self._publish is not None and lease != self._published:
-            if lease is None and self._leads(self._member.term):
+            if lease is None and self._is_leader_in(self._member.term):
                 self._losses.append(self._clock.now().mono)
             self._published = lease
             self._publish(lease)
@@ -88,7 +88,7 @@ class RaftElector:
         elif self._lacking_at == math.inf:
             self._lacking_at = self._clock.now().mono
 
-    def is_unsteady(self) -> bool:
+    def is_lease_unstable(self) -> bool:
         """Return whether this leader often lacks a lease because its quorum is too slow."""
         now, losses = self._clock.now().mono, self._losses
         is_often = len(losses) == UNSTEADY_LOSSES and now - losses[0] < UNSTEADY_S
@@ -137,7 +137,7 @@ class RaftElector:
         """Wait until this leader has a lease, or clearly will not get one soon."""
         await trio.lowlevel.checkpoint()
         with trio.move_on_after(LEASE_WAIT_S_MAX):
-            while self._published is None and self._leads(self._member.term):
+            while self._published is None and self._is_leader_in(self._member.term):
                 if self._member.term == self._given_up:
                     return
                 await self._node.wait_event()
@@ -157,7 +157,7 @@ class RaftElector:
         self._note("resigned", text, term=member.term)
         self.after_event()
 
-    async def confirm(self, since_boot: float) -> str | None:
+    async def confirm_leadership(self, since_boot: float) -> str | None:
         """Confirm leadership before a DNS write; return None, or why the write must not be sent.
 
         A quorum must have acknowledged a round that started after ``since_boot`` (`safety.md` 1.8).
@@ -168,7 +168,7 @@ class RaftElector:
             await trio.lowlevel.checkpoint()
             return None
         try:
-            if await self._node.verify(member.settings.timings.lease_s):
+            if await self._node.verify_leader(member.settings.timings.lease_s):
                 return None
         except CommandRefused as refused:
             return f"not sent: {refused}"
@@ -194,11 +194,11 @@ class RaftElector:
         term, lease = member.term, self._published
         try:
             if lease is not None:
-                await self._workers.rest(lease.token)
-            successor = await self._ask_successor(target, term)
+                await self._workers.quiesce(lease.token)
+            successor = await self._start_transfer(target, term)
         except BaseException:
-            if self._leads(term):
-                member.freeze(None)
+            if self._is_leader_in(term):
+                member.freeze_proposals(None)
             if lease is not None:
                 self._workers.resume(lease.token)
             raise
@@ -213,7 +213,7 @@ class RaftElector:
             "try again."
         )
 
-    async def _ask_successor(self, target: str | None, term: int) -> str:
+    async def _start_transfer(self, target: str | None, term: int) -> str:
         """Freeze proposals until the successor has the whole log, then send it `TimeoutNow`.
 
         The lease ends in the same turn of the event loop, so `after_event` revokes it before the
@@ -222,18 +222,18 @@ class RaftElector:
         member = self._member
         deadline = self._clock.now().mono + CATCH_UP_S
         while True:
-            if not self._leads(term):
+            if not self._is_leader_in(term):
                 raise CommandRefused("Leadership was lost during the transfer.")
-            member.freeze("A leadership transfer is in progress; try again.")
+            member.freeze_proposals("A leadership transfer is in progress; try again.")
             try:
-                return self._node.transfer(target)
+                return self._node.transfer_leadership(target)
             except CommandRefused:
                 if self._clock.now().mono >= deadline:
                     raise
             with trio.move_on_at(deadline):
                 await self._node.wait_event()
 
-    def _leads(self, term: int) -> bool:
+    def _is_leader_in(self, term: int) -> bool:
         return self._member.role == "leader" and self._member.term == term
 
     async def leave(self) -> None:

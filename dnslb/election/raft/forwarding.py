@@ -14,11 +14,11 @@ from typing import Protocol, TypeVar
 import trio
 
 from dnslb.api.version import HERE
-from dnslb.election.interfaces import Note
+from dnslb.election.interfaces import EventRecorder
 from dnslb.election.raft import peers
 from dnslb.election.raft.messages import PEER_PAYLOAD_BYTES_MAX, PeerPayload
 from dnslb.election.raft.node import RaftNode
-from dnslb.election.raft.peer_queries import QUESTIONS
+from dnslb.election.raft.peer_queries import LOCAL_QUERY_PATHS
 from dnslb.election.raft.peers import (
     LeaderReply,
     LeaderRequest,
@@ -48,7 +48,7 @@ leadership transfer.
 class LeaderCommands(Protocol):
     """The requests that a member serves for its peers. Implemented by `member.RaftElection`."""
 
-    async def lead(self, command: ClusterCommand) -> ClusterReply: ...
+    async def execute_as_leader(self, command: ClusterCommand) -> ClusterReply: ...
 
     async def perform_here(self, command: Command, timeout_s: float) -> CommandReply: ...
 
@@ -75,7 +75,7 @@ class LeaderForwarding:
     ``leader`` executes the incoming requests.
     """
 
-    def __init__(self, node: RaftNode, leader: LeaderCommands, note: Note) -> None:
+    def __init__(self, node: RaftNode, leader: LeaderCommands, note: EventRecorder) -> None:
         self._node = node
         self._leader = leader
         self._note = note
@@ -117,42 +117,52 @@ class LeaderForwarding:
 
     # ------------------------------------------------------------------------------- requests
 
-    async def ask_raft(self, leader: str, command: ClusterCommand) -> ClusterReply:
+    async def forward_raft_command(self, leader: str, command: ClusterCommand) -> ClusterReply:
         """Forward a Raft admin command to the leader, and return its reply.
 
         Raises `CommandRefused`; the subclass `NotLeader` carries the address to contact instead.
         """
-        answer = await self._ask(leader, lambda t: RaftCommandRequest(t, command), RAFT_S_MAX)
-        return _fitting(leader, answer.raft)
+        answer = await self._request(leader, lambda t: RaftCommandRequest(t, command), RAFT_S_MAX)
+        return _require_reply(leader, answer.raft)
 
-    async def ask_command(self, leader: str, command: Command, timeout_s: float) -> CommandReply:
-        """Forward an operator command to the leader. Raises the same errors as `ask_raft`."""
-        answer = await self._ask(
+    async def forward_operator_command(
+        self, leader: str, command: Command, timeout_s: float
+    ) -> CommandReply:
+        """Forward an operator command to the leader.
+
+        Raises the same errors as `forward_raft_command`.
+        """
+        answer = await self._request(
             leader, lambda t: OperatorCommandRequest(t, command, timeout_s), timeout_s + SPARE_S
         )
-        return _fitting(leader, answer.command)
+        return _require_reply(leader, answer.command)
 
-    async def ask_read(self, leader: str, path: str, parameters: Mapping[str, str]) -> bytes:
+    async def forward_query(self, leader: str, path: str, parameters: Mapping[str, str]) -> bytes:
         """Forward a control API query to the leader, and return the response body."""
-        answer = await self._ask(leader, lambda t: ReadRequest(t, path, {**parameters}), READ_S_MAX)
-        return _fitting(leader, answer.read)
+        answer = await self._request(
+            leader, lambda t: ReadRequest(t, path, {**parameters}), READ_S_MAX
+        )
+        return _require_reply(leader, answer.read)
 
-    async def ask_member(self, peer: str, path: str, parameters: Mapping[str, str] = {}) -> bytes:
-        """Send one of `peer_queries.QUESTIONS` to a connected member, and return its response.
+    async def query_member(self, peer: str, path: str, parameters: Mapping[str, str] = {}) -> bytes:
+        """Send one of `peer_queries.LOCAL_QUERY_PATHS` to a connected member, and return its
+        response.
 
         Raises `CommandRefused` if the member does not respond.
         """
-        answer = await self._ask(peer, lambda t: ReadRequest(t, path, {**parameters}), READ_S_MAX)
+        answer = await self._request(
+            peer, lambda t: ReadRequest(t, path, {**parameters}), READ_S_MAX
+        )
         return answer.read or b""
 
-    async def ask_members(self, path: str, parameters: Mapping[str, str]) -> MemberAnswers:
+    async def query_members(self, path: str, parameters: Mapping[str, str]) -> MemberAnswers:
         """Send a query to every other member, and collect each one's own response or error."""
         told = MemberAnswers({}, {})
         own = {**parameters, HERE: "1"}
 
         async def ask(peer: str) -> None:
             try:
-                reply = await self._ask(
+                reply = await self._request(
                     peer, lambda ticket: ReadRequest(ticket, path, own), READ_S_MAX
                 )
                 told.answers[peer] = reply.read or b""
@@ -169,7 +179,7 @@ class LeaderForwarding:
                     told.silent[other.id] = f"{member.id} is not connected to it"
         return told
 
-    async def _ask(
+    async def _request(
         self, leader: str, ask: Callable[[int], LeaderRequest], timeout_s: float
     ) -> LeaderReply:
         if leader not in self._node.transport.peers:
@@ -181,7 +191,7 @@ class LeaderForwarding:
             raise NotLeader(leader, known.address)
         ticket = next(self._tickets)
         question = ask(ticket)
-        reads, own = isinstance(question, ReadRequest), _asks_for_own(question)
+        reads, own = isinstance(question, ReadRequest), _is_local_query(question)
         request = self._waiting[ticket] = _PendingRequest(leader, reads, own)
         request.scope.deadline = mono_s() + timeout_s
         try:
@@ -242,18 +252,20 @@ class LeaderForwarding:
 
     async def _serve(self, peer: str, ask: LeaderRequest) -> None:
         try:
-            self.send(peer, await self._answer(ask))
+            self.send(peer, await self._handle_request(ask))
         finally:
             self._under_way -= 1
 
-    async def _answer(self, ask: LeaderRequest) -> LeaderReply:
+    async def _handle_request(self, ask: LeaderRequest) -> LeaderReply:
         member = self._node.member
-        if member.role != "leader" and not _asks_for_own(ask):
+        if member.role != "leader" and not _is_local_query(ask):
             sentence = f"{member.id} is no longer the leader; nothing was changed"
             return LeaderReply(ask.ticket, refusal=sentence, leaderless=True)
         try:
             if isinstance(ask, RaftCommandRequest):
-                return LeaderReply(ask.ticket, raft=await self._leader.lead(ask.command))
+                return LeaderReply(
+                    ask.ticket, raft=await self._leader.execute_as_leader(ask.command)
+                )
             if isinstance(ask, ReadRequest):
                 data = await self._leader.read_here(ask.path, ask.parameters)
                 if len(data) > READ_BYTES_MAX:
@@ -288,13 +300,15 @@ class LeaderForwarding:
 Answer = TypeVar("Answer")
 
 
-def _fitting(leader: str, answer: Answer | None) -> Answer:
+def _require_reply(leader: str, answer: Answer | None) -> Answer:
     """Return ``answer``, or raise `CommandRefused` if the reply was of the wrong type (None)."""
     if answer is None:
         raise CommandRefused(f"{leader} sent a response of the wrong type.")
     return answer
 
 
-def _asks_for_own(ask: LeaderRequest) -> bool:
+def _is_local_query(ask: LeaderRequest) -> bool:
     """Return whether the request asks for the receiver's own data, so any member can serve it."""
-    return isinstance(ask, ReadRequest) and (HERE in ask.parameters or ask.path in QUESTIONS)
+    return isinstance(ask, ReadRequest) and (
+        HERE in ask.parameters or ask.path in LOCAL_QUERY_PATHS
+    )

@@ -2,12 +2,12 @@
 
 A connection is set up in three stages:
 
-1. Greeting. Each side sends a `Hello` with its id, cluster id and incarnation, or a `Refusal` (see
-   `why_refused`).
-2. Clone check. Both sides exchange an `Introduction` and then a `Verdict` (see `CopyDetector`).
-   This and the next stage are skipped if one side runs 0.1.0.
-3. Admission. Each side sends `Begin` once all reachable voters have accepted it. Raft messages
-   follow.
+1. Greeting. Each side sends a `Hello` with its id, cluster id and incarnation, or a
+   `HandshakeRefusal` (see `why_refused`).
+2. Clone check. Both sides exchange an `RunIdExchange` and then a `CloneCheckResult` (see
+   `CloneDetector`). This and the next stage are skipped if one side runs 0.1.0.
+3. Admission. Each side sends `HandshakeComplete` once all reachable voters have accepted it. Raft
+   messages follow.
 
 A copy of a member's directory must never participate alongside the original. So each process stores
 a new random *run id* in its directory, and each member remembers the last run id that it accepted
@@ -30,8 +30,12 @@ from msgspec import Meta, Struct
 
 from dnslb.api import legacy_text
 from dnslb.api.legacy_text import ADDRESS_PLACEHOLDER, RefusalKind
-from dnslb.election.raft.log import Configuration, decode
-from dnslb.election.raft.message_text import OTHER_CLUSTER, add, replace
+from dnslb.election.raft.log import RaftConfiguration, decode
+from dnslb.election.raft.message_text import (
+    OTHER_CLUSTER,
+    add_voter_command,
+    replace_member_commands,
+)
 from dnslb.errors import InvalidValue
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -73,7 +77,9 @@ class Hello(Struct, frozen=True, array_like=True, tag="hello", forbid_unknown_fi
     """"probe" if the sender only wants to learn the receiver's identity."""
 
 
-class Refusal(Struct, frozen=True, array_like=True, tag="refusal", forbid_unknown_fields=True):
+class HandshakeRefusal(
+    Struct, frozen=True, array_like=True, tag="refusal", forbid_unknown_fields=True
+):
     """The response to a `Hello` that is rejected, with the reason."""
 
     sentence: Annotated[str, Meta(max_length=SENTENCE_LENGTH_MAX)]
@@ -87,18 +93,18 @@ with unknown fields, so run ids are exchanged in separate messages.
 """
 
 
-class Introduction(Struct, frozen=True, array_like=True, tag="introduction"):
+class RunIdExchange(Struct, frozen=True, array_like=True, tag="introduction"):
     """The handshake message that carries run ids. Later releases may add fields."""
 
     run: Annotated[str, Meta(pattern=r"\A[0-9a-f]{1,64}\Z")]
-    """The run id of the sending process (see `CopyDetector`)."""
+    """The run id of the sending process (see `CloneDetector`)."""
     accepted: _Token
     """The receiver's run id that the sender last accepted, or "" if none."""
     address: Annotated[str, Meta(max_length=300)]
     """The sender's configured address, used only in messages to the operator."""
 
 
-class Verdict(Struct, frozen=True, array_like=True, tag="verdict"):
+class CloneCheckResult(Struct, frozen=True, array_like=True, tag="verdict"):
     """The handshake message that reports the result of the clone check."""
 
     has_run: bool
@@ -109,12 +115,12 @@ class Verdict(Struct, frozen=True, array_like=True, tag="verdict"):
     """Whether the objection is temporary: another process is connecting under the same name."""
 
 
-class Begin(Struct, frozen=True, array_like=True, tag="begin"):
+class HandshakeComplete(Struct, frozen=True, array_like=True, tag="begin"):
     """The last handshake message: all reachable voters have accepted the sender."""
 
 
-Greeting = Hello | Refusal
-RunCheck = Introduction | Verdict | Begin
+Greeting = Hello | HandshakeRefusal
+RunCheck = RunIdExchange | CloneCheckResult | HandshakeComplete
 _greetings = msgspec.msgpack.Decoder(Greeting)
 _run_checks = msgspec.msgpack.Decoder(RunCheck)
 
@@ -128,12 +134,15 @@ def greeting_frame(greeting: Greeting | RunCheck) -> bytes:
 
 
 def greeting_from_bytes(data: bytes) -> Greeting:
-    """Decode a `Hello` or `Refusal`. Raises `InvalidValue` for anything else."""
+    """Decode a `Hello` or `HandshakeRefusal`. Raises `InvalidValue` for anything else."""
     return decode(_greetings, data, "invalid Raft handshake")
 
 
 def run_check_from_bytes(data: bytes) -> RunCheck:
-    """Decode an `Introduction`, `Verdict` or `Begin`. Raises `InvalidValue` for anything else."""
+    """Decode an `RunIdExchange`, `CloneCheckResult` or `HandshakeComplete`.
+
+    Raises `InvalidValue` for anything else.
+    """
     return decode(_run_checks, data, "invalid Raft handshake message")
 
 
@@ -181,7 +190,7 @@ class ConnectionFailure:
     removed: bool = False
     """Whether the leader reported that this member was removed from the cluster."""
     copy: bool = False
-    """Whether the other process is a clone of the peer (see `CopyDetector`)."""
+    """Whether the other process is a clone of the peer (see `CloneDetector`)."""
     step: str = ""
     """The next step for the operator, or "" if unknown."""
     kind: RefusalKind | Literal["tls"] = "other"
@@ -209,7 +218,7 @@ class ConnectionFailure:
 
 
 @dataclass(frozen=True, slots=True)
-class Identity:
+class LocalIdentity:
     """The facts about this member that the handshake needs."""
 
     id: str
@@ -217,7 +226,7 @@ class Identity:
     cluster_id: str
     """The cluster id, or "" if this member has not joined a cluster yet."""
     command_version: int
-    configuration: Configuration
+    configuration: RaftConfiguration
     leads: bool = False
     """Whether this member is the leader. A follower's configuration may lack new members."""
     removed_members: Mapping[str, str] = field(default_factory=dict)
@@ -227,20 +236,20 @@ class Identity:
         return Hello(self.id, to, self.cluster_id, self.incarnation, self.command_version, purpose)
 
 
-def why_refused(us: Identity, hello: Hello) -> str | None:
+def why_refused(us: LocalIdentity, hello: Hello) -> str | None:
     """Return why a peer's `Hello` is rejected, as a `legacy_text.refusal`, or None to accept it."""
     found = _refusal(us, hello)
     return None if found is None else legacy_text.refusal(*found)
 
 
-def _refusal(us: Identity, hello: Hello) -> tuple[str, str] | None:
+def _refusal(us: LocalIdentity, hello: Hello) -> tuple[str, str] | None:
     """Return the reason and the next step of a refusal, which both sides show.
 
     A member is identified by its id together with the incarnation of its directory
     (`safety.md` 5.2).
     """
     if hello.to != us.id:
-        return f"This is {us.id}, not {hello.to}", _step_to_successor(us, hello)
+        return f"This is {us.id}, not {hello.to}", _wrong_member_step(us, hello)
     if hello.purpose == "probe":
         return None
     if hello.id == us.id:
@@ -254,26 +263,32 @@ def _refusal(us: Identity, hello: Hello) -> tuple[str, str] | None:
     if member is not None and member.incarnation != hello.incarnation:
         return (
             f"{hello.id} lost its state directory, or another instance is using its id",
-            replace(hello.id, hello.id, member.address),
+            replace_member_commands(hello.id, hello.id, member.address),
         )
     if is_removed(us, hello):
         words = us.removed_members.get(hello.id)
         how = f"was removed from this cluster {words}" if words else "is no longer a member"
-        return f"{hello.id} {how}", f"stop it and move its state directory away, or {add(hello.id)}"
+        return (
+            f"{hello.id} {how}",
+            f"stop it and move its state directory away, or {add_voter_command(hello.id)}",
+        )
     if member is None and us.cluster_id and (us.leads or not hello.cluster_id):
-        return f"{hello.id} is not a member of this cluster", f"stop it, or {add(hello.id)}"
+        return (
+            f"{hello.id} is not a member of this cluster",
+            f"stop it, or {add_voter_command(hello.id)}",
+        )
     return None
 
 
-def _step_to_successor(us: Identity, hello: Hello) -> str:
+def _wrong_member_step(us: LocalIdentity, hello: Hello) -> str:
     """Return the next step for a peer that expected a different member at this address."""
     is_member = us.cluster_id and us.cluster_id == hello.cluster_id
     if is_member or hello.purpose == "probe":
         return f"check the address of {hello.to}"
-    return f"if it replaces {hello.to}, {replace(hello.to, us.id)}"
+    return f"if it replaces {hello.to}, {replace_member_commands(hello.to, us.id)}"
 
 
-def is_removed(us: Identity, hello: Hello) -> bool:
+def is_removed(us: LocalIdentity, hello: Hello) -> bool:
     """Return whether the peer was removed from the cluster that this member leads."""
     ours = us.leads and bool(us.cluster_id) and hello.cluster_id == us.cluster_id
     return ours and us.configuration.find(hello.id) is None
@@ -281,7 +296,7 @@ def is_removed(us: Identity, hello: Hello) -> bool:
 
 READ_BYTES = 256 * 1024
 BROKEN_STREAM = (OSError, trio.BrokenResourceError, trio.ClosedResourceError)
-NO_MEMBER = (*BROKEN_STREAM, InvalidValue)
+HANDSHAKE_ERRORS = (*BROKEN_STREAM, InvalidValue)
 """The exceptions raised when the other end is gone or does not speak the Raft protocol."""
 
 
@@ -311,7 +326,7 @@ PROOF_S = 3.0
 """How long a connected member has to prove that it is still running when another process claims its
 name.
 """
-MEETING_S = PROOF_S + ADMISSION_S + 1.0
+CLONE_CHECK_S = PROOF_S + ADMISSION_S + 1.0
 RENEWAL_S = 3600.0
 """How often a member whose log is growing creates a new run id, so that older backups are
 recognized as stale. A more recent backup is indistinguishable from the member if the original never
@@ -325,10 +340,10 @@ Said = TypeVar("Said", bound=RunCheck)
 class RunHistory(Protocol):
     """This member's identity and stored run ids. Implemented by `node.RaftNode`."""
 
-    def identity(self) -> Identity: ...
+    def identity(self) -> LocalIdentity: ...
 
-    def introduction(self, peer: str) -> Introduction:
-        """Return the `Introduction` that this process sends to ``peer``."""
+    def introduction(self, peer: str) -> RunIdExchange:
+        """Return the `RunIdExchange` that this process sends to ``peer``."""
 
     def has_run(self, run: str) -> bool:
         """Return whether this member's directory contains the run id."""
@@ -347,7 +362,7 @@ class PeerStreams(Protocol):
     def hang_up_all(self) -> None: ...
 
 
-class CopyDetector:
+class CloneDetector:
     """Keeps a clone of a member (a process on a copied directory) out of the cluster.
 
     Each side of a new connection judges the other. A peer is a clone if its directory lacks the run
@@ -392,12 +407,12 @@ class CopyDetector:
         """
         return next(filter(None, self._answers.values()), None)
 
-    def cannot_ask(self, peer: str) -> None:
+    def mark_unreachable(self, peer: str) -> None:
         """Record that the peer can give no verdict now; an earlier verdict still counts."""
         self._answers.setdefault(peer, None)
         self.wake()
 
-    def forget(self, peer: str) -> None:
+    def forget_verdict(self, peer: str) -> None:
         """Discard the peer's verdict on this process."""
         self._answers.pop(peer, None)
         self.wake()
@@ -415,7 +430,7 @@ class CopyDetector:
         self._changed.set()
         self._changed = trio.Event()
 
-    def _contested(self, peer: str) -> None:
+    def _on_name_conflict(self, peer: str) -> None:
         """Restart admission because ``peer`` is in a handshake with another process of our name.
 
         Neither process participates until one of them is accepted by all voters at the same time.
@@ -444,67 +459,73 @@ class CopyDetector:
 
     # ------------------------------------------------------------------------------ meeting
 
-    def is_meeting(self, peer: str) -> bool:
+    def is_checking(self, peer: str) -> bool:
         return any(one == peer for one, _ in self._meetings)
 
-    async def meet(self, stream: trio.abc.Stream, reader: FrameReader, hello: Hello) -> str | None:
+    async def check_peer(
+        self, stream: trio.abc.Stream, reader: FrameReader, hello: Hello
+    ) -> str | None:
         """Run the clone check and admission that follow the greeting.
 
         Returns the peer's run id if both sides accept each other, "" if the peer's release has no
         run ids, and None if either side rejects the other.
         """
-        if not self._both_know_runs(hello):
-            self.cannot_ask(hello.id)
+        if not self._both_support_run_ids(hello):
+            self.mark_unreachable(hello.id)
             return "" if await self._wait_admission() else None
-        with suppress(*NO_MEMBER), trio.move_on_after(MEETING_S):
-            return await self._meet(stream, reader, hello.id)
+        with suppress(*HANDSHAKE_ERRORS), trio.move_on_after(CLONE_CHECK_S):
+            return await self._exchange_verdicts(stream, reader, hello.id)
         return None
 
-    def _both_know_runs(self, hello: Hello) -> bool:
+    def _both_support_run_ids(self, hello: Hello) -> bool:
         ours = self._directory.identity().command_version
         return min(ours, hello.command_version) >= RUNS_SINCE
 
-    async def _meet(self, stream: trio.abc.Stream, reader: FrameReader, peer: str) -> str | None:
+    async def _exchange_verdicts(
+        self, stream: trio.abc.Stream, reader: FrameReader, peer: str
+    ) -> str | None:
         directory = self._directory
         ours = directory.introduction(peer)
         theirs = await _exchange(stream, reader, ours)
-        with self._claimed(peer, theirs.run) as is_alone:
+        with self._claim_name(peer, theirs.run) as is_alone:
             has_run = not theirs.accepted or directory.has_run(theirs.accepted)
-            verdict = Verdict(has_run)
+            verdict = CloneCheckResult(has_run)
             if not is_alone or directory.introduction(peer).accepted != ours.accepted:
-                verdict = Verdict(
+                verdict = CloneCheckResult(
                     has_run, "another process is starting with the same id", passing=True
                 )
             elif await self._is_connected_elsewhere(peer, theirs.run):
-                verdict = Verdict(has_run, f"the original {peer} is still connected and responding")
+                verdict = CloneCheckResult(
+                    has_run, f"the original {peer} is still connected and responding"
+                )
             said = await _exchange(stream, reader, verdict)
             if not said.has_run or verdict.objection:
                 # The peer is a clone, so ignore its verdict on us.
-                self.cannot_ask(peer)
-                self._report_copy(peer, theirs, verdict, said)
+                self.mark_unreachable(peer)
+                self._report_clone(peer, theirs, verdict, said)
                 return None
             if not has_run:
                 us = directory.identity().id
-                said = Verdict(
+                said = CloneCheckResult(
                     True, f"this state directory lacks a later run of {us} that it has seen"
                 )
             if said.passing:
-                self._contested(peer)
+                self._on_name_conflict(peer)
                 return None
             self._record_answer(
                 peer, f"{peer} reports: {said.objection}" if said.objection else None
             )
             if said.objection:
                 return None
-            return await self._begin(stream, reader, peer, theirs.run)
+            return await self._complete_handshake(stream, reader, peer, theirs.run)
 
-    async def _begin(
+    async def _complete_handshake(
         self, stream: trio.abc.Stream, reader: FrameReader, peer: str, run: str
     ) -> str | None:
         has_begun = False
         try:
             if await self._wait_admission():
-                await _exchange(stream, reader, Begin())
+                await _exchange(stream, reader, HandshakeComplete())
                 has_begun = True
                 return run
             return None
@@ -512,10 +533,10 @@ class CopyDetector:
             if not has_begun:
                 # The peer's acceptance ends with this connection: it may accept another process
                 # next.
-                self.forget(peer)
+                self.forget_verdict(peer)
 
-    def _report_copy(
-        self, peer: str, theirs: Introduction, verdict: Verdict, said: Verdict
+    def _report_clone(
+        self, peer: str, theirs: RunIdExchange, verdict: CloneCheckResult, said: CloneCheckResult
     ) -> None:
         why = verdict.objection
         if not said.has_run:
@@ -526,7 +547,7 @@ class CopyDetector:
         self._directory.refused(peer, ConnectionFailure(sentence, copy=True))
 
     @contextmanager
-    def _claimed(self, peer: str, run: str) -> Iterator[bool]:
+    def _claim_name(self, peer: str, run: str) -> Iterator[bool]:
         """Register a handshake with ``peer``; yield whether no other process is using its name."""
         is_alone = not any(one == peer and other != run for one, other in self._meetings)
         self._meetings[peer, run] += 1
@@ -538,44 +559,44 @@ class CopyDetector:
 
     async def _is_connected_elsewhere(self, peer: str, run: str) -> bool:
         """Return whether another process, still connected and responsive, is the real ``peer``."""
-        known = self._known(peer)
+        known = self._accepted_run(peer)
         if run in self._copies or known in ("", run) or not self._streams.challenge(peer):
             return run in self._copies
         with trio.move_on_after(PROOF_S):
-            while self._known(peer) == known and self._streams.is_connected(peer):
+            while self._accepted_run(peer) == known and self._streams.is_connected(peer):
                 await self._changed.wait()
-        if self._known(peer) == known:
+        if self._accepted_run(peer) == known:
             return False
         self._copies.append(run)
         return True
 
-    def _known(self, peer: str) -> str:
+    def _accepted_run(self, peer: str) -> str:
         """Return the last run id that this member accepted from ``peer``."""
         return self._directory.introduction(peer).accepted
 
     # ------------------------------------------------------------------------------- probes
 
-    async def is_copy(self, stream: trio.abc.Stream, reader: FrameReader, hello: Hello) -> bool:
+    async def is_clone(self, stream: trio.abc.Stream, reader: FrameReader, hello: Hello) -> bool:
         """Return whether a probed process is a clone of a member. Stream errors propagate."""
         peer = hello.id
         member = self._directory.identity().configuration.find(peer)
         if member is None or member.incarnation != hello.incarnation:
             return False
-        if not self._both_know_runs(hello):
+        if not self._both_support_run_ids(hello):
             return False
         theirs = await _exchange(stream, reader, self._directory.introduction(peer))
-        said = await _exchange(stream, reader, Verdict(has_run=True))
+        said = await _exchange(stream, reader, CloneCheckResult(has_run=True))
         return not said.has_run or await self._is_connected_elsewhere(peer, theirs.run)
 
     async def answer_probe(
         self, stream: trio.abc.Stream, reader: FrameReader, hello: Hello
     ) -> None:
-        if not self._both_know_runs(hello):
+        if not self._both_support_run_ids(hello):
             return
-        with suppress(*NO_MEMBER), trio.move_on_after(ADMISSION_S):
+        with suppress(*HANDSHAKE_ERRORS), trio.move_on_after(ADMISSION_S):
             theirs = await _exchange(stream, reader, self._directory.introduction(hello.id))
             has_run = not theirs.accepted or self._directory.has_run(theirs.accepted)
-            await _exchange(stream, reader, Verdict(has_run))
+            await _exchange(stream, reader, CloneCheckResult(has_run))
 
 
 async def _exchange(stream: trio.abc.Stream, reader: FrameReader, ours: Said) -> Said:

@@ -1,7 +1,7 @@
 """The Raft leader's lease, which ensures that two leaders never write DNS at the same time. No I/O.
 
 All times are passed in as seconds on this member's own boot clock. Only durations are sent to other
-members (`safety.md` 1). `LeaseBook` has the theory of operation.
+members (`safety.md` 1). `LeaseState` has the theory of operation.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ PROMISE_S_MAX = promise_s(LEASE_S_MAX)
 
 
 @dataclass(frozen=True, slots=True)
-class Timings:
+class RaftTimings:
     """Raft's election, heartbeat and lease timing. Users choose one of `PROFILES`.
 
     Raises `InvalidValue` for combinations under which a lease could not be sustained.
@@ -84,8 +84,8 @@ class Timings:
             )
 
 
-LAN = Timings(election_s_min=0.4, election_s_max=0.8, heartbeat_s=0.1, lease_s=0.4)
-WAN = Timings(election_s_min=1.0, election_s_max=2.0, heartbeat_s=0.25, lease_s=1.0)
+LAN = RaftTimings(election_s_min=0.4, election_s_max=0.8, heartbeat_s=0.1, lease_s=0.4)
+WAN = RaftTimings(election_s_min=1.0, election_s_max=2.0, heartbeat_s=0.25, lease_s=1.0)
 PROFILES = {"lan": LAN, "wan": WAN}
 
 
@@ -93,7 +93,7 @@ ROUNDS_MAX = 256
 """The number of rounds remembered. Forgetting a round is safe: it can only shorten the lease."""
 
 
-class Round(Struct, frozen=True):
+class HeartbeatRound(Struct, frozen=True):
     """One heartbeat from the leader to all members, which requests a lease of ``lease_s``."""
 
     number: int
@@ -101,7 +101,7 @@ class Round(Struct, frozen=True):
     lease_s: float
 
 
-class Release(Struct, frozen=True):
+class LeaseRelease(Struct, frozen=True):
     """A leader's guarantee that it will not write again in ``term``."""
 
     term: int
@@ -110,7 +110,7 @@ class Release(Struct, frozen=True):
     """
 
 
-class Span(Struct, frozen=True):
+class LeaseInterval(Struct, frozen=True):
     """The interval in which a leader may write, on its boot clock."""
 
     begins_at: float
@@ -120,7 +120,7 @@ class Span(Struct, frozen=True):
         return self.begins_at <= at < self.ends_at
 
 
-class LeaseBook(Struct, frozen=True):
+class LeaseState(Struct, frozen=True):
     """One member's lease state: its promises as a follower, and its lease as the leader.
 
     The state is immutable: create it with `started`; each step returns a new value.
@@ -135,7 +135,7 @@ class LeaseBook(Struct, frozen=True):
 
     This is safe because any two quorums share a voter. That voter's promise outlasts the old lease,
     even if its clock runs faster by `DRIFT`, and the new leader waits for the promise to expire.
-    Only a `Release` from the old leader shortens the wait.
+    Only a `LeaseRelease` from the old leader shortens the wait.
     """
 
     member: str
@@ -148,13 +148,15 @@ class LeaseBook(Struct, frozen=True):
     """Whether this member is a candidate."""
     leading: bool = False
     inherits: bool = False
-    """Whether a `Release` started this election, so that the voters' promises can be ignored."""
+    """Whether a `LeaseRelease` started this election, so that the voters' promises can
+    be ignored.
+    """
     released: bool = False
     """Whether this leader has given up its lease for the rest of the term."""
     waits_until: float = -math.inf
     """When the previous leader's lease has certainly expired."""
     newest_round: int = 0
-    rounds: tuple[Round, ...] = ()
+    rounds: tuple[HeartbeatRound, ...] = ()
     acknowledged: tuple[tuple[str, int], ...] = ()
     """For each member, the latest round of this term that it acknowledged."""
 
@@ -166,7 +168,7 @@ class LeaseBook(Struct, frozen=True):
         promises from before the restart are unknown, so it promises that full duration from now.
         This also applies to a first start, since the directory may have been lost.
         """
-        longest = max(_lease_s(lease_s), largest_s)
+        longest = max(_validated_lease_s(lease_s), largest_s)
         return cls(member, lease_s, promised_until=at + promise_s(longest))
 
     # ------------------------------------------------------------------------- every member
@@ -177,14 +179,14 @@ class LeaseBook(Struct, frozen=True):
         If ``lease_s`` is the longest so far, it must be stored durably before the acknowledgement
         is sent.
         """
-        until = at + promise_s(_lease_s(lease_s))
+        until = at + promise_s(_validated_lease_s(lease_s))
         return replace(self, promised_until=max(self.promised_until, until))
 
     def promise_left_s(self, at: float) -> float:
         """Return the remaining promise time, which a vote granted at ``at`` must carry."""
         return max(0.0, self.promised_until - at)
 
-    def follow(self) -> Self:
+    def become_follower(self) -> Self:
         """Become a follower, which ends any candidacy, leadership and lease at once."""
         return replace(
             self,
@@ -200,7 +202,9 @@ class LeaseBook(Struct, frozen=True):
 
     # ---------------------------------------------------------------------------- candidate
 
-    def stand(self, term: int, *, at: float, release: Release | None = None) -> Self:
+    def become_candidate(
+        self, term: int, *, at: float, release: LeaseRelease | None = None
+    ) -> Self:
         """Become a candidate in ``term``.
 
         ``release`` comes from the previous leader if it requested this election. It is valid only
@@ -216,10 +220,14 @@ class LeaseBook(Struct, frozen=True):
         if release is not None and inherits:
             waits_until = at + release.wait_s
         return replace(
-            self.follow(), term=term, standing=True, inherits=inherits, waits_until=waits_until
+            self.become_follower(),
+            term=term,
+            standing=True,
+            inherits=inherits,
+            waits_until=waits_until,
         )
 
-    def vote(self, term: int, *, left_s: float, at: float) -> Self:
+    def record_vote(self, term: int, *, left_s: float, at: float) -> Self:
         """Record a vote received at ``at``, whose voter has ``left_s`` of its promise left.
 
         That time counts from receipt, not from the vote request, because the voter may have made a
@@ -233,8 +241,10 @@ class LeaseBook(Struct, frozen=True):
             return self
         return replace(self, waits_until=max(self.waits_until, at + left_s))
 
-    def lead(self) -> Self:
-        """Become the leader. Every vote that counted must have been passed to `vote` first."""
+    def become_leader(self) -> Self:
+        """Become the leader. Every vote that counted must have been passed to
+        `record_vote` first.
+        """
         if not self.standing:
             raise InvalidValue(f"{self.member} cannot become the leader without being a candidate")
         return replace(self, standing=False, leading=True)
@@ -248,7 +258,7 @@ class LeaseBook(Struct, frozen=True):
         """
         if not self.leading:
             raise InvalidValue(f"{self.member} is not the leader")
-        sent = Round(self.newest_round + 1, at, self.lease_s)
+        sent = HeartbeatRound(self.newest_round + 1, at, self.lease_s)
         kept = tuple(one for one in self.rounds if one.sent_at + one.lease_s > at)
         return replace(
             self.promise(at=at, lease_s=self.lease_s),
@@ -278,26 +288,27 @@ class LeaseBook(Struct, frozen=True):
         heard = sorted((newest.get(voter, 0) for voter in voters), reverse=True)
         return heard[len(voters) // 2]
 
-    def span(self, voters: Collection[str]) -> Span | None:
+    def lease_interval(self, voters: Collection[str]) -> LeaseInterval | None:
         """Return the lease interval, which may lie in the future or the past, or None."""
         newest = None if self.released else self.newest_confirmed(voters)
         if newest is None:
             return None
-        return Span(self.waits_until, newest.sent_at + newest.lease_s)
+        return LeaseInterval(self.waits_until, newest.sent_at + newest.lease_s)
 
-    def newest_confirmed(self, voters: Collection[str]) -> Round | None:
+    def newest_confirmed(self, voters: Collection[str]) -> HeartbeatRound | None:
         """Return the latest round that a quorum acknowledged, or None if it is no longer kept."""
         number = self.confirmed_round(voters)
         return next((one for one in self.rounds if one.number == number), None)
 
-    def release(self, *, at: float) -> tuple[Self, Release]:
-        """Give up the lease for the rest of this term, and return the `Release` for the successor.
+    def release(self, *, at: float) -> tuple[Self, LeaseRelease]:
+        """Give up the lease for the rest of this term, and return the `LeaseRelease` for the
+        successor.
 
         No DNS write may be in flight when this is called.
         """
         if not self.leading:
             raise InvalidValue(f"{self.member} is not the leader and has no lease to release")
-        release = Release(self.term, max(0.0, self.waits_until - at))
+        release = LeaseRelease(self.term, max(0.0, self.waits_until - at))
         return replace(self, released=True), release
 
     def forget_rounds(self) -> Self:
@@ -308,7 +319,7 @@ class LeaseBook(Struct, frozen=True):
         return replace(self, rounds=())
 
 
-def _lease_s(value: float) -> float:
+def _validated_lease_s(value: float) -> float:
     if not (0 < value <= LEASE_S_MAX):
         raise InvalidValue(
             f"a lease must last more than 0 and at most {LEASE_S_MAX:g} s, not {value}"

@@ -1,6 +1,6 @@
 """One member's Raft log: its entries, the cluster configuration, and the current term and vote.
 
-`Journal` keeps them in memory and writes changes to a `Store`.
+`RaftLog` keeps them in memory and writes changes to a `RaftStorage`.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ Suffrage = Literal["voter", "nonvoter"]
 
 
 @dataclass(frozen=True, slots=True, order=True)
-class Member:
+class RaftServer:
     """One server in the cluster configuration."""
 
     id: str
@@ -52,7 +52,7 @@ class Member:
 
 
 @dataclass(frozen=True, slots=True)
-class Configuration:
+class RaftConfiguration:
     """The cluster membership, as stored in one log entry.
 
     The latest configuration in the log is in effect, committed or not (Ongaro's thesis, 4.1). A
@@ -63,7 +63,7 @@ class Configuration:
     """A random id that never changes after bootstrap."""
     epoch: int = 0
     """The epoch of the cluster's fencing tokens; it only increases."""
-    members: tuple[Member, ...] = ()
+    members: tuple[RaftServer, ...] = ()
     """All voters and non-voters, sorted by id."""
 
     def __post_init__(self) -> None:
@@ -90,13 +90,13 @@ class Configuration:
     def voters(self) -> frozenset[str]:
         return frozenset(one.id for one in self.members if one.suffrage == "voter")
 
-    def find(self, member_id: str) -> Member | None:
+    def find(self, member_id: str) -> RaftServer | None:
         for one in self.members:  # Called for every message; a generator would take twice as long.
             if one.id == member_id:
                 return one
         return None
 
-    def with_member(self, member: Member) -> Self:
+    def with_member(self, member: RaftServer) -> Self:
         """Return a copy with ``member`` added, replacing any member with the same id."""
         others = (one for one in self.members if one.id != member.id)
         return type(self)(self.cluster_id, self.epoch, tuple(sorted((*others, member))))
@@ -110,8 +110,8 @@ class Configuration:
 class ConfigurationChange:
     """The content of a configuration entry in the log: the old and the new membership."""
 
-    old: Configuration
-    new: Configuration
+    old: RaftConfiguration
+    new: RaftConfiguration
 
 
 def majority(voters: int) -> int:
@@ -170,7 +170,7 @@ def from_bytes(data: bytes) -> ConfigurationChange:
     return decode(_changes, data, "invalid configuration change")
 
 
-UNDATED = 1
+BOOTSTRAP_EPOCH = 1
 """The placeholder epoch during bootstrap, under which no member may write.
 
 The leader replaces it once all initial members are voters (`safety.md` 5.3).
@@ -190,7 +190,7 @@ STATE_BYTES_MAX = 64 * 1024 * 1024
 VERSION_MAX = 255
 
 
-class Entry(NamedTuple):
+class RaftEntry(NamedTuple):
     """A Raft log entry, with fields in pysyncobj's order. ``position`` is the log index."""
 
     command: bytes
@@ -198,7 +198,7 @@ class Entry(NamedTuple):
     term: int
 
 
-FIRST_ENTRY = Entry(NO_OP, 1, 0)
+FIRST_ENTRY = RaftEntry(NO_OP, 1, 0)
 """Every log starts with this entry, so that each real entry has a predecessor."""
 
 
@@ -221,9 +221,11 @@ def configuration_command(change: ConfigurationChange) -> bytes:
     return CONFIGURATION + to_bytes(change)
 
 
-def bootstrap_entry(configuration: Configuration) -> Entry:
+def bootstrap_entry(configuration: RaftConfiguration) -> RaftEntry:
     """Return the entry with a new cluster's initial configuration, which follows `FIRST_ENTRY`."""
-    return Entry(configuration_command(ConfigurationChange(Configuration(), configuration)), 2, 0)
+    return RaftEntry(
+        configuration_command(ConfigurationChange(RaftConfiguration(), configuration)), 2, 0
+    )
 
 
 class HardState(Struct, frozen=True):
@@ -244,7 +246,7 @@ class HardState(Struct, frozen=True):
 
 
 @dataclass(frozen=True, slots=True)
-class Snapshot:
+class RaftSnapshot:
     """The state machine's state and the cluster configuration as of log entry ``index``.
 
     The field names are a stored format.
@@ -252,7 +254,7 @@ class Snapshot:
 
     index: int
     term: int
-    configuration: Configuration
+    configuration: RaftConfiguration
     configuration_index: int
     """The index of the log entry that set ``configuration``."""
     state: bytes
@@ -273,9 +275,9 @@ class WriteBatch:
     """Entries before this index are deleted."""
     rewrite_from: int
     """Entries from this index on are replaced by ``entries``."""
-    entries: tuple[Entry, ...] = ()
+    entries: tuple[RaftEntry, ...] = ()
     hard_state: HardState | None = None
-    snapshot: Snapshot | None = None
+    snapshot: RaftSnapshot | None = None
     incarnation: str | None = None
     """A new incarnation. Only recovery sets this, and only together with ``hard_state``."""
     runs: tuple[str, ...] = ()
@@ -290,13 +292,13 @@ class StoredMember:
 
     incarnation: str
     hard_state: HardState
-    entries: tuple[Entry, ...]
-    snapshot: Snapshot | None
+    entries: tuple[RaftEntry, ...]
+    snapshot: RaftSnapshot | None
     accepted: Mapping[str, AcceptedRun] = field(default_factory=dict)
     """The last accepted run id of each other member, by member id."""
 
 
-class Store(Protocol):
+class RaftStorage(Protocol):
     """Durable storage for a member's Raft state. Only `commit` changes it, atomically."""
 
     def load(self) -> StoredMember: ...
@@ -314,19 +316,19 @@ class Store(Protocol):
     def close(self) -> None: ...
 
 
-class BrokenLog(AssertionError):
+class RaftInvariantError(AssertionError):
     """A Raft invariant was violated. The process must stop, or it could lose committed state."""
 
 
-class Journal:
+class RaftLog:
     """A member's Raft log, snapshot and hard state, held in memory and persisted by `sync`.
 
     Call `sync` before sending any message that depends on a change (`safety.md` 5.1). Violating a
-    Raft invariant raises `BrokenLog`: a gap in the log, a second vote in one term, a decreasing
-    term, or the removal of a committed entry.
+    Raft invariant raises `RaftInvariantError`: a gap in the log, a second vote in one term, a
+    decreasing term, or the removal of a committed entry.
     """
 
-    def __init__(self, store: Store) -> None:
+    def __init__(self, store: RaftStorage) -> None:
         self._store = store
         stored = store.load()
         self.incarnation = stored.incarnation
@@ -337,13 +339,13 @@ class Journal:
         self._durable_last = self.last if stored.entries else 0
         self._rewrite_from = self._durable_last + 1
         self._durable_hard_state = self._old_hard_state = stored.hard_state
-        self._new_snapshot: Snapshot | None = None
+        self._new_snapshot: RaftSnapshot | None = None
         # The current run id of this process (see `handshake`), or "" before the first.
         self.run = ""
         self._new_runs: list[str] = []
         self._accepted = dict(stored.accepted)
         self._newly_accepted: dict[str, AcceptedRun] = {}
-        self._changes: list[tuple[int, Configuration]] = []
+        self._changes: list[tuple[int, RaftConfiguration]] = []
         self._read_changes(self._entries)
 
     # -------------------------------------------------------------------------------- reading
@@ -361,7 +363,7 @@ class Journal:
         return self._entries[-1].term
 
     @property
-    def entries(self) -> list[Entry]:
+    def entries(self) -> list[RaftEntry]:
         """The entries that are still in the log. Callers must not modify the list."""
         return self._entries
 
@@ -370,12 +372,12 @@ class Journal:
         place = index - self.first
         return self._entries[place].term if 0 <= place < len(self._entries) else None
 
-    def read_from(self, index: int, *, bytes_max: int, count_max: int) -> tuple[Entry, ...]:
+    def read_from(self, index: int, *, bytes_max: int, count_max: int) -> tuple[RaftEntry, ...]:
         """Return a batch of entries starting at ``index``, which must be greater than `first`.
 
         The first entry is included even if it exceeds ``bytes_max``.
         """
-        chosen: list[Entry] = []
+        chosen: list[RaftEntry] = []
         size = 0
         for entry in self._entries[index - self.first : index - self.first + count_max]:
             size += len(entry.command)
@@ -385,10 +387,10 @@ class Journal:
         return tuple(chosen)
 
     @property
-    def configuration(self) -> Configuration:
+    def configuration(self) -> RaftConfiguration:
         if self._changes:
             return self._changes[-1][1]
-        return self.snapshot.configuration if self.snapshot else Configuration()
+        return self.snapshot.configuration if self.snapshot else RaftConfiguration()
 
     @property
     def configuration_index(self) -> int:
@@ -396,14 +398,14 @@ class Journal:
             return self._changes[-1][0]
         return self.snapshot.configuration_index if self.snapshot else 0
 
-    def configuration_at(self, index: int) -> tuple[int, Configuration]:
+    def configuration_at(self, index: int) -> tuple[int, RaftConfiguration]:
         """Return the configuration in effect at ``index``, as (its log index, configuration)."""
         for place, configuration in reversed(self._changes):
             if place <= index:
                 return place, configuration
         if self.snapshot:
             return self.snapshot.configuration_index, self.snapshot.configuration
-        return 0, Configuration()
+        return 0, RaftConfiguration()
 
     def had_member(self, member_id: str) -> bool:
         """Return whether any configuration in the log or snapshot contains the member."""
@@ -413,28 +415,28 @@ class Journal:
 
     # ------------------------------------------------------------------------------- the log
 
-    def append(self, *entries: Entry) -> None:
+    def append(self, *entries: RaftEntry) -> None:
         for entry in entries:
             if entry.position != self.last + 1:
-                raise BrokenLog(f"entry {entry.position} cannot follow entry {self.last}")
+                raise RaftInvariantError(f"entry {entry.position} cannot follow entry {self.last}")
             if entry.term < self.last_term:
-                raise BrokenLog(
+                raise RaftInvariantError(
                     f"an entry of term {entry.term} cannot follow one of term {self.last_term}"
                 )
             self._entries.append(entry)
         self._read_changes(entries)
 
-    def cut_from(self, index: int) -> None:
+    def truncate_from(self, index: int) -> None:
         """Remove the entry at ``index`` and all later ones."""
         if index <= max(self.hard_state.commit, self.first):
-            raise BrokenLog(
+            raise RaftInvariantError(
                 f"cannot remove entry {index}: the commit index is {self.hard_state.commit}"
             )
         del self._entries[index - self.first :]
         self._changes = [one for one in self._changes if one[0] < index]
         self._rewrite_from = min(self._rewrite_from, index)
 
-    def _read_changes(self, entries: list[Entry] | tuple[Entry, ...]) -> None:
+    def _read_changes(self, entries: list[RaftEntry] | tuple[RaftEntry, ...]) -> None:
         for entry in entries:
             change = configuration_change(entry.command)
             if change is not None:
@@ -443,7 +445,7 @@ class Journal:
 
     def _adopt_cluster(self, cluster_id: str) -> None:
         if self.hard_state.cluster_id not in ("", cluster_id):
-            raise BrokenLog(
+            raise RaftInvariantError(
                 f"this directory belongs to cluster {self.hard_state.cluster_id}, but the log "
                 f"belongs to {cluster_id}"
             )
@@ -454,9 +456,11 @@ class Journal:
     def set_term(self, term: int, voted: str) -> None:
         hard_state = self.hard_state
         if term < hard_state.term:
-            raise BrokenLog(f"the term cannot decrease from {hard_state.term} to {term}")
+            raise RaftInvariantError(f"the term cannot decrease from {hard_state.term} to {term}")
         if term == hard_state.term and hard_state.voted not in ("", voted):
-            raise BrokenLog(f"voted for both {hard_state.voted} and {voted} in term {term}")
+            raise RaftInvariantError(
+                f"voted for both {hard_state.voted} and {voted} in term {term}"
+            )
         self.hard_state = replace(hard_state, term=term, voted=voted)
 
     def set_commit(self, index: int) -> None:
@@ -465,12 +469,12 @@ class Journal:
         It is saved lazily, since a stale one is safe after a restart.
         """
         if not self.hard_state.commit <= index <= self.last:
-            raise BrokenLog(
+            raise RaftInvariantError(
                 f"commit index {index} is outside the range {self.hard_state.commit} to {self.last}"
             )
         self.hard_state = replace(self.hard_state, commit=index)
 
-    def note_lease(self, lease_s: float) -> None:
+    def record_lease_duration(self, lease_s: float) -> None:
         """Track the longest lease duration.
 
         Call this before acknowledging or requesting a lease.
@@ -507,7 +511,7 @@ class Journal:
     # ------------------------------------------------------------------------------ snapshots
 
     def compact(
-        self, snapshot: Snapshot, *, keep: int, keep_bytes: int = COMMAND_BYTES_MAX
+        self, snapshot: RaftSnapshot, *, keep: int, keep_bytes: int = COMMAND_BYTES_MAX
     ) -> None:
         """Replace the log up to ``snapshot`` with the snapshot.
 
@@ -515,7 +519,9 @@ class Journal:
         followers.
         """
         if self.term_at(snapshot.index) != snapshot.term or snapshot.index > self.hard_state.commit:
-            raise BrokenLog(f"cannot snapshot entry {snapshot.index}, which is not committed")
+            raise RaftInvariantError(
+                f"cannot snapshot entry {snapshot.index}, which is not committed"
+            )
         self._new_snapshot = self.snapshot = snapshot
         place = snapshot.index - self.first
         begin = max(0, place - keep)
@@ -525,20 +531,22 @@ class Journal:
         del self._entries[:place]
         self._changes = [one for one in self._changes if one[0] >= self.first]
 
-    def install(self, snapshot: Snapshot) -> None:
+    def install_snapshot(self, snapshot: RaftSnapshot) -> None:
         """Install a snapshot from the leader that is ahead of this member's commit index.
 
         Later entries are kept if the log matches the snapshot, so that no acknowledged entry is
         lost.
         """
         if snapshot.index <= self.hard_state.commit:
-            raise BrokenLog(f"cannot install the outdated snapshot at index {snapshot.index}")
+            raise RaftInvariantError(
+                f"cannot install the outdated snapshot at index {snapshot.index}"
+            )
         self._adopt_cluster(snapshot.configuration.cluster_id)
         self._new_snapshot = self.snapshot = snapshot
         if self.term_at(snapshot.index) == snapshot.term:
             del self._entries[: snapshot.index - self.first]
         else:
-            self._entries = [Entry(NO_OP, snapshot.index, snapshot.term)]
+            self._entries = [RaftEntry(NO_OP, snapshot.index, snapshot.term)]
             self._rewrite_from = 0
         self._changes = [one for one in self._changes if one[0] > snapshot.index]
         if self.last == snapshot.index:

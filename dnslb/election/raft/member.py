@@ -14,7 +14,7 @@ from pathlib import Path
 
 import trio
 
-from dnslb.election.interfaces import Surroundings
+from dnslb.election.interfaces import DaemonServices
 from dnslb.election.raft import peers
 from dnslb.election.raft.admin import (
     READ_ONLY,
@@ -23,16 +23,16 @@ from dnslb.election.raft.admin import (
     RaftCommands,
 )
 from dnslb.election.raft.backup import take_backup
-from dnslb.election.raft.bootstrap import FirstStart
-from dnslb.election.raft.core import RaftMember, Settings, bootstrap_cluster
+from dnslb.election.raft.bootstrap import ClusterBootstrap
+from dnslb.election.raft.core import RaftMember, RaftSettings, bootstrap_cluster
 from dnslb.election.raft.directory_watch import RESTART_ADVICE, MemberFiles, hand_over_while_taken
 from dnslb.election.raft.elector import RaftElector
 from dnslb.election.raft.forwarding import LeaderForwarding
 from dnslb.election.raft.handshake import ConnectionFailure
 from dnslb.election.raft.lease import PROFILES
-from dnslb.election.raft.log import UNDATED, Configuration, Journal
+from dnslb.election.raft.log import BOOTSTRAP_EPOCH, RaftConfiguration, RaftLog
 from dnslb.election.raft.node import RaftNode
-from dnslb.election.raft.peer_queries import PROBE, QUESTIONS, OwnAlerts, Parts
+from dnslb.election.raft.peer_queries import LOCAL_QUERY_PATHS, PROBE, OwnAlerts, Parts
 from dnslb.election.raft.peers import (
     ClusterProgress,
     LeaderAlerts,
@@ -49,25 +49,25 @@ from dnslb.election.raft.peers import (
     SoftwareInfo,
 )
 from dnslb.election.raft.removals import RemovalNotices
-from dnslb.election.raft.sibling_directories import left_behind
+from dnslb.election.raft.sibling_directories import last_stopped_sibling
 from dnslb.election.raft.sqlite_store import SqliteStore
 from dnslb.election.raft.state_machine import (
     COMMAND_VERSION,
-    DecisionMachine,
     RaftStateStore,
     RecordMarkers,
+    ReplicatedStateMachine,
 )
-from dnslb.election.raft.status import Beside, ClusterStatus, MemberInfo
+from dnslb.election.raft.status import ClusterStatus, MemberInfo, StoppedSibling
 from dnslb.election.raft.successors import RaftSuccessors
 from dnslb.election.raft.transport import Dial, VerifyPeer
 from dnslb.election.state_directory import StateDirectory
-from dnslb.election.store_watch import StoreWatch, WatchedElector
+from dnslb.election.store_watch import DirectoryGuardedElector, StateDirectoryMonitor
 from dnslb.errors import CommandRefused, InvalidValue, NoLeader, StoreError
 from dnslb.model.cluster import Backup, ClusterCommand, ClusterReply, ClusterView, MemberAnswers
 from dnslb.model.health import Report
 from dnslb.model.lease import EPOCH_MAX, next_epoch
 from dnslb.model.operator_commands import Command, CommandReply
-from dnslb.model.status import Attention
+from dnslb.model.status import StatusAlert
 from dnslb.net.clock import Clock
 
 LET_LEAD_S = 1.0
@@ -86,7 +86,7 @@ class MemberOptions:
     bootstrap: bool
     """Whether to bootstrap a new cluster, unless the directory has ever belonged to one."""
     first_members: Mapping[str, str] = field(default_factory=dict)
-    """The addresses of the initial members, by id; see `FirstStart`."""
+    """The addresses of the initial members, by id; see `ClusterBootstrap`."""
     dry_run: bool = False
     """Whether to only show the directory's contents, without ever voting or leading."""
     moved: Mapping[str, str] = field(default_factory=dict)
@@ -104,7 +104,7 @@ class RaftElection:
     def __init__(
         self,
         options: MemberOptions,
-        around: Surroundings,
+        around: DaemonServices,
         clock: Clock,
         rng: random.Random,
         *,
@@ -117,7 +117,7 @@ class RaftElection:
         self._directory = StateDirectory(options.directory)
         try:
             database = SqliteStore(options.directory)
-            self._journal = Journal(database)
+            self._journal = RaftLog(database)
         except BaseException:
             self._directory.close()
             raise
@@ -128,10 +128,10 @@ class RaftElection:
             self.close()
             raise
         files = MemberFiles(self._directory, database, self.node)
-        self.watch = StoreWatch(
+        self.watch = StateDirectoryMonitor(
             self._directory, files, self.own_alerts, around.note, RESTART_ADVICE
         )
-        self.watched_elector = WatchedElector(self.elector, self.watch)
+        self.watched_elector = DirectoryGuardedElector(self.elector, self.watch)
 
     def _bootstrap(self, options: MemberOptions) -> None:
         """Bootstrap a cluster if requested.
@@ -140,20 +140,20 @@ class RaftElection:
         name.
         """
         is_new = not self._journal.hard_state.cluster_id
-        left = left_behind(options.directory) if is_new else None
+        left = last_stopped_sibling(options.directory) if is_new else None
         founds = options.bootstrap or options.me.id == min(options.first_members, default="")
-        self._beside = left and Beside(left, founds)
+        self._beside = left and StoppedSibling(left, founds)
         if not options.bootstrap:
             return
         if self._beside is not None:
-            self._around.note("notice", self._beside.why_not_founded(options.me.id))
+            self._around.note("notice", self._beside.why_not_bootstrapped(options.me.id))
             return
         done = bootstrap_cluster(
             self._journal,
             member_id=options.me.id,
             address=options.me.address,
             cluster_id=secrets.token_hex(8),
-            epoch=next_epoch(self._clock.now().wall, UNDATED),
+            epoch=next_epoch(self._clock.now().wall, BOOTSTRAP_EPOCH),
         )
         if done:
             cluster = self._journal.configuration.cluster_id
@@ -171,14 +171,16 @@ class RaftElection:
         nonce = secrets.token_hex(8)
         self._journal.begin_run(nonce)
         self._began_at_term = self._journal.hard_state.term
-        self.machine = DecisionMachine()
-        settings = Settings(PROFILES[options.profile], COMMAND_VERSION, compacts_in_background=True)
+        self.machine = ReplicatedStateMachine()
+        settings = RaftSettings(
+            PROFILES[options.profile], COMMAND_VERSION, compacts_in_background=True
+        )
         member = RaftMember(options.me.id, self._journal, self.machine, settings, rng, clock.now())
         self.node = RaftNode(
             member,
             clock,
             on_change=self._after_event,
-            on_refusal=self._refused,
+            on_refusal=self._on_connection_failure,
             on_peer_message=self._receive,
             rng=rng,
             dial=dial,
@@ -200,7 +202,7 @@ class RaftElection:
         self._forwarding = LeaderForwarding(self.node, self, around.note)
         self.successors = RaftSuccessors(self.node, self._forwarding, self.elector, around.probe)
         send = self._forwarding.send
-        self._first_start = FirstStart(
+        self._first_start = ClusterBootstrap(
             self.node, self._membership, clock, options.first_members, may_found=not self._beside
         )
         self._removals = RemovalNotices(self.node, clock, around.note, send)
@@ -224,7 +226,7 @@ class RaftElection:
         self._version = options.me.version
         self._connected: frozenset[str] = frozenset()
         self._agreed = ""
-        self._in_force = Configuration()
+        self._in_force = RaftConfiguration()
         self.voters: tuple[str, ...] = ()
         self._update_voters()
 
@@ -240,7 +242,7 @@ class RaftElection:
             self._first_start,
             beside=self._beside,
             dry_run=options.dry_run,
-            is_unsteady=self.elector.is_unsteady,
+            is_unsteady=self.elector.is_lease_unstable,
         )
 
     def close(self) -> None:
@@ -251,12 +253,15 @@ class RaftElection:
     # -------------------------------------------------------------------------------- running
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Run the member until cancelled. Raises `StoreError` or `BrokenLog` on a fatal error."""
+        """Run the member until cancelled.
+
+        Raises `StoreError` or `RaftInvariantError` on a fatal error.
+        """
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._operations.run)
             nursery.start_soon(self._forwarding.run)
             nursery.start_soon(self.status.run, self._around.alerts)
-            nursery.start_soon(self.status.ask_others)
+            nursery.start_soon(self.status.poll_peers)
             await nursery.start(self.node.run)
             nursery.start_soon(self._first_start.run)
             nursery.start_soon(self.watch.run)
@@ -268,10 +273,10 @@ class RaftElection:
         """Serve an incoming connection from another member; ``begun`` is the data already read."""
         await self.node.transport.accept(stream, begun)
 
-    def hang_up(self) -> None:
+    def disconnect_peers(self) -> None:
         """Close all peer connections, so that the other members notice the shutdown at once."""
         for peer in self.node.transport.peers:
-            self.node.transport.hang_up(peer)
+            self.node.transport.disconnect(peer)
 
     def _after_event(self) -> None:
         """Notify all components after a Raft event, in the same turn of the event loop."""
@@ -288,7 +293,7 @@ class RaftElection:
             self._check_agreement()
 
     def _check_agreement(self) -> None:
-        agreed = self.status.agreed(self.voters)
+        agreed = self.status.agreed_digest(self.voters)
         if agreed != self._agreed:
             self._agreed = agreed
             self._around.agreed(agreed)
@@ -321,7 +326,7 @@ class RaftElection:
         try:
             message = peers.from_bytes(data)
         except InvalidValue as error:
-            self._refused(peer, ConnectionFailure(f"{peer}: {error}"))
+            self._on_connection_failure(peer, ConnectionFailure(f"{peer}: {error}"))
             return
         match message:
             case SoftwareInfo():
@@ -340,12 +345,12 @@ class RaftElection:
             case RaftCommandRequest() | OperatorCommandRequest() | ReadRequest() | LeaderReply():
                 self._forwarding.receive(peer, message)
 
-    def _refused(self, peer: str, failure: ConnectionFailure) -> None:
-        self.status.refused(peer, failure)
+    def _on_connection_failure(self, peer: str, failure: ConnectionFailure) -> None:
+        self.status.on_connection_failure(peer, failure)
         if failure.removed:
-            self._removals.refused(failure)
+            self._removals.on_handshake_refused(failure)
 
-    def tell_digest(self, digest: str, parts: Callable[[], Parts] = dict) -> None:
+    def announce_config_digest(self, digest: str, parts: Callable[[], Parts] = dict) -> None:
         """Set the digest of this member's dnslb configuration, and announce it to the other
         members.
 
@@ -358,7 +363,7 @@ class RaftElection:
                 self._forwarding.send(peer, SoftwareInfo(self._version, digest))
             self._check_agreement()
 
-    async def let_others_lead(self) -> None:
+    async def yield_to_other_config(self) -> None:
         """Once this member is the leader, hand over to a member with a different configuration.
 
         Used when our own configuration is invalid. It happens only once, because the other
@@ -367,7 +372,7 @@ class RaftElection:
         member = self.node.member
         while True:
             await trio.sleep(LET_LEAD_S)
-            others = self.status.configured_otherwise(member.configuration.voters)
+            others = self.status.voters_with_other_config(member.configuration.voters)
             if member.role != "leader" or not others:
                 continue
             try:
@@ -394,9 +399,9 @@ class RaftElection:
     def view(self) -> ClusterView:
         return self.status.view()
 
-    async def lead(self, command: ClusterCommand) -> ClusterReply:
+    async def execute_as_leader(self, command: ClusterCommand) -> ClusterReply:
         """Execute a Raft admin command that another member forwarded to this leader."""
-        return await self._commands.lead(command)
+        return await self._commands.execute_as_leader(command)
 
     async def perform_here(self, command: Command, timeout_s: float) -> CommandReply:
         """Execute an operator command on this leader, after waiting for its lease to start."""
@@ -408,7 +413,7 @@ class RaftElection:
         """Serve a query from another member, either as the leader or about this member itself."""
         if path == PROBE:
             return await self.successors.answer(parameters)
-        if path in QUESTIONS:
+        if path in LOCAL_QUERY_PATHS:
             return await self.status.inquiries.answer(path, self.own_alerts)
         return await self._around.read(path, parameters)
 
@@ -423,7 +428,7 @@ class RaftElection:
             return None
         if member.leader is None:
             raise NoLeader(f"{member.id} knows of no leader")
-        return await self._forwarding.ask_read(member.leader, path, parameters)
+        return await self._forwarding.forward_query(member.leader, path, parameters)
 
     async def snapshot(self) -> Backup:
         """Return the replicated state for a backup. Raises `CommandRefused` if it is empty."""
@@ -431,14 +436,14 @@ class RaftElection:
 
     async def read_members(self, path: str, parameters: Mapping[str, str]) -> MemberAnswers:
         """Send a query to every other member, and return each one's own response."""
-        return await self._forwarding.ask_members(path, parameters)
+        return await self._forwarding.query_members(path, parameters)
 
     async def perform(self, command: Command, timeout_s: float) -> CommandReply:
         """Execute an operator command, forwarding it if necessary. Raises `CommandRefused`."""
         leader = await self._forwarding.find_leader()
         if leader == self.node.member.id:
             return await self.perform_here(command, timeout_s)
-        reply = await self._forwarding.ask_command(leader, command, timeout_s)
+        reply = await self._forwarding.forward_operator_command(leader, command, timeout_s)
         if command.wait and reply.ok and not reply.waited:
             why = f"the leader {leader} runs an older release and did not wait for DNS"
             return CommandReply(False, (*reply.sentences, why))
@@ -446,9 +451,9 @@ class RaftElection:
 
     def report(self, report: Report) -> None:
         """Relay a health report that this member received to the other members."""
-        self.source.hand_on(report)
+        self.source.relay(report)
 
-    def tell_needs(self, rows: Sequence[Attention]) -> None:
+    def set_alerts(self, rows: Sequence[StatusAlert]) -> None:
         """Set this member's alerts, which the other members also show while it is the leader."""
         self.status.alerts = rows
 
@@ -458,7 +463,7 @@ class RaftElection:
         """Return whether the zone's ownership marker has ever held a token of this cluster."""
         return zone in self.machine.marked
 
-    def alone_since(self) -> int | None:
+    def sole_voter_since(self) -> int | None:
         """Return the term since which only this process can have led; None if others vote."""
         journal = self._journal
         if journal.configuration.voters != {self.node.member.id}:
@@ -466,12 +471,12 @@ class RaftElection:
         changed = journal.term_at(journal.configuration_index)
         return max(self._began_at_term, journal.entries[0].term if changed is None else changed)
 
-    async def note_marker(self, zone: str) -> None:
+    async def record_marker(self, zone: str) -> None:
         """Record that the zone's marker holds a token of this cluster. Raises `StoreError`."""
         if not self.knows_marker(zone):
             await self.store.replicate((RecordMarkers((zone,)),))
 
-    async def outbid(self, zone: str, epoch: int) -> None:
+    async def take_over_zone(self, zone: str, epoch: int) -> None:
         """Take over a zone whose ownership marker has ``epoch``, with the operator's approval.
 
         Raises the cluster's epoch above the marker's, and at least to the current Unix time. This
@@ -486,7 +491,7 @@ class RaftElection:
             )
         try:
             await self._membership.raise_epoch(wanted)
-            await self.note_marker(zone)
+            await self.record_marker(zone)
         except CommandRefused as refused:
             raise StoreError(str(refused)) from refused
         text = f"raised the cluster's epoch to {wanted}, above the ownership marker of {zone}"

@@ -21,7 +21,7 @@ OTHER_CLUSTER = (
 )
 
 
-class Advice(NamedTuple):
+class AlertText(NamedTuple):
     """The severity, message and next step of an alert; the caller adds the kind and subject."""
 
     severity: Severity
@@ -30,22 +30,22 @@ class Advice(NamedTuple):
     facts: AlertFacts | None = NO_FACTS
 
 
-def add(member_id: str, address: str = ADDRESS_PLACEHOLDER) -> str:
+def add_voter_command(member_id: str, address: str = ADDRESS_PLACEHOLDER) -> str:
     """Return the command that adds a member as a voter."""
     return f"{RAFT} add_voter {member_id} {address}"
 
 
-def replace(old: str, new: str, address: str = ADDRESS_PLACEHOLDER) -> str:
+def replace_member_commands(old: str, new: str, address: str = ADDRESS_PLACEHOLDER) -> str:
     """Return the commands that replace a member whose directory or id has changed."""
-    return f"{RAFT} remove_server {old}; then {add(new, address)}"
+    return f"{RAFT} remove_server {old}; then {add_voter_command(new, address)}"
 
 
-def certificate(member_id: str) -> str:
+def issue_certificate_step(member_id: str) -> str:
     """Return the next step for a member whose certificate has the wrong name or role."""
     return f"issue a certificate for it with dnslb pki issue {member_id} --role member --host HOST"
 
 
-def valid_certificates(member_id: str) -> str:
+def check_certificates_step(member_id: str) -> str:
     """Return the next step after a failed TLS handshake."""
     return (
         f"check that {member_id} and this member have valid certificates from the same CA "
@@ -54,12 +54,12 @@ def valid_certificates(member_id: str) -> str:
     )
 
 
-def with_tls(member_id: str) -> str:
+def enable_local_tls_step(member_id: str) -> str:
     """Return the next step when a peer closes our plaintext connection without a response."""
     return f"if {member_id} uses TLS, this member needs raft-ca, raft-crt and raft-key, too"
 
 
-def without_tls(member_id: str, address: str) -> str:
+def enable_peer_tls_step(member_id: str, address: str) -> str:
     """Return the next step when a peer responds to our TLS connection in plaintext."""
     return (
         f"check what is listening at {address}; if it is {member_id}, it needs raft-ca, "
@@ -67,12 +67,12 @@ def without_tls(member_id: str, address: str) -> str:
     )
 
 
-def look_at(member_id: str) -> str:
+def check_member_step(member_id: str) -> str:
     """Return the next step for an unreachable member."""
     return f"check that {member_id} is running, and that the other members can reach its Raft port"
 
 
-def silent(
+def unreachable_member_alert(
     member_id: str,
     address: str,
     why: str,
@@ -81,7 +81,7 @@ def silent(
     heard_by: Sequence[str],
     copy_runs: bool,
     known_step: str = "",
-) -> Advice:
+) -> AlertText:
     """Return the alert for a member that does not respond to the leader.
 
     ``heard_by`` lists the members that do reach it. ``known_step`` is the next step for the
@@ -97,19 +97,19 @@ def silent(
     if heard_by:
         step = (
             f"fix the network between {member_id} and {leader}: {member_id} is running, and is "
-            f"connected to {_first(heard_by, ', ')}"
+            f"connected to {_join_truncated(heard_by, ', ')}"
         )
     if copy_runs:
         step = (
             f"start {member_id} on its original state directory: the running process is only a "
             f"clone of {member_id}"
         )
-    return Advice(
+    return AlertText(
         "warning", f"{member_id} at {address} is not responding to the leader: {why}", step
     )
 
 
-def no_leader(
+def no_leader_alert(
     me: str,
     reached: int,
     voters: int,
@@ -118,7 +118,7 @@ def no_leader(
     *,
     replaced: Collection[str] = (),
     is_wan: bool = False,
-) -> Advice:
+) -> AlertText:
     """Return the alert for a member that knows of no leader.
 
     ``reached`` counts the reachable voters, including this member. ``missing`` maps each other
@@ -131,14 +131,14 @@ def no_leader(
         f"{voters} voters reachable (quorum {needed})"
     )
     if missing:
-        sentence += f". {_first(list(missing.values()), '; ')}"
+        sentence += f". {_join_truncated(list(missing.values()), '; ')}"
     if reached < needed:
         able = [one for one in missing if one not in replaced]
         few = needed - reached
-        step = f"restart {_some(able, few)}, or fix the network between them and {me}"
+        step = f"restart {_format_choice(able, few)}, or fix the network between them and {me}"
         if len(able) < few:
             own = "its original state directory" if few == 1 else "their original state directories"
-            step = f"start {_some(list(missing), few)} with {own}"
+            step = f"start {_format_choice(list(missing), few)} with {own}"
         too_many = voters - needed + 1
         step += (
             f". Only if {too_many} voter{'s are' if too_many > 1 else ' is'} permanently lost, "
@@ -146,91 +146,92 @@ def no_leader(
         )
     elif missing:
         step = (
-            f"fix the network between {me} and {_some(list(missing), 1)}, which may be the leader"
+            f"fix the network between {me} and {_format_choice(list(missing), 1)}, which may be "
+            "the leader"
         )
     else:
         step = (
             "wait for the election; if this persists, the disks or the network are too slow: "
-            f"{_slower(is_wan)}"
+            f"{_slow_cluster_step(is_wan)}"
         )
-    return Advice("critical", sentence, step)
+    return AlertText("critical", sentence, step)
 
 
-def no_steady_lease(me: str, lease_s: float, *, is_wan: bool) -> Advice:
+def unstable_lease_alert(me: str, lease_s: float, *, is_wan: bool) -> AlertText:
     """Return the alert for a leader whose lease renewals keep arriving too late."""
-    return Advice(
+    return AlertText(
         "critical",
         f"the leader {me} cannot keep its lease, so DNS updates are delayed or blocked: a "
         f"quorum must acknowledge each heartbeat within {lease_s:g} s",
-        f"a member or the network between the members is too slow: {_slower(is_wan)}",
+        f"a member or the network between the members is too slow: {_slow_cluster_step(is_wan)}",
     )
 
 
-def no_steady_leader(elections: int, within_s: float, *, is_wan: bool) -> Advice:
+def frequent_elections_alert(elections: int, within_s: float, *, is_wan: bool) -> AlertText:
     """Return the alert for a cluster that keeps electing new leaders."""
-    return Advice(
+    return AlertText(
         "critical",
         f"{elections} leader elections within {within_s:g} s, so DNS updates are delayed or "
         "blocked",
-        f"a member or the network between the members is too slow: {_slower(is_wan)}",
+        f"a member or the network between the members is too slow: {_slow_cluster_step(is_wan)}",
     )
 
 
-def _slower(is_wan: bool) -> str:
+def _slow_cluster_step(is_wan: bool) -> str:
     if is_wan:
         return "find the cause of the latency, or move the members closer together"
     return 'set raft-profile = "wan" on all members, and restart them'
 
 
-def no_reserve(
+def no_failure_tolerance_alert(
     needed: Sequence[str], voters: int, majority: int, unreached: Sequence[str]
-) -> Advice:
+) -> AlertText:
     """Return the alert for a cluster that could not survive the failure of certain voters.
 
     ``needed`` lists the voters without which no leader could be elected. ``unreached`` describes
     the pairs of voters that are not connected.
     """
-    return Advice(
+    return AlertText(
         "warning",
         f"failure tolerance 0: if {' or '.join(needed)} fails, no leader can be elected and "
         f"DNS updates stop, because no other voter reaches a quorum ({majority} of {voters}). "
-        f"Not connected: {_first(unreached, ', ')}",
+        f"Not connected: {_join_truncated(unreached, ', ')}",
         "start the members that are down, or replace those that are permanently lost; check "
         "that the running ones reach each other at the addresses in dnslbctl members",
     )
 
 
-def not_met(me: str, missing: Mapping[str, str]) -> Advice:
+def bootstrap_unreachable_alert(me: str, missing: Mapping[str, str]) -> AlertText:
     """Return the alert for a bootstrap that is waiting to reach other initial members.
 
     ``missing`` maps each of them to the reason why it was not reached.
     """
     names = " and ".join(sorted(missing))
     sentence = f"bootstrap is waiting to reach {names}; DNS is not updated until then"
-    why = _first([missing[one] for one in sorted(missing)], "; ")
+    why = _join_truncated([missing[one] for one in sorted(missing)], "; ")
     step = f"start dnslb on {names} (dnslb cluster join FILE)"
-    return Advice(
+    return AlertText(
         "info",
         f"{sentence}. {why}",
         f"{step}; if it is already running, open its Raft port to {me}",
     )
 
 
-def began_without(me: str, address: str, there: str, cluster_id: str) -> Advice:
+def missed_bootstrap_alert(me: str, address: str, there: str, cluster_id: str) -> AlertText:
     """Return the alert for an empty initial member whose peers have already formed a cluster."""
-    return Advice(
+    return AlertText(
         "warning",
         f"{there} already belongs to the cluster {cluster_id}, but {me} has an empty state "
         "directory: it is waiting to be added, and does not vote until then",
-        f"run on {there}: {replace(me, me, address)}",
-        AlertFacts(command=add(me, address)),
+        f"run on {there}: {replace_member_commands(me, me, address)}",
+        AlertFacts(command=add_voter_command(me, address)),
     )
 
 
-def not_begun(without_vote: Sequence[str]) -> Advice:
+def bootstrap_incomplete_alert(without_vote: Sequence[str]) -> AlertText:
     """Return the alert for a bootstrap in which some initial members are not voters yet."""
     names, command = " and ".join(without_vote), f"{RAFT} remove_server {without_vote[0]}"
-    return Advice(
+    return AlertText(
         "info",
         f"bootstrap is waiting for {names} to catch up and vote; DNS is not updated until then",
         f"start dnslb on {names}; or, to bootstrap without {without_vote[0]}, run: {command}",
@@ -238,7 +239,7 @@ def not_begun(without_vote: Sequence[str]) -> Advice:
     )
 
 
-def _some(names: Sequence[str], count: int) -> str:
+def _format_choice(names: Sequence[str], count: int) -> str:
     """Format a choice of ``count`` names: ``m1 or m2``, ``m1 and m2`` or ``2 of m1, m2, m3``."""
     if len(names) <= count:
         return " and ".join(names)
@@ -247,7 +248,7 @@ def _some(names: Sequence[str], count: int) -> str:
     return f"{count} of {', '.join(names)}"
 
 
-def _first(texts: Sequence[str], between: str) -> str:
+def _join_truncated(texts: Sequence[str], between: str) -> str:
     more = len(texts) - LISTED_MAX
     shown = between.join(texts[:LISTED_MAX])
     return f"{shown}{between}and {more} more" if more > 0 else shown

@@ -15,8 +15,8 @@ from dnslb.election.raft.lease import LEASE_S_MAX, PROMISE_S_MAX
 from dnslb.election.raft.log import (
     COMMAND_BYTES_MAX,
     STATE_BYTES_MAX,
-    Configuration,
-    Entry,
+    RaftConfiguration,
+    RaftEntry,
     decode,
 )
 from dnslb.errors import InvalidValue
@@ -50,7 +50,7 @@ class AppendEntries(_RaftMessage, frozen=True, tag="append"):
     commit: Count
     prev_index: Count
     prev_term: Count
-    entries: Annotated[tuple[Entry, ...], Meta(max_length=ENTRIES_MAX)] = ()
+    entries: Annotated[tuple[RaftEntry, ...], Meta(max_length=ENTRIES_MAX)] = ()
 
 
 class InstallSnapshot(_RaftMessage, frozen=True, tag="chunk"):
@@ -64,7 +64,7 @@ class InstallSnapshot(_RaftMessage, frozen=True, tag="chunk"):
     sequence: Count
     index: Count
     index_term: Count
-    configuration: Configuration
+    configuration: RaftConfiguration
     configuration_index: Count
     size: Annotated[int, Meta(ge=0, le=STATE_BYTES_MAX)]
     digest: Count

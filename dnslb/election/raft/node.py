@@ -24,12 +24,12 @@ from dnslb.election.raft.handshake import (
     RUNS_SINCE,
     ConnectionFailure,
     Hello,
-    Identity,
-    Introduction,
+    LocalIdentity,
+    RunIdExchange,
 )
 from dnslb.election.raft.log import (
     AcceptedRun,
-    Configuration,
+    RaftConfiguration,
     opaque_command,
     regular_command,
 )
@@ -112,7 +112,7 @@ class RaftNode:
         self._disconnecting: dict[str, float] = {}
         # For each removed member's id, who removed it and when. Quoted if that member reconnects.
         self.removed_members: dict[str, str] = {}
-        self._dialled: Configuration | None = None
+        self._dialled: RaftConfiguration | None = None
         self._awaited: trio.Event | None = None
         self._snapshot_wanted = trio.lowlevel.ParkingLot()
         self._sleep = trio.CancelScope()
@@ -121,13 +121,16 @@ class RaftNode:
         self._renewed_at_index = member.journal.last
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Run the member until cancelled. Raises `StoreError` or `BrokenLog` on a fatal error."""
+        """Run the member until cancelled.
+
+        Raises `StoreError` or `RaftInvariantError` on a fatal error.
+        """
         async with trio.open_nursery() as nursery:
             await nursery.start(self.transport.run)
             self._dial_members()
             self._schedule_tick()
-            nursery.start_soon(self._propose_together)
-            nursery.start_soon(self._keep_log_short)
+            nursery.start_soon(self._batch_proposals)
+            nursery.start_soon(self._compact_log_loop)
             task_status.started()
             await self._tick()
 
@@ -138,21 +141,21 @@ class RaftNode:
                 await trio.sleep_forever()
             due, self._sleep = self._sleep.deadline, trio.CancelScope()
             if self._clock.now().mono >= due:
-                self._apply(self.member.tick(self._now()))
+                self._execute_effects(self.member.tick(self._now()))
             if self._last.mono >= self._renewal_at:
                 self._renewal_at = self._last.mono + RENEWAL_S
                 if self.member.journal.last != self._renewed_at_index:
                     self.renew_run()
             self._schedule_tick()
 
-    async def _keep_log_short(self) -> None:
+    async def _compact_log_loop(self) -> None:
         """Take snapshots when due, encoding them in a thread so as not to delay heartbeats."""
         while True:
             while not self._is_snapshot_due:
                 await self._snapshot_wanted.park()
-            draft = self.member.draft()
+            draft = self.member.draft_snapshot()
             state = await trio.to_thread.run_sync(draft.encode, abandon_on_cancel=True)
-            self._apply(self.member.compact(draft, state, self._now()))
+            self._execute_effects(self.member.compact(draft, state, self._now()))
 
     @property
     def _is_snapshot_due(self) -> bool:
@@ -170,7 +173,7 @@ class RaftNode:
         self._last = now
         return now
 
-    def _apply(self, effects: Effects) -> None:
+    def _execute_effects(self, effects: Effects) -> None:
         for peer, message in effects.messages:
             self.transport.send(peer, message)
         for finished in effects.finished:
@@ -192,10 +195,10 @@ class RaftNode:
     def renew_run(self) -> None:
         """Create and announce a new run id, which exposes older copies of the directory."""
         run = secrets.token_hex(8)
-        self._apply(self.member.begin_run(run, self._now()))
+        self._execute_effects(self.member.begin_run(run, self._now()))
         self._renewed_at_index = self.member.journal.last
         for peer in self.transport.peers:
-            if self.announced(peer) >= RUNS_SINCE:
+            if self.peer_command_version(peer) >= RUNS_SINCE:
                 self.transport.send(peer, RunRenewed(run))
 
     def _dial_members(self) -> None:
@@ -220,7 +223,7 @@ class RaftNode:
         self._disconnecting = {peer: self._disconnecting.get(peer, now) for peer in non_members}
         for peer, since in self._disconnecting.items():
             if now >= since + FAREWELL_S:
-                self.transport.hang_up(peer)
+                self.transport.disconnect(peer)
 
     # ------------------------------------------------------------------------------- commands
 
@@ -231,7 +234,7 @@ class RaftNode:
         unless the cluster has already used that version (``spoken`` is the highest one used). A
         cancelled caller does not learn the result.
         """
-        behind = self._behind(version, spoken)
+        behind = self._members_lacking_version(version, spoken)
         if behind:
             raise CommandRefused(
                 f"{', '.join(behind)} has not announced support for command version {version}: "
@@ -239,16 +242,16 @@ class RaftNode:
             )
         return await self._propose(*(regular_command(one, version) for one in parts))
 
-    def is_understood(self, version: int, spoken: int) -> bool:
+    def is_version_supported(self, version: int, spoken: int) -> bool:
         """Return whether all members support the command ``version``, as `propose` requires."""
-        return not self._behind(version, spoken)
+        return not self._members_lacking_version(version, spoken)
 
-    def _behind(self, version: int, spoken: int) -> list[str]:
+    def _members_lacking_version(self, version: int, spoken: int) -> list[str]:
         if version <= spoken:
             return []
-        return [one for one in self._others() if self.announced(one) < version]
+        return [one for one in self._others() if self.peer_command_version(one) < version]
 
-    def older_than(self, version: int) -> list[str]:
+    def members_older_than(self, version: int) -> list[str]:
         """Return the members that have announced a command version lower than ``version``."""
         return [one for one in self._others() if self._versions.get(one, version) < version]
 
@@ -259,13 +262,13 @@ class RaftNode:
     async def _propose(self, *commands: bytes) -> ProposalResult:
         # Check the limits here too: a later rejection would fail every proposal in the same batch.
         queued = sum(len(one.commands) for one in self._proposals)
-        self.member.refuse_excess(commands, queued=queued)
+        self.member.check_proposal_limits(commands, queued=queued)
         proposal = _Proposal(commands)
         self._proposals.append(proposal)
         self._proposals_ready.set()
         return await self._outcome(proposal)
 
-    async def _propose_together(self) -> None:
+    async def _batch_proposals(self) -> None:
         """Batch all proposals from one turn of the event loop into a single Raft event."""
         while True:
             await self._proposals_ready.wait()
@@ -284,14 +287,14 @@ class RaftNode:
             for one, end in zip(proposals, ends, strict=True):
                 one.ticket = tickets[end - 1]
                 self._waiting[one.ticket] = one
-            self._apply(effects)
+            self._execute_effects(effects)
 
-    async def change(self, new: Configuration) -> ProposalResult:
+    async def propose_configuration(self, new: RaftConfiguration) -> ProposalResult:
         """Propose a new cluster configuration, and wait for the result."""
         proposal = _Proposal(())
-        proposal.ticket, effects = self.member.change(new, self._now())
+        proposal.ticket, effects = self.member.propose_configuration(new, self._now())
         self._waiting[proposal.ticket] = proposal
-        self._apply(effects)
+        self._execute_effects(effects)
         return await self._outcome(proposal)
 
     async def _outcome(self, proposal: _Proposal) -> ProposalResult:
@@ -306,12 +309,12 @@ class RaftNode:
             raise type(outcome)(str(outcome)) from outcome
         return outcome
 
-    async def verify(self, timeout_s: float) -> bool:
+    async def verify_leader(self, timeout_s: float) -> bool:
         """Start a heartbeat round, and return whether a quorum confirms this leader in time."""
         round_, effects = self.member.begin_round(self._now())
-        self._apply(effects)
+        self._execute_effects(effects)
         with trio.move_on_after(timeout_s):
-            while (confirmed := self.member.confirmed(round_)) is None:
+            while (confirmed := self.member.is_round_confirmed(round_)) is None:
                 await self.wait_event()
             return confirmed
         return False
@@ -322,29 +325,31 @@ class RaftNode:
             self._awaited = trio.Event()
         await self._awaited.wait()
 
-    def transfer(self, target: str | None) -> str:
-        """Start a leadership transfer, and return the successor's id; see `RaftMember.transfer`."""
-        successor, effects = self.member.transfer(target, self._now())
-        self._apply(effects)
+    def transfer_leadership(self, target: str | None) -> str:
+        """Start a leadership transfer, and return the successor's id; see
+        `RaftMember.transfer_leadership`.
+        """
+        successor, effects = self.member.transfer_leadership(target, self._now())
+        self._execute_effects(effects)
         return successor
 
-    def found(self, first: Configuration) -> None:
-        """Bootstrap a cluster with the configuration ``first``; see `RaftMember.found`."""
-        self._apply(self.member.found(first, self._now()))
+    def bootstrap(self, first: RaftConfiguration) -> None:
+        """Bootstrap a cluster with the configuration ``first``; see `RaftMember.bootstrap`."""
+        self._execute_effects(self.member.bootstrap(first, self._now()))
 
     def step_down(self) -> None:
         """Give up the leadership and become a follower."""
-        self._apply(self.member.step_down(self._now()))
+        self._execute_effects(self.member.step_down(self._now()))
 
     def snapshot(self) -> None:
         """Take a snapshot now."""
-        self._apply(self.member.snapshot(self._now()))
+        self._execute_effects(self.member.snapshot(self._now()))
 
     def _others(self) -> list[str]:
         ids = (one.id for one in self.member.configuration.members)
         return [one for one in ids if one != self.member.id]
 
-    def announced(self, peer: str) -> int:
+    def peer_command_version(self, peer: str) -> int:
         """Return the command version that the peer announced in its last handshake."""
         return self._versions.get(peer, 1)
 
@@ -354,9 +359,9 @@ class RaftNode:
 
     # ------------------------------ `transport.TransportHandler` and `handshake.RunHistory`
 
-    def identity(self) -> Identity:
+    def identity(self) -> LocalIdentity:
         journal = self.member.journal
-        return Identity(
+        return LocalIdentity(
             self.member.id,
             journal.incarnation,
             journal.hard_state.cluster_id,
@@ -366,9 +371,9 @@ class RaftNode:
             removed_members=self.removed_members,
         )
 
-    def introduction(self, peer: str) -> Introduction:
+    def introduction(self, peer: str) -> RunIdExchange:
         journal = self.member.journal
-        return Introduction(journal.run, journal.accepted_run(peer), self._address)
+        return RunIdExchange(journal.run, journal.accepted_run(peer), self._address)
 
     def has_run(self, run: str) -> bool:
         return self.member.journal.has_run(run)
@@ -376,11 +381,11 @@ class RaftNode:
     def connected(self, peer: str, hello: Hello, run: str) -> None:
         self._versions[peer] = hello.command_version
         accepted = AcceptedRun(hello.incarnation, run) if run else None
-        self._apply(self.member.connected(peer, self._now(), run=accepted))
+        self._execute_effects(self.member.connected(peer, self._now(), run=accepted))
 
     def disconnected(self, peer: str) -> None:
         self._heard.pop(peer, None)
-        self._apply(self.member.disconnected(peer, self._now()))
+        self._execute_effects(self.member.disconnected(peer, self._now()))
 
     def receive(self, peer: str, message: Message) -> None:
         self._heard[peer] = self._clock.now().mono
@@ -391,7 +396,7 @@ class RaftNode:
             self.renew_run()
             return
         if isinstance(message, RunRenewed):
-            self._apply(self.member.accept_run(peer, message.run, self._now()))
+            self._execute_effects(self.member.accept_run(peer, message.run, self._now()))
             self.transport.runs.wake()
             return
         cluster_id = self.member.journal.hard_state.cluster_id
@@ -400,8 +405,8 @@ class RaftNode:
             # This member has just joined a cluster. Its earlier connections may be from other
             # clusters.
             for other in self.transport.peers - {peer}:
-                self.transport.hang_up(other)
-        self._apply(effects)
+                self.transport.disconnect(other)
+        self._execute_effects(effects)
 
     def refused(self, peer: str, failure: ConnectionFailure) -> None:
         self._on_refusal(peer, failure)
@@ -409,7 +414,7 @@ class RaftNode:
 
 UNDECIDED_S = 5.0
 """How long to keep waiting for a proposal's result after losing the leadership."""
-LOOK_S = 1.0
+POLL_INTERVAL_S = 1.0
 
 
 async def await_outcome(
@@ -434,9 +439,9 @@ async def await_outcome(
         nursery.start_soon(wait)
         left_s = UNDECIDED_S
         while left_s > 0:
-            await trio.sleep(LOOK_S)
+            await trio.sleep(POLL_INTERVAL_S)
             if node.member.role != "leader" or node.member.term != term:
-                left_s -= LOOK_S
+                left_s -= POLL_INTERVAL_S
         nursery.cancel_scope.cancel()
     if not results:
         return None

@@ -28,7 +28,7 @@ PROBE = "own-probe"
 """The path of the provider probe query, which `successors.py` sends and serves."""
 FEATURES = "own-features"
 """The path of the query for the optional messages that a member understands."""
-QUESTIONS = frozenset((ALERTS, CONFIGURATION, PROBE, FEATURES))
+LOCAL_QUERY_PATHS = frozenset((ALERTS, CONFIGURATION, PROBE, FEATURES))
 ASK_EVERY_S = 5.0
 SHOWN_MAX = 3
 
@@ -75,7 +75,7 @@ class OwnAlerts:
         return _encode(tuple(self._rows.values())[:ALERTS_MAX])
 
 
-class Inquiries:
+class PeerPoller:
     """Polls the other members for their local alerts and for configuration differences."""
 
     def __init__(self, me: str, ask: Ask) -> None:
@@ -96,11 +96,11 @@ class Inquiries:
         """Return whether the peer has announced this feature since it connected."""
         return feature in self._features.get(peer, ())
 
-    async def look(self, digests: Mapping[str, str], ours: str) -> None:
+    async def poll(self, digests: Mapping[str, str], ours: str) -> None:
         """Query the peers in ``digests``, which maps each one to its configuration digest."""
         async with trio.open_nursery() as nursery:
             for peer, theirs in digests.items():
-                nursery.start_soon(self._look_at, peer, theirs, ours)
+                nursery.start_soon(self._poll_peer, peer, theirs, ours)
                 if peer not in self._features:
                     nursery.start_soon(self._ask_features, peer)
 
@@ -109,7 +109,7 @@ class Inquiries:
         with suppress(CommandRefused, msgspec.MsgspecError):
             self._features[peer] = _features(await self._ask(peer, FEATURES))
 
-    async def _look_at(self, peer: str, theirs: str, ours: str) -> None:
+    async def _poll_peer(self, peer: str, theirs: str, ours: str) -> None:
         # Ignore a rejected query or a malformed response; older releases produce both.
         with suppress(CommandRefused, msgspec.MsgspecError):
             self.alerts[peer] = _alerts(await self._ask(peer, ALERTS))
@@ -118,7 +118,10 @@ class Inquiries:
             parts = _parts(await self._ask(peer, CONFIGURATION))
             mine = await trio.to_thread.run_sync(self.parts)
             known = {k: told for k, told in self._differences.items() if k[0] != peer}
-            self._differences = {**known, (peer, theirs, ours): _told(parts, mine, peer, self._me)}
+            self._differences = {
+                **known,
+                (peer, theirs, ours): _describe_differences(parts, mine, peer, self._me),
+            }
 
     def difference(self, peer: str, theirs: str, ours: str) -> str:
         """Describe how the configurations with these digests differ, or return "" if unknown."""
@@ -135,7 +138,7 @@ class Inquiries:
         return _encode(await trio.to_thread.run_sync(self.parts))
 
 
-def _told(theirs: Parts, ours: Parts, peer: str, me: str) -> str:
+def _describe_differences(theirs: Parts, ours: Parts, peer: str, me: str) -> str:
     """Describe configuration differences, such as "only m3 has 192.0.2.77 in www.example.org"."""
     found = []
     for subject in sorted({*theirs, *ours}):

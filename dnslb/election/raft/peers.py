@@ -267,14 +267,14 @@ class ReportRelay:
         self._peers[peer] = _PeerMonitors()
         self._gone_at.pop(peer, None)
         for report in self._newest.values():
-            self._hand(peer, report)
+            self._send_report(peer, report)
 
     def disconnected(self, peer: str) -> None:
         self._peers.pop(peer, None)
         self._gone_at[peer] = self.clock.now().mono + GONE_S
         self._filled.set()
 
-    def hand_on(self, report: Report) -> None:
+    def relay(self, report: Report) -> None:
         """Relay a report to all other members.
 
         Reports that were relayed to us are skipped, as are those from a store that all members
@@ -286,9 +286,9 @@ class ReportRelay:
             return
         self._newest[report.agent] = report
         for peer in self._peers:
-            self._hand(peer, report)
+            self._send_report(peer, report)
 
-    def _hand(self, peer: str, report: Report) -> None:
+    def _send_report(self, peer: str, report: Report) -> None:
         one = self._peers[peer]
         if one.said is not report.monitors:
             one.said = report.monitors
@@ -322,21 +322,21 @@ class ReportRelay:
             return
         if message.agent not in self._arrived and len(self._arrived) >= AGENTS_MAX:
             return
-        report = self._read(peer, one, message, self._monitors.value)
+        report = self._to_report(peer, one, message, self._monitors.value)
         self._arrived[message.agent] = report
         if message.agent in self._heard or len(self._heard) < AGENTS_MAX:
             self._heard[message.agent] = report
         self._filled.set()
 
     @property
-    def heard(self) -> tuple[Report, ...]:
+    def latest_reports(self) -> tuple[Report, ...]:
         """The latest relayed report of each agent.
 
         Used when an agent starts to count, since its next report may take a while.
         """
         return tuple(self._heard.values())
 
-    def _read(
+    def _to_report(
         self, peer: str, one: _PeerMonitors, message: RelayedReport, ours: MonitorList
     ) -> Report:
         if one.places is None or one.placed is not ours:
@@ -374,12 +374,12 @@ class ReportRelay:
             with trio.CancelScope(deadline=min(self._gone_at.values(), default=math.inf)):
                 await self._filled.wait()
             self._filled = trio.Event()
-            self._cut_off()
+            self._expire_disconnected()
             arrived, self._arrived = self._arrived, {}
             for report in arrived.values():
                 await deliver(report)
 
-    def _cut_off(self) -> None:
+    def _expire_disconnected(self) -> None:
         """Redeliver the last report of each long-disconnected member, marked as cut off."""
         now = self.clock.now().mono
         for peer in [peer for peer, at in self._gone_at.items() if at <= now]:

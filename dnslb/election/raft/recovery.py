@@ -12,20 +12,20 @@ from msgspec import structs
 
 from dnslb.election.raft.log import (
     NO_OP,
-    Configuration,
     ConfigurationChange,
-    Entry,
     HardState,
-    Journal,
-    Member,
-    Snapshot,
+    RaftConfiguration,
+    RaftEntry,
+    RaftLog,
+    RaftServer,
+    RaftSnapshot,
     WriteBatch,
     bootstrap_entry,
     configuration_change,
     configuration_command,
 )
-from dnslb.election.raft.state_machine import DELTA_SINCE, DecisionMachine
-from dnslb.election.state_codec import Saved
+from dnslb.election.raft.state_machine import DELTA_SINCE, ReplicatedStateMachine
+from dnslb.election.state_codec import SavedState
 from dnslb.errors import CommandRefused
 
 
@@ -35,9 +35,9 @@ class LostCluster:
 
     cluster_id: str
     epoch: int
-    us: Member
+    us: RaftServer
     """The surviving member."""
-    others: tuple[Member, ...]
+    others: tuple[RaftServer, ...]
     """The other members of the latest configuration, or of one still in effect elsewhere."""
     term: int
     commit: int
@@ -47,7 +47,7 @@ class LostCluster:
     last_term: int
 
 
-def examine(journal: Journal, member_id: str) -> LostCluster:
+def inspect_lost_cluster(journal: RaftLog, member_id: str) -> LostCluster:
     """Summarize the cluster in a member's log. Raises `CommandRefused` if recovery cannot apply."""
     newest, hard_state = journal.configuration, journal.hard_state
     if not newest.cluster_id:
@@ -55,7 +55,7 @@ def examine(journal: Journal, member_id: str) -> LostCluster:
             f"{member_id} does not belong to a cluster yet, so there is nothing to recover: "
             "add it to one with add_voter, or create one with --raft-bootstrap."
         )
-    known: dict[str, Member] = {}
+    known: dict[str, RaftServer] = {}
     for configuration in _configurations(journal):
         known |= {one.id: one for one in configuration.members}
     us = known.pop(member_id, None)
@@ -83,7 +83,7 @@ def examine(journal: Journal, member_id: str) -> LostCluster:
     )
 
 
-def _configurations(journal: Journal) -> list[Configuration]:
+def _configurations(journal: RaftLog) -> list[RaftConfiguration]:
     """Return the latest committed configuration, followed by all later ones."""
     commit = journal.hard_state.commit
     later = (configuration_change(one.command) for one in journal.entries if one.position > commit)
@@ -91,8 +91,8 @@ def _configurations(journal: Journal) -> list[Configuration]:
     return [committed, *(change.new for change in later if change is not None)]
 
 
-def found_new_cluster(
-    journal: Journal, us: Member, *, cluster_id: str, incarnation: str, epoch: int
+def recover_cluster(
+    journal: RaftLog, us: RaftServer, *, cluster_id: str, incarnation: str, epoch: int
 ) -> WriteBatch:
     """Return the write batch that makes ``us`` the only voter of a new cluster.
 
@@ -105,11 +105,11 @@ def found_new_cluster(
     uncommitted one.
     """
     member = replace(us, suffrage="voter", incarnation=incarnation)
-    configuration = Configuration(cluster_id, epoch, (member,))
+    configuration = RaftConfiguration(cluster_id, epoch, (member,))
     # Use a new term, so that no other log can contain the same entry.
     term = journal.hard_state.term + 1
-    change = configuration_command(ConfigurationChange(Configuration(), configuration))
-    founding = Entry(change, journal.last + 1, term)
+    change = configuration_command(ConfigurationChange(RaftConfiguration(), configuration))
+    founding = RaftEntry(change, journal.last + 1, term)
     hard_state = structs.replace(
         journal.hard_state, term=term, voted=us.id, commit=founding.position, cluster_id=cluster_id
     )
@@ -119,14 +119,14 @@ def found_new_cluster(
     return WriteBatch(
         first=journal.first,
         rewrite_from=journal.first,
-        entries=(*map(_without_change, journal.entries), founding),
+        entries=(*map(_strip_configuration, journal.entries), founding),
         hard_state=hard_state,
         snapshot=snapshot,
         incarnation=incarnation,
     )
 
 
-def restore(saved: Saved, us: Member, *, cluster_id: str, epoch: int) -> WriteBatch:
+def restore(saved: SavedState, us: RaftServer, *, cluster_id: str, epoch: int) -> WriteBatch:
     """Return the write batch that restores a backup into an empty directory.
 
     ``us`` becomes the only voter of a new cluster. Its incarnation and ``cluster_id`` must be new
@@ -134,10 +134,10 @@ def restore(saved: Saved, us: Member, *, cluster_id: str, epoch: int) -> WriteBa
     """
     checkpoint = saved.state.checkpoint
     zones = {owned.zone for owned in checkpoint.owned.values()} | checkpoint.places.keys()
-    machine = DecisionMachine()
+    machine = ReplicatedStateMachine()
     machine.state, machine.marked = saved.state, frozenset(zones)
     machine.language, machine.composed_wall = DELTA_SINCE, saved.guard_wall
-    configuration = Configuration(cluster_id, epoch, (us,))
+    configuration = RaftConfiguration(cluster_id, epoch, (us,))
     founding = bootstrap_entry(configuration)
     index = founding.position
     return WriteBatch(
@@ -145,13 +145,13 @@ def restore(saved: Saved, us: Member, *, cluster_id: str, epoch: int) -> WriteBa
         rewrite_from=1,
         entries=(founding,),
         hard_state=HardState(commit=index, cluster_id=cluster_id),
-        snapshot=Snapshot(index, founding.term, configuration, index, machine.save()()),
+        snapshot=RaftSnapshot(index, founding.term, configuration, index, machine.save()()),
         incarnation=us.incarnation,
     )
 
 
-def _without_change(entry: Entry) -> Entry:
+def _strip_configuration(entry: RaftEntry) -> RaftEntry:
     """Replace a configuration entry with a no-op, so that all other entries keep their indexes."""
     if configuration_change(entry.command) is None:
         return entry
-    return Entry(NO_OP, entry.position, entry.term)
+    return RaftEntry(NO_OP, entry.position, entry.term)

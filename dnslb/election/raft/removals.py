@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from dnslb.api.codec import to_time
-from dnslb.election.interfaces import Note
+from dnslb.election.interfaces import EventRecorder
 from dnslb.election.raft.handshake import ConnectionFailure
 from dnslb.election.raft.node import RaftNode
 from dnslb.election.raft.peers import MemberRemoved, PeerMessage
@@ -26,7 +26,11 @@ class RemovalNotices:
     """
 
     def __init__(
-        self, node: RaftNode, clock: Clock, note: Note, send: Callable[[str, PeerMessage], None]
+        self,
+        node: RaftNode,
+        clock: Clock,
+        note: EventRecorder,
+        send: Callable[[str, PeerMessage], None],
     ) -> None:
         self._node = node
         self._clock = clock
@@ -44,7 +48,7 @@ class RemovalNotices:
         words = self._remember(removal)
         if removal.id == self._node.member.id:
             cluster = self._node.member.configuration.cluster_id
-            self._mark(f"{removal.id} was removed from the cluster {cluster} {words}")
+            self._mark_self_removed(f"{removal.id} was removed from the cluster {cluster} {words}")
 
     def _remember(self, removal: MemberRemoved) -> str:
         at = to_time(round(self._clock.now().wall - removal.age_s))
@@ -56,24 +60,24 @@ class RemovalNotices:
             del known[next(iter(known))]
         return words
 
-    def refused(self, failure: ConnectionFailure) -> None:
+    def on_handshake_refused(self, failure: ConnectionFailure) -> None:
         """Record that the leader rejected our handshake because this member was removed."""
-        before = self.sentence
+        before = self.own_removal_message
         if before is None:
             cluster = self._node.member.configuration.cluster_id
             us = self._node.member.id
             before = f"{us} is no longer a member of the cluster {cluster}: {failure.sentence}"
             self._node.removed_members[us] = f"({failure.sentence})"
-        self._mark(before)
+        self._mark_self_removed(before)
 
-    def _mark(self, sentence: str) -> None:
-        is_news = self.sentence is None
+    def _mark_self_removed(self, sentence: str) -> None:
+        is_news = self.own_removal_message is None
         self._ours = (self._clock.now().mono, sentence)
         if is_news:
             self._note("membership", sentence)
 
     @property
-    def sentence(self) -> str | None:
+    def own_removal_message(self) -> str | None:
         """The message that this member was removed, or None if it was not.
 
         The notice is cleared once a leader contacts this member again.

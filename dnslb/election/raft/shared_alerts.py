@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from dnslb.election.raft.message_text import Advice
+from dnslb.election.raft.message_text import AlertText
 from dnslb.election.raft.peers import Alert, LeaderAlerts, LeaderAlertsWithFacts, SharedFacts
-from dnslb.model.status import AlertFacts, Attention
+from dnslb.model.status import AlertFacts, StatusAlert
 
 
 def to_message(
-    alerts: Sequence[Attention], wall: float, *, with_facts: bool
+    alerts: Sequence[StatusAlert], wall: float, *, with_facts: bool
 ) -> LeaderAlerts | LeaderAlertsWithFacts:
     """Return the message for a peer; ``with_facts`` only if it has announced `ALERT_FACTS`."""
     if not with_facts:
@@ -20,21 +20,21 @@ def to_message(
     )
 
 
-def from_message(message: LeaderAlerts | LeaderAlertsWithFacts) -> dict[tuple[str, str], Advice]:
+def from_message(message: LeaderAlerts | LeaderAlertsWithFacts) -> dict[tuple[str, str], AlertText]:
     """Return the alerts in a leader's message, keyed by kind and subject."""
     rows: Sequence[tuple[Alert, SharedFacts | None]] = (
         [(alert, None) for alert in message.rows]
         if isinstance(message, LeaderAlerts)
         else message.rows
     )
-    found: dict[tuple[str, str], Advice] = {}
+    found: dict[tuple[str, str], AlertText] = {}
     for alert, facts in rows:
-        advice = Advice(alert.severity, alert.sentence, alert.next, _from_shared(facts))
+        advice = AlertText(alert.severity, alert.sentence, alert.next, _from_shared(facts))
         found.setdefault((alert.kind, alert.subject), advice)
     return found
 
 
-def _to_alert(row: Attention, wall: float) -> Alert:
+def _to_alert(row: StatusAlert, wall: float) -> Alert:
     """Convert an alert to its wire form, truncating its fields to the size limits."""
     return Alert(
         row.severity,

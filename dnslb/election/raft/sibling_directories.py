@@ -13,13 +13,13 @@ from functools import cache
 from pathlib import Path
 from typing import NamedTuple
 
-from dnslb.election.raft.log import BrokenLog, Journal
+from dnslb.election.raft.log import RaftInvariantError, RaftLog
 from dnslb.election.raft.sqlite_store import DATABASE_NAME, SqliteStore, copy_store
 from dnslb.election.state_directory import is_in_use
 from dnslb.errors import StoreError
 
 
-class Neighbour(NamedTuple):
+class SiblingMember(NamedTuple):
     """A cluster member, as recorded in a sibling directory."""
 
     id: str
@@ -29,7 +29,7 @@ class Neighbour(NamedTuple):
     """When its database last changed, as a Unix time."""
 
 
-def neighbours(raft_dir: Path) -> Iterator[Neighbour]:
+def sibling_members(raft_dir: Path) -> Iterator[SiblingMember]:
     """Yield each member that has a directory in ``raft_dir``, without modifying anything.
 
     Skips directories that are unreadable, belong to no cluster yet, or are renamed copies.
@@ -43,35 +43,35 @@ def neighbours(raft_dir: Path) -> Iterator[Neighbour]:
             yield found
 
 
-def _read(directory: Path) -> Neighbour | None:
+def _read(directory: Path) -> SiblingMember | None:
     try:
         used_at = max(path.stat().st_mtime for path in directory.glob(f"{DATABASE_NAME}*"))
         with tempfile.TemporaryDirectory() as beside:
             copy_store(directory, Path(beside))
-            journal = Journal(SqliteStore(Path(beside)))
+            journal = RaftLog(SqliteStore(Path(beside)))
             journal.close()
-    except (OSError, ValueError, StoreError, BrokenLog):
+    except (OSError, ValueError, StoreError, RaftInvariantError):
         return None
     member = journal.configuration.find(directory.name)
     if member is None or member.incarnation != journal.incarnation:
         return None
-    return Neighbour(member.id, member.address, directory, used_at)
+    return SiblingMember(member.id, member.address, directory, used_at)
 
 
 @cache
-def earlier_name(raft_dir: Path, address: str) -> str | None:
+def previous_member_id(raft_dir: Path, address: str) -> str | None:
     """Return the id of the member that last ran on this machine at ``address``, or None.
 
     The result is cached, so that a configuration reload gets the same id.
     """
-    ours = [one for one in neighbours(raft_dir) if one.address == address]
+    ours = [one for one in sibling_members(raft_dir) if one.address == address]
     return max(ours, key=lambda one: one.used_at).id if ours else None
 
 
-def left_behind(directory: Path) -> Neighbour | None:
+def last_stopped_sibling(directory: Path) -> SiblingMember | None:
     """Return the most recently used sibling member that is not running, or None.
 
     It may be this member under an earlier name.
     """
-    found = [one for one in neighbours(directory.parent) if not is_in_use(one.directory)]
+    found = [one for one in sibling_members(directory.parent) if not is_in_use(one.directory)]
     return max(found, key=lambda one: one.used_at, default=None)

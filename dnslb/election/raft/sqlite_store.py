@@ -23,9 +23,9 @@ import msgspec
 
 from dnslb.election.raft.log import (
     AcceptedRun,
-    Entry,
     HardState,
-    Snapshot,
+    RaftEntry,
+    RaftSnapshot,
     StoredMember,
     WriteBatch,
 )
@@ -67,7 +67,7 @@ the same directory.
 """
 
 
-class _Content(msgspec.Struct, forbid_unknown_fields=True):
+class _HardStateRow(msgspec.Struct, forbid_unknown_fields=True):
     """The single row of the `facts` table. The field names are a stored format."""
 
     incarnation: str
@@ -75,12 +75,12 @@ class _Content(msgspec.Struct, forbid_unknown_fields=True):
 
 
 _encode = msgspec.msgpack.Encoder(order="deterministic").encode
-_contents = msgspec.msgpack.Decoder(_Content)
-_snapshots = msgspec.msgpack.Decoder(Snapshot)
+_contents = msgspec.msgpack.Decoder(_HardStateRow)
+_snapshots = msgspec.msgpack.Decoder(RaftSnapshot)
 
 
 class SqliteStore:
-    """Implements `log.Store` with SQLite.
+    """Implements `log.RaftStorage` with SQLite.
 
     ``directory`` must exist. A missing database is created, with a new incarnation. Raises
     `StoreError` if the database is corrupt, in use, or of an unsupported format.
@@ -122,7 +122,7 @@ class SqliteStore:
     # ------------------------------------------------------------------------------- opening
 
     def _prepare(self) -> None:
-        with self._reading():
+        with self._translate_read_errors():
             ask = self._database.execute
             ask("pragma locking_mode = exclusive")
             [mode] = ask("pragma journal_mode = wal").fetchone()
@@ -152,7 +152,7 @@ class SqliteStore:
             ask("commit")
 
     def _read(self) -> StoredMember:
-        with self._reading():
+        with self._translate_read_errors():
             ask = self._database.execute
             [version] = ask("pragma user_version").fetchone()
             if version != FORMAT:
@@ -162,25 +162,25 @@ class SqliteStore:
                 )
             [verdict] = ask("pragma quick_check(1)").fetchone()
             if verdict != "ok":
-                raise self._damaged(verdict)
+                raise self._corruption_error(verdict)
             rows = ask("select content, digest from facts").fetchall()
-            content = _contents.decode(self._sound(rows, "facts") or b"")
+            content = _contents.decode(self._verified_content(rows, "facts") or b"")
             rows = ask("select content, digest from snapshot").fetchall()
-            taken = self._sound(rows, "snapshot")
+            taken = self._verified_content(rows, "snapshot")
             snapshot = None if taken is None else _snapshots.decode(taken)
             entries = []
             for index, term, command, digest in ask(
                 "select position, term, command, digest from log order by position"
             ):
                 if _entry_digest(index, term, command) != digest:
-                    raise self._damaged(f"checksum mismatch in entry {index}")
-                entries.append(Entry(command, index, term))
+                    raise self._corruption_error(f"checksum mismatch in entry {index}")
+                entries.append(RaftEntry(command, index, term))
             accepted = self._read_runs()
             stored = StoredMember(
                 content.incarnation, content.facts, tuple(entries), snapshot, accepted
             )
-            if (reason := _incoherence(stored)) is not None:
-                raise self._damaged(reason)
+            if (reason := _find_inconsistency(stored)) is not None:
+                raise self._corruption_error(reason)
             self._incarnation = content.incarnation
             self._oldest = entries[0].position if entries else 0
             return stored
@@ -192,26 +192,26 @@ class SqliteStore:
         self._runs: set[str] = set()
         for run, digest in ask("select run, digest from runs"):
             if _digest(run) != digest:
-                raise self._damaged("checksum mismatch in the run ids")
+                raise self._corruption_error("checksum mismatch in the run ids")
             self._runs.add(run)
         for member, incarnation, run, digest in ask("select * from accepted"):
             if _digest(member, incarnation, run) != digest:
-                raise self._damaged("checksum mismatch in the run ids of other members")
+                raise self._corruption_error("checksum mismatch in the run ids of other members")
             accepted[member] = AcceptedRun(incarnation, run)
         return accepted
 
-    def _sound(self, rows: list[tuple[bytes, int]], table: str) -> bytes | None:
+    def _verified_content(self, rows: list[tuple[bytes, int]], table: str) -> bytes | None:
         """Return the checksum-verified content of a single-row table, or None if it is empty."""
         for content, digest in rows:
             if zlib.crc32(content) != digest:
-                raise self._damaged(f"checksum mismatch in table {table}")
+                raise self._corruption_error(f"checksum mismatch in table {table}")
             return content
         if table == "facts":
-            raise self._damaged("term and vote are missing")
+            raise self._corruption_error("term and vote are missing")
         return None
 
     @contextlib.contextmanager
-    def _reading(self) -> Iterator[None]:
+    def _translate_read_errors(self) -> Iterator[None]:
         try:
             yield
         except sqlite3.OperationalError as e:
@@ -222,9 +222,9 @@ class SqliteStore:
                 ) from e
             raise StoreError(f"The Raft store {self.path} cannot be opened: {e}.") from e
         except (sqlite3.Error, msgspec.MsgspecError, ValueError, TypeError) as e:
-            raise self._damaged(str(e)) from e
+            raise self._corruption_error(str(e)) from e
 
-    def _damaged(self, reason: str) -> StoreError:
+    def _corruption_error(self, reason: str) -> StoreError:
         return StoreError(f"The Raft store {self.path} is damaged: {reason}. {_advice()}")
 
     def has_run(self, run: str) -> bool:
@@ -244,7 +244,7 @@ class SqliteStore:
         return stamp_at(self.path) is not None and not self.is_in_place()
 
     def rewrite(
-        self, hard_state: HardState, entries: tuple[Entry, ...], snapshot: Snapshot | None
+        self, hard_state: HardState, entries: tuple[RaftEntry, ...], snapshot: RaftSnapshot | None
     ) -> Path | None:
         """Write a new database for the same member at the path, and switch to it.
 
@@ -297,7 +297,7 @@ class SqliteStore:
                     (content, zlib.crc32(content)),
                 )
             ask("delete from log where position >= ?", (batch.rewrite_from,))
-            oldest = self._forget(batch.first)
+            oldest = self._delete_compacted(batch.first)
             self._database.executemany(
                 "insert into log values (?, ?, ?, ?)",
                 (
@@ -337,7 +337,7 @@ class SqliteStore:
             for old, new in zip(before, self._stamps, strict=True)
         )
 
-    def _forget(self, first: int) -> int:
+    def _delete_compacted(self, first: int) -> int:
         """Delete a limited batch of entries before ``first``; return the oldest remaining index.
 
         Deleting a long log at once would delay heartbeats. The leftover entries are harmless, and
@@ -356,7 +356,7 @@ class SqliteStore:
         return end
 
     def _write_hard_state(self, incarnation: str, hard_state: HardState) -> None:
-        content = _encode(_Content(incarnation, hard_state))
+        content = _encode(_HardStateRow(incarnation, hard_state))
         self._database.execute(
             "insert or replace into facts values (1, ?, ?)", (content, zlib.crc32(content))
         )
@@ -444,7 +444,7 @@ def _digest(*texts: str) -> int:
     return zlib.crc32(" ".join(texts).encode())
 
 
-def _incoherence(stored: StoredMember) -> str | None:
+def _find_inconsistency(stored: StoredMember) -> str | None:
     """Return why the stored log, snapshot and hard state are inconsistent, or None."""
     entries, hard_state, snapshot = stored.entries, stored.hard_state, stored.snapshot
     if not entries:

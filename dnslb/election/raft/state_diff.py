@@ -27,11 +27,11 @@ from dnslb.model.records import RRsetKey
 from dnslb.model.stored_state import (
     Checkpoint,
     GuardMemory,
-    Held,
+    HeldWithdrawals,
     Member,
-    Owned,
+    OwnedRRset,
     RecordDecisions,
-    Window,
+    WithdrawalWindow,
 )
 from dnslb.model.zone_holder import PLACE_OF_ALL
 
@@ -64,11 +64,11 @@ class DecisionStep(Struct, frozen=True, array_like=True, forbid_unknown_fields=T
     """The number of addresses that were in DNS when the window opened."""
     base: dict[str, int] = {}
     withdrawn: dict[Member, None] = {}
-    held: dict[RRsetKey, Held | None] = {}
+    held: dict[RRsetKey, HeldWithdrawals | None] = {}
     flaps: dict[Member, tuple[int, float | None, float] | None] = {}
     """The changed flap histories, as tuples in the field order of `StoredFlaps`."""
     lost: dict[Member, float | None] = {}
-    owned: dict[RRsetKey, Owned | None] = {}
+    owned: dict[RRsetKey, OwnedRRset | None] = {}
     places: dict[str, str] = {}
     kept_out: dict[Member, bool] = {}
     """The changes to the guard's ``kept_out`` set: True adds an endpoint, False removes it."""
@@ -100,19 +100,19 @@ class DecisionStep(Struct, frozen=True, array_like=True, forbid_unknown_fields=T
         )
         return RecordDecisions(self.owned, guard, *decode_places(self.places)).apply(checkpoint)
 
-    def _window(self, old: Window | None) -> Window | None:
+    def _window(self, old: WithdrawalWindow | None) -> WithdrawalWindow | None:
         if self.window_age_s is None:
             return None
         if old is None or self.anew:
-            old = Window(self.window_age_s - self.anchor_age_s, {})
+            old = WithdrawalWindow(self.window_age_s - self.anchor_age_s, {})
         base = {**old.base, **self.base}
         base.pop(_OTHERS, None)
         others = self.published - sum(base.values())
         if others > 0:
             base[_OTHERS] = others
-        return Window(old.age_s, base, old.withdrawn | self.withdrawn.keys())
+        return WithdrawalWindow(old.age_s, base, old.withdrawn | self.withdrawn.keys())
 
-    def in_steps(self, wall: float) -> Iterator[DecisionStep]:
+    def split(self, wall: float) -> Iterator[DecisionStep]:
         """Split the diff into steps of at most `ROWS_MAX` items, all recorded at time ``wall``."""
         rest = {name: iter(getattr(self, name).items()) for name in _ROWS}
         count = sum(len(getattr(self, name)) for name in _ROWS)
@@ -177,7 +177,7 @@ def diff_decisions(record: RecordDecisions, old: GuardMemory, *, since_wall: flo
             if not _is_older(old.lost.get(member), age_s, past_s)
         },
         dict(record.owned),
-        _in_safe_place_order(encode_places(record.places, record.naming)),
+        _order_zone_locations(encode_places(record.places, record.naming)),
         dict.fromkeys(old.kept_out - new.kept_out, False)
         | dict.fromkeys(new.kept_out - old.kept_out, True),
     )
@@ -209,7 +209,7 @@ def _anchor_age_s(old: GuardMemory, new: GuardMemory) -> float:
     return median_low(grew) if grew else 0.0
 
 
-def _in_safe_place_order(places: Mapping[str, str]) -> dict[str, str]:
+def _order_zone_locations(places: Mapping[str, str]) -> dict[str, str]:
     """Order the changes of where zones are hosted, so that every intermediate state is safe.
 
     Zones with their own location come first, then the default location, then zones that revert to

@@ -17,37 +17,37 @@ import trio
 from dnslb.compat.overrides import decode_override, decode_subject, encode_override, encode_subject
 from dnslb.compat.stored_state import (
     StoredDecisions,
+    decode_auto_checks,
     decode_decisions,
-    decode_ways,
+    encode_auto_checks,
     encode_decisions,
     encode_guard,
-    encode_ways,
-    is_way,
+    is_auto_check_source,
 )
 from dnslb.election import state_codec
 from dnslb.election.raft.core import ProposalResult
 from dnslb.election.raft.log import COMMAND_BYTES_MAX
 from dnslb.election.raft.node import RaftNode, await_outcome
 from dnslb.election.raft.state_diff import DecisionStep, diff_decisions
-from dnslb.election.state_codec import Saved
+from dnslb.election.state_codec import SavedState
 from dnslb.errors import CommandRefused, InvalidValue, StoreError, StoreUncertain
 from dnslb.model.operator_commands import (
     Approve,
     ClearOverrides,
     ClearPauses,
-    Drop,
+    RejectHeldChanges,
+    RemoveSettledEntries,
     RequestDeletion,
     SetOverrides,
     SetPause,
-    Settle,
 )
 from dnslb.model.stored_state import (
+    ActivateConfig,
     GuardMemory,
-    PutInForce,
+    RecordAutoChecks,
     RecordDecisions,
-    RecordFound,
+    RecordDiscovered,
     RecordIncidents,
-    RecordWays,
     StateChange,
     StoredState,
 )
@@ -57,8 +57,8 @@ from dnslb.ports import PublishState
 COMMAND_VERSION = 5
 """The newest command version.
 
-Increment it for every new kind of command or field, and update `_since`. A leader proposes only
-commands that all members have announced support for (`safety.md` 5.5).
+Increment it for every new kind of command or field, and update `_required_version`. A leader
+proposes only commands that all members have announced support for (`safety.md` 5.5).
 """
 PLAIN_ADDRESSES_SINCE = 5
 """The first command version that supports auto-detected checks.
@@ -97,15 +97,15 @@ _KINDS: dict[str, type[_Encoded]] = {
     "decided": DecisionStep,
     "decisions": StoredDecisions,
     "deletion": RequestDeletion,
-    "drop": Drop,
+    "drop": RejectHeldChanges,
     "incidents": RecordIncidents,
-    "found": RecordFound,
+    "found": RecordDiscovered,
     "markers": RecordMarkers,
     "overrides": SetOverrides,
     "part": CommandPart,
     "pause": SetPause,
-    "put-in-force": PutInForce,
-    "settle": Settle,
+    "put-in-force": ActivateConfig,
+    "settle": RemoveSettledEntries,
 }
 DELTA_SINCE = 4
 """The first command version in which decisions are recorded as diffs and include zone locations and
@@ -139,7 +139,7 @@ class _Command(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
 
 
 class _Snapshot(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
-    """The stored form of a `DecisionMachine`, whose attributes explain the fields."""
+    """The stored form of a `ReplicatedStateMachine`, whose attributes explain the fields."""
 
     saved: bytes
     marked: list[str]
@@ -156,8 +156,8 @@ _snapshot = msgspec.msgpack.Decoder(_Snapshot).decode
 def _encode_change(change: ReplicatedChange) -> _Encoded:
     """Return a change in the form that all releases with its kind of command read."""
     match change:
-        case RecordWays():
-            return RecordFound(encode_ways(change.ways))
+        case RecordAutoChecks():
+            return RecordDiscovered(encode_auto_checks(change.ways))
         case RecordDecisions():
             return encode_decisions(change)
         case SetOverrides():
@@ -170,10 +170,14 @@ def _encode_change(change: ReplicatedChange) -> _Encoded:
 def _decode_change(change: _Encoded) -> tuple[ReplicatedChange, ...]:
     """Undo `_encode_change`."""
     match change:
-        case RecordFound() if ways := decode_ways(change.found):
+        case RecordDiscovered() if ways := decode_auto_checks(change.found):
             # A leader of an older release may forget both kinds of entry in one command.
-            found = {place: there for place, there in change.found.items() if not is_way(place)}
-            return (*([RecordFound(found)] if found else []), RecordWays(ways))
+            found = {
+                place: there
+                for place, there in change.found.items()
+                if not is_auto_check_source(place)
+            }
+            return (*([RecordDiscovered(found)] if found else []), RecordAutoChecks(ways))
         case StoredDecisions():
             return (decode_decisions(change),)
         case SetOverrides():
@@ -185,10 +189,10 @@ def _decode_change(change: _Encoded) -> tuple[ReplicatedChange, ...]:
 
 def version_needed(changes: tuple[ReplicatedChange, ...]) -> int:
     """Return the lowest command version that supports all of these changes."""
-    return max(map(_since, changes), default=1)
+    return max(map(_required_version, changes), default=1)
 
 
-def _since(change: ReplicatedChange) -> int:
+def _required_version(change: ReplicatedChange) -> int:
     if isinstance(change, RecordDecisions):
         has_new_fields = (
             change.places or change.naming or change.guard.lost or change.guard.kept_out
@@ -221,20 +225,20 @@ def commands_for_older_members(
     """
     plain = without_new_fields(changes)
     record = plain[0]
-    if len(plain) > 1 or not isinstance(record, RecordDecisions) or _is_short(record):
+    if len(plain) > 1 or not isinstance(record, RecordDecisions) or _fits_in_entry(record):
         yield plain
         return
     guard = record.guard
-    if not _is_short(guard, leaves=_ROOM):
+    if not _fits_in_entry(guard, leaves=_ROOM):
         guard = replace(guard, flaps={})
-    if guard.window and not _is_short(guard, leaves=_ROOM):
+    if guard.window and not _fits_in_entry(guard, leaves=_ROOM):
         total = {"": sum(guard.window.base.values())}
         guard = replace(guard, window=replace(guard.window, base=total))
     waiting = [dict(record.owned)]
     while waiting:
         owned = waiting.pop()
         one = replace(record, owned=owned, guard=guard)
-        if len(owned) < 2 or _is_short(one):
+        if len(owned) < 2 or _fits_in_entry(one):
             yield (one,)
         else:
             rows = iter(owned.items())
@@ -245,7 +249,7 @@ _ROOM = COMMAND_BYTES_MAX // 4
 """The bytes reserved for owned records in a command that also holds the guard's state."""
 
 
-def _is_short(value: RecordDecisions | GuardMemory, leaves: int = 1024) -> bool:
+def _fits_in_entry(value: RecordDecisions | GuardMemory, leaves: int = 1024) -> bool:
     encoded = encode_guard(value) if isinstance(value, GuardMemory) else encode_decisions(value)
     return len(_encode(encoded)) <= COMMAND_BYTES_MAX - leaves
 
@@ -288,7 +292,7 @@ def from_bytes(data: bytes) -> tuple[str, float, tuple[ReplicatedChange, ...]]:
     return command.by, command.wall, changes
 
 
-class DecisionMachine:
+class ReplicatedStateMachine:
     """The replicated state machine (`core.StateMachine`), which holds the `StoredState`."""
 
     def __init__(self) -> None:
@@ -352,13 +356,13 @@ class DecisionMachine:
             self.composed_wall, self.anchor_age_s = wall, anchor_age_s
         return state
 
-    def by_changes(self, record: RecordDecisions) -> DecisionStep:
+    def as_diff(self, record: RecordDecisions) -> DecisionStep:
         """Return ``record`` as a diff against the current state. Requires `DELTA_SINCE`."""
         return diff_decisions(record, self.state.checkpoint.guard, since_wall=self.composed_wall)
 
     def save(self) -> Callable[[], bytes]:
         # These values are immutable, so another thread can safely encode them.
-        saved = Saved(self.state, guard_wall=self.composed_wall)
+        saved = SavedState(self.state, guard_wall=self.composed_wall)
         marked, language = self.marked, self.language
         # Releases that support only versions 1 and 2 cannot read a snapshot with these fields.
         new = (self._parts, self.anchor_age_s) if language > 2 else ()
@@ -387,7 +391,9 @@ class RaftStateStore:
     it. ``nonce`` identifies this process.
     """
 
-    def __init__(self, node: RaftNode, machine: DecisionMachine, clock: Clock, nonce: str) -> None:
+    def __init__(
+        self, node: RaftNode, machine: ReplicatedStateMachine, clock: Clock, nonce: str
+    ) -> None:
         self._node = node
         self._machine = machine
         self._clock = clock
@@ -459,35 +465,39 @@ class RaftStateStore:
         Raises `StoreError` on failure. A decision may then be partly recorded, which is harmless
         (see `state_diff`).
         """
-        teaches = any(isinstance(one, RecordWays) and any(one.ways.values()) for one in changes)
-        if teaches and (older := self._node.older_than(PLAIN_ADDRESSES_SINCE)):
+        teaches = any(
+            isinstance(one, RecordAutoChecks) and any(one.ways.values()) for one in changes
+        )
+        if teaches and (older := self._node.members_older_than(PLAIN_ADDRESSES_SINCE)):
             raise StoreError(
                 f"The dnslb release on {', '.join(older)} does not support auto-detected "
                 "checks: upgrade it."
             )
         wall = self._clock.now().wall
-        for step in self._in_steps(changes, wall):
-            finished = await self._agree(step, wall)
+        for step in self._to_commands(changes, wall):
+            finished = await self._commit_command(step, wall)
         return finished
 
-    def _in_steps(
+    def _to_commands(
         self, changes: tuple[ReplicatedChange, ...], wall: float
     ) -> Iterable[tuple[ReplicatedChange, ...]]:
         """Convert the changes into a sequence of commands that all members support."""
         machine = self._machine
-        if not self._node.is_understood(DELTA_SINCE, machine.language):
+        if not self._node.is_version_supported(DELTA_SINCE, machine.language):
             return commands_for_older_members(changes)
         if len(changes) == 1 and isinstance(changes[0], RecordDecisions):
-            return ((step,) for step in machine.by_changes(changes[0]).in_steps(wall))
+            return ((step,) for step in machine.as_diff(changes[0]).split(wall))
         return (changes,)
 
-    async def _agree(self, changes: tuple[ReplicatedChange, ...], wall: float) -> ProposalResult:
+    async def _commit_command(
+        self, changes: tuple[ReplicatedChange, ...], wall: float
+    ) -> ProposalResult:
         if not self._node.member.ready:
             raise StoreError("This member is not the leader, so nothing was changed.")
         by, spoken = self._nonce, max(self._machine.language, KNOWN_TO_ALL)
         parts: tuple[bytes, ...] = (to_bytes(changes, by=by, wall=wall),)
         version = version_needed(changes)
-        if self._node.is_understood(DELTA_SINCE, spoken):
+        if self._node.is_version_supported(DELTA_SINCE, spoken):
             parts = split_command(parts[0], by=by, wall=wall)
             version = version if len(parts) == 1 else DELTA_SINCE
         try:

@@ -13,17 +13,17 @@ from itertools import combinations
 
 import trio
 
-from dnslb.election.interfaces import Note
+from dnslb.election.interfaces import EventRecorder
 from dnslb.election.raft import message_text, shared_alerts
 from dnslb.election.raft.admin import MembershipChanges
-from dnslb.election.raft.bootstrap import FirstStart
+from dnslb.election.raft.bootstrap import ClusterBootstrap
 from dnslb.election.raft.forwarding import LeaderForwarding
 from dnslb.election.raft.handshake import ConnectionFailure
 from dnslb.election.raft.lease import WAN
-from dnslb.election.raft.log import Member, majority
-from dnslb.election.raft.message_text import Advice
+from dnslb.election.raft.log import RaftServer, majority
+from dnslb.election.raft.message_text import AlertText
 from dnslb.election.raft.node import RaftNode
-from dnslb.election.raft.peer_queries import ASK_EVERY_S, Inquiries
+from dnslb.election.raft.peer_queries import ASK_EVERY_S, PeerPoller
 from dnslb.election.raft.peers import (
     ALERT_FACTS,
     ALERTS_MAX,
@@ -37,10 +37,10 @@ from dnslb.election.raft.peers import (
     SoftwareInfo,
 )
 from dnslb.election.raft.removals import RemovalNotices
-from dnslb.election.raft.sibling_directories import Neighbour
+from dnslb.election.raft.sibling_directories import SiblingMember
 from dnslb.model.cluster import ClusterView, MemberView, Role, Suffrage
 from dnslb.model.long_ttl import LONG_TTL
-from dnslb.model.status import DRIFT_RESTORED, NO_FACTS, AlertFacts, Attention
+from dnslb.model.status import DRIFT_RESTORED, NO_FACTS, AlertFacts, StatusAlert
 from dnslb.net.clock import Clock
 from dnslb.ports import Alerts
 
@@ -88,7 +88,7 @@ LOST_AFTER_ELECTIONS = 2
 
 By then, a follower would have started an election.
 """
-TOLD_S_MAX = 3.0
+REPORT_AGE_S_MAX = 3.0
 """How long a peer's status message stays valid; peers send one every second."""
 
 
@@ -136,14 +136,16 @@ class PeerLiveness:
         """Send peers the members that we reach and, as the leader, each member's progress."""
         member = self._node.member
         hears = ReachablePeers(
-            tuple(sorted(self.heard() & {one.id for one in member.configuration.members}))
+            tuple(
+                sorted(self.responsive_peers() & {one.id for one in member.configuration.members})
+            )
         )
         for peer in self._node.transport.peers:
-            if self._node.announced(peer) >= REACHABLE_PEERS_SINCE:
+            if self._node.peer_command_version(peer) >= REACHABLE_PEERS_SINCE:
                 self._send(peer, hears)
         if member.role != "leader":
             return
-        contacts = {one.id: self.of(one.id) for one in member.configuration.members}
+        contacts = {one.id: self.contact_of(one.id) for one in member.configuration.members}
         rows = tuple(
             MemberProgress(name, known.heard_s, known.match or 0, known.reached)
             for name, known in contacts.items()
@@ -163,14 +165,14 @@ class PeerLiveness:
     def disconnected(self, peer: str) -> None:
         self._reached.pop(peer, None)
 
-    def heard_by(self, name: str) -> tuple[str, ...]:
+    def peers_reaching(self, name: str) -> tuple[str, ...]:
         """Return the other members that report being in contact with the member ``name``."""
-        heard = self.heard()
+        heard = self.responsive_peers()
         return tuple(
             peer for peer, one in self._reached.items() if peer in heard and name in one.ids
         )
 
-    def heard(self) -> set[str]:
+    def responsive_peers(self) -> set[str]:
         """Return the connected peers that have sent a message recently.
 
         Peers on older releases always count, because they may be idle for long periods.
@@ -179,21 +181,21 @@ class PeerLiveness:
         return {
             peer
             for peer in node.transport.peers
-            if node.announced(peer) < REACHABLE_PEERS_SINCE
+            if node.peer_command_version(peer) < REACHABLE_PEERS_SINCE
             or (heard_at := node.heard_at(peer)) is None
-            or now - heard_at <= TOLD_S_MAX
+            or now - heard_at <= REPORT_AGE_S_MAX
         }
 
-    def unreached(self) -> frozenset[frozenset[str]]:
+    def unconnected_voter_pairs(self) -> frozenset[frozenset[str]]:
         """Return the pairs of voters that are known not to reach each other."""
-        member, heard = self._node.member, self.heard()
+        member, heard = self._node.member, self.responsive_peers()
         said: dict[str, Collection[str]] = {
             peer: reached.ids for peer, reached in self._reached.items() if peer in heard
         }
         said[member.id] = heard
         return disconnected_pairs(member.configuration.voters, said)
 
-    def of(self, name: str) -> PeerContact:
+    def contact_of(self, name: str) -> PeerContact:
         """Return the reachability and replication progress of the member ``name``."""
         member, now = self._node.member, self._clock.now().mono
         ours = member.journal.last
@@ -236,11 +238,11 @@ class PeerLiveness:
         return True if heard_at is not None and now - heard_at <= self.lost_after_s else None
 
     def _has_progress(self, now: float) -> bool:
-        fresh = now - self._progress_at <= TOLD_S_MAX
+        fresh = now - self._progress_at <= REPORT_AGE_S_MAX
         return fresh and self._progress_from == self._node.member.leader
 
 
-LOOK_S = 1.0
+UPDATE_INTERVAL_S = 1.0
 LEADERLESS_S = 5.0
 """How long the cluster may have no leader before an alert fires."""
 QUORUMLESS_S = 1.0
@@ -262,7 +264,7 @@ WAITING, LEADERLESS, SILENT, REFUSED, DIGEST, ADDRESS, REMOVED, RESERVE, COPY, U
     *("config-differs", "raft-address", "raft-removed", "raft-no-reserve", "raft-copy"),
     "raft-slow",
 )
-_AlertRows = dict[tuple[str, str], Advice]
+_AlertRows = dict[tuple[str, str], AlertText]
 """Alerts, keyed by kind and subject."""
 
 
@@ -276,15 +278,15 @@ class MemberInfo:
 
 
 @dataclass(frozen=True, slots=True)
-class Beside:
+class StoppedSibling:
     """A stopped member in a sibling directory, which may be this member under an earlier name."""
 
-    left: Neighbour
+    left: SiblingMember
     """The stopped member."""
     founds: bool
     """Whether this member was asked to bootstrap a cluster."""
 
-    def why_not_founded(self, member_id: str) -> str:
+    def why_not_bootstrapped(self, member_id: str) -> str:
         left = self.left
         return (
             f"{member_id} does not bootstrap a cluster or update DNS: {left.directory} holds "
@@ -305,12 +307,12 @@ class ClusterStatus:
         node: RaftNode,
         membership: MembershipChanges,
         clock: Clock,
-        note: Note,
+        note: EventRecorder,
         forwarding: LeaderForwarding,
         removals: RemovalNotices,
-        first_start: FirstStart,
+        first_start: ClusterBootstrap,
         *,
-        beside: Beside | None = None,
+        beside: StoppedSibling | None = None,
         dry_run: bool = False,
         is_unsteady: Callable[[], bool] = lambda: False,
     ) -> None:
@@ -326,19 +328,19 @@ class ClusterStatus:
         self._note = note
         self._send = forwarding.send
         self.liveness = PeerLiveness(node, clock, forwarding.send)
-        self.inquiries = Inquiries(me.id, forwarding.ask_member)
+        self.inquiries = PeerPoller(me.id, forwarding.query_member)
         self._leader_alerts: tuple[str, _AlertRows] = ("", {})
         # By peer: the alerts sent last, and whether their facts were included.
-        self._sent_alerts: dict[str, tuple[tuple[Attention, ...], bool]] = {}
+        self._sent_alerts: dict[str, tuple[tuple[StatusAlert, ...], bool]] = {}
         # This member's own alerts, which the others also show while it is the leader.
-        self.alerts: Sequence[Attention] = ()
+        self.alerts: Sequence[StatusAlert] = ()
         self._software: dict[str, SoftwareInfo] = {}
         self._refusals: dict[str, tuple[float, ConnectionFailure]] = {}
         self._copies: dict[str, tuple[float, str]] = {}
         self._members: set[str] = set()
         self._last_seen: tuple[Role, int, str | None] | None = None
         self._told_leader = (0, "")
-        self._terms: deque[int] = deque(maxlen=int(TERMS_S / LOOK_S))
+        self._terms: deque[int] = deque(maxlen=int(TERMS_S / UPDATE_INTERVAL_S))
         self._leader_lost_at = clock.now().mono
         self._leader_since = clock.now().mono
         self._reserve_missing_at = clock.now().mono
@@ -376,7 +378,7 @@ class ClusterStatus:
                 self._sent_alerts[peer] = rows, with_facts
                 self._send(peer, shared_alerts.to_message(rows, wall, with_facts=with_facts))
 
-    def refused(self, peer: str, failure: ConnectionFailure) -> None:
+    def on_connection_failure(self, peer: str, failure: ConnectionFailure) -> None:
         """Record why a connection to or from a peer failed.
 
         A recent error response is more informative than a later timeout, so it is not overwritten.
@@ -396,7 +398,7 @@ class ClusterStatus:
         self._refusals.pop(peer, None)
         self._software.pop(peer, None)
 
-    def agreed(self, voters: Collection[str]) -> str:
+    def agreed_digest(self, voters: Collection[str]) -> str:
         """Return our configuration digest if all voters are connected and share it, or else ""."""
         if self._me.id not in voters:
             return ""
@@ -407,7 +409,7 @@ class ClusterStatus:
                 return ""
         return self.digest
 
-    def configured_otherwise(self, voters: Collection[str]) -> tuple[str, ...]:
+    def voters_with_other_config(self, voters: Collection[str]) -> tuple[str, ...]:
         """Return the connected voters whose configuration differs from this member's."""
         connected = self._node.transport.peers & frozenset(voters)
         known = {one: self._software[one].digest for one in connected if one in self._software}
@@ -420,7 +422,7 @@ class ClusterStatus:
     def view(self) -> ClusterView:
         member = self._node.member
         configuration = member.configuration
-        taken_out = self._removals.sentence is not None
+        taken_out = self._removals.own_removal_message is not None
         known = None if taken_out else member.leader
         leader = configuration.find(known) if known is not None else None
         role: Role = "removed" if taken_out else member.role
@@ -440,7 +442,7 @@ class ClusterStatus:
             cluster_id=configuration.cluster_id or None,
         )
 
-    def _member_view(self, one: Member, ours: Role) -> MemberView:
+    def _member_view(self, one: RaftServer, ours: Role) -> MemberView:
         """Return the status of one member; ``ours`` is this member's own role."""
         member = self._node.member
         is_self = one.id == member.id
@@ -450,7 +452,7 @@ class ClusterStatus:
         suffrage: Suffrage = one.suffrage
         if suffrage == "nonvoter" and one.id in self._membership.staged:
             suffrage = "staging"
-        contact = self.liveness.of(one.id)
+        contact = self.liveness.contact_of(one.id)
         role: Role = "leader" if one.id == member.leader else "follower"
         return MemberView(
             id=one.id,
@@ -497,16 +499,16 @@ class ClusterStatus:
             self._send_alerts()
             self.liveness.send_progress()
             self._update_alerts(alerts)
-            await trio.sleep(LOOK_S)
+            await trio.sleep(UPDATE_INTERVAL_S)
 
-    async def ask_others(self) -> None:
+    async def poll_peers(self) -> None:
         """Poll the peers for their local alerts and configuration differences, until cancelled."""
         while True:
             await trio.sleep(ASK_EVERY_S)
             peers = self._node.transport.peers
             software = {peer: known for peer, known in self._software.items() if peer in peers}
             digests = {peer: known.digest for peer, known in software.items()}
-            await self.inquiries.look(digests, self.digest)
+            await self.inquiries.poll(digests, self.digest)
 
     def _update_alerts(self, alerts: Alerts) -> None:
         member, now = self._node.member, self._clock.now().mono
@@ -520,31 +522,31 @@ class ClusterStatus:
                 f"stop this process, and start {me.id} on its original state directory; do not "
                 "use remove_server, which would remove the real member"
             )
-            rows[COPY, me.id] = Advice("critical", sentence, step)
+            rows[COPY, me.id] = AlertText("critical", sentence, step)
         elif member.role == "waiting":
-            if (waiting := self._waiting_row()) is not None:
+            if (waiting := self._waiting_alert()) is not None:
                 rows[WAITING, me.id] = waiting
-        elif (taken_out := self._removals.sentence) is not None:
+        elif (taken_out := self._removals.own_removal_message) is not None:
             step = (
                 "stop it and move its state directory away; or, to add it again, run on a "
                 f"current member: {self._command_to_add}"
             )
-            rows[REMOVED, me.id] = Advice("warning", taken_out, step, self._facts_to_add)
+            rows[REMOVED, me.id] = AlertText("warning", taken_out, step, self._facts_to_add)
         elif member.leader is None and now - self._leader_lost_at > self._leaderless_s():
-            rows[LEADERLESS, me.id] = self._no_leader()
-        elif (first := self._first_start.advice()) is not None:
+            rows[LEADERLESS, me.id] = self._no_leader_alert()
+        elif (first := self._first_start.waiting_alert()) is not None:
             rows[WAITING, me.id] = first
         if (REMOVED, me.id) not in rows and objection is None:
             self._add_member_alerts(rows, now)
-        self._add_reserve_alert(rows, now)
+        self._add_failure_tolerance_alert(rows, now)
         if self._is_unsteady():
             lease_s = member.settings.timings.lease_s
-            rows[UNSTEADY, me.id] = message_text.no_steady_lease(
+            rows[UNSTEADY, me.id] = message_text.unstable_lease_alert(
                 me.id, lease_s, is_wan=self._is_wan
             )
         self._terms.append(member.term)
         if (terms := len({*self._terms})) > TERMS_MAX:
-            rows[UNSTEADY, me.id] = message_text.no_steady_leader(
+            rows[UNSTEADY, me.id] = message_text.frequent_elections_alert(
                 terms, TERMS_S, is_wan=self._is_wan
             )
         leader, theirs = self._leader_alerts
@@ -553,7 +555,7 @@ class ClusterStatus:
                 rows.setdefault(key, row)
         ours = member.configuration.find(me.id)
         if ours is not None and ours.address != me.address and objection is None:
-            rows[ADDRESS, me.id] = Advice(
+            rows[ADDRESS, me.id] = AlertText(
                 "warning",
                 f"--raft-address is {me.address}, but the cluster has {me.id} at {ours.address}",
                 self._step_to_new_address(ours.address),
@@ -570,28 +572,28 @@ class ClusterStatus:
     @property
     def _command_to_add(self) -> str:
         """The command that adds this member to the cluster, or updates its address."""
-        return f"{message_text.add(self._me.id, self._me.address)} 0"
+        return f"{message_text.add_voter_command(self._me.id, self._me.address)} 0"
 
     @property
     def _facts_to_add(self) -> AlertFacts:
         """The facts of an alert whose next step ends with `_command_to_add`."""
         return AlertFacts(command=self._command_to_add)
 
-    def _waiting_row(self) -> Advice | None:
+    def _waiting_alert(self) -> AlertText | None:
         me, beside = self._me, self._beside
         if beside is None and self._first_start.is_planned:
-            return self._first_start.advice()
+            return self._first_start.waiting_alert()
         sentence = f"{me.id} is waiting to be added to a cluster; it does not vote until then"
         step = f"run on a current member: {self._command_to_add}"
         if beside is None:
-            return Advice("info", sentence, step, self._facts_to_add)
+            return AlertText("info", sentence, step, self._facts_to_add)
         left = beside.left
         keep = f'if this is {left.id}, start it with instance-identifier = "{left.id}"'
         if not beside.founds:
             sentence = f"{sentence}. {left.directory} holds the stopped member {left.id}"
-            return Advice("info", sentence, f"{keep}; otherwise {step}", self._facts_to_add)
+            return AlertText("info", sentence, f"{keep}; otherwise {step}", self._facts_to_add)
         step = f"{keep}; otherwise give {me.id} its own --raft-dir"
-        return Advice("critical", beside.why_not_founded(me.id), step)
+        return AlertText("critical", beside.why_not_bootstrapped(me.id), step)
 
     def _step_to_new_address(self, old: str) -> str:
         me, member = self._me, self._node.member
@@ -628,23 +630,23 @@ class ClusterStatus:
                 and software.digest != self.digest
                 and one.id in self._node.transport.peers
             ):
-                rows[DIGEST, one.id] = self._difference(one.id, software.digest)
+                rows[DIGEST, one.id] = self._config_difference_alert(one.id, software.digest)
             for alert in self.inquiries.alerts.get(one.id, ()):
                 if alert.subject == one.id:
                     said = f"{one.id}: {alert.sentence}"
-                    rows[alert.kind, one.id] = Advice(alert.severity, said, alert.next)
+                    rows[alert.kind, one.id] = AlertText(alert.severity, said, alert.next)
             _, failure = self._refusals.get(
                 one.id, (0.0, ConnectionFailure("reason unknown", False))
             )
             heard_at = member.heard_at(one.id) if member.role == "leader" else now
             since = max(self._leader_since, -math.inf if heard_at is None else heard_at)
             if not failure.spoken and now - since > SILENT_S:
-                rows[SILENT, one.id] = message_text.silent(
+                rows[SILENT, one.id] = message_text.unreachable_member_alert(
                     one.id,
                     one.address,
                     failure.network_error or "no response",
                     self._me.id,
-                    heard_by=self.liveness.heard_by(one.id),
+                    heard_by=self.liveness.peers_reaching(one.id),
                     copy_runs=one.id in self._copies,
                     known_step=failure.step,
                 )
@@ -653,43 +655,43 @@ class ClusterStatus:
                 f"stop the clone, not the real {peer}; do not use remove_server, which would "
                 f"remove the real {peer}"
             )
-            rows[COPY, peer] = Advice("warning", sentence, step)
+            rows[COPY, peer] = AlertText("warning", sentence, step)
         for peer, (_, failure) in self._refusals.items():
             if (SILENT, peer) not in rows and peer not in self._node.transport.peers:
                 step, known = (
-                    failure.step or message_text.look_at(peer),
+                    failure.step or message_text.check_member_step(peer),
                     member.configuration.find(peer),
                 )
                 lost = failure.spoken and known is not None
                 if known is not None and known.suffrage == "nonvoter":
                     step = step.replace("add_voter", "add_nonvoter")
                 sentence = failure.sentence.removesuffix(".")
-                rows[REFUSED, peer] = Advice("warning" if lost else "info", sentence, step)
+                rows[REFUSED, peer] = AlertText("warning" if lost else "info", sentence, step)
 
-    def _difference(self, peer: str, digest: str) -> Advice:
+    def _config_difference_alert(self, peer: str, digest: str) -> AlertText:
         me = self._me.id
         sentence = (
             f"{peer} and {me} have different load balancers, agents, anchors or guard settings"
         )
         if known := self.inquiries.difference(peer, digest, self.digest):
             sentence = f"{peer} and {me} have different configurations: {known}"
-        return Advice("warning", sentence, "give both the same configuration, then reload them")
+        return AlertText("warning", sentence, "give both the same configuration, then reload them")
 
-    def _add_reserve_alert(self, rows: _AlertRows, now: float) -> None:
+    def _add_failure_tolerance_alert(self, rows: _AlertRows, now: float) -> None:
         """Add an alert if the cluster depends on a single voter.
 
         Only the leader can determine that.
         """
         member = self._node.member
         voters = member.configuration.voters
-        unreached = self.liveness.unreached()
+        unreached = self.liveness.unconnected_voter_pairs()
         needed = irreplaceable_voters(voters, unreached)
         # A cluster with two voters always depends on both, so an alert would add nothing.
         if member.role != "leader" or len(voters) < 3 or not needed:
             self._reserve_missing_at = now
         elif now - self._reserve_missing_at > RESERVE_S:
             pairs = sorted(" and ".join(sorted(pair)) for pair in unreached)
-            rows[RESERVE, "cluster"] = message_text.no_reserve(
+            rows[RESERVE, "cluster"] = message_text.no_failure_tolerance_alert(
                 needed, len(voters), majority(len(voters)), pairs
             )
 
@@ -707,9 +709,9 @@ class ClusterStatus:
     def _is_wan(self) -> bool:
         return self._node.member.settings.timings == WAN
 
-    def _no_leader(self) -> Advice:
+    def _no_leader_alert(self) -> AlertText:
         voters, peers = self._node.member.configuration.voters, self._node.transport.peers
-        reached = voters & {self._me.id, *self.liveness.heard()}
+        reached = voters & {self._me.id, *self.liveness.responsive_peers()}
         missing, untrusted, replaced, is_left_behind = {}, [], [], False
         for one in sorted(voters - reached):
             how = "connected but not responding" if one in peers else "not connected"
@@ -721,7 +723,7 @@ class ClusterStatus:
             elif failure.kind == "replaced":
                 replaced.append(one)
         needed = majority(len(voters))
-        row = message_text.no_leader(
+        row = message_text.no_leader_alert(
             self._me.id,
             len(reached),
             len(voters),
@@ -734,7 +736,7 @@ class ClusterStatus:
             # The others may have formed a new cluster, so do not advise reviving this one.
             return row._replace(step=message_text.OTHER_CLUSTER)
         if untrusted and len(reached) + len(untrusted) >= needed:
-            certificates = message_text.valid_certificates(" and ".join(untrusted))
+            certificates = message_text.check_certificates_step(" and ".join(untrusted))
             return row._replace(step=f"{certificates}; otherwise {row.step}")
         ours = self._node.member.configuration.find(self._me.id)
         if ours is None or ours.address == self._me.address:

@@ -36,13 +36,13 @@ class RaftSuccessors:
         member = self._node.member
         return len(member.configuration.voters - {member.id})
 
-    async def ask(self, request: ProbeRequest) -> Mapping[str, ProbeReply]:
+    async def request_probes(self, request: ProbeRequest) -> Mapping[str, ProbeReply]:
         parameters = {_REQUEST: msgspec.json.encode(request).decode()}
         replies: dict[str, ProbeReply] = {}
 
         async def ask_one(peer: str) -> None:
             try:
-                reply = await self._forwarding.ask_member(peer, PROBE, parameters)
+                reply = await self._forwarding.query_member(peer, PROBE, parameters)
                 replies[peer] = msgspec.json.decode(reply, type=ProbeReply)
             except (CommandRefused, msgspec.MsgspecError) as error:
                 # Releases before 0.4.0 reject this request, so they are never chosen as successor.

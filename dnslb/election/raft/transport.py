@@ -20,19 +20,19 @@ import trio
 from dnslb.api import legacy_text
 from dnslb.election.raft.handshake import (
     BROKEN_STREAM,
+    CLONE_CHECK_S,
+    HANDSHAKE_ERRORS,
     HELLO_BYTES_MAX,
     MAGIC,
-    MEETING_S,
-    NO_MEMBER,
     SENTENCE_LENGTH_MAX,
+    CloneDetector,
     ConnectionFailure,
-    CopyDetector,
     FrameReader,
     Greeting,
+    HandshakeRefusal,
     Hello,
-    Identity,
-    Introduction,
-    Refusal,
+    LocalIdentity,
+    RunIdExchange,
     frame,
     greeting_frame,
     greeting_from_bytes,
@@ -41,7 +41,12 @@ from dnslb.election.raft.handshake import (
     read_some,
     why_refused,
 )
-from dnslb.election.raft.message_text import certificate, valid_certificates, with_tls, without_tls
+from dnslb.election.raft.message_text import (
+    check_certificates_step,
+    enable_local_tls_step,
+    enable_peer_tls_step,
+    issue_certificate_step,
+)
 from dnslb.election.raft.messages import (
     MESSAGE_BYTES_MAX,
     Message,
@@ -51,9 +56,9 @@ from dnslb.election.raft.messages import (
 )
 from dnslb.errors import CommandRefused, InvalidValue
 from dnslb.net.clock import Backoff, mono_s
-from dnslb.net.dial_errors import unreached_sentence
+from dnslb.net.dial_errors import describe_connect_error
 from dnslb.net.listeners import ConnectionSlots, read_peer, split_address
-from dnslb.net.tls import handshake_sentence, is_hang_up
+from dnslb.net.tls import describe_handshake_error, is_hang_up
 
 GREETING_S = 2.0
 CLOSE_S = 0.2
@@ -83,9 +88,9 @@ class TransportHandler(Protocol):
     Its methods must not block. An exception in one stops the transport.
     """
 
-    def identity(self) -> Identity: ...
+    def identity(self) -> LocalIdentity: ...
 
-    def introduction(self, peer: str) -> Introduction: ...
+    def introduction(self, peer: str) -> RunIdExchange: ...
 
     def has_run(self, run: str) -> bool: ...
 
@@ -183,7 +188,7 @@ class Transport:
         self._streams: dict[str, _PeerStream] = {}
         self._dialling: dict[str, tuple[str, trio.CancelScope]] = {}
         self._greetings = ConnectionSlots(GREETINGS_MAX, GREETINGS_EACH_MAX)
-        self.runs = CopyDetector(handler, self)
+        self.runs = CloneDetector(handler, self)
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Keep the connections open until cancelled."""
@@ -204,7 +209,7 @@ class Transport:
                 else:
                     scope.deadline = mono_s() + FAREWELL_S
                 if peer not in addresses:
-                    self.runs.forget(peer)
+                    self.runs.forget_verdict(peer)
         for peer, address in addresses.items():
             if peer not in self._dialling:
                 scope = trio.CancelScope()
@@ -222,7 +227,7 @@ class Transport:
         """The ids of all connected peers."""
         return frozenset(self._streams)
 
-    def hang_up(self, peer: str) -> None:
+    def disconnect(self, peer: str) -> None:
         """Close the connection to ``peer``, if there is one."""
         live = self._streams.get(peer)
         if live is not None:
@@ -256,16 +261,16 @@ class Transport:
                 if live is not None:
                     await live.over.wait()
                     attempt = 0
-                elif self.runs.is_meeting(peer) or await self._dial_once(peer, address):
+                elif self.runs.is_checking(peer) or await self._dial_once(peer, address):
                     attempt = 0
                 attempt += 1
                 await trio.sleep(REDIAL.delay_s(attempt, self._rng.random()))
 
     async def _dial_once(self, peer: str, address: str) -> bool:
         """Connect to a peer and serve the connection; return False if the setup failed."""
-        greeted = await self._greet(peer, address, "member")
+        greeted = await self._connect_and_greet(peer, address, "member")
         if isinstance(greeted, ConnectionFailure):
-            self.runs.cannot_ask(peer)
+            self.runs.mark_unreachable(peer)
             self._handler.refused(peer, greeted)
             return False
         stream, reader, hello = greeted
@@ -273,9 +278,9 @@ class Transport:
         run = None
         try:
             if refusal is None:
-                run = await self.runs.meet(stream, reader, hello)
+                run = await self.runs.check_peer(stream, reader, hello)
             else:
-                self.runs.cannot_ask(peer)
+                self.runs.mark_unreachable(peer)
                 self._handler.refused(peer, ConnectionFailure.refusal(refusal, address))
         finally:
             if run is None:
@@ -285,7 +290,7 @@ class Transport:
         await self._serve_stream(stream, reader, hello, run)
         return True
 
-    async def _greet(
+    async def _connect_and_greet(
         self, peer: str, address: str, purpose: str
     ) -> tuple[trio.abc.Stream, FrameReader, Hello] | ConnectionFailure:
         """Connect to ``address`` and exchange `Hello` messages with ``peer``, or return why not."""
@@ -301,7 +306,7 @@ class Transport:
                 hello = us.hello(peer, "probe" if purpose == "probe" else "member")
                 await stream.send_all(MAGIC + greeting_frame(hello))
                 greeting = await _read_greeting(stream, reader)
-                if isinstance(greeting, Refusal):
+                if isinstance(greeting, HandshakeRefusal):
                     before, removed = f"{where} rejected the connection: ", greeting.removed
                     return ConnectionFailure.refusal(
                         greeting.sentence, address, before, removed=removed
@@ -314,16 +319,19 @@ class Transport:
                 if unverified is not None:
                     return ConnectionFailure(
                         f"The certificate at {address} does not identify {peer}: {unverified}",
-                        step=certificate(peer),
+                        step=issue_certificate_step(peer),
                     )
                 kept = True
                 return stream, reader, greeting
         except BROKEN_STREAM as e:
-            step, why = "", _why(e)
+            step, why = "", _describe_connection_error(e)
             if stream and not isinstance(stream, trio.SSLStream):
-                step = with_tls(peer)
+                step = enable_local_tls_step(peer)
             elif stream is None and isinstance(e, trio.BrokenResourceError):
-                step, why = without_tls(peer, address), "it closes connections that start with TLS"
+                step, why = (
+                    enable_peer_tls_step(peer, address),
+                    "it closes connections that start with TLS",
+                )
             failure = ConnectionFailure(
                 f"{where} cannot be reached: {why}.",
                 spoken=False,
@@ -334,8 +342,14 @@ class Transport:
             error = e if isinstance(e, ssl.SSLError) else e.__cause__
             if isinstance(error, ssl.SSLError) and (stream or not is_hang_up(error)):
                 is_plain = error.reason == "WRONG_VERSION_NUMBER"
-                step = without_tls(peer, address) if is_plain else valid_certificates(peer)
-                failure = ConnectionFailure(f"{where}: {_why(e)}.", step=step, kind="tls")
+                step = (
+                    enable_peer_tls_step(peer, address)
+                    if is_plain
+                    else check_certificates_step(peer)
+                )
+                failure = ConnectionFailure(
+                    f"{where}: {_describe_connection_error(e)}.", step=step, kind="tls"
+                )
         except ValueError as e:
             failure = ConnectionFailure(
                 f"{where} does not speak dnslb's Raft protocol: {e}",
@@ -351,14 +365,14 @@ class Transport:
 
         Raises `CommandRefused` if there is no response, or it comes from another member or a clone.
         """
-        greeted = await self._greet(peer, address, "probe")
+        greeted = await self._connect_and_greet(peer, address, "probe")
         if isinstance(greeted, ConnectionFailure):
             raise CommandRefused(str(greeted))
         stream, reader, hello = greeted
         silence = f"{peer} at {address} did not complete the handshake."
         try:
-            with trio.fail_after(MEETING_S):
-                if await self.runs.is_copy(stream, reader, hello):
+            with trio.fail_after(CLONE_CHECK_S):
+                if await self.runs.is_clone(stream, reader, hello):
                     raise CommandRefused(
                         f"The process at {address} is a clone of {peer}, not the real member: "
                         "stop that process."
@@ -381,14 +395,14 @@ class Transport:
         hello: Hello | None = None
         run: str | None = None
         try:
-            with self._greetings.held(read_peer(stream).owner):
+            with self._greetings.occupy(read_peer(stream).owner):
                 with trio.move_on_after(GREETING_S):
                     hello = await self._answer_greeting(stream, reader, begun)
                 if hello is not None and hello.purpose == "probe":
                     await self.runs.answer_probe(stream, reader, hello)
                 elif hello is not None:
-                    run = await self.runs.meet(stream, reader, hello)
-        except NO_MEMBER:
+                    run = await self.runs.check_peer(stream, reader, hello)
+        except HANDSHAKE_ERRORS:
             # Not logged, because anyone who can connect could flood the log.
             run = None
         finally:
@@ -408,18 +422,18 @@ class Transport:
             raise InvalidValue("invalid Raft handshake")
         reader.feed(head[len(MAGIC) :])
         hello = await _read_greeting(stream, reader)
-        if isinstance(hello, Refusal):
+        if isinstance(hello, HandshakeRefusal):
             raise InvalidValue("received a refusal instead of a handshake")
         us = self._handler.identity()
         unverified = self._verify_peer(stream, hello.id)
         refusal = why_refused(us, hello)
         if unverified is not None:
-            refusal = legacy_text.refusal(unverified, certificate(hello.id))
+            refusal = legacy_text.refusal(unverified, issue_certificate_step(hello.id))
         if refusal is not None:
             before = "" if refusal.startswith(hello.id) else f"rejected {hello.id}: "
             self._handler.refused(hello.id, ConnectionFailure.refusal(refusal, before=before))
             removed = unverified is None and is_removed(us, hello)
-            said = Refusal(refusal[:SENTENCE_LENGTH_MAX], removed)
+            said = HandshakeRefusal(refusal[:SENTENCE_LENGTH_MAX], removed)
             await stream.send_all(greeting_frame(said))
             return None
         await stream.send_all(greeting_frame(us.hello(hello.id)))
@@ -494,12 +508,12 @@ async def _read_greeting(stream: trio.abc.Stream, reader: FrameReader) -> Greeti
     return greeting_from_bytes(await read_frame(stream, reader))
 
 
-def _why(error: BaseException) -> str:
+def _describe_connection_error(error: BaseException) -> str:
     """Describe a connection error for the operator, using its cause if it wraps a TLS error."""
     if isinstance(error, OSError) and not isinstance(error, ssl.SSLError):
-        return unreached_sentence(error)
+        return describe_connect_error(error)
     if isinstance(error.__cause__, ssl.SSLError):
-        return handshake_sentence(error)
+        return describe_handshake_error(error)
     return "the peer closed the connection"
 
 

@@ -15,21 +15,21 @@ from dnslb.net.dns.cooperative_parsing import wait_turn
 from dnslb.net.dns.wire import (
     MESSAGE_BYTES_MAX,
     BadMessage,
+    DnsRequest,
+    DnsResponse,
     NotSigned,
-    PeerRefusal,
-    Request,
-    Response,
-    read,
+    TsigRejected,
+    parse_response,
 )
 
 _RECORD_BYTES_MIN = 16
 """The size of an A record with a compressed name, used to estimate a message's record count."""
 
 
-async def ask_by_udp(address: str, port: int, request: Request) -> Response:
+async def query_udp(address: str, port: int, request: DnsRequest) -> DnsResponse:
     """Send a query over UDP and wait, without a timeout, for a matching response.
 
-    Raises `OSError`, or `NotSigned` or `PeerRefusal` if the query was signed.
+    Raises `OSError`, or `NotSigned` or `TsigRejected` if the query was signed.
     """
     family = trio.socket.AF_INET6 if ":" in address else trio.socket.AF_INET
     with trio.socket.socket(family, trio.socket.SOCK_DGRAM) as socket:
@@ -39,14 +39,14 @@ async def ask_by_udp(address: str, port: int, request: Request) -> Response:
         while True:
             wire = await socket.recv(MESSAGE_BYTES_MAX)
             try:
-                return read(wire, request, ignore_trailing=True)
-            except (NotSigned, PeerRefusal):
+                return parse_response(wire, request, ignore_trailing=True)
+            except (NotSigned, TsigRejected):
                 raise
             except BadMessage:
                 continue
 
 
-async def ask_by_tcp(address: str, port: int, request: Request) -> Response:
+async def query_tcp(address: str, port: int, request: DnsRequest) -> DnsResponse:
     """Send a query over TCP and wait, without a timeout, for the response.
 
     Raises `BadMessage`, `OSError` or `trio.BrokenResourceError`.
@@ -57,7 +57,7 @@ async def ask_by_tcp(address: str, port: int, request: Request) -> Response:
         await messages.send([request.wire])
         wire = await messages.receive()
         await wait_turn(len(wire) // _RECORD_BYTES_MIN)
-        return read(wire, request, ignore_trailing=True)
+        return parse_response(wire, request, ignore_trailing=True)
     finally:
         await trio.aclose_forcefully(stream)
 
@@ -77,7 +77,7 @@ class MessageStream:
         self._buffer = bytearray()
 
     @property
-    def has_rest(self) -> bool:
+    def has_buffered_data(self) -> bool:
         """Whether the buffer holds data that `receive` has not returned yet."""
         return bool(self._buffer)
 

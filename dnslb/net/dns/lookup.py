@@ -38,7 +38,7 @@ class LookupFailed(SourceError):
         self.listed = listed
 
 
-class Service(NamedTuple):
+class SrvRecord(NamedTuple):
     """One SRV record. ``host`` has no trailing dot."""
 
     host: str
@@ -46,7 +46,7 @@ class Service(NamedTuple):
     priority: int
 
 
-class Answer(NamedTuple, Generic[T]):
+class LookupResult(NamedTuple, Generic[T]):
     """The result of a DNS lookup."""
 
     records: tuple[T, ...]
@@ -62,12 +62,12 @@ class Resolver(Protocol):
     A trailing dot marks the name as fully qualified. Both methods raise `LookupFailed`.
     """
 
-    async def find_addresses(self, name: str) -> Answer[str]: ...
+    async def find_addresses(self, name: str) -> LookupResult[str]: ...
 
-    async def find_services(self, name: str) -> Answer[Service]: ...
+    async def find_services(self, name: str) -> LookupResult[SrvRecord]: ...
 
 
-class _Attendance:
+class _PresenceStats:
     """Statistics on how often one record appears in the responses for its name."""
 
     __slots__ = ("had", "has_left", "lacked", "missing")
@@ -88,7 +88,7 @@ class _Attendance:
         self.had, self.lacked = self.had * share, self.lacked * share
 
 
-class Lookup(Generic[T]):
+class RecordTracker(Generic[T]):
     """A DNS query that is repeated whenever its TTL expires, and the records it has found.
 
     Many servers return only a subset of their records in each response. A missing record is
@@ -107,13 +107,13 @@ class Lookup(Generic[T]):
 
     def __init__(
         self,
-        ask: Callable[[], Awaitable[Answer[T]]],
+        ask: Callable[[], Awaitable[LookupResult[T]]],
         known: Iterable[T],
         clock: Clock,
         is_dead: Callable[[T], bool] = lambda record: False,
     ) -> None:
         self._ask = ask
-        self._seen = {record: _Attendance() for record in known}
+        self._seen = {record: _PresenceStats() for record in known}
         self._clock = clock
         self._is_dead = is_dead
         self.due_mono = float("-inf")
@@ -131,7 +131,7 @@ class Lookup(Generic[T]):
             try:
                 answer = await self._ask()
             except LookupFailed as error:
-                answer = Answer[T](error.listed if set(self.known) <= {*error.listed} else ())
+                answer = LookupResult[T](error.listed if set(self.known) <= {*error.listed} else ())
                 self.problem = "" if answer.records else str(error)
             else:
                 self.problem = "" if answer.records else "has no records"
@@ -142,17 +142,17 @@ class Lookup(Generic[T]):
             self.due_mono = self._clock.now().mono + ttl_s
         return self.known
 
-    def _add(self, answer: Answer[T]) -> None:
+    def _add(self, answer: LookupResult[T]) -> None:
         records = set(answer.records)
         for record in answer.records:
-            self._seen.setdefault(record, _Attendance())
+            self._seen.setdefault(record, _PresenceStats())
         for record, seen in self._seen.items():
             if record in records or rtype_of(str(record)) != answer.failed:
                 seen.note(record in records)
-        usual = _absence(self._seen.values())
+        usual = _omission_probability(self._seen.values())
         for record, seen in self._seen.items():
             if seen.missing >= MISSED_MIN and not seen.has_left:
-                chance = max(usual, _absence([seen])) ** seen.missing
+                chance = max(usual, _omission_probability([seen])) ** seen.missing
                 seen.has_left = chance < CHANCE or self._is_dead(record)
         missing = [seen for seen in self._seen.values() if seen.missing and not seen.has_left]
         room = max(RECORDS_MAX - len(records), 0)
@@ -166,7 +166,7 @@ class Lookup(Generic[T]):
         }
 
 
-def _absence(some: Iterable[_Attendance]) -> float:
+def _omission_probability(some: Iterable[_PresenceStats]) -> float:
     """Estimate the probability that a response omits an existing record (Laplace's rule of
     succession).
 

@@ -14,19 +14,19 @@ from typing import NamedTuple, TypeVar
 import dns.rcode
 import trio
 
-from dnslb.net.dns.client import ask_by_tcp, ask_by_udp
+from dnslb.net.dns.client import query_tcp, query_udp
 from dnslb.net.dns.cooperative_parsing import wait_turn
-from dnslb.net.dns.lookup import Answer, LookupFailed, Service
+from dnslb.net.dns.lookup import LookupFailed, LookupResult, SrvRecord
 from dnslb.net.dns.resolv_conf import ResolvConf, read_hosts, read_resolv_conf
 from dnslb.net.dns.wire import (
     CNAME,
     RTYPES,
     TRUNCATED,
     BadMessage,
-    Request,
-    Response,
-    name_text,
-    name_wire,
+    DnsRequest,
+    DnsResponse,
+    decode_name,
+    encode_name,
     query,
 )
 
@@ -44,7 +44,7 @@ TURN_MAX = 500
 """How many addresses are formatted per event loop iteration; an IPv6 address takes 10 µs."""
 
 
-class _Found(NamedTuple):
+class _ResolvedRecords(NamedTuple):
     """The records at the end of a CNAME chain."""
 
     owner: bytes
@@ -53,7 +53,7 @@ class _Found(NamedTuple):
     rdatas: tuple[bytes, ...]
 
 
-class _Silence(LookupFailed):
+class _LookupTimeout(LookupFailed):
     """No name server responded before the timeout."""
 
 
@@ -70,7 +70,7 @@ class SystemResolver:
         self._meant = ""
         """The search-list expansion of the name that most recently had records."""
 
-    async def find_addresses(self, name: str) -> Answer[str]:
+    async def find_addresses(self, name: str) -> LookupResult[str]:
         """Return the name's A and AAAA records, or its addresses in ``/etc/hosts`` if it has none.
 
         Also raises `LookupFailed` for an unroutable address, which some resolvers return for
@@ -78,7 +78,7 @@ class SystemResolver:
         """
         conf = self._given or read_resolv_conf()
 
-        async def find(candidate: str) -> Answer[str]:
+        async def find(candidate: str) -> LookupResult[str]:
             return await self._find_addresses(conf, candidate)
 
         # Unlike the C library, prefer DNS: hosts files often list addresses that only this host can
@@ -92,16 +92,16 @@ class SystemResolver:
             answer = await self._search(conf, name, find)
         except LookupFailed as error:
             raise LookupFailed(str(error), listed) from error
-        return answer if answer.records else Answer(listed)
+        return answer if answer.records else LookupResult(listed)
 
-    async def _find_addresses(self, conf: ResolvConf, name: str) -> Answer[str]:
+    async def _find_addresses(self, conf: ResolvConf, name: str) -> LookupResult[str]:
         found: list[bytes] = []
         ttls: list[float] = []
         errors: dict[str, LookupFailed] = {}
 
         async def ask(rtype: str) -> None:
             try:
-                answer = await self._ask(conf, name, rtype, (_EDNS, _PLAIN))
+                answer = await self._query(conf, name, rtype, (_EDNS, _PLAIN))
             except LookupFailed as error:
                 errors[rtype] = error
                 return
@@ -115,21 +115,21 @@ class SystemResolver:
         if errors and not found:
             raise errors[min(errors)]
         records = tuple(sorted(await _to_texts(found)))
-        return Answer(records, min(ttls), "".join(errors)) if records else Answer(())
+        return LookupResult(records, min(ttls), "".join(errors)) if records else LookupResult(())
 
-    async def find_services(self, name: str) -> Answer[Service]:
+    async def find_services(self, name: str) -> LookupResult[SrvRecord]:
         conf = self._given or read_resolv_conf()
 
-        async def find(candidate: str) -> Answer[Service]:
+        async def find(candidate: str) -> LookupResult[SrvRecord]:
             # Try TCP first: SRV responses are large, and over UDP Consul silently omits records
             # that do not fit.
-            answer = await self._ask(conf, candidate, "SRV", (_TCP, _EDNS, _PLAIN))
+            answer = await self._query(conf, candidate, "SRV", (_TCP, _EDNS, _PLAIN))
             if answer is None:
-                return Answer(())
+                return LookupResult(())
             services = [_to_service(rdata) for rdata in answer.rdatas]
             # A target of "." means that the service is not available at this name (RFC 2782).
             records = tuple(sorted(one for one in services if one.host not in ("", ".")))
-            return Answer(records, answer.ttl)
+            return LookupResult(records, answer.ttl)
 
         return await self._search(conf, name, find)
 
@@ -139,8 +139,8 @@ class SystemResolver:
         Raises `LookupFailed`.
         """
         conf = self._given or read_resolv_conf()
-        answer = await self._ask(conf, zone, "NS", (_EDNS, _PLAIN))
-        return () if answer is None else tuple(map(name_text, answer.rdatas))
+        answer = await self._query(conf, zone, "NS", (_EDNS, _PLAIN))
+        return () if answer is None else tuple(map(decode_name, answer.rdatas))
 
     async def find_zone(self, name: str) -> tuple[str, tuple[str, ...]]:
         """Return the closest zone that encloses ``name``, and that zone's NS host names.
@@ -150,20 +150,20 @@ class SystemResolver:
         conf = self._given or read_resolv_conf()
         zone = name
         while zone:
-            answer = await self._ask(conf, zone, "NS", (_EDNS, _PLAIN))
-            if answer is not None and answer.owner == name_wire(zone.lower()):
-                return zone, tuple(name_text(rdata).lower() for rdata in answer.rdatas)
+            answer = await self._query(conf, zone, "NS", (_EDNS, _PLAIN))
+            if answer is not None and answer.owner == encode_name(zone.lower()):
+                return zone, tuple(decode_name(rdata).lower() for rdata in answer.rdatas)
             zone = zone.partition(".")[2]
         return "", ()
 
     async def _search(
-        self, conf: ResolvConf, name: str, find: Callable[[str], Awaitable[Answer[T]]]
-    ) -> Answer[T]:
+        self, conf: ResolvConf, name: str, find: Callable[[str], Awaitable[LookupResult[T]]]
+    ) -> LookupResult[T]:
         """Return the records of the first search-list expansion of ``name`` that has any."""
         failure: LookupFailed | None = None
-        answer = Answer[T](())
+        answer = LookupResult[T](())
         for candidate in conf.candidates(name):
-            if isinstance(failure, _Silence) and candidate != name:
+            if isinstance(failure, _LookupTimeout) and candidate != name:
                 continue
             try:
                 found = await find(candidate)
@@ -180,9 +180,9 @@ class SystemResolver:
             raise failure
         return answer
 
-    async def _ask(
+    async def _query(
         self, conf: ResolvConf, name: str, rtype: str, ways: Iterable[str]
-    ) -> _Found | None:
+    ) -> _ResolvedRecords | None:
         """Query for one record type; return None if there is no such record.
 
         The transports in ``ways`` are tried in order until one works, because some home routers
@@ -190,20 +190,20 @@ class SystemResolver:
         """
         what = f"cannot be looked up ({rtype})"
         try:
-            name_wire(name)
+            encode_name(name)
         except ValueError as error:
             raise LookupFailed(f"{what}: {error}") from error
         failure = LookupFailed(what)
         for way in ways:
             try:
-                return await self._ask_servers(conf, name, rtype, way)
+                return await self._query_servers(conf, name, rtype, way)
             except LookupFailed as error:
                 failure = type(error)(f"{what}: {error}")
         raise failure
 
-    async def _ask_servers(
+    async def _query_servers(
         self, conf: ResolvConf, name: str, rtype: str, way: str
-    ) -> _Found | None:
+    ) -> _ResolvedRecords | None:
         """Query the servers in rounds until the timeout, dropping each one that fails."""
         servers = random.sample(conf.servers, len(conf.servers)) if conf.rotate else [*conf.servers]
         rounds = max(conf.attempts - 1, 1) if way == _PLAIN else 1
@@ -219,10 +219,10 @@ class SystemResolver:
                     )
                     with trio.move_on_after(conf.timeout_s):
                         try:
-                            response = await self._ask_server(server, Request(wire), by_tcp)
+                            response = await self._query_server(server, DnsRequest(wire), by_tcp)
                             if response is not None:
-                                return _followed(response, name, rtype)
-                        except _Unusable as error:
+                                return _follow_cnames(response, name, rtype)
+                        except _UnusableResponse as error:
                             why = f"{server} returned {error}"
                             servers.remove(server)
                         except (OSError, trio.BrokenResourceError, BadMessage) as error:
@@ -232,42 +232,47 @@ class SystemResolver:
                     await trio.sleep(pause_s)
                     pause_s = min(2 * pause_s, PAUSE_S_MAX)
             raise LookupFailed(why)
-        raise _Silence(f"timeout waiting for {', '.join(conf.servers)}")
+        raise _LookupTimeout(f"timeout waiting for {', '.join(conf.servers)}")
 
-    async def _ask_server(self, server: str, request: Request, by_tcp: bool) -> Response | None:
+    async def _query_server(
+        self, server: str, request: DnsRequest, by_tcp: bool
+    ) -> DnsResponse | None:
         """Query one server, retrying over TCP if the response is truncated.
 
         Returns None if the UDP port is closed, because a local resolver may still be starting.
         """
         if not by_tcp:
             try:
-                response = await ask_by_udp(server, self._port, request)
+                response = await query_udp(server, self._port, request)
             except ConnectionRefusedError:
                 return None
             if not response.flags & TRUNCATED:
                 return response
-        return await ask_by_tcp(server, self._port, request)
+        return await query_tcp(server, self._port, request)
 
 
-class _Unusable(Exception):
+class _UnusableResponse(Exception):
     """A response that does not show whether records exist. The message is usually its rcode."""
 
 
-def _followed(response: Response, name: str, rtype: str) -> _Found | None:
-    """Follow CNAMEs in a response and return the final records, or None. Raises `_Unusable`."""
+def _follow_cnames(response: DnsResponse, name: str, rtype: str) -> _ResolvedRecords | None:
+    """Follow CNAMEs in a response and return the final records, or None.
+
+    Raises `_UnusableResponse`.
+    """
     if response.rcode == dns.rcode.NXDOMAIN:
         return None
     if response.rcode != dns.rcode.NOERROR:
-        raise _Unusable(dns.rcode.to_text(response.rcode))
-    owner, ttls = name_wire(name.lower()), list[int]()
+        raise _UnusableResponse(dns.rcode.to_text(response.rcode))
+    owner, ttls = encode_name(name.lower()), list[int]()
     for _ in range(ALIASES_MAX):
         if (found := response.find_at(owner, RTYPES[rtype])) is not None:
-            return _Found(owner, min([*ttls, found.ttl]), found.rdatas)
+            return _ResolvedRecords(owner, min([*ttls, found.ttl]), found.rdatas)
         if (alias := response.find_at(owner, CNAME)) is None:
             return None
         ttls.append(alias.ttl)
         owner = alias.rdatas[0].lower()
-    raise _Unusable("a CNAME loop")
+    raise _UnusableResponse("a CNAME loop")
 
 
 async def _to_texts(rdatas: list[bytes]) -> list[str]:
@@ -282,10 +287,10 @@ async def _to_texts(rdatas: list[bytes]) -> list[str]:
     return texts
 
 
-def _to_service(rdata: bytes) -> Service:
+def _to_service(rdata: bytes) -> SrvRecord:
     """Parse SRV record data: priority, weight (ignored), port and target (RFC 2782)."""
     priority, port = (int.from_bytes(rdata[at : at + 2], "big") for at in (0, 4))
-    return Service(name_text(rdata[6:]).lower(), port, priority)
+    return SrvRecord(decode_name(rdata[6:]).lower(), port, priority)
 
 
 def _is_unusable(ip: _Address) -> bool:

@@ -64,7 +64,7 @@ class NotSigned(BadMessage):
     """The response to a signed request has no TSIG signature."""
 
 
-class PeerRefusal(BadMessage):
+class TsigRejected(BadMessage):
     """The server rejected the request's TSIG signature.
 
     ``code`` is the TSIG error, such as `BADKEY`.
@@ -78,7 +78,7 @@ class PeerRefusal(BadMessage):
 # -------------------------------------------------------------------------------------- names
 
 
-def name_wire(name: str) -> bytes:
+def encode_name(name: str) -> bytes:
     """Encode a domain name in wire format. Raises `ValueError` if the name is invalid."""
     try:
         if "\\" not in name:
@@ -97,7 +97,7 @@ def name_wire(name: str) -> bytes:
         raise ValueError(str(e)) from e
 
 
-def name_text(wire: bytes) -> str:
+def decode_name(wire: bytes) -> str:
     """Decode an uncompressed wire-format name into text, without the trailing dot."""
     labels, at = [], 0
     while size := wire[at]:
@@ -110,7 +110,7 @@ def name_text(wire: bytes) -> str:
     return dns.name.from_wire(wire, 0)[0].to_text(omit_final_dot=True)
 
 
-def name_at(
+def decompress_name(
     message: bytes, at: int, suffixes: dict[int, bytes], depth: int = 0
 ) -> tuple[bytes, int]:
     """Decompress the name at offset ``at``; return it and the offset that follows it.
@@ -128,7 +128,7 @@ def name_at(
                 raise BadMessage("a name has an invalid compression pointer")
             tail = suffixes.get(target)
             if tail is None:
-                tail = suffixes[target] = name_at(message, target, suffixes, depth + 1)[0]
+                tail = suffixes[target] = decompress_name(message, target, suffixes, depth + 1)[0]
             return (_joined(parts, tail) if parts else tail), at + 2
         if size > 63:
             raise BadMessage("a name is malformed")
@@ -160,17 +160,19 @@ class Signer(NamedTuple):
     secret: bytes
 
     def __repr__(self) -> str:
-        return f"<signer {name_text(self.name)}>"
+        return f"<signer {decode_name(self.name)}>"
 
 
 @lru_cache(maxsize=16)
 def make_signer(name: str, algorithm: str, secret: bytes) -> Signer:
     """Prepare a TSIG key. Both names must be lowercase, and the HMAC's hash known to `hashlib`."""
-    return Signer(name_wire(name), name_wire(algorithm), algorithm.removeprefix("hmac-"), secret)
+    return Signer(
+        encode_name(name), encode_name(algorithm), algorithm.removeprefix("hmac-"), secret
+    )
 
 
 @dataclass(frozen=True, slots=True)
-class Request:
+class DnsRequest:
     """An encoded DNS request, with the data needed to verify its response."""
 
     wire: bytes
@@ -212,7 +214,7 @@ def query(
     ``recursion`` sets the RD flag. ``edns`` allows larger UDP responses (RFC 6891), and ``dnssec``
     requests the zone's DNSSEC signatures (only with ``edns``).
     """
-    wire = name_wire(name) + QUESTION.pack(RTYPES[rtype], rclass)
+    wire = encode_name(name) + QUESTION.pack(RTYPES[rtype], rclass)
     flags = _RECURSION if recursion else 0
     if not edns:
         return HEADER.pack(message_id, flags, 1, 0, 0, 0) + wire
@@ -227,14 +229,14 @@ _NO_ERROR = b"\0\0\0\0"
 _TSIG_ERRORS = {16: "BADSIG", 17: "BADKEY", 18: "BADTIME", 22: "BADTRUNC"}
 
 
-def sign(wire: bytes, signer: Signer | None, wall: float) -> Request:
+def sign(wire: bytes, signer: Signer | None, wall: float) -> DnsRequest:
     """Append a TSIG record to a message (RFC 8945 4.2, 4.3.3), or leave it unsigned if there is no
     key.
 
     ``wall`` is the current Unix time, which the server compares with its own.
     """
     if signer is None:
-        return Request(wire)
+        return DnsRequest(wire)
     name, algorithm = signer.name, signer.algorithm
     when = int(wall).to_bytes(6, "big") + FUDGE_S.to_bytes(2, "big")
     signed = wire + name + _TSIG_HEAD + algorithm + when + _NO_ERROR
@@ -242,7 +244,7 @@ def sign(wire: bytes, signer: Signer | None, wall: float) -> Request:
     rdata = algorithm + when + len(mac).to_bytes(2, "big") + mac + wire[:2] + _NO_ERROR
     count = int.from_bytes(wire[10:12], "big") + 1
     record = name + RECORD.pack(_TSIG, ANY, 0, len(rdata)) + rdata
-    return Request(wire[:10] + count.to_bytes(2, "big") + wire[12:] + record, mac, signer, wall)
+    return DnsRequest(wire[:10] + count.to_bytes(2, "big") + wire[12:] + record, mac, signer, wall)
 
 
 # ------------------------------------------------------------------------------------ answers
@@ -263,7 +265,7 @@ class Tsig(NamedTuple):
     end: int
 
 
-class Reader:
+class DnsMessageReader:
     """Parses a DNS message one record at a time.
 
     ``tsig`` and the extended ``rcode`` are available only after all records have been read. ``end``
@@ -285,7 +287,7 @@ class Reader:
         except (IndexError, struct.error) as e:
             raise BadMessage("it is malformed") from e
 
-    def check_answers(self, request: Request, *, is_transfer: bool = False) -> None:
+    def check_is_response_to(self, request: DnsRequest, *, is_transfer: bool = False) -> None:
         """Raise `BadMessage` unless this message is a response to ``request``.
 
         The messages of a zone transfer may omit the question (RFC 5936 2.2.1).
@@ -315,20 +317,20 @@ class Reader:
         try:
             for section, count in enumerate(counts, ANSWER):
                 for _ in range(count):
-                    owner, at = name_at(wire, at, suffixes)
+                    owner, at = decompress_name(wire, at, suffixes)
                     rtype, rclass, ttl, size = RECORD.unpack_from(wire, at)
                     if self._rclass not in (rclass, None):
                         raise BadMessage("it has a record of another class")
                     start = at + RECORD.size
                     at = start + size
                     yield section, owner.lower(), rtype, ttl if ttl <= _TTL_MAX else 0, start, at
-            self._read_others(at, others)
+            self._read_additional(at, others)
         except (IndexError, struct.error) as e:
             raise BadMessage("it is malformed") from e
         if self.end > len(wire):
             raise BadMessage("it is malformed")
 
-    def _read_others(self, at: int, count: int) -> None:
+    def _read_additional(self, at: int, count: int) -> None:
         """Scan the additional section for the TSIG record and the extended rcode."""
         wire = self.wire
         for left in range(count, 0, -1):
@@ -340,7 +342,7 @@ class Reader:
             elif rtype == _TSIG:
                 if (left, rclass, ttl) != (1, ANY, 0):
                     raise BadMessage("its signature is malformed, or not at its end")
-                owner = name_at(wire, start, {})[0]
+                owner = decompress_name(wire, start, {})[0]
                 self.tsig = Tsig(owner.lower(), start, at, at + size)
             at += size
         self.end = at
@@ -362,7 +364,7 @@ class Reader:
         at += before
         try:
             for _ in range(names):
-                name, at = name_at(wire, at, self._suffixes)
+                name, at = decompress_name(wire, at, self._suffixes)
                 parts.append(name)
         except IndexError as e:
             raise BadMessage("it is malformed") from e
@@ -389,10 +391,10 @@ def _is_text(wire: bytes, at: int, end: int) -> bool:
     return at == end
 
 
-class Signatures:
+class TsigVerifier:
     """Verifies the TSIG signatures of all response messages to one request (RFC 8945 5.3.1)."""
 
-    def __init__(self, request: Request) -> None:
+    def __init__(self, request: DnsRequest) -> None:
         self._signer = request.signer
         self._mac = request.mac
         self._wall = request.wall
@@ -400,7 +402,7 @@ class Signatures:
         self._is_first = True
         self._unsigned = 0
 
-    def check(self, message: Reader, *, is_last: bool = True) -> int | None:
+    def check(self, message: DnsMessageReader, *, is_last: bool = True) -> int | None:
         """Verify the next message, whose records must already have been read.
 
         Returns the server's signing time, or None if the message is legitimately unsigned.
@@ -424,7 +426,7 @@ class Signatures:
         if tsig.owner != signer.name:
             raise BadMessage("a TSIG with an unknown key was received")
         if code := int.from_bytes(error[:2], "big"):
-            raise PeerRefusal(_TSIG_ERRORS.get(code, "TSIG error"))
+            raise TsigRejected(_TSIG_ERRORS.get(code, "TSIG error"))
         count = int.from_bytes(wire[10:12], "big") - 1
         signed = original_id + wire[2:10] + count.to_bytes(2, "big") + wire[12 : tsig.start]
         if self._is_first:
@@ -453,7 +455,7 @@ def _sized(mac: bytes) -> bytes:
 def _tsig_data(wire: bytes, tsig: Tsig) -> tuple[bytes, bytes, bytes, bytes, bytes]:
     """Split TSIG data into algorithm, time and fudge, MAC, original id, and error with the rest."""
     try:
-        algorithm, at = name_at(wire, tsig.at, {})
+        algorithm, at = decompress_name(wire, tsig.at, {})
         mac_at = at + 10
         mac_end = mac_at + int.from_bytes(wire[mac_at - 2 : mac_at], "big")
         other = int.from_bytes(wire[mac_end + 4 : mac_end + 6], "big")
@@ -465,7 +467,7 @@ def _tsig_data(wire: bytes, tsig: Tsig) -> tuple[bytes, bytes, bytes, bytes, byt
     return algorithm.lower(), times, wire[mac_at:mac_end], original_id, wire[mac_end + 2 : tsig.end]
 
 
-class RRs(NamedTuple):
+class ParsedRRset(NamedTuple):
     """An RRset in wire format, with a lowercase ``owner`` and decompressed ``rdatas``."""
 
     owner: bytes
@@ -474,21 +476,21 @@ class RRs(NamedTuple):
     rdatas: tuple[bytes, ...] = ()
 
 
-class Response(NamedTuple):
+class DnsResponse(NamedTuple):
     """A parsed and verified DNS response."""
 
     flags: int
     rcode: dns.rcode.Rcode
-    answer: tuple[RRs, ...] = ()
-    authority: tuple[RRs, ...] = ()
+    answer: tuple[ParsedRRset, ...] = ()
+    authority: tuple[ParsedRRset, ...] = ()
     signed_at: int | None = None
     """The server's TSIG signing time, or None if the request was unsigned."""
 
-    def find(self, name: str, rtype: int) -> RRs | None:
+    def find(self, name: str, rtype: int) -> ParsedRRset | None:
         """Return the answer section's RRset with this name and type, or None."""
-        return self.find_at(name_wire(name.lower()), rtype)
+        return self.find_at(encode_name(name.lower()), rtype)
 
-    def find_at(self, owner: bytes, rtype: int) -> RRs | None:
+    def find_at(self, owner: bytes, rtype: int) -> ParsedRRset | None:
         """Return an RRset like `find`, given its owner in lowercase wire format."""
         for rrs in self.answer:
             if rrs.rtype == rtype and rrs.owner == owner:
@@ -499,13 +501,15 @@ class Response(NamedTuple):
 to_rcode = lru_cache(maxsize=32)(dns.rcode.Rcode.make)
 
 
-def read(wire: bytes, request: Request, *, ignore_trailing: bool = False) -> Response:
+def parse_response(
+    wire: bytes, request: DnsRequest, *, ignore_trailing: bool = False
+) -> DnsResponse:
     """Parse and verify the response to ``request``.
 
     The records in an update's response are omitted.
     """
-    message = Reader(wire)
-    message.check_answers(request)
+    message = DnsMessageReader(wire)
+    message.check_is_response_to(request)
     ttls: dict[tuple[int, bytes, int], int] = {}
     rdatas: dict[tuple[int, bytes, int], dict[bytes, None]] = {}
     is_update = request.is_update
@@ -515,11 +519,11 @@ def read(wire: bytes, request: Request, *, ignore_trailing: bool = False) -> Res
             if ttl < ttls.setdefault(key, ttl):
                 ttls[key] = ttl
             rdatas.setdefault(key, {})[message.rdata(rtype, at, end)] = None
-    signed_at = Signatures(request).check(message)
+    signed_at = TsigVerifier(request).check(message)
     if message.end != len(wire) and not ignore_trailing:
         raise BadMessage("it has trailing bytes")
-    sections: dict[int, list[RRs]] = {ANSWER: [], AUTHORITY: []}
+    sections: dict[int, list[ParsedRRset]] = {ANSWER: [], AUTHORITY: []}
     for key, found in rdatas.items():
-        sections[key[0]].append(RRs(key[1], key[2], ttls[key], tuple(found)))
+        sections[key[0]].append(ParsedRRset(key[1], key[2], ttls[key], tuple(found)))
     answer, authority = tuple(sections[ANSWER]), tuple(sections[AUTHORITY])
-    return Response(message.flags, to_rcode(message.rcode), answer, authority, signed_at)
+    return DnsResponse(message.flags, to_rcode(message.rcode), answer, authority, signed_at)

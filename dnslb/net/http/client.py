@@ -20,7 +20,7 @@ import trio
 
 from dnslb import __version__
 from dnslb.errors import DnslbError
-from dnslb.net.tls import handshake_sentence, hung_up_sentence, is_hang_up
+from dnslb.net.tls import describe_early_disconnect, describe_handshake_error, is_hang_up
 
 CLOSE_S_MAX = 1.0
 _HEADERS = {"User-Agent": f"dnslb/{__version__}", "Accept-Encoding": "identity"}
@@ -34,7 +34,7 @@ _KEEP_ALIVE = [
 
 
 @dataclass(frozen=True, slots=True)
-class HttpAnswer:
+class ClientResponse:
     """An HTTP response. Header names are lowercase."""
 
     status: int
@@ -53,7 +53,7 @@ class HttpFailure(DnslbError):
         sentence: str,
         *,
         sent: bool = False,
-        partial: HttpAnswer | None = None,
+        partial: ClientResponse | None = None,
         by_proxy: bool = False,
     ) -> None:
         super().__init__(sentence)
@@ -65,15 +65,15 @@ class HttpFailure(DnslbError):
         self.by_proxy = by_proxy
 
 
-class TooSlow(HttpFailure):
+class ResponseTimeout(HttpFailure):
     """The response did not arrive within the time limit."""
 
 
-class TooLarge(HttpFailure):
+class ResponseTooLarge(HttpFailure):
     """The response exceeds the size limit. The rest of it was not read."""
 
 
-class _Stale(HttpFailure):
+class _StaleConnection(HttpFailure):
     """A reused connection failed, probably because the server had just closed it."""
 
 
@@ -103,7 +103,7 @@ class HttpClient:
         self._timeout = httpx.Timeout(None, connect=connect_s_max, pool=connect_s_max)
         self._client: httpx.AsyncClient | None = None
 
-    async def use(self, context: ssl.SSLContext) -> None:
+    async def set_tls_context(self, context: ssl.SSLContext) -> None:
         """Switch to a TLS context with renewed certificates, closing all connections if it is a new
         one.
         """
@@ -118,7 +118,7 @@ class HttpClient:
             with trio.move_on_after(CLOSE_S_MAX, shield=True):
                 await client.aclose()
 
-    def request(
+    def build_request(
         self,
         method: str,
         url: str | httpx.URL,
@@ -127,7 +127,7 @@ class HttpClient:
         content: bytes | None = None,
         server_name: str | None = None,
     ) -> httpx.Request:
-        """Build a request for `ask` or `open`. Raises `HttpFailure` if the URL is invalid.
+        """Build a request for `send` or `open`. Raises `HttpFailure` if the URL is invalid.
 
         ``server_name`` is the name expected in the server's certificate, if it differs from the
         URL's host.
@@ -140,7 +140,7 @@ class HttpClient:
         except (httpx.InvalidURL, UnicodeError) as error:
             raise HttpFailure(_one_line(error)) from error
 
-    async def ask(
+    async def send(
         self,
         request: httpx.Request,
         *,
@@ -150,7 +150,7 @@ class HttpClient:
         may_connect: bool = True,
         may_repeat: bool = False,
         on_sent: Callable[[], None] = lambda: None,
-    ) -> HttpAnswer:
+    ) -> ClientResponse:
         """Send a request and return the complete response, whatever its status. Raises
         `HttpFailure`.
 
@@ -158,43 +158,45 @@ class HttpClient:
         idempotent requests, which are retried once if the server closes an idle connection just as
         it is reused. ``on_sent`` is called once the whole request has been sent.
         """
-        exchange = Exchange(request, bytes_max, self._shows_certificate, may_connect, on_sent)
+        exchange = HttpExchange(request, bytes_max, self._shows_certificate, may_connect, on_sent)
         with trio.move_on_after(s_max):
             try:
-                return await self._ask(exchange, head_s_max)
-            except _Stale:
+                return await self._send_once(exchange, head_s_max)
+            except _StaleConnection:
                 if not may_repeat:
                     raise
-            exchange = Exchange(request, bytes_max, self._shows_certificate, may_connect, on_sent)
-            return await self._ask(exchange, head_s_max)
+            exchange = HttpExchange(
+                request, bytes_max, self._shows_certificate, may_connect, on_sent
+            )
+            return await self._send_once(exchange, head_s_max)
         what = "response" if exchange.partial is None else "complete response"
-        raise exchange.failure(TooSlow, f"no {what} within {s_max:g} s")
+        raise exchange.failure(ResponseTimeout, f"no {what} within {s_max:g} s")
 
-    async def _ask(self, exchange: Exchange, head_s_max: float) -> HttpAnswer:
+    async def _send_once(self, exchange: HttpExchange, head_s_max: float) -> ClientResponse:
         async with self._run(exchange, head_s_max):
-            return await exchange.whole()
+            return await exchange.read_all()
 
     @asynccontextmanager
     async def open(
         self, request: httpx.Request, *, head_s_max: float, bytes_max: int
-    ) -> AsyncIterator[Exchange]:
+    ) -> AsyncIterator[HttpExchange]:
         """Send a request and yield the exchange as soon as the headers arrive, for streaming the
         body.
 
         ``bytes_max`` limits each line or, if it is read at once, the whole body. Raises
         `HttpFailure`.
         """
-        exchange = Exchange(request, bytes_max, self._shows_certificate)
+        exchange = HttpExchange(request, bytes_max, self._shows_certificate)
         async with self._run(exchange, head_s_max):
             yield exchange
 
     @asynccontextmanager
-    async def _run(self, exchange: Exchange, head_s_max: float) -> AsyncIterator[None]:
+    async def _run(self, exchange: HttpExchange, head_s_max: float) -> AsyncIterator[None]:
         try:
             with trio.move_on_after(head_s_max) as scope:
                 await exchange.begin(self._opened())
             if scope.cancelled_caught:
-                raise exchange.failure(TooSlow, f"no response within {head_s_max:g} s")
+                raise exchange.failure(ResponseTimeout, f"no response within {head_s_max:g} s")
             yield
         finally:
             with trio.move_on_after(CLOSE_S_MAX, shield=True):
@@ -238,7 +240,7 @@ class _WouldConnect(Exception):
     """The request needs a new connection, but the caller allowed only existing ones."""
 
 
-class Exchange:
+class HttpExchange:
     """One request and the part of its response received so far.
 
     ``status`` and ``headers`` (with lowercase names) are set once `begin` has returned.
@@ -267,13 +269,13 @@ class Exchange:
         self._looked_at = 0
 
     @property
-    def partial(self) -> HttpAnswer | None:
+    def partial(self) -> ClientResponse | None:
         """The response with the body received but not yet consumed, or None before the headers
         arrive.
         """
         if self._response is None:
             return None
-        return HttpAnswer(self.status, self.headers, bytes(self._rest))
+        return ClientResponse(self.status, self.headers, bytes(self._rest))
 
     def failure(
         self, kind: type[HttpFailure], sentence: str, *, by_proxy: bool = False
@@ -282,7 +284,7 @@ class Exchange:
 
     async def begin(self, client: httpx.AsyncClient) -> None:
         """Send the request and wait for the response headers."""
-        self._request.extensions = {**self._request.extensions, "trace": self._note}
+        self._request.extensions = {**self._request.extensions, "trace": self._on_trace_event}
         with self._translated():
             response = await client.send(self._request, stream=True)
         self.status = response.status_code
@@ -290,13 +292,13 @@ class Exchange:
         self._pieces = response.aiter_raw()
         self._response = response
 
-    async def whole(self) -> HttpAnswer:
+    async def read_all(self) -> ClientResponse:
         """Read the rest of the body, and return the response with all unconsumed data."""
         while await self._receive():
             pass
-        return HttpAnswer(self.status, self.headers, bytes(self._rest))
+        return ClientResponse(self.status, self.headers, bytes(self._rest))
 
-    async def line(self) -> bytes | None:
+    async def read_line(self) -> bytes | None:
         """Read the next line and return it without the newline, or None at the end of the body."""
         while (end := self._rest.find(b"\n", self._looked_at)) < 0:
             self._looked_at = len(self._rest)
@@ -315,7 +317,7 @@ class Exchange:
             return False
         self._rest += piece
         if len(self._rest) > self._bytes_max:
-            raise self.failure(TooLarge, f"the response exceeds {self._bytes_max} bytes")
+            raise self.failure(ResponseTooLarge, f"the response exceeds {self._bytes_max} bytes")
         return True
 
     async def aclose(self) -> None:
@@ -333,7 +335,7 @@ class Exchange:
                 pass
         await self._response.aclose()
 
-    async def _note(self, event: str, info: Mapping[str, Any]) -> None:
+    async def _on_trace_event(self, event: str, info: Mapping[str, Any]) -> None:
         """Track the request's progress through httpcore's trace extension."""
         step = event.partition(".")[2]
         if step == "connect_tcp.started":
@@ -368,8 +370,8 @@ class Exchange:
             is_stale = not self._has_connected and isinstance(error, _ENDS)
             tls = self._request.url.scheme == "https"
             raise self.failure(
-                _Stale if is_stale else HttpFailure,
-                _sentence(error, tls, self._shows_certificate),
+                _StaleConnection if is_stale else HttpFailure,
+                _describe_error(error, tls, self._shows_certificate),
                 by_proxy=isinstance(error, httpx.ProxyError),
             ) from error
 
@@ -382,7 +384,7 @@ _CUT_OFF = ("disconnected", "peer closed connection")  # phrases in h11 and http
 _LENGTH_MAX = 200
 
 
-def _sentence(error: Exception, tls: bool, shows_certificate: bool) -> str:
+def _describe_error(error: Exception, tls: bool, shows_certificate: bool) -> str:
     """Describe an httpx error for the operator.
 
     If a client certificate was presented over TLS, a disconnect may mean that the server rejected
@@ -395,17 +397,17 @@ def _sentence(error: Exception, tls: bool, shows_certificate: bool) -> str:
     for cause in _causes(error):
         if isinstance(cause, ssl.SSLError):
             if not is_hang_up(cause):
-                return handshake_sentence(error)
+                return describe_handshake_error(error)
         elif isinstance(cause, socket.gaierror):
             return "the host name cannot be resolved"
         elif isinstance(cause, OSError) and cause.errno not in _HANG_UPS:
             return os.strerror(cause.errno or 0).lower()
     if tls and isinstance(error, httpx.ConnectError):
         why = "; it may have rejected our certificate" if shows_certificate else ""
-        return f"{handshake_sentence(error)}{why}"
+        return f"{describe_handshake_error(error)}{why}"
     if not isinstance(error, httpx.RemoteProtocolError) or any(w in str(error) for w in _CUT_OFF):
         if tls and shows_certificate:
-            return hung_up_sentence()
+            return describe_early_disconnect()
         why = "" if tls else "; it may expect https"
         return f"the server closed the connection before completing its response{why}"
     return _one_line(error)

@@ -11,7 +11,7 @@ from urllib.parse import parse_qs, unquote, urlsplit
 
 import trio
 
-from dnslb.net.listeners import Peer
+from dnslb.net.listeners import PeerIdentity
 
 TEXT = "text/plain; charset=utf-8"
 JSON = "application/json"
@@ -35,7 +35,7 @@ class HttpError(Exception):
 
 
 @dataclass(frozen=True, slots=True)
-class Request:
+class ServerRequest:
     """An HTTP request that was read completely and is within all limits."""
 
     method: str
@@ -45,7 +45,7 @@ class Request:
     headers: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}), repr=False)
     """The headers, with lowercase names. Repeated values are joined by ", " (RFC 9110 5.2)."""
     body: bytes = field(default=b"", repr=False)
-    peer: Peer = Peer()
+    peer: PeerIdentity = PeerIdentity()
     closing: trio.Event = field(default_factory=trio.Event, compare=False, repr=False)
     """Set when the server shuts down; long-running handlers should then finish."""
 
@@ -110,7 +110,7 @@ class Response:
         return cls(200, body, EVENTS, heartbeat=b":\n\n", heartbeat_s=heartbeat_s)
 
 
-Handler = Callable[[Request], Awaitable[Response]]
+Handler = Callable[[ServerRequest], Awaitable[Response]]
 """Handles one request.
 
 It may raise `HttpError`; any other exception is a bug and results in a 500.
@@ -162,7 +162,7 @@ class Routes:
                 raise ValueError(f"a path must begin with a slash: {path!r}")
             self._by_path.setdefault(path, {})[method] = handler
 
-    async def __call__(self, request: Request) -> Response:
+    async def __call__(self, request: ServerRequest) -> Response:
         by_method = self._find(request.path)
         if by_method is None:
             raise HttpError(404, "Not found.")

@@ -24,7 +24,7 @@ def proxy_for(url: str) -> str | None:
 
     The result may contain a password. Raises `ConfigError`, whose message never does.
     """
-    scheme, host, port = _place(url)
+    scheme, host, port = _parse_url(url)
     named = getproxies()
     variable = scheme if named.get(scheme) else "all"
     proxy = named.get(variable, "").strip()
@@ -39,7 +39,7 @@ def proxy_for(url: str) -> str | None:
     return proxy
 
 
-def _place(url: str) -> tuple[str, str, int]:
+def _parse_url(url: str) -> tuple[str, str, int]:
     """Return a URL's scheme, host and port. Raises `ConfigError` if it is invalid."""
     try:
         place = urlsplit(url)
@@ -75,7 +75,7 @@ def _is_direct(host: str, port: int, no_proxy: str) -> bool:
         name, only_port = _split(entry)
         if only_port not in (None, port):
             continue
-        if entry == "*" or (_is_in(address, name) if address else _is_below(host, name)):
+        if entry == "*" or (_is_in(address, name) if address else _matches_domain(host, name)):
             return True
     return False
 
@@ -101,7 +101,7 @@ def _is_in(address: IPv4Address | IPv6Address, network: str) -> bool:
         return False
 
 
-def _is_below(host: str, name: str) -> bool:
+def _matches_domain(host: str, name: str) -> bool:
     """Return whether ``host`` is the domain ``name`` or one of its subdomains.
 
     ``.example.org`` and ``*.example.org`` match only subdomains.

@@ -20,16 +20,16 @@ from dnslb.net.clock import mono_s
 from dnslb.net.http.messages import Handler
 from dnslb.net.http.server_connection import (
     ClientState,
-    Connection,
+    HttpLimits,
+    HttpServerConnection,
     HttpStats,
-    Limits,
     OnRefused,
-    Refusal,
+    RejectionReason,
     ServerState,
     Throttle,
 )
-from dnslb.net.listeners import Peer, read_peer
-from dnslb.net.tls import handshake_sentence
+from dnslb.net.listeners import PeerIdentity, read_peer
+from dnslb.net.tls import describe_handshake_error
 
 _GONE = (trio.BrokenResourceError, trio.ClosedResourceError)
 _BUSY = b"HTTP/1.1 503 Service Unavailable\r\nconnection: close\r\ncontent-length: 0\r\n\r\n"
@@ -47,13 +47,13 @@ class HttpServer:
         self,
         handler: Handler,
         *,
-        limits: Limits = Limits(),
+        limits: HttpLimits = HttpLimits(),
         on_error: Callable[[Exception], None],
         on_refused: OnRefused = lambda kind, peer, sentence: None,
         throttle: Throttle | None = None,
     ) -> None:
         self._service = ServerState(handler, limits, on_error, on_refused, throttle)
-        # Open connections by `Peer.account`, in order of arrival.
+        # Open connections by `PeerIdentity.limit_key`, in order of arrival.
         self._clients: dict[Hashable, dict[ClientState, None]] = {}
 
     @property
@@ -97,7 +97,7 @@ class HttpServer:
                 client.whole.deadline = deadline
 
     async def serve_stream(
-        self, stream: trio.abc.Stream, *, received: bytes = b"", peer: Peer | None = None
+        self, stream: trio.abc.Stream, *, received: bytes = b"", peer: PeerIdentity | None = None
     ) -> None:
         """Serve one connection and then close it. Callers that accept connections themselves use
         this.
@@ -113,25 +113,25 @@ class HttpServer:
         client = ClientState(service, peer_at_first)
         refusal = self._make_room(client)
         if refusal is not None:
-            client.refused(refusal, "connection limit reached, and no connection is idle")
-            return await _turn_away(stream)
+            client.report_rejection(refusal, "connection limit reached, and no connection is idle")
+            return await _reject_busy(stream)
         self._enter(client)
         try:
             with client.whole:
                 if await self._shake_hands(client, stream, peer):
-                    await Connection(client, stream, received).run()
+                    await HttpServerConnection(client, stream, received).run()
                     await _close(stream, service.limits.linger_s)
             if client.whole.cancelled_caught:
-                client.refused(Refusal.GRACE_ENDED, "closed by server shutdown")
+                client.report_rejection(RejectionReason.GRACE_ENDED, "closed by server shutdown")
         except* Exception as group:  # noqa: BLE001  # one connection's fault ends one connection
-            client.failed(Refusal.STREAM_FAILED, group, "serving a connection")
+            client.report_error(RejectionReason.STREAM_FAILED, group, "serving a connection")
         finally:
             self._leave(client)
             await trio.aclose_forcefully(stream)
         return None
 
     async def _shake_hands(
-        self, client: ClientState, stream: trio.abc.Stream, peer: Peer | None
+        self, client: ClientState, stream: trio.abc.Stream, peer: PeerIdentity | None
     ) -> bool:
         """Complete the TLS handshake, if any, and read the client's certificate.
 
@@ -146,10 +146,14 @@ class HttpServer:
                 client.peer = peer or read_peer(stream)
                 done = True
         except (*_GONE, OSError) as error:
-            client.refused(Refusal.HANDSHAKE_FAILED, handshake_sentence(error))
+            client.report_rejection(
+                RejectionReason.HANDSHAKE_FAILED, describe_handshake_error(error)
+            )
             return False
         if not done and mono_s() >= waiting.deadline:
-            client.refused(Refusal.HANDSHAKE_TIMEOUT, "the TLS handshake took too long")
+            client.report_rejection(
+                RejectionReason.HANDSHAKE_TIMEOUT, "the TLS handshake took too long"
+            )
         return done
 
     # ---------------------------------------------------------------------------- the places
@@ -167,7 +171,7 @@ class HttpServer:
             del self._clients[client.account]
         self._service.stats.open -= 1
 
-    def _make_room(self, client: ClientState) -> Refusal | None:
+    def _make_room(self, client: ClientState) -> RejectionReason | None:
         """Evict an idle connection if a limit is reached.
 
         Return the limit that applies if none is idle.
@@ -175,10 +179,10 @@ class HttpServer:
         limits = self._service.limits
         mine = self._clients.get(client.account, {})
         if len(mine) >= limits.connections_per_peer_max:
-            return None if _evict_one(mine) else Refusal.PEER_CONNECTIONS
+            return None if _evict_one(mine) else RejectionReason.PEER_CONNECTIONS
         if self._service.stats.open >= limits.connections_max:
             by_size = sorted(self._clients.values(), key=len, reverse=True)
-            return None if any(map(_evict_one, by_size)) else Refusal.CONNECTIONS
+            return None if any(map(_evict_one, by_size)) else RejectionReason.CONNECTIONS
         return None
 
 
@@ -189,11 +193,13 @@ def _evict_one(clients: dict[ClientState, None]) -> bool:
         return False
     longest = min(idle, key=lambda client: client.idle_since or 0.0)
     longest.end_idle()
-    longest.refused(Refusal.EVICTED, "idle connection closed to make room for a new one")
+    longest.report_rejection(
+        RejectionReason.EVICTED, "idle connection closed to make room for a new one"
+    )
     return True
 
 
-async def _turn_away(stream: trio.abc.Stream) -> None:
+async def _reject_busy(stream: trio.abc.Stream) -> None:
     """Reject a connection with a 503 response and close it.
 
     TLS connections are closed without one.

@@ -18,16 +18,16 @@ from dnslb.net.http.messages import (
     TEXT,
     Handler,
     HttpError,
-    Request,
     Response,
+    ServerRequest,
     reason_phrase,
     split_target,
 )
-from dnslb.net.listeners import Peer
+from dnslb.net.listeners import PeerIdentity
 
 
 @dataclass(frozen=True, slots=True)
-class Limits:
+class HttpLimits:
     """The size and time limits of an HTTP server. A ``body_bytes_max`` of 0 forbids request bodies.
 
     ``idle_s`` must be well above the interval at which clients post. Otherwise each request races
@@ -65,7 +65,7 @@ class Limits:
                 raise ValueError(f"{name} must be above 0, not {value}")
 
 
-class Refusal(StrEnum):
+class RejectionReason(StrEnum):
     """Why a client was rejected or its request was cut short. The values are metric labels."""
 
     CONNECTIONS = "connections"
@@ -90,12 +90,12 @@ class Refusal(StrEnum):
     GRACE_ENDED = "grace_ended"  # still running when the shutdown grace period ended
 
 
-class Refused(HttpError):
+class RequestRejected(HttpError):
     """The server rejects a request before it reaches the handler, and closes the connection."""
 
     def __init__(
         self,
-        kind: Refusal,
+        kind: RejectionReason,
         status: int,
         sentence: str,
         headers: tuple[tuple[str, str], ...] = (),
@@ -117,14 +117,14 @@ class HttpStats:
     requests: int = 0
     answers: Counter[int] = field(default_factory=Counter)
     """Responses by status code, including the server's own rejections."""
-    refused: Counter[Refusal] = field(default_factory=Counter)
+    refused: Counter[RejectionReason] = field(default_factory=Counter)
 
 
-Throttle = Callable[[Peer], float]
+Throttle = Callable[[PeerIdentity], float]
 """A rate limiter: returns the seconds that a peer must wait, or 0 to admit and count the request.
 """
 
-OnRefused = Callable[[Refusal, Peer, str], None]
+OnRefused = Callable[[RejectionReason, PeerIdentity, str], None]
 """A callback for each rejection, with a message for the log. It must rate-limit its own logging."""
 
 
@@ -133,7 +133,7 @@ class ServerState:
     """The state shared by all connections to one server."""
 
     handler: Handler
-    limits: Limits
+    limits: HttpLimits
     on_error: Callable[[Exception], None]
     on_refused: OnRefused
     throttle: Throttle | None
@@ -144,10 +144,10 @@ class ServerState:
 class ClientState:
     """The server's record of one connection: its peer, idle state and cancel scopes."""
 
-    def __init__(self, service: ServerState, peer: Peer) -> None:
+    def __init__(self, service: ServerState, peer: PeerIdentity) -> None:
         self.service = service
         self.peer = peer
-        self.account = peer.account
+        self.account = peer.limit_key
         self.whole = trio.CancelScope()
         """The cancel scope of the whole connection. Shutdown gives it a deadline."""
         self.idle_since: float | None = None
@@ -174,12 +174,12 @@ class ClientState:
             self._idle.cancel()
             self._idle = self.idle_since = None
 
-    def refused(self, kind: Refusal, sentence: str) -> None:
+    def report_rejection(self, kind: RejectionReason, sentence: str) -> None:
         """Count and report a rejection."""
         self.service.stats.refused[kind] += 1
         self.service.on_refused(kind, self.peer, sentence)
 
-    def failed(self, kind: Refusal, error: Exception, doing: str) -> None:
+    def report_error(self, kind: RejectionReason, error: Exception, doing: str) -> None:
         """Count and report an exception, noting what the server was doing for which peer."""
         error.add_note(f"while {doing} for {self.peer}")
         self.service.stats.refused[kind] += 1
@@ -276,7 +276,7 @@ class Disconnected(Exception):
     """
 
 
-class Connection:
+class HttpServerConnection:
     """Serves HTTP/1.1 requests on one connection, using h11, until either side closes it.
 
     A request is handled only if it was read completely within the limits and its framing is
@@ -311,7 +311,7 @@ class Connection:
                 await self._linger()
         except Disconnected as error:
             if error.args:
-                self._visit.refused(Refusal.DISCONNECTED, str(error))
+                self._visit.report_rejection(RejectionReason.DISCONNECTED, str(error))
 
     # ---------------------------------------------------------------- one request, one answer
 
@@ -324,7 +324,7 @@ class Connection:
             self._stats.requests += 1
             response = await self._handle(request)
             await self._respond(request.method, response)
-        except Refused as refusal:
+        except RequestRejected as refusal:
             await self._refuse(refusal)
             return False
         except h11.RemoteProtocolError as error:
@@ -349,7 +349,9 @@ class Connection:
         except Disconnected:
             return False
         if first and not asked and mono_s() >= idle.deadline:
-            self._visit.refused(Refusal.HEADER_TIMEOUT, "the client connected but sent no request")
+            self._visit.report_rejection(
+                RejectionReason.HEADER_TIMEOUT, "the client connected but sent no request"
+            )
         return asked
 
     async def _fill(self) -> None:
@@ -374,22 +376,24 @@ class Connection:
 
     # ----------------------------------------------------------------------------- the request
 
-    async def _read_request(self) -> Request:
+    async def _read_request(self) -> ServerRequest:
         with trio.move_on_after(self._limits.header_s) as in_time:
             head = await self._next_event()
         if in_time.cancelled_caught:
-            raise Refused(Refusal.HEADER_TIMEOUT, 408, "Timed out reading the request headers.")
+            raise RequestRejected(
+                RejectionReason.HEADER_TIMEOUT, 408, "Timed out reading the request headers."
+            )
         if not isinstance(head, h11.Request):
             raise Disconnected("the client disconnected before sending a request")
         headers = self._check_head(head)
         try:
             path, query = split_target(head.target)
         except ValueError as error:
-            raise Refused(Refusal.MALFORMED, 400, str(error)) from error
+            raise RequestRejected(RejectionReason.MALFORMED, 400, str(error)) from error
         if self._h11.they_are_waiting_for_100_continue:
             await self._send(h11.InformationalResponse(status_code=100, headers=[]))
         body = await self._read_body()
-        return Request(
+        return ServerRequest(
             method=head.method.decode("ascii"),
             path=path,
             query=query,
@@ -402,17 +406,21 @@ class Connection:
     def _check_head(self, head: h11.Request) -> Mapping[str, str]:
         """Validate the request line and headers before the body is read, and return the headers.
 
-        Raises `Refused` if the request must not be handled.
+        Raises `RequestRejected` if the request must not be handled.
         """
         raw = head.headers.raw_items()
         # h11 limits only incomplete headers, so check those that arrived in a single read.
         size = len(head.target) + sum(len(name) + len(value) + 4 for name, value in raw)
         if size > self._limits.header_bytes_max:
-            raise Refused(Refusal.HEADER_SIZE, 431, "The request headers are too large.")
+            raise RequestRejected(
+                RejectionReason.HEADER_SIZE, 431, "The request headers are too large."
+            )
         if head.http_version not in {b"1.1", b"1.0"}:
-            raise Refused(Refusal.UNSUPPORTED, 505, "Only HTTP/1.0 and HTTP/1.1 are supported.")
+            raise RequestRejected(
+                RejectionReason.UNSUPPORTED, 505, "Only HTTP/1.0 and HTTP/1.1 are supported."
+            )
         if head.method == b"CONNECT":
-            raise Refused(Refusal.UNSUPPORTED, 501, "CONNECT is not supported.")
+            raise RequestRejected(RejectionReason.UNSUPPORTED, 501, "CONNECT is not supported.")
         headers: dict[str, str] = {}
         for name_bytes, value_bytes in head.headers:
             name, value = name_bytes.decode("latin-1"), value_bytes.decode("latin-1")
@@ -421,20 +429,24 @@ class Connection:
             "content-length" in headers or head.http_version == b"1.0"
         ):
             # A proxy may have framed this request differently (request smuggling; RFC 9112 6.1).
-            raise Refused(Refusal.MALFORMED, 400, "The length of the body is ambiguous.")
+            raise RequestRejected(
+                RejectionReason.MALFORMED, 400, "The length of the body is ambiguous."
+            )
         if headers.get("expect", "100-continue").lower() != "100-continue":
-            raise Refused(Refusal.UNSUPPORTED, 417, "Unsupported Expect header.")
+            raise RequestRejected(RejectionReason.UNSUPPORTED, 417, "Unsupported Expect header.")
         wait_s = self._service.throttle(self._visit.peer) if self._service.throttle else 0.0
         if wait_s > 0:
             retry = (("retry-after", str(ceil(wait_s))),)
-            raise Refused(Refusal.THROTTLED, 429, "Too many requests; try again later.", retry)
+            raise RequestRejected(
+                RejectionReason.THROTTLED, 429, "Too many requests; try again later.", retry
+            )
         self._check_size(int(headers.get("content-length", 0)))
         return MappingProxyType(headers)
 
     def _check_size(self, body_bytes: int) -> None:
         if body_bytes > self._limits.body_bytes_max:
             sentence = f"The request body exceeds {self._limits.body_bytes_max} bytes."
-            raise Refused(Refusal.BODY_SIZE, 413, sentence)
+            raise RequestRejected(RejectionReason.BODY_SIZE, 413, sentence)
 
     async def _read_body(self) -> bytes:
         body = bytearray()
@@ -445,14 +457,16 @@ class Connection:
                 self._body_bytes += len(event.data)
                 self._stats.bodies_bytes += len(event.data)
                 if self._stats.bodies_bytes > self._limits.bodies_bytes_max:
-                    raise Refused(
-                        Refusal.BODIES_SIZE,
+                    raise RequestRejected(
+                        RejectionReason.BODIES_SIZE,
                         503,
                         "The server is receiving too much data; try again.",
                         (("retry-after", "1"),),
                     )
         if in_time.cancelled_caught:
-            raise Refused(Refusal.BODY_TIMEOUT, 408, "Timed out reading the request body.")
+            raise RequestRejected(
+                RejectionReason.BODY_TIMEOUT, 408, "Timed out reading the request body."
+            )
         return bytes(body)
 
     def _release_body(self) -> None:
@@ -461,7 +475,7 @@ class Connection:
 
     # ------------------------------------------------------------------------------ the answer
 
-    async def _handle(self, request: Request) -> Response:
+    async def _handle(self, request: ServerRequest) -> Response:
         """Run the handler and return its response, or an error response on failure or timeout."""
         doing = f"handling {request.method} {request.path}"
         try:
@@ -470,12 +484,12 @@ class Connection:
         except HttpError as error:
             return Response.text(error.status, str(error), error.headers)
         except Exception as error:  # noqa: BLE001  # a handler's fault is not the daemon's end
-            self._visit.failed(Refusal.HANDLER_FAILED, error, doing)
+            self._visit.report_error(RejectionReason.HANDLER_FAILED, error, doing)
             return Response.text(500, "Internal server error; see the daemon's log.")
         sentence = (
             f"Timed out after {self._limits.handler_s:g} s; the request may have taken effect."
         )
-        self._visit.refused(Refusal.HANDLER_TIMEOUT, f"{doing}: {sentence}")
+        self._visit.report_rejection(RejectionReason.HANDLER_TIMEOUT, f"{doing}: {sentence}")
         return Response.text(503, sentence)
 
     async def _respond(self, method: str, response: Response) -> None:
@@ -492,7 +506,7 @@ class Connection:
         except Disconnected:
             raise
         except Exception as error:  # noqa: BLE001  # nor is a stream's; its reader sees it cut
-            self._visit.failed(Refusal.STREAM_FAILED, error, "streaming a response")
+            self._visit.report_error(RejectionReason.STREAM_FAILED, error, "streaming a response")
 
     async def _respond_stream(
         self, method: str, response: Response, body: AsyncIterator[bytes]
@@ -506,7 +520,7 @@ class Connection:
             complete = await send_stream(
                 body,
                 self._send_data,
-                self._wait_left,
+                self._wait_for_disconnect,
                 heartbeat=response.heartbeat,
                 heartbeat_s=response.heartbeat_s,
             )
@@ -536,7 +550,7 @@ class Connection:
     async def _send_data(self, data: bytes) -> None:
         await self._send(h11.Data(data=data))
 
-    async def _wait_left(self) -> None:
+    async def _wait_for_disconnect(self) -> None:
         """Wait until the client disconnects, discarding anything that it sends."""
         try:
             while await self._stream.receive_some(READ_BYTES):
@@ -555,14 +569,14 @@ class Connection:
                 ) from error
         if in_time.cancelled_caught:
             sentence = f"the client read nothing for {self._limits.send_s:g} s"
-            self._visit.refused(Refusal.SEND_TIMEOUT, sentence)
+            self._visit.report_rejection(RejectionReason.SEND_TIMEOUT, sentence)
             raise Disconnected
 
     # -------------------------------------------------------------------------------- the end
 
-    async def _refuse(self, refusal: Refused) -> None:
+    async def _refuse(self, refusal: RequestRejected) -> None:
         """Report a rejection, and send the error response unless a response has already started."""
-        self._visit.refused(refusal.kind, str(refusal))
+        self._visit.report_rejection(refusal.kind, str(refusal))
         self._release_body()
         self._refused = True
         if self._h11.our_state not in {h11.IDLE, h11.SEND_RESPONSE}:
@@ -591,12 +605,12 @@ class Connection:
                 pass
 
 
-def _malformed(error: h11.RemoteProtocolError) -> Refused:
+def _malformed(error: h11.RemoteProtocolError) -> RequestRejected:
     """Convert an h11 parse error into a rejection.
 
     h11 suggests 431 for oversized headers and 501 for an unknown transfer coding.
     """
     status = error.error_status_hint
-    kinds = {431: Refusal.HEADER_SIZE, 501: Refusal.UNSUPPORTED}
+    kinds = {431: RejectionReason.HEADER_SIZE, 501: RejectionReason.UNSUPPORTED}
     sentence = f"The request cannot be read: {error}."
-    return Refused(kinds.get(status, Refusal.MALFORMED), status, sentence)
+    return RequestRejected(kinds.get(status, RejectionReason.MALFORMED), status, sentence)

@@ -14,11 +14,11 @@ import trio
 from dnslb.errors import ProviderError, ProviderTemporary
 from dnslb.model.status import AlertFacts, Severity
 from dnslb.net.clock import Clock
-from dnslb.net.file_access import dated
+from dnslb.net.file_access import format_path_with_mtime
 from dnslb.ports import Alerts
-from dnslb.providers.autodns.http import CONTEXT_HEADER, SESSION_HEADER, AutoDnsHttp, Call
-from dnslb.providers.autodns.rate_limit import Urgency
-from dnslb.providers.autodns.responses import Answer
+from dnslb.providers.autodns.http import CONTEXT_HEADER, SESSION_HEADER, AutoDnsHttp, AutoDnsRequest
+from dnslb.providers.autodns.rate_limit import RequestPriority
+from dnslb.providers.autodns.responses import AutoDnsResponse
 
 log = logging.getLogger("dnslb.providers.autodns.account")  # JSON logs show this name
 
@@ -37,13 +37,13 @@ class PasswordExpiry:
 
     def severity(self, wall: float) -> Severity | None:
         """Return the alert severity at time ``wall``, or None if no alert is due."""
-        days = self._days(wall)
+        days = self._days_left(wall)
         if days is None or days > WARN_DAYS:
             return None
         return "critical" if days <= CRITICAL_DAYS else "warning"
 
-    def sentence(self, wall: float) -> str:
-        days = self._days(wall)
+    def message(self, wall: float) -> str:
+        days = self._days_left(wall)
         if days is None:
             return "The expiry date of the AutoDNS password is unknown."
         if days <= 0:
@@ -54,14 +54,14 @@ class PasswordExpiry:
             f"The AutoDNS password expires {when}; after that, AutoDNS will reject all DNS updates."
         )
 
-    def _days(self, wall: float) -> float | None:
+    def _days_left(self, wall: float) -> float | None:
         """Return the days left until the password expires, or None if that is unknown."""
         if self.expired:
             return 0.0
         return None if self.expires_wall is None else (self.expires_wall - wall) / _DAY_S
 
 
-async def look_at_password(http: AutoDnsHttp) -> PasswordExpiry:
+async def fetch_password_expiry(http: AutoDnsHttp) -> PasswordExpiry:
     """Log in to AutoDNS to find out when the password expires; no other request reveals it.
 
     AutoDNS requires a new password at least every twelve months. This takes two API calls, login
@@ -69,23 +69,25 @@ async def look_at_password(http: AutoDnsHttp) -> PasswordExpiry:
     second factor, which they do not need.
     """
     body = {"user": http.username, "password": http.password(), "context": http.context}
-    login = Call("POST", "/login", "checking the password expiry", body, aside=True, headers={})
+    login = AutoDnsRequest(
+        "POST", "/login", "checking the password expiry", body, aside=True, headers={}
+    )
     async with http.connection() as connection:
-        answer = await connection.ask(login, Urgency.ROUTINE)
+        answer = await connection.request(login, RequestPriority.ROUTINE)
         if session_id := answer.headers.get(SESSION_HEADER.lower()):
             headers = {SESSION_HEADER: session_id, CONTEXT_HEADER: str(http.context)}
-            end = Call("DELETE", "/logout", "logging out", aside=True, headers=headers)
+            end = AutoDnsRequest("DELETE", "/logout", "logging out", aside=True, headers=headers)
             try:
-                await connection.ask(end, Urgency.ROUTINE)
+                await connection.request(end, RequestPriority.ROUTINE)
             except ProviderError as error:
                 # The session expires by itself after ten minutes.
                 log.info(
                     "could not log out of AutoDNS after checking the password expiry: %s", error
                 )
-    return _expiry(answer)
+    return _parse_expiry(answer)
 
 
-def _expiry(answer: Answer) -> PasswordExpiry:
+def _parse_expiry(answer: AutoDnsResponse) -> PasswordExpiry:
     user = answer.data[0] if answer.data and isinstance(answer.data[0], dict) else {}
     text = user.get("passwordExpires")
     wall = None
@@ -100,13 +102,13 @@ def _expiry(answer: Answer) -> PasswordExpiry:
 
 
 REJECTED, PASSWORD, SUBJECT = "credentials-rejected", "password-expiry", "autodns"
-FIRST_LOOK_S = 60.0
-LOOK_EVERY_S = 86_400.0
-LOOK_AGAIN_S = 3600.0
+FIRST_CHECK_S = 60.0
+CHECK_INTERVAL_S = 86_400.0
+CHECK_RETRY_S = 3600.0
 """The delay before the password check is retried after a temporary failure."""
 
 
-class AccountWatch:
+class AccountMonitor:
     """A background task that alerts on rejected credentials and checks the password expiry daily.
 
     The first check is delayed by a minute, so that crash loops and short-lived processes do not
@@ -121,10 +123,10 @@ class AccountWatch:
     async def run(self) -> None:
         """Keep the account alerts up to date until cancelled."""
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._tell_rejections)
-            nursery.start_soon(self._look_daily)
+            nursery.start_soon(self._alert_on_rejected_credentials)
+            nursery.start_soon(self._check_password_daily)
 
-    async def _tell_rejections(self) -> None:
+    async def _alert_on_rejected_credentials(self) -> None:
         rejected = self._http.rejected
         while True:
             revision = rejected.revision
@@ -144,28 +146,28 @@ class AccountWatch:
         )
         if self._http.password_file is None:
             return step
-        file = await trio.to_thread.run_sync(dated, self._http.password_file.path)
+        file = await trio.to_thread.run_sync(format_path_with_mtime, self._http.password_file.path)
         return f"{step}; a new password in {file} is picked up automatically"
 
-    async def _look_daily(self) -> None:
+    async def _check_password_daily(self) -> None:
         while True:
-            await trio.sleep(FIRST_LOOK_S)
+            await trio.sleep(FIRST_CHECK_S)
             revision = self._http.reloads.revision
-            wait_s = await self._look()
+            wait_s = await self._check_password()
             with trio.move_on_after(wait_s):
                 await self._http.reloads.wait_changed(revision)
 
-    async def _look(self) -> float:
+    async def _check_password(self) -> float:
         """Check the password expiry, update its alert, and return the delay to the next check."""
         try:
-            expiry = await look_at_password(self._http)
+            expiry = await fetch_password_expiry(self._http)
         except ProviderError as error:
             log.warning("could not check when the AutoDNS password expires: %s", error)
-            return LOOK_AGAIN_S if isinstance(error, ProviderTemporary) else LOOK_EVERY_S
-        self._tell(expiry)
-        return LOOK_EVERY_S
+            return CHECK_RETRY_S if isinstance(error, ProviderTemporary) else CHECK_INTERVAL_S
+        self._update_expiry_alert(expiry)
+        return CHECK_INTERVAL_S
 
-    def _tell(self, expiry: PasswordExpiry) -> None:
+    def _update_expiry_alert(self, expiry: PasswordExpiry) -> None:
         wall = self._clock.now().wall
         severity = expiry.severity(wall)
         if severity is None:
@@ -175,6 +177,6 @@ class AccountWatch:
             severity,
             PASSWORD,
             SUBJECT,
-            expiry.sentence(wall),
+            expiry.message(wall),
             "set a new password at AutoDNS and in --autodns-password, then reload (SIGHUP)",
         )

@@ -24,55 +24,64 @@ from dnslb.errors import (
     ProviderTemporary,
 )
 from dnslb.model.names import to_name
-from dnslb.model.records import Receipt
+from dnslb.model.records import WriteReceipt
 from dnslb.net.clock import mono_s
 from dnslb.net.watchable import Watchable
 from dnslb.ports import Alerts, PreparedWrite
 from dnslb.providers.autodns.http import WRITE_S_MAX
-from dnslb.providers.autodns.rate_limit import Urgency
+from dnslb.providers.autodns.rate_limit import RequestPriority
 from dnslb.providers.autodns.responses import (
-    Answer,
+    AutoDnsResponse,
     CredentialsRejected,
     ZoneMissing,
     with_envelope,
     write_error,
 )
 from dnslb.providers.autodns.service import AutoDnsService, AutoDnsSession
-from dnslb.providers.autodns.zone import head_of, patch_body
-from dnslb.providers.autodns.zone_cache import Readings
-from dnslb.providers.service import Compared, PlanWrite, PreparedChange, Session, Work, Write
-from dnslb.providers.service_zone import View
+from dnslb.providers.autodns.zone import metadata_of, patch_body
+from dnslb.providers.autodns.zone_cache import ZoneCache
+from dnslb.providers.service import (
+    PendingEdits,
+    PlanWrite,
+    PreparedDirectWrite,
+    ServiceSession,
+    ZoneSession,
+    ZoneWrite,
+)
+from dnslb.providers.service_zone import ZoneSnapshot
 
 PATH = "/bulk/zone"
 
 
-def bulk_body(changes: Iterable[Compared]) -> Mapping[str, object]:
+def bulk_body(changes: Iterable[PendingEdits]) -> Mapping[str, object]:
     """Build the body of ``PATCH /bulk/zone``.
 
     Each zone is named explicitly, as it was read, and never selected by a query or a template.
     """
     objects = []
     for view, edits in changes:
-        head = head_of(view.contents)
+        head = metadata_of(view.contents)
         named = {"origin": head.origin, "virtualNameServer": head.name_server}
         objects.append({**named, **patch_body(view.zone, edits)})
     return {"objects": objects}
 
 
-def bulk_errors(answer: Answer, zones: Iterable[str]) -> Mapping[str, ProviderError | None]:
+def bulk_errors(
+    answer: AutoDnsResponse, zones: Iterable[str]
+) -> Mapping[str, ProviderError | None]:
     """Return the error of each zone in a bulk response, or None if its change was accepted.
 
     A zone that is missing from the response, or has contradictory results, gets `OutcomeUnknown`.
     """
-    said: dict[str, list[Answer]] = {}
+    said: dict[str, list[AutoDnsResponse]] = {}
     for envelope in _envelopes(answer.data):
         said.setdefault(_zone_of(envelope), []).append(
-            with_envelope(Answer(answer.status), envelope)
+            with_envelope(AutoDnsResponse(answer.status), envelope)
         )
-    return {zone: _error(said.get(zone, ()), zone) for zone in zones}
+    return {zone: _zone_error(said.get(zone, ()), zone) for zone in zones}
 
 
-def _error(said: Iterable[Answer], zone: str) -> ProviderError | None:
+def _zone_error(said: Iterable[AutoDnsResponse], zone: str) -> ProviderError | None:
     results = list(said)
     kinds = {result.kind for result in results}
     if kinds == {"SUCCESS"}:
@@ -130,22 +139,22 @@ PASS_S_MAX = 0.05
 
 
 @dataclass(eq=False)
-class Member:
+class QueuedZoneWrite:
     """One zone's write, waiting to be included in a bulk request."""
 
-    write: Write
-    compared: Compared | None = None
+    write: ZoneWrite
+    compared: PendingEdits | None = None
     """The zone's snapshot and edits; None until the zone has been read."""
     called: trio.Event = field(default_factory=trio.Event)
     """Set once ``result`` is available."""
     result: PreparedWrite | ProviderError | None = None
 
-    def call(self, result: PreparedWrite | ProviderError) -> None:
+    def resolve(self, result: PreparedWrite | ProviderError) -> None:
         self.result = result
         self.called.set()
 
 
-class Batches:
+class BulkWriteScheduler:
     """Groups waiting zone writes into bulk requests.
 
     Each write waits in `prepare`, before the write gate, until a batch is ready: a connection is
@@ -162,10 +171,10 @@ class Batches:
     def __init__(
         self,
         service: AutoDnsService,
-        work_on: Callable[[Session], Work],
-        readings: Readings,
+        work_on: Callable[[ServiceSession], ZoneSession],
+        readings: ZoneCache,
         refusal: Watchable[str | None],
-        urgency: Urgency = Urgency.FINISH,
+        urgency: RequestPriority = RequestPriority.FINISH,
         gather_s: float = GATHER_S,
     ) -> None:
         self._urgency = urgency
@@ -173,23 +182,25 @@ class Batches:
         self._service = service
         self._work_on = work_on
         self._readings = readings
-        self._waiting: dict[Member, None] = {}
+        self._waiting: dict[QueuedZoneWrite, None] = {}
         self._some = trio.Event()
         self._size = ZONES_FIRST
         self._is_running = False
         self._refusal = refusal
 
     @property
-    def is_open(self) -> bool:
+    def accepts_writes(self) -> bool:
         """Whether writes can be batched: `run` is active and bulk requests were not refused."""
         return self._is_running and self._refusal.value is None
 
-    async def prepare(self, write: Write, known: View | None = None) -> PreparedWrite:
+    async def prepare(self, write: ZoneWrite, known: ZoneSnapshot | None = None) -> PreparedWrite:
         """Wait until a batch has room for ``write``, and return the prepared write.
 
         ``known`` is a current snapshot of the zone; without one, the zone is read first.
         """
-        member = Member(write, None if known is None else Compared(known, write.edits(known)))
+        member = QueuedZoneWrite(
+            write, None if known is None else PendingEdits(known, write.edits(known))
+        )
         self._waiting[member] = None
         self._some.set()
         try:
@@ -213,19 +224,19 @@ class Batches:
                 while not self._waiting:
                     self._some = trio.Event()
                     await self._some.wait()
-                await self._serve()
+                await self._dispatch_batch()
         finally:
             self._is_running = False
             for member in list(self._waiting):
-                self._call(
+                self._resolve(
                     member, ProviderTemporary("The update was not sent: dnslb is shutting down.")
                 )
 
-    def _call(self, member: Member, result: PreparedWrite | ProviderError) -> None:
+    def _resolve(self, member: QueuedZoneWrite, result: PreparedWrite | ProviderError) -> None:
         self._waiting.pop(member, None)
-        member.call(result)
+        member.resolve(result)
 
-    async def _serve(self) -> None:
+    async def _dispatch_batch(self) -> None:
         """Assemble and dispatch one batch.
 
         More zones can join while it waits for the rate limit.
@@ -233,31 +244,31 @@ class Batches:
         session = self._service.session(urgency=self._urgency)
         work = self._work_on(session)
         try:
-            if not await self._read(work):
+            if not await self._read_waiting_zones(work):
                 await work.aclose()
                 return
-            await session.wait_turn()
+            await session.acquire_permit()
         except BaseException:
             await work.aclose()
             raise
-        members = self._choose()
+        members = self._select_zones()
         if len(members) == 1:
             (member,) = members
             assert member.compared is not None
             session.purpose = member.write.purpose
-            self._call(member, PreparedChange(work, member.write, member.compared))
+            self._resolve(member, PreparedDirectWrite(work, member.write, member.compared))
             return
         try:
             if members:
-                batch = Batch(session, members, self._readings)
+                batch = BulkRequest(session, members, self._readings)
                 for member in members:
-                    self._call(member, BatchedWrite(batch, member))
+                    self._resolve(member, BatchedWrite(batch, member))
                 await batch.ended.wait()
-                self._learn(batch)
+                self._adapt_batch_size(batch)
         finally:
             await work.aclose()
 
-    async def _read(self, work: Work) -> bool:
+    async def _read_waiting_zones(self, work: ZoneSession) -> bool:
         """Read the waiting zones that have no snapshot, and return whether any write is ready.
 
         At least one zone is always read, so that a change of writer is detected.
@@ -271,29 +282,29 @@ class Batches:
                 return True
             member = unread[0] if unread else next(iter(self._waiting))
             try:
-                compared = await work.compare(member.write)
+                compared = await work.compute_edits(member.write)
             except ProviderError as error:
-                self._call(member, error)
+                self._resolve(member, error)
                 continue
             if compared.edits:
                 member.compared, is_fresh = compared, True
             else:
-                self._call(member, NothingToDo(member.write))
+                self._resolve(member, NoOpWrite(member.write))
         return False
 
-    def _choose(self) -> list[Member]:
+    def _select_zones(self) -> list[QueuedZoneWrite]:
         """Select the longest-waiting zones that fit into one request.
 
         A zone protected by DomainSafe is sent alone: it requires a PIN and would fail the whole
         request.
         """
-        chosen: list[Member] = []
+        chosen: list[QueuedZoneWrite] = []
         changes = 0
         for member in self._waiting:
             if member.compared is None:
                 continue
             view, edits = member.compared
-            if head_of(view.contents).domainsafe:
+            if metadata_of(view.contents).domainsafe:
                 if not chosen:
                     return [member]
                 continue
@@ -303,12 +314,12 @@ class Batches:
             chosen.append(member)
         return chosen
 
-    def _learn(self, batch: Batch) -> None:
+    def _adapt_batch_size(self, batch: BulkRequest) -> None:
         """Adapt the batch size to the last request, or stop batching if AutoDNS refused it."""
         if batch.refusal is not None:
             self._refusal.set(batch.refusal)
             for member in list(self._waiting):
-                self._call(
+                self._resolve(
                     member,
                     ProviderTemporary(
                         "AutoDNS refused bulk updates; this update will be sent separately."
@@ -322,14 +333,16 @@ class Batches:
             self._size = max(ZONES_MIN, min(fitting, most))
 
 
-class Batch:
+class BulkRequest:
     """One bulk request that carries the changes of several zones."""
 
-    def __init__(self, session: AutoDnsSession, members: list[Member], readings: Readings) -> None:
+    def __init__(
+        self, session: AutoDnsSession, members: list[QueuedZoneWrite], readings: ZoneCache
+    ) -> None:
         self._session = session
         self._readings = readings
         self._awaited = set(members)
-        self._here: list[Member] = []
+        self._here: list[QueuedZoneWrite] = []
         self._all_here = trio.Event()
         self._errors: Mapping[str, ProviderError | None] = {}
         self.ended = trio.Event()
@@ -342,7 +355,7 @@ class Batch:
         # The error message, if AutoDNS refused the request as a whole.
         self.refusal: str | None = None
 
-    def leave(self, member: Member) -> None:
+    def stop_waiting_for(self, member: QueuedZoneWrite) -> None:
         """Stop waiting for ``member``, because it is either ready to be sent or was abandoned."""
         self._awaited.discard(member)
         if not self._awaited:
@@ -350,7 +363,7 @@ class Batch:
             if not self._here:
                 self.ended.set()
 
-    async def send(self, member: Member) -> None:
+    async def send(self, member: QueuedZoneWrite) -> None:
         """Send ``member``'s change as part of the batch; raise its error unless it was accepted.
 
         The first caller sends the request for all zones, and the others wait for the response.
@@ -360,7 +373,7 @@ class Batch:
                 f"The update of {member.write.zone} missed its bulk request and was not sent."
             )
         self._here.append(member)
-        self.leave(member)
+        self.stop_waiting_for(member)
         if self._here[0] is member:
             await self._send()
         else:
@@ -370,7 +383,7 @@ class Batch:
             raise error
 
     async def _send(self) -> None:
-        self._errors = self._all(
+        self._errors = self._error_for_all_zones(
             OutcomeUnknown("The bulk request to AutoDNS was interrupted; the outcome is unknown.")
         )
         try:
@@ -385,34 +398,36 @@ class Batch:
         for member in self._here:
             # Marker writes are not read back here: the controller's next read verifies them.
             if self._errors[member.write.zone] is None and isinstance(member.write, PlanWrite):
-                self._readings.expect(member.write)
+                self._readings.schedule_read_back(member.write)
 
     async def _exchange(self) -> Mapping[str, ProviderError | None]:
         """Send the bulk request, and return each zone's error (None if accepted)."""
         changes = []
         for member in self._here:
             assert member.compared is not None
-            self._readings.forget(member.write.zone)
+            self._readings.invalidate(member.write.zone)
             changes.append(member.compared)
         what = f"updating {len(changes)} zones"
         ctid = self._session.purpose = self._here[0].write.purpose
         try:
             answer = await self._session.patch(PATH, what, bulk_body(changes), several=True)
         except CredentialsRejected as error:
-            return self._all(error)
+            return self._error_for_all_zones(error)
         except (ProviderRefusal, ProviderConflict, ZoneMissing) as error:
             # The response does not confirm for any zone that it was left unchanged.
             self.refusal = str(error)
-            return self._all(OutcomeUnknown(f"{error} The zones will be read again."))
+            return self._error_for_all_zones(
+                OutcomeUnknown(f"{error} The zones will be read again.")
+            )
         except ProviderError as error:
             self.is_unknown = isinstance(error, OutcomeUnknown)
-            return self._all(error)
+            return self._error_for_all_zones(error)
         zones = [member.write.zone for member in self._here]
         fields = {"zones": len(zones), "stid": answer.stid, "ctid": ctid}
         log.info("AutoDNS responded to the bulk request %s", what, extra={"fields": fields})
         return bulk_errors(answer, zones)
 
-    def _all(self, error: ProviderError) -> Mapping[str, ProviderError | None]:
+    def _error_for_all_zones(self, error: ProviderError) -> Mapping[str, ProviderError | None]:
         return {member.write.zone: copy(error) for member in self._here}
 
 
@@ -422,25 +437,25 @@ class BatchedWrite:
     `send` returns once AutoDNS accepts the change; the zone is read back later.
     """
 
-    def __init__(self, batch: Batch, member: Member) -> None:
+    def __init__(self, batch: BulkRequest, member: QueuedZoneWrite) -> None:
         self._batch = batch
         self._member = member
 
-    async def send(self) -> Receipt:
+    async def send(self) -> WriteReceipt:
         await self._batch.send(self._member)
         return self._member.write.promised
 
     async def aclose(self) -> None:
-        self._batch.leave(self._member)
+        self._batch.stop_waiting_for(self._member)
         await trio.lowlevel.checkpoint()
 
 
-class NothingToDo(NamedTuple):
+class NoOpWrite(NamedTuple):
     """A prepared write that sends nothing, because the zone is already in the desired state."""
 
-    write: Write
+    write: ZoneWrite
 
-    async def send(self) -> Receipt:
+    async def send(self) -> WriteReceipt:
         await trio.lowlevel.checkpoint()
         return self.write.promised
 
@@ -448,7 +463,7 @@ class NothingToDo(NamedTuple):
         await trio.lowlevel.checkpoint()
 
 
-async def tell_refusal(refusal: Watchable[str | None], alerts: Alerts) -> None:
+async def alert_on_bulk_refusal(refusal: Watchable[str | None], alerts: Alerts) -> None:
     """Keep an alert active for as long as AutoDNS refuses bulk requests. Runs until cancelled."""
     while True:
         revision = refusal.revision

@@ -21,7 +21,7 @@ LAPSE_S = 2.0
 """How long a permit is valid. After that, other requests no longer wait for its release."""
 
 
-class Urgency(Enum):
+class RequestPriority(Enum):
     """The priority of a request, as seconds added to its arrival time; lower values go first."""
 
     FINISH = -7200.0  # the write and the read-back of a change in progress
@@ -36,7 +36,7 @@ class Permit:
     As a context manager, released on exit.
     """
 
-    def __init__(self, budget: CallBudget) -> None:
+    def __init__(self, budget: AutoDnsRateLimiter) -> None:
         self._budget = budget
         self.is_in_use = False
 
@@ -47,19 +47,19 @@ class Permit:
         """
         return self._budget._use(self)
 
-    def give_back(self) -> None:
+    def release(self) -> None:
         """Release the permit once the request has been sent or abandoned.
 
         The interval until the next permit starts now, because connecting can take longer than that
         interval.
         """
-        self._budget._give_back(self)
+        self._budget._release(self)
 
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *error: object) -> None:
-        self.give_back()
+        self.release()
 
 
 class _Ticket:
@@ -73,7 +73,7 @@ class _Ticket:
         return self.order < other.order
 
 
-class CallBudget:
+class AutoDnsRateLimiter:
     """A rate limiter that issues at most ``calls_per_s`` permits per second.
 
     AutoDNS allows 3 requests per second per source address, regardless of the account, so clients
@@ -81,7 +81,7 @@ class CallBudget:
     starts empty, which keeps even a crash-looping process below the limit.
 
     Only one permit is outstanding at a time. Waiting requests are served in order of arrival time
-    plus their `Urgency` offset, so none of them starves.
+    plus their `RequestPriority` offset, so none of them starves.
     """
 
     def __init__(self, calls_per_s: float = CALLS_PER_S) -> None:
@@ -95,15 +95,15 @@ class CallBudget:
         self._waiting: list[_Ticket] = []
         self._numbers = itertools.count()
 
-    async def acquire(self, urgency: Urgency) -> Permit:
+    async def acquire(self, urgency: RequestPriority) -> Permit:
         """Wait for a permit and return it. A cancelled wait consumes no token."""
         await trio.lowlevel.checkpoint()
-        self._begin()
+        self._ensure_started()
         ticket = _Ticket((mono_s() + urgency.value, next(self._numbers)))
         heapq.heappush(self._waiting, ticket)
         self._wake_next()
         try:
-            while (free_mono := self._free_mono(ticket)) > mono_s():
+            while (free_mono := self._earliest_mono(ticket)) > mono_s():
                 with trio.CancelScope(deadline=free_mono):
                     await ticket.woken.wait()
                 ticket.woken = trio.Event()
@@ -115,17 +115,17 @@ class CallBudget:
             heapq.heapify(self._waiting)
             self._wake_next()
 
-    def hold(self, seconds: float) -> None:
+    def pause_for(self, seconds: float) -> None:
         """Issue no permits for the next ``seconds``."""
-        self._begin()
+        self._ensure_started()
         self._due_mono = max(self._due_mono, mono_s() + seconds)
 
-    def _begin(self) -> None:
+    def _ensure_started(self) -> None:
         """Start the bucket empty on first use; trio's clock is not available in the constructor."""
         if self._due_mono < 0:
             self._due_mono = mono_s() + self._interval_s
 
-    def _free_mono(self, ticket: _Ticket) -> float:
+    def _earliest_mono(self, ticket: _Ticket) -> float:
         """Return the earliest time at which ``ticket`` may get a permit; infinity unless it is
         first.
         """
@@ -141,13 +141,13 @@ class CallBudget:
         if permit is not self._out or permit.is_in_use or mono_s() >= self._lapses_mono:
             return False
         permit.is_in_use = True
-        self.hold(self._interval_s)
+        self.pause_for(self._interval_s)
         return True
 
-    def _give_back(self, permit: Permit) -> None:
+    def _release(self, permit: Permit) -> None:
         if permit.is_in_use:
             permit.is_in_use = False
-            self.hold(self._interval_s)
+            self.pause_for(self._interval_s)
         if permit is self._out:
             self._out = None
             self._wake_next()

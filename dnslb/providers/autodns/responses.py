@@ -51,7 +51,7 @@ class RateLimited(ProviderTemporary):
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class AutoDnsResponse:
     """A parsed HTTP response from AutoDNS."""
 
     status: int
@@ -89,11 +89,11 @@ class Answer:
         return f"{shown}, stid {self.stid}" if self.stid else shown
 
 
-def to_answer(status: int, headers: Mapping[str, str], body: bytes) -> Answer:
+def parse_response(status: int, headers: Mapping[str, str], body: bytes) -> AutoDnsResponse:
     """Parse an HTTP response, whose header names must be lower case. Never raises on bad input."""
     retry_after_s = _retry_after_s(headers.get("retry-after", ""))
     lasting = "close" not in headers.get("connection", "").lower()
-    bare = Answer(status, retry_after_s=retry_after_s, lasting=lasting, headers=headers)
+    bare = AutoDnsResponse(status, retry_after_s=retry_after_s, lasting=lasting, headers=headers)
     try:
         whole = msgspec.json.decode(body)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
@@ -101,13 +101,15 @@ def to_answer(status: int, headers: Mapping[str, str], body: bytes) -> Answer:
     return with_envelope(bare, whole)
 
 
-def with_envelope(bare: Answer, whole: object) -> Answer:
+def with_envelope(bare: AutoDnsResponse, whole: object) -> AutoDnsResponse:
     """Return ``bare`` filled in from the JSON envelope ``whole``; unchanged if that is invalid."""
     if not isinstance(whole, dict) or not isinstance(whole.get("status"), dict):
         return bare
     said = whole["status"]
     messages = list(_messages(whole.get("messages"), 0))[:MESSAGES_MAX]
-    texts = [_text(message.get("text")) for message in messages] + [_text(said.get("text"))]
+    texts = [_printable_text(message.get("text")) for message in messages] + [
+        _printable_text(said.get("text"))
+    ]
     data, about = whole.get("data"), whole.get("object")
     summary = about.get("summary") if isinstance(about, dict) else None
     return replace(
@@ -123,14 +125,14 @@ def with_envelope(bare: Answer, whole: object) -> Answer:
     )
 
 
-def read_error(answer: Answer, what: str) -> ProviderError | None:
+def read_error(answer: AutoDnsResponse, what: str) -> ProviderError | None:
     """Return the error for the response to a read, or None if the read succeeded.
 
     ``what`` names the operation in the message, such as "reading example.org".
     """
     if answer.is_success:
         return None
-    if (known := _known_error(answer, what)) is not None:
+    if (known := _common_error(answer, what)) is not None:
         return known
     if answer.status >= 500 or answer.status == 408:
         return ProviderTemporary(
@@ -145,14 +147,14 @@ def read_error(answer: Answer, what: str) -> ProviderError | None:
     )
 
 
-def write_error(answer: Answer, what: str) -> ProviderError | None:
+def write_error(answer: AutoDnsResponse, what: str) -> ProviderError | None:
     """Return the error for the response to a write, or None if the write was or may be accepted.
 
     After None, reading the zone back shows whether the change was applied.
     """
     if answer.is_success:
         return None
-    if (known := _known_error(answer, what)) is not None:
+    if (known := _common_error(answer, what)) is not None:
         return known
     if answer.status >= 500 or answer.status == 408:
         return OutcomeUnknown(
@@ -174,7 +176,7 @@ def write_error(answer: Answer, what: str) -> ProviderError | None:
     return _refusal(answer, what)
 
 
-def _known_error(answer: Answer, what: str) -> ProviderError | None:
+def _common_error(answer: AutoDnsResponse, what: str) -> ProviderError | None:
     """Return the error for statuses that mean "nothing changed" for reads and writes alike."""
     # As far as is known, every response from AutoDNS itself has a JSON envelope.
     who = "AutoDNS" if answer.kind else "AutoDNS, or a proxy in front of it,"
@@ -202,13 +204,13 @@ def _known_error(answer: Answer, what: str) -> ProviderError | None:
     return None
 
 
-def _refusal(answer: Answer, what: str) -> ProviderRefusal:
+def _refusal(answer: AutoDnsResponse, what: str) -> ProviderRefusal:
     advice = _advice(answer)
     why = f": {advice}" if advice else ""
     return ProviderRefusal(f"AutoDNS refused the request while {what} ({answer}){why}.")
 
 
-def _advice(answer: Answer) -> str:
+def _advice(answer: AutoDnsResponse) -> str:
     return "; ".join(_ADVICE[code] for code in sorted(answer.details & _ADVICE.keys()))
 
 
@@ -226,7 +228,7 @@ def _matching(pattern: re.Pattern[str], found: object) -> str:
     return found if isinstance(found, str) and pattern.fullmatch(found) else ""
 
 
-def _text(found: object) -> str:
+def _printable_text(found: object) -> str:
     if not isinstance(found, str):
         return ""
     bounded = found[:TEXT_LENGTH_MAX]

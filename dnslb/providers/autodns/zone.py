@@ -18,8 +18,8 @@ from dnslb.model.loadbalancer import address_of
 from dnslb.model.names import is_within, marker_name, to_name
 from dnslb.model.readiness import Blocker
 from dnslb.model.wildcards import find_wildcards
-from dnslb.providers.autodns.responses import Answer
-from dnslb.providers.service_zone import Contents, Edit, Record
+from dnslb.providers.autodns.responses import AutoDnsResponse
+from dnslb.providers.service_zone import RRsetEdit, ServiceRecord, ZoneContents
 
 Raw = Mapping[str, object]
 PAGE = 1000
@@ -43,8 +43,8 @@ class ListedZone:
 
 
 @dataclass(frozen=True, slots=True)
-class Head:
-    """The metadata of an AutoDNS zone, stored as the ``basis`` of its `Contents`."""
+class ZoneMetadata:
+    """The metadata of an AutoDNS zone, stored as the ``basis`` of its `ZoneContents`."""
 
     origin: str
     """The zone name as AutoDNS spells it."""
@@ -58,8 +58,8 @@ class Head:
     """The last-modified timestamp; empty if it is so recent that a later change could share it."""
 
 
-def head_of(contents: Contents) -> Head:
-    assert isinstance(contents.basis, Head)
+def metadata_of(contents: ZoneContents) -> ZoneMetadata:
+    assert isinstance(contents.basis, ZoneMetadata)
     return contents.basis
 
 
@@ -74,15 +74,15 @@ def search_body(offset: int) -> dict[str, object]:
     }
 
 
-def to_listing(answer: Answer) -> tuple[ListedZone, ...]:
+def parse_zone_list(answer: AutoDnsResponse) -> tuple[ListedZone, ...]:
     """Parse one page of the zone list.
 
     Raises `ProviderTemporary` if an entry lacks its name or name server.
     """
-    return tuple(_listed(item) for item in answer.data)
+    return tuple(_parse_listed_zone(item) for item in answer.data)
 
 
-def _listed(item: object) -> ListedZone:
+def _parse_listed_zone(item: object) -> ListedZone:
     listed: Raw = item if isinstance(item, dict) else {}
     origin, name_server = listed.get("origin"), listed.get("virtualNameServer")
     if not isinstance(origin, str) or not isinstance(name_server, str) or not name_server:
@@ -104,7 +104,9 @@ def _text(found: object) -> str:
 # -------------------------------------------------------------------------------------- a zone
 
 
-def to_contents(answer: Answer, zone: str, name_server: str, names: Collection[str]) -> Contents:
+def to_contents(
+    answer: AutoDnsResponse, zone: str, name_server: str, names: Collection[str]
+) -> ZoneContents:
     """Extract the records at ``names`` from the response to a zone read.
 
     Raises `ProviderTemporary` unless the response is the complete zone, and `ProviderRefusal` if it
@@ -114,20 +116,20 @@ def to_contents(answer: Answer, zone: str, name_server: str, names: Collection[s
     found = whole.get("resourceRecords")
     raws = [] if found is None else found
     if not isinstance(raws, list):
-        raise _odd(zone, "its records are not a list")
-    reader = _Reader(zone, names, whole)
+        raise _invalid_response(zone, "its records are not a list")
+    reader = _ZoneParser(zone, names, whole)
     records = [*reader.records(raws), *reader.main_address()]
-    reader.refuse_free_text()
-    head = Head(
+    reader.block_free_text_names()
+    head = ZoneMetadata(
         origin=str(whole["origin"]),
         name_server=name_server,
         name_servers=_name_servers(whole["nameServers"]),
         domainsafe=whole.get("domainsafe") is True,
-        updated=_settled(_text(whole.get("updated")), answer.headers.get("date", "")),
+        updated=_stable_timestamp(_text(whole.get("updated")), answer.headers.get("date", "")),
     )
     wildcards = find_wildcards(zone, names, reader.owners)
     unready = domainsafe_blocker(zone) if head.domainsafe else None
-    return Contents(records, len(raws), reader.refused, head, unready, wildcards=wildcards)
+    return ZoneContents(records, len(raws), reader.refused, head, unready, wildcards=wildcards)
 
 
 def domainsafe_blocker(zone: str) -> Blocker:
@@ -137,7 +139,7 @@ def domainsafe_blocker(zone: str) -> Blocker:
     )
 
 
-def _settled(updated: str, date: str) -> str:
+def _stable_timestamp(updated: str, date: str) -> str:
     """Return the timestamp ``updated`` if it is at least `SETTLED_S` older than ``date``, else "".
 
     Both come from AutoDNS's clocks in whole seconds, so a more recent timestamp could be shared by
@@ -150,26 +152,26 @@ def _settled(updated: str, date: str) -> str:
     return updated if passed_s.total_seconds() >= SETTLED_S else ""
 
 
-def _whole_zone(answer: Answer, zone: str, name_server: str) -> Raw:
+def _whole_zone(answer: AutoDnsResponse, zone: str, name_server: str) -> Raw:
     """Return the zone object in ``answer``; raise unless it is the complete, expected zone."""
     if len(answer.data) != 1 or not isinstance(whole := answer.data[0], dict):
-        raise _odd(zone, f"it contains {len(answer.data)} zones instead of one")
+        raise _invalid_response(zone, f"it contains {len(answer.data)} zones instead of one")
     try:
         origin = to_name(str(whole.get("origin") or ""))
     except InvalidValue:
         origin = ""
     if origin != zone:
-        raise _odd(zone, "it describes another zone")
+        raise _invalid_response(zone, "it describes another zone")
     came = whole.get("virtualNameServer")
     if came is not None and str(came).lower() != name_server.lower():
-        raise _odd(zone, "it describes the zone on another name server")
+        raise _invalid_response(zone, "it describes the zone on another name server")
     if whole.get("action") == "SECONDARY":
         raise ProviderRefusal(
             f"{zone} is a secondary zone at AutoDNS and cannot be updated there: point dnslb "
             "at its primary server, or remove its names from the configuration."
         )
     if not isinstance(whole.get("soa"), dict) or not whole.get("nameServers"):
-        raise _odd(zone, "it is incomplete (no SOA or no name servers)")
+        raise _invalid_response(zone, "it is incomplete (no SOA or no name servers)")
     return whole
 
 
@@ -186,11 +188,11 @@ def _name_servers(found: object) -> tuple[str, ...]:
     return tuple(names)
 
 
-def _odd(zone: str, why: str) -> ProviderTemporary:
+def _invalid_response(zone: str, why: str) -> ProviderTemporary:
     return ProviderTemporary(f"AutoDNS returned an invalid response for {zone}: {why}.")
 
 
-class _Reader:
+class _ZoneParser:
     """Parses the records, main address and free text of one AutoDNS zone object."""
 
     def __init__(self, zone: str, names: Collection[str], whole: Raw) -> None:
@@ -204,25 +206,27 @@ class _Reader:
         soa = whole["soa"]
         self._default_ttl = soa.get("ttl") if isinstance(soa, dict) else None
 
-    def records(self, raws: Iterable[object]) -> Iterator[Record]:
+    def records(self, raws: Iterable[object]) -> Iterator[ServiceRecord]:
         for raw in raws:
             if not isinstance(raw, dict) or not isinstance(rtype := raw.get("type"), str):
-                raise _odd(self._zone, "a record has no type")
+                raise _invalid_response(self._zone, "a record has no type")
             name = self._owner(raw.get("name"))
             self.owners.add((name, rtype.upper()))
             if name in self._names:
                 yield self._record(name, rtype.upper(), raw)
 
-    def _record(self, name: str, rtype: str, raw: Raw) -> Record:
+    def _record(self, name: str, rtype: str, raw: Raw) -> ServiceRecord:
         value = raw.get("value")
         if rtype not in ("A", "AAAA") and (rtype != "TXT" or name != marker_name(self._zone)):
             target = str(value or "?")
-            return Record(name, rtype, 0, self._absolute(target) if rtype == "CNAME" else target)
+            return ServiceRecord(
+                name, rtype, 0, self._absolute(target) if rtype == "CNAME" else target
+            )
         if not isinstance(value, str):
-            raise _odd(self._zone, f"a record at {name} has no value")
-        return Record(name, rtype, self._ttl(raw.get("ttl")), value, raw)
+            raise _invalid_response(self._zone, f"a record at {name} has no value")
+        return ServiceRecord(name, rtype, self._ttl(raw.get("ttl")), value, raw)
 
-    def main_address(self) -> Iterator[Record]:
+    def main_address(self) -> Iterator[ServiceRecord]:
         """Yield records for the zone's legacy "main" address, and block the names that it serves.
 
         That address is a zone setting, not a record. It applies to the apex and usually to www.
@@ -232,16 +236,16 @@ class _Reader:
         if text in (None, ""):
             return
         if not isinstance(main, dict) or not isinstance(text, str):
-            raise _odd(self._zone, "its main address is malformed")
+            raise _invalid_response(self._zone, "its main address is malformed")
         rtype = "AAAA" if ":" in text else "A"
         if (address := address_of(text, rtype)) is None:
-            raise _odd(self._zone, "its main address is not an IP address")
+            raise _invalid_response(self._zone, "its main address is not an IP address")
         # wwwInclude is documented to default to true, so assume that if the field is missing.
         is_www = self._whole.get("wwwInclude") is not False
         for name in (self._zone, *([f"www.{self._zone}"] if is_www else [])):
             self.owners.add((name, rtype))
             if name in self._names:
-                yield Record(name, rtype, self._ttl(main.get("ttl")), address)
+                yield ServiceRecord(name, rtype, self._ttl(main.get("ttl")), address)
                 self.refused[name] = Blocker(
                     f"{name} is served by the legacy main address {address} of {self._zone} at "
                     "AutoDNS, which dnslb cannot change",
@@ -249,7 +253,7 @@ class _Reader:
                     "'main' and set wwwInclude to false",
                 )
 
-    def refuse_free_text(self) -> None:
+    def block_free_text_names(self) -> None:
         """Block the managed names that the zone's free text affects.
 
         Free text consists of raw zone file lines that AutoDNS publishes in addition to the records,
@@ -259,7 +263,7 @@ class _Reader:
         if lines is None:
             return
         if not isinstance(lines, list) or not all(isinstance(line, str) for line in lines):
-            raise _odd(self._zone, "its free text is not a list of lines")
+            raise _invalid_response(self._zone, "its free text is not a list of lines")
         owner = self._zone
         for line in "\n".join(lines).splitlines():
             words = line.partition(";")[0].split()
@@ -292,7 +296,7 @@ class _Reader:
         if name is None or name == "":
             return self._zone
         if not isinstance(name, str):
-            raise _odd(self._zone, "a record name is not a string")
+            raise _invalid_response(self._zone, "a record name is not a string")
         if name == "@":
             return self._zone
         lower = _to_ascii(name).lower()
@@ -305,7 +309,7 @@ class _Reader:
         """Return a record's TTL, or the zone's default TTL if it is missing or 0."""
         found = self._default_ttl if ttl is None or ttl == 0 else ttl
         if not isinstance(found, int) or isinstance(found, bool) or found < 0:
-            raise _odd(self._zone, "the TTL of a record or of the SOA is not a number")
+            raise _invalid_response(self._zone, "the TTL of a record or of the SOA is not a number")
         return found
 
 
@@ -324,7 +328,7 @@ def _to_ascii(name: str) -> str:
 Body = dict[str, list[object]]
 
 
-def patch_body(zone: str, edits: Iterable[Edit]) -> Body:
+def patch_body(zone: str, edits: Iterable[RRsetEdit]) -> Body:
     """Build the PATCH body that adds and removes individual records, leaving correct ones alone.
 
     Records to remove are sent exactly as they were read, because AutoDNS does not document whether

@@ -11,14 +11,14 @@ import trio
 from dnslb.errors import ProviderError
 from dnslb.model.lease import FencingToken
 from dnslb.model.rate_limit import Cost, RoutineBudget
-from dnslb.model.records import Receipt
+from dnslb.model.records import WriteReceipt
 from dnslb.net.clock import mono_s
-from dnslb.ports import ZoneNews
-from dnslb.providers.autodns.rate_limit import HALF_LIMITS, Urgency
+from dnslb.ports import ZoneChangeListener
+from dnslb.providers.autodns.rate_limit import HALF_LIMITS, RequestPriority
 from dnslb.providers.autodns.service import AutoDnsService
-from dnslb.providers.autodns.zone import head_of
-from dnslb.providers.service import Compared, PlanWrite, Session, Work, Write
-from dnslb.providers.service_zone import View
+from dnslb.providers.autodns.zone import metadata_of
+from dnslb.providers.service import PendingEdits, PlanWrite, ServiceSession, ZoneSession, ZoneWrite
+from dnslb.providers.service_zone import ZoneSnapshot
 
 log = logging.getLogger("dnslb.providers.autodns.readings")  # JSON logs show this name
 
@@ -33,7 +33,7 @@ Zones that the list shows as modified are read again in the background.
 """
 
 
-class Readings:
+class ZoneCache:
     """A cache of zone snapshots, kept current by a background task.
 
     A snapshot is discarded if the zone is written after its read began. It is used as the basis for
@@ -43,15 +43,17 @@ class Readings:
     zone list, which returns the modification times of a thousand zones per request. Routine reads
     therefore do not queue up in the rate limiter ahead of a change.
 
-    ``work_on`` wraps a session in `NotedWork`.
+    ``work_on`` wraps a session in `CachingZoneSession`.
     """
 
-    def __init__(self, service: AutoDnsService, work_on: Callable[[Session], Work]) -> None:
+    def __init__(
+        self, service: AutoDnsService, work_on: Callable[[ServiceSession], ZoneSession]
+    ) -> None:
         self._service = service
         self._work_on = work_on
         # The host names of each zone's name servers, as of its last read.
         self.name_servers: dict[str, tuple[str, ...]] = {}
-        self._known: dict[str, View] = {}
+        self._known: dict[str, ZoneSnapshot] = {}
         self._read_mono: dict[str, float] = {}
         self._compared_mono = float("-inf")
         # A write counter for each zone, to detect a write that overlaps a read.
@@ -66,18 +68,20 @@ class Readings:
         self._routine = RoutineBudget(HALF_LIMITS)
 
     @property
-    def unconfirmed(self) -> int:
+    def unconfirmed_count(self) -> int:
         """The number of zones that were written but not yet read back."""
         return len(self._unconfirmed)
 
     # --------------------------------------------------------------------------- what is known
 
-    def known(self, zone: str, names: frozenset[str], token: FencingToken) -> View | None:
+    def snapshot_for_write(
+        self, zone: str, names: frozenset[str], token: FencingToken
+    ) -> ZoneSnapshot | None:
         """Return the cached snapshot if it covers ``names`` and has our ``token``, else None."""
         view = self._known.get(zone)
         return None if view is None or not names <= view.names or view.token != token else view
 
-    def compared(self, zone: str, names: frozenset[str]) -> View | None:
+    def snapshot_for_scan(self, zone: str, names: frozenset[str]) -> ZoneSnapshot | None:
         """Return the cached snapshot if it covers ``names`` and polling is current, else None."""
         view = self._known.get(zone)
         if not self._is_watching or view is None or not names <= view.names:
@@ -86,20 +90,20 @@ class Readings:
 
     # --------------------------------------------------------------------------------- reading
 
-    def ask_for(self, zone: str, names: frozenset[str]) -> None:
+    def set_managed_names(self, zone: str, names: frozenset[str]) -> None:
         """Set the managed ``names`` of ``zone``, which all later reads will include."""
         self._names[zone] = names
 
-    async def note(
+    async def read_and_cache(
         self,
         zone: str,
         names: frozenset[str],
-        read: Callable[[str, frozenset[str]], Awaitable[View]],
-    ) -> View:
+        read: Callable[[str, frozenset[str]], Awaitable[ZoneSnapshot]],
+    ) -> ZoneSnapshot:
         """Read the zone with ``read`` and cache the result, unless a write overlapped the read."""
         writes = self._writes.get(zone, 0)
         view = await read(zone, names | self._names.get(zone, frozenset()))
-        self.name_servers[zone] = head_of(view.contents).name_servers
+        self.name_servers[zone] = metadata_of(view.contents).name_servers
         if writes == self._writes.get(zone, 0):
             self._known[zone] = view
             self._read_mono[zone] = mono_s()
@@ -107,21 +111,21 @@ class Readings:
             self._doubted.pop(zone, None)
         return view
 
-    def forget(self, zone: str) -> None:
+    def invalidate(self, zone: str) -> None:
         """Invalidate the snapshot and any running read of a zone that is about to be written."""
         self._writes[zone] = self._writes.get(zone, 0) + 1
         self._known.pop(zone, None)
         self._unconfirmed.pop(zone, None)
         self._doubted.pop(zone, None)
 
-    def expect(self, write: PlanWrite) -> None:
+    def schedule_read_back(self, write: PlanWrite) -> None:
         """Schedule a read-back for a write that AutoDNS has accepted."""
         self._unconfirmed[write.zone] = write
         self._some.set()
 
     # -------------------------------------------------------------------------- the background
 
-    async def watch(self, news: ZoneNews) -> None:
+    async def watch(self, news: ZoneChangeListener) -> None:
         """Read back written zones and poll for external changes until cancelled.
 
         Read-backs go first. If a zone has changed unexpectedly or cannot be read, the controller is
@@ -132,13 +136,17 @@ class Readings:
             while True:
                 if mono_s() - self._listed_mono >= LIST_EVERY_S and news.zones():
                     self._routine.spend(_ONE_CALL, mono_s())
-                    await self._list()
+                    await self._poll_zone_list()
                 ready_mono = self._routine.ready_mono(_ONE_CALL) if self._doubted else math.inf
                 if self._unconfirmed:
-                    await self._look(next(iter(self._unconfirmed)), Urgency.CHANGE, news)
+                    await self._recheck_zone(
+                        next(iter(self._unconfirmed)), RequestPriority.CHANGE, news
+                    )
                 elif ready_mono <= mono_s():
                     self._routine.spend(_ONE_CALL, mono_s())
-                    await self._look(next(iter(self._doubted)), Urgency.ROUTINE, news)
+                    await self._recheck_zone(
+                        next(iter(self._doubted)), RequestPriority.ROUTINE, news
+                    )
                 else:
                     self._some = trio.Event()
                     with trio.move_on_at(min(ready_mono, mono_s() + LIST_EVERY_S)):
@@ -146,11 +154,11 @@ class Readings:
         finally:
             self._is_watching = False
 
-    async def _list(self) -> None:
+    async def _poll_zone_list(self) -> None:
         """Fetch the zone list, and queue the zones that may have changed since their last read."""
         self._listed_mono = mono_s()
         try:
-            updated = await self._service.updated(LIST_EVERY_S / 2)
+            updated = await self._service.modification_times(LIST_EVERY_S / 2)
         except ProviderError as error:
             log.warning(
                 "could not check the AutoDNS zones for external changes; will retry: %s", error
@@ -159,11 +167,13 @@ class Readings:
         self._compared_mono = self._listed_mono
         for zone, view in self._known.items():
             is_due = self._listed_mono - self._read_mono[zone] > WHOLE_S_MAX
-            as_read = head_of(view.contents).updated
+            as_read = metadata_of(view.contents).updated
             if is_due or not as_read or updated.get(zone) != as_read:
                 self._doubted.setdefault(zone)
 
-    async def _look(self, zone: str, urgency: Urgency, news: ZoneNews) -> None:
+    async def _recheck_zone(
+        self, zone: str, urgency: RequestPriority, news: ZoneChangeListener
+    ) -> None:
         """Read ``zone`` again, and notify the controller if it is not in the expected state."""
         write, before = self._unconfirmed.get(zone), self._known.get(zone)
         writes = self._writes.get(zone, 0)
@@ -173,42 +183,44 @@ class Readings:
                 async with self._work_on(self._service.session(urgency=urgency)) as work:
                     view = await work.read(zone, frozenset())
                 if write is not None:
-                    write.outcome(view)
-                if before is None or _shown(view) == _shown(before):
+                    write.confirm(view)
+                if before is None or _comparable_state(view) == _comparable_state(before):
                     return
             except ProviderError as error:
                 why = str(error)
             if writes != self._writes.get(zone, 0):
                 return  # written in the meantime; that write gets its own read-back
             log.warning("reading %s again: %s", zone, why)
-            news.touched((zone,))
+            news.report_changed((zone,))
         # A zone outside news.zones() is dropped: another instance may be the writer and reads it.
         if self._unconfirmed.get(zone) is write:
             self._unconfirmed.pop(zone, None)
         self._doubted.pop(zone, None)
 
 
-def _shown(view: View) -> tuple[object, ...]:
+def _comparable_state(view: ZoneSnapshot) -> tuple[object, ...]:
     """Return the parts of a snapshot that matter when checking a zone for changes."""
     return view.rrsets, view.cnames, view.marker_texts, view.contents.wildcards
 
 
-class NotedWork(Work):
-    """A `Work` that stores its reads in the `Readings` cache and invalidates it on writes."""
+class CachingZoneSession(ZoneSession):
+    """A `ZoneSession` that stores its reads in the `ZoneCache` cache and invalidates it
+    on writes.
+    """
 
     def __init__(
         self,
         service: AutoDnsService,
-        session: Session,
+        session: ServiceSession,
         held_records: set[str],
-        readings: Readings,
+        readings: ZoneCache,
     ) -> None:
         super().__init__(service, session, held_records)
         self._readings = readings
 
-    async def read(self, zone: str, names: frozenset[str]) -> View:
-        return await self._readings.note(zone, names, super().read)
+    async def read(self, zone: str, names: frozenset[str]) -> ZoneSnapshot:
+        return await self._readings.read_and_cache(zone, names, super().read)
 
-    async def carry_out(self, write: Write, compared: Compared) -> Receipt:
-        self._readings.forget(write.zone)
-        return await super().carry_out(write, compared)
+    async def apply_and_confirm(self, write: ZoneWrite, compared: PendingEdits) -> WriteReceipt:
+        self._readings.invalidate(write.zone)
+        return await super().apply_and_confirm(write, compared)

@@ -28,17 +28,25 @@ from dnslb.errors import (
 )
 from dnslb.net.clock import Clock
 from dnslb.net.dns.client import ClosedByServer, MessageStream
-from dnslb.net.dns.wire import BadMessage, NotSigned, Request, Response, Signer, read, sign
+from dnslb.net.dns.wire import (
+    BadMessage,
+    DnsRequest,
+    DnsResponse,
+    NotSigned,
+    Signer,
+    parse_response,
+    sign,
+)
 from dnslb.providers.bind.server import (
     NO_UPDATES,
     KeyRefused,
-    Server,
+    PrimaryServer,
     TsigKey,
-    cut_off,
-    key_refused,
-    no_trust,
-    unreachable,
+    no_response_error,
+    tsig_error,
+    unreachable_error,
     unsigned_notauth,
+    untrusted_response_error,
 )
 
 CONNECT_S_MAX = 3.0
@@ -48,7 +56,7 @@ UPDATE_S_MAX = 10.0
 UPDATES_MAX = 16
 """The limit on concurrent updates. BIND silently drops updates once more than 100 are queued."""
 QUERIES_MAX = 8
-AT_ONCE = 20
+PIPELINE_MAX = 20
 """The limit on pipelined queries. BIND handles at most 23 at a time on one connection."""
 IDLE_S_MAX = 20.0
 """How long an idle connection is kept. BIND closes it after 30 s without a request."""
@@ -64,14 +72,14 @@ Write = Callable[[int], bytes]
 T = TypeVar("T")
 
 
-class BrokenOff(Exception):
+class ConnectionLost(Exception):
     """The connection closed or timed out during an exchange; the message says which."""
 
 
-class Connection:
+class DnsConnection:
     """One TCP connection to a DNS server."""
 
-    def __init__(self, stream: Stream, server: Server) -> None:
+    def __init__(self, stream: Stream, server: PrimaryServer) -> None:
         self.server = server
         self._stream = stream
         self._messages = MessageStream(stream)
@@ -82,30 +90,30 @@ class Connection:
         self.idle_since_mono = 0.0
 
     @property
-    def has_ended(self) -> bool:
+    def is_closed_by_peer(self) -> bool:
         """Whether the server closed the connection while it was idle. Only detectable for TCP."""
         stream = self._stream
         return isinstance(stream, trio.SocketStream) and stream.socket.is_readable()
 
     async def exchange(self, wire: bytes, limit_s: float) -> bytes:
-        """Send one message without delay and return the response. Raises `BrokenOff`."""
+        """Send one message without delay and return the response. Raises `ConnectionLost`."""
         (answer,) = await self.exchange_all([wire], limit_s)
         return answer
 
     async def exchange_all(self, wires: Sequence[bytes], limit_s: float) -> list[bytes]:
         """Pipeline several messages and return their responses, which may be in any order."""
-        with _Limited(limit_s):
+        with _ExchangeTimeout(limit_s):
             await self._send(wires)
             answers = [await self._messages.receive() for _ in wires]
-        self.clean, self.worn = not self._messages.has_rest, True
+        self.clean, self.worn = not self._messages.has_buffered_data, True
         return answers
 
     async def send(self, *wires: bytes, limit_s: float) -> None:
-        with _Limited(limit_s):
+        with _ExchangeTimeout(limit_s):
             await self._send(wires)
 
     async def receive(self, limit_s: float) -> bytes:
-        with _Limited(limit_s):
+        with _ExchangeTimeout(limit_s):
             return await self._messages.receive()
 
     async def _send(self, wires: Sequence[bytes]) -> None:
@@ -117,8 +125,8 @@ class Connection:
         await trio.aclose_forcefully(self._stream)
 
 
-class _Limited:
-    """A context manager that turns timeouts and connection errors into `BrokenOff`.
+class _ExchangeTimeout:
+    """A context manager that turns timeouts and connection errors into `ConnectionLost`.
 
     It is a class because a generator-based one would cost more than the rest of a short exchange.
     """
@@ -140,13 +148,13 @@ class _Limited:
     ) -> None:
         self._scope.__exit__(kind, error, traceback)
         if self._scope.cancelled_caught:
-            raise BrokenOff(f"timed out after {self._limit_s:g} s") from error
+            raise ConnectionLost(f"timed out after {self._limit_s:g} s") from error
         if isinstance(error, trio.BrokenResourceError | trio.ClosedResourceError):
             in_order = isinstance(error, ClosedByServer)
-            raise BrokenOff(str(error) if in_order else "the connection was lost") from error
+            raise ConnectionLost(str(error) if in_order else "the connection was lost") from error
 
 
-class ServerLink:
+class DnsServerClient:
     """The client for one DNS server: pools connections, signs requests and verifies responses.
 
     A configuration reload can switch it to another server or key.
@@ -157,7 +165,7 @@ class ServerLink:
 
     def __init__(
         self,
-        server: Server,
+        server: PrimaryServer,
         clock: Clock | None = None,
         connect: Connect | None = None,
         read_key: Callable[[], TsigKey] | None = None,
@@ -169,7 +177,7 @@ class ServerLink:
         self._queries = trio.CapacityLimiter(QUERIES_MAX)
         self._clock = clock or Clock()
         self._connect = connect or _connect_tcp
-        self._idle: deque[Connection] = deque()
+        self._idle: deque[DnsConnection] = deque()
         self.clock_skew_s: float | None = None
         self.updates_done: Counter[bytes] = Counter()
         """The number of our successful updates, each of which raised the serial, by wire-format
@@ -178,14 +186,14 @@ class ServerLink:
         self.updates_under_way: Counter[bytes] = Counter()
         """The number of unanswered updates by zone, which may already have raised the serial."""
 
-    def move(self, server: Server) -> None:
+    def switch_server(self, server: PrimaryServer) -> None:
         """Switch to ``server`` and call `on_move`; do nothing if it is unchanged."""
         if server != self.server:
             self.server = server
             self.on_move()
 
     @asynccontextmanager
-    async def at_one_server(
+    async def guard_server_switch(
         self, error: type[ProviderError] = ProviderTemporary
     ) -> AsyncIterator[None]:
         """Raise ``error`` on exit if the server or key was switched inside this context.
@@ -199,9 +207,11 @@ class ServerLink:
         except KeyRefused as refusal:
             await self._renew_key(server, refusal)
             raise
-        self.check_is(server, error)
+        self.raise_if_switched(server, error)
 
-    def check_is(self, server: Server, error: type[ProviderError] = ProviderTemporary) -> None:
+    def raise_if_switched(
+        self, server: PrimaryServer, error: type[ProviderError] = ProviderTemporary
+    ) -> None:
         """Raise ``error`` if the link has been switched away from ``server``."""
         now = self.server
         if now is server:
@@ -216,13 +226,13 @@ class ServerLink:
             f"{now.host} port {now.port}: all zones will be read again."
         )
 
-    async def _renew_key(self, server: Server, refusal: KeyRefused) -> None:
+    async def _renew_key(self, server: PrimaryServer, refusal: KeyRefused) -> None:
         """Reread the key file after ``refusal``, and switch to the key if its secret has changed.
 
         Raises `ProviderTemporary` after a switch, so that the caller starts over, and
         `ProviderRefusal` if the file is unreadable or has a key with another name.
         """
-        self.check_is(server)
+        self.raise_if_switched(server)
         if self._read_key is None or server.key is None:
             return
         try:
@@ -237,27 +247,27 @@ class ServerLink:
                 f"The key file now contains the key {found.name!r}: run 'dnslbctl reload' to "
                 f"use it. {refusal}"
             ) from refusal
-        self.move(replace(server, key=found))
-        self.check_is(server)
+        self.switch_server(replace(server, key=found))
+        self.raise_if_switched(server)
 
-    async def ask(self, write: Write) -> Response:
+    async def query(self, write: Write) -> DnsResponse:
         """Send a query, or an update that changes nothing, and return the verified response."""
         async with self._queries, self.checkout() as checkout:
-            return await checkout.ask(write)
+            return await checkout.query(write)
 
-    async def ask_all(self, writes: Sequence[Write]) -> list[Response]:
-        """Pipeline up to `AT_ONCE` queries, and return their verified responses in order."""
+    async def query_all(self, writes: Sequence[Write]) -> list[DnsResponse]:
+        """Pipeline up to `PIPELINE_MAX` queries, and return their verified responses in order."""
         async with self._queries, self.checkout() as checkout:
-            return await checkout.ask_all(writes)
+            return await checkout.query_all(writes)
 
-    def checkout(self) -> Checkout:
+    def checkout(self) -> ConnectionCheckout:
         """Return an async context manager that gives exclusive use of one pooled connection."""
-        return Checkout(self)
+        return ConnectionCheckout(self)
 
-    async def take_connection(self) -> tuple[Connection, bool]:
+    async def take_connection(self) -> tuple[DnsConnection, bool]:
         """Return a pooled or new connection, and whether it is known to be alive.
 
-        Only `Checkout` may call this.
+        Only `ConnectionCheckout` may call this.
         """
         now_mono = self._clock.now().mono
         while self._idle and (
@@ -269,21 +279,21 @@ class ServerLink:
             return await self.connect(), False
         connection = self._idle.pop()
         is_recent = connection.idle_since_mono > now_mono - ASSUME_ALIVE_S
-        return connection, is_recent and not connection.has_ended
+        return connection, is_recent and not connection.is_closed_by_peer
 
-    async def connect(self) -> Connection:
+    async def connect(self) -> DnsConnection:
         """Open a new connection. Raises `ProviderTemporary` if the server is unreachable."""
         server = self.server
         try:
             with trio.fail_after(CONNECT_S_MAX):
-                return Connection(await self._connect(server.host, server.port), server)
+                return DnsConnection(await self._connect(server.host, server.port), server)
         except trio.TooSlowError as e:
             why = f"connection timed out after {CONNECT_S_MAX:g} s"
-            raise unreachable(server, why) from e
+            raise unreachable_error(server, why) from e
         except (OSError, trio.BrokenResourceError) as e:
-            raise unreachable(server, _spoken(e)) from e
+            raise unreachable_error(server, _root_cause_text(e)) from e
 
-    def check_in(self, connection: Connection) -> None:
+    def check_in(self, connection: DnsConnection) -> None:
         """Return a reusable connection to the pool."""
         connection.idle_since_mono = self._clock.now().mono
         self._idle.append(connection)
@@ -294,30 +304,30 @@ class ServerLink:
         return self.server.key.signer if self.server.key else None
 
     @property
-    def is_crowded(self) -> bool:
+    def has_waiting_updates(self) -> bool:
         """Whether any update is waiting because `UPDATES_MAX` others are in progress."""
         return self.updates.statistics().tasks_waiting > 0
 
     @property
-    def idle(self) -> int:
+    def idle_count(self) -> int:
         """The number of idle connections in the pool."""
         return len(self._idle)
 
-    def sign(self, write: Write, message_id: int | None = None) -> Request:
+    def sign(self, write: Write, message_id: int | None = None) -> DnsRequest:
         if message_id is None:
             # With TCP and signatures, message ids must be distinct but need not be secret.
             message_id = random.getrandbits(16)
         return sign(write(message_id), self.signer, self._clock.now().wall)
 
-    def read(self, wire: bytes, request: Request) -> Response:
+    def verify_response(self, wire: bytes, request: DnsRequest) -> DnsResponse:
         """Parse and verify the response to ``request``.
 
         Raises `BadMessage` if it is invalid, and `ProviderError` if the server rejected the key.
         """
         try:
-            answer = read(wire, request)
+            answer = parse_response(wire, request)
         except BadMessage as e:
-            if (refused := key_refused(self.server, e)) is not None:
+            if (refused := tsig_error(self.server, e)) is not None:
                 raise refused from e
             if isinstance(e, NotSigned) and wire[3] & 15 == dns.rcode.NOTAUTH:
                 raise unsigned_notauth(self.server) from e
@@ -331,14 +341,14 @@ class ServerLink:
             await self._idle.popleft().aclose()
 
 
-class Checkout:
+class ConnectionCheckout:
     """Exclusive use of one pooled connection, from `open` until `aclose`."""
 
-    def __init__(self, link: ServerLink) -> None:
+    def __init__(self, link: DnsServerClient) -> None:
         # Whether the server responded on this connection recently, so that it is known to be alive.
         self.is_lively = False
         self._link = link
-        self._connection: Connection | None = None
+        self._connection: DnsConnection | None = None
 
     async def open(self) -> None:
         self._connection, self.is_lively = await self._link.take_connection()
@@ -350,7 +360,7 @@ class Checkout:
     async def __aexit__(self, *_: object) -> None:
         await self.aclose()
 
-    async def ask(self, write: Write) -> Response:
+    async def query(self, write: Write) -> DnsResponse:
         """Send a request that changes nothing, and return the verified response.
 
         If the server had closed a pooled connection, the request is retried once on a new one.
@@ -358,48 +368,48 @@ class Checkout:
         """
         link = self._link
 
-        async def exchange(connection: Connection) -> Response:
+        async def exchange(connection: DnsConnection) -> DnsResponse:
             request = link.sign(write)
             wire = await connection.exchange(request.wire, ANSWER_S_MAX)
-            return link.read(wire, request)
+            return link.verify_response(wire, request)
 
-        return await self._twice(exchange)
+        return await self._with_reconnect(exchange)
 
-    async def ask_all(self, writes: Sequence[Write]) -> list[Response]:
-        """Pipeline up to `AT_ONCE` queries; otherwise like `ask`."""
+    async def query_all(self, writes: Sequence[Write]) -> list[DnsResponse]:
+        """Pipeline up to `PIPELINE_MAX` queries; otherwise like `query`."""
 
-        async def exchange(connection: Connection) -> list[Response]:
+        async def exchange(connection: DnsConnection) -> list[DnsResponse]:
             pairs = await self._exchange_all(connection, writes)
-            return [self._link.read(wire, request) for request, wire in pairs]
+            return [self._link.verify_response(wire, request) for request, wire in pairs]
 
-        return await self._twice(exchange)
+        return await self._with_reconnect(exchange)
 
-    async def glance(self, writes: Sequence[Write]) -> list[bytes]:
-        """Pipeline queries like `ask_all`, but return the raw responses without verifying them.
+    async def query_unverified(self, writes: Sequence[Write]) -> list[bytes]:
+        """Pipeline queries like `query_all`, but return the raw responses without verifying them.
 
         Their signatures are not checked, so they may be used only as hints.
         """
 
-        async def exchange(connection: Connection) -> list[bytes]:
+        async def exchange(connection: DnsConnection) -> list[bytes]:
             return [wire for _, wire in await self._exchange_all(connection, writes)]
 
-        return await self._twice(exchange)
+        return await self._with_reconnect(exchange)
 
-    async def ask_and_glance(
+    async def query_all_with_hint(
         self, writes: Sequence[Write], glance: Write
-    ) -> tuple[list[Response], bytes]:
+    ) -> tuple[list[DnsResponse], bytes]:
         """Pipeline the queries ``writes``, plus ``glance``, whose response is not verified."""
 
-        async def exchange(connection: Connection) -> tuple[list[Response], bytes]:
+        async def exchange(connection: DnsConnection) -> tuple[list[DnsResponse], bytes]:
             pairs = await self._exchange_all(connection, [*writes, glance])
-            answers = [self._link.read(wire, request) for request, wire in pairs[:-1]]
+            answers = [self._link.verify_response(wire, request) for request, wire in pairs[:-1]]
             return answers, pairs[-1][1]
 
-        return await self._twice(exchange)
+        return await self._with_reconnect(exchange)
 
     async def _exchange_all(
-        self, connection: Connection, writes: Sequence[Write]
-    ) -> list[tuple[Request, bytes]]:
+        self, connection: DnsConnection, writes: Sequence[Write]
+    ) -> list[tuple[DnsRequest, bytes]]:
         """Pipeline requests, and return each with its response, in the order of the requests."""
         first_id = random.getrandbits(16)
         requests = [self._link.sign(w, (first_id + i) & 0xFFFF) for i, w in enumerate(writes)]
@@ -409,7 +419,7 @@ class Checkout:
             raise BadMessage("its message id matches no query")
         return [(request, by_id[request.id]) for request in requests]
 
-    async def _twice(self, exchange: Callable[[Connection], Awaitable[T]]) -> T:
+    async def _with_reconnect(self, exchange: Callable[[DnsConnection], Awaitable[T]]) -> T:
         """Run ``exchange``, retrying on a new connection if a reused one turns out closed.
 
         Raises `ProviderError` on any other failure.
@@ -420,28 +430,28 @@ class Checkout:
             worn = connection.worn
             try:
                 return await exchange(connection)
-            except BrokenOff as e:
+            except ConnectionLost as e:
                 if not worn:
-                    raise cut_off(server, str(e)) from e
+                    raise no_response_error(server, str(e)) from e
             except BadMessage as e:
                 connection.clean = False
-                raise no_trust(server, str(e)) from e
+                raise untrusted_response_error(server, str(e)) from e
             self._connection = None
             await connection.aclose()
             self._connection = await self._link.connect()
 
-    async def send(self, request: Request) -> Response:
+    async def send_update(self, request: DnsRequest) -> DnsResponse:
         """Send an update immediately and exactly once, and return the verified response.
 
         Raises `OutcomeUnknown` if no trustworthy response arrives.
         """
         link, connection = self._link, self._get()
-        link.check_is(connection.server)
+        link.raise_if_switched(connection.server)
         link.updates_under_way[request.zone] += 1
         try:
             wire = await connection.exchange(request.wire, UPDATE_S_MAX)
-            answer = link.read(wire, request)
-        except BrokenOff as e:
+            answer = link.verify_response(wire, request)
+        except ConnectionLost as e:
             raise OutcomeUnknown(
                 f"The server {link.server} did not respond to an update ({e}). The outcome is "
                 "unknown; the zone will be read again."
@@ -471,7 +481,7 @@ class Checkout:
         else:
             await connection.aclose()
 
-    def _get(self) -> Connection:
+    def _get(self) -> DnsConnection:
         if self._connection is None:
             raise RuntimeError("the connection is not checked out")
         return self._connection
@@ -491,13 +501,13 @@ def _with_rcode(why: str, wire: bytes) -> str:
     return f"{why} (rcode {dns.rcode.to_text(rcode)}{hint})"
 
 
-def _spoken(error: BaseException) -> str:
+def _root_cause_text(error: BaseException) -> str:
     """Return the message of the innermost cause of a chained or grouped exception."""
     while isinstance(error, BaseExceptionGroup):
         error = error.exceptions[0]
     cause = error.__cause__
     if isinstance(cause, BaseExceptionGroup | OSError):
-        return _spoken(cause)
+        return _root_cause_text(cause)
     if isinstance(error, OSError) and error.strerror:
         # Use the bare OS text: trio prepends the address, which our message already has.
         return os.strerror(error.errno) if error.errno and error.errno > 0 else error.strerror

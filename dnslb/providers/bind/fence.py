@@ -20,21 +20,27 @@ from dnslb.errors import (
 )
 from dnslb.model.lease import FencingToken, Takeover
 from dnslb.model.names import marker_name
-from dnslb.net.dns.wire import Response, query
+from dnslb.net.dns.wire import DnsResponse, query
 from dnslb.providers import marker
-from dnslb.providers.bind.connections import AT_ONCE, Checkout, ServerLink
-from dnslb.providers.bind.reader import ADDRESS_TYPES, Observed, Records, ZoneReader, found_at
+from dnslb.providers.bind.connections import PIPELINE_MAX, ConnectionCheckout, DnsServerClient
+from dnslb.providers.bind.reader import (
+    ADDRESS_TYPES,
+    ObservedRecords,
+    PrimaryZoneReader,
+    WireRRset,
+    interpret_response,
+)
 from dnslb.providers.bind.server import UNMET, update_error
-from dnslb.providers.bind.soa_polling import Look, ZoneWatch
+from dnslb.providers.bind.soa_polling import SoaPoll, SoaPoller
 from dnslb.providers.bind.update_messages import (
+    DynamicUpdate,
     MessageTooLarge,
     Prerequisite,
-    Update,
     text_rdata,
 )
 
 MARKER_TTL_S = 60
-NAMES_ALONG_MAX = (AT_ONCE - 2) // len(ADDRESS_TYPES)
+NAMES_ALONG_MAX = (PIPELINE_MAX - 2) // len(ADDRESS_TYPES)
 
 
 class Rfc2136Fence:
@@ -50,9 +56,9 @@ class Rfc2136Fence:
 
     def __init__(
         self,
-        link: ServerLink,
-        reader: ZoneReader,
-        watch: ZoneWatch | None = None,
+        link: DnsServerClient,
+        reader: PrimaryZoneReader,
+        watch: SoaPoller | None = None,
         on_written: Callable[[str, bytes], None] = lambda zone, rdata: None,
     ) -> None:
         self._link = link
@@ -62,13 +68,13 @@ class Rfc2136Fence:
         self._seen: dict[str, tuple[FencingToken, bytes]] = {}
 
     async def read(self, zone: str) -> FencingToken | None:
-        async with self._link.at_one_server():
-            return self._token(zone, await self._records(zone))
+        async with self._link.guard_server_switch():
+            return self._token(zone, await self._read_marker_records(zone))
 
     async def take(
         self, zone: str, token: FencingToken, how: Takeover = Takeover()
     ) -> tuple[str, ...]:
-        async with self._link.at_one_server():
+        async with self._link.guard_server_switch():
             return await self._take(zone, token, how)
 
     async def _take(self, zone: str, token: FencingToken, how: Takeover) -> tuple[str, ...]:
@@ -80,14 +86,14 @@ class Rfc2136Fence:
             listed = await self._take_fast_path(zone, token, how, ())
         if listed is not None:
             return listed
-        standing = await self._records(zone)
+        standing = await self._read_marker_records(zone)
         held = self._token(zone, standing)
-        listed = marker.listed_names(zone, map(_strings, standing.rdatas))
-        marker.check_take(zone, held, token, how, listed)
+        listed = marker.listed_names(zone, map(_txt_text, standing.rdatas))
+        marker.check_can_acquire(zone, held, token, how, listed)
         if held == token:
             return listed
         rdata = marker_rdata(token, zone, how.names)
-        update = Update(zone)
+        update = DynamicUpdate(zone)
         update.require(_prerequisite(zone, standing))
         update.replace(marker_name(zone), "TXT", MARKER_TTL_S, [rdata])
         if not await self._try_update(zone, update):
@@ -112,21 +118,21 @@ class Rfc2136Fence:
         unusual case; the slow path then determines the outcome and the error.
         """
         link, name = self._link, marker_name(zone)
-        observed = Observed(dict.fromkeys(names, ADDRESS_TYPES))
+        observed = ObservedRecords(dict.fromkeys(names, ADDRESS_TYPES))
         keys = [(name, "TXT"), *((n, rtype) for n in names for rtype in ADDRESS_TYPES)]
         async with link.updates, link.checkout() as checkout:
-            look, answers, glance = await self._ask(checkout, zone, keys, names)
+            look, answers, glance = await self._query(checkout, zone, keys, names)
             try:
                 for key, answer in zip(keys, answers, strict=True):
-                    observed.found[key] = found_at(link.server, zone, *key, answer)
+                    observed.found[key] = interpret_response(link.server, zone, *key, answer)
                 found = observed.found[name, "TXT"]
                 held = _token(zone, found.records)
-                marker.check_take(zone, held, token, how)
+                marker.check_can_acquire(zone, held, token, how)
             except ProviderError:
                 return None
             if found.elsewhere or found.alias.rdatas or held == token:
                 return None
-            update = Update(zone)
+            update = DynamicUpdate(zone)
             update.require(_prerequisite(zone, found.records), *observed.prerequisites(names))
             if held is None:
                 # Require that there is no CNAME: BIND would silently drop a marker next to one.
@@ -137,39 +143,43 @@ class Rfc2136Fence:
                 request = link.sign(update.to_wire)
             except MessageTooLarge:
                 return None
-            answer = await checkout.send(request)
+            answer = await checkout.send_update(request)
         if answer.rcode != dns.rcode.NOERROR:
             return None
         self._seen[zone] = (token, rdata)
         self._on_written(zone, rdata)
         if self._watch is not None and look is not None:
-            self._watch.keep(look, glance, observed)
-        return marker.listed_names(zone, map(_strings, found.records.rdatas))
+            self._watch.cache_records(look, glance, observed)
+        return marker.listed_names(zone, map(_txt_text, found.records.rdatas))
 
-    async def _ask(
-        self, checkout: Checkout, zone: str, keys: list[tuple[str, str]], names: Collection[str]
-    ) -> tuple[Look | None, list[Response], bytes]:
-        """Query ``keys`` and, if there are ``names``, also the SOA that `ZoneWatch` starts from."""
+    async def _query(
+        self,
+        checkout: ConnectionCheckout,
+        zone: str,
+        keys: list[tuple[str, str]],
+        names: Collection[str],
+    ) -> tuple[SoaPoll | None, list[DnsResponse], bytes]:
+        """Query ``keys`` and, if there are ``names``, also the SOA that `SoaPoller` starts from."""
         writes = [partial(query, *key) for key in keys]
         if self._watch is None or not names:
-            return None, await checkout.ask_all(writes), b""
-        look = self._watch.begin(zone, names)
-        return look, *await checkout.ask_and_glance(writes, look.write)
+            return None, await checkout.query_all(writes), b""
+        look = self._watch.baseline_poll(zone, names)
+        return look, *await checkout.query_all_with_hint(writes, look.to_wire)
 
     async def reset(self, zone: str, *, only: FencingToken | None = None) -> None:
         """Delete the zone's ownership marker, even if it cannot be parsed."""
-        async with self._link.at_one_server():
+        async with self._link.guard_server_switch():
             await self._reset(zone, only)
 
     async def _reset(self, zone: str, only: FencingToken | None) -> None:
-        standing = await self._records(zone)
+        standing = await self._read_marker_records(zone)
         if not standing.rdatas:
             return
         if only is not None:
-            marker.check_reset(zone, self._token(zone, standing), only)
-        update = Update(zone)
+            marker.check_can_reset(zone, self._token(zone, standing), only)
+        update = DynamicUpdate(zone)
         update.require(_prerequisite(zone, standing))
-        update.delete(marker_name(zone), "TXT")
+        update.delete_rrset(marker_name(zone), "TXT")
         if not await self._try_update(zone, update):
             raise ProviderConflict(
                 f"The ownership marker of {zone} changed at the same time, so it was not "
@@ -177,11 +187,11 @@ class Rfc2136Fence:
             )
 
     async def check(self, zone: str, token: FencingToken) -> None:
-        """Raise an error, as `marker.check_write` does, unless the marker holds ``token``."""
+        """Raise an error, as `marker.check_can_write` does, unless the marker holds ``token``."""
         prerequisite = self.prerequisite(zone, token)
-        if await self._reader.holds(zone, [prerequisite]):
+        if await self._reader.prerequisites_hold(zone, [prerequisite]):
             return
-        marker.check_write(zone, await self.read(zone), token)
+        marker.check_can_write(zone, await self.read(zone), token)
         if self.prerequisite(zone, token) != prerequisite:
             raise ProviderConflict(
                 f"The list of names in the ownership marker of {zone} has changed; nothing was "
@@ -194,16 +204,16 @@ class Rfc2136Fence:
         rdata = seen[1] if seen is not None and seen[0] == token else marker_rdata(token)
         return Prerequisite(marker_name(zone), "TXT", (rdata,))
 
-    def _token(self, zone: str, standing: Records) -> FencingToken | None:
+    def _token(self, zone: str, standing: WireRRset) -> FencingToken | None:
         token = _token(zone, standing)
         if token is not None:
             self._seen[zone] = (token, standing.rdatas[0])
         return token
 
-    async def _records(self, zone: str) -> Records:
+    async def _read_marker_records(self, zone: str) -> WireRRset:
         name = marker_name(zone)
-        observed = await self._reader.observe(zone, {name: ("TXT",)})
-        if why := observed.elsewhere(name):
+        observed = await self._reader.read_records(zone, {name: ("TXT",)})
+        if why := observed.other_zone_message(name):
             raise ProviderRefusal(f"Cannot store an ownership marker in {zone}: {why}")
         if alias := observed.alias(name):
             raise ProviderRefusal(
@@ -212,15 +222,15 @@ class Rfc2136Fence:
             )
         return observed.records(name, "TXT")
 
-    async def _try_update(self, zone: str, update: Update) -> bool:
+    async def _try_update(self, zone: str, update: DynamicUpdate) -> bool:
         """Send ``update``; return True if it was applied and False if a prerequisite failed."""
         link = self._link
         async with link.updates, link.checkout() as checkout:
             # Send the prerequisites alone first, to detect a dead connection at no risk.
-            answer = await checkout.ask(update.to_rehearsal)
+            answer = await checkout.query(update.to_dry_run_wire)
             rehearsed = answer.rcode == dns.rcode.NOERROR
             if rehearsed:
-                answer = await checkout.send(link.sign(update.to_wire))
+                answer = await checkout.send_update(link.sign(update.to_wire))
         rcode = answer.rcode
         if rcode == dns.rcode.NOERROR or rcode in UNMET:
             return rcode == dns.rcode.NOERROR
@@ -231,16 +241,16 @@ class Rfc2136Fence:
 
 def marker_rdata(token: FencingToken, zone: str = "", names: tuple[str, ...] = ()) -> bytes:
     try:
-        return text_rdata(marker.to_text(token, zone, names))
+        return text_rdata(marker.format_marker(token, zone, names))
     except InvalidValue as e:
         raise ProviderRefusal(f"Cannot write the ownership marker: {e}.") from e
 
 
-def _prerequisite(zone: str, standing: Records) -> Prerequisite:
+def _prerequisite(zone: str, standing: WireRRset) -> Prerequisite:
     return Prerequisite(marker_name(zone), "TXT", standing.rdatas)
 
 
-def _token(zone: str, standing: Records) -> FencingToken | None:
+def _token(zone: str, standing: WireRRset) -> FencingToken | None:
     if not standing.rdatas:
         return None
     if len(standing.rdatas) > 1:
@@ -250,7 +260,7 @@ def _token(zone: str, standing: Records) -> FencingToken | None:
             f"writes to this zone, 'dnslb fence reset {zone} --config FILE' removes them."
         )
     try:
-        return marker.from_text(_strings(standing.rdatas[0]))
+        return marker.parse_marker(_txt_text(standing.rdatas[0]))
     except InvalidValue as e:
         raise ProviderRefusal(
             f"The TXT record at {marker_name(zone)} was not written by dnslb ({e}); if nothing "
@@ -258,7 +268,7 @@ def _token(zone: str, standing: Records) -> FencingToken | None:
         ) from e
 
 
-def _strings(wire: bytes) -> str:
+def _txt_text(wire: bytes) -> str:
     strings, at = [], 0
     while at < len(wire):
         end = at + 1 + wire[at]

@@ -16,9 +16,14 @@ from dnslb.errors import ProviderError, ProviderRefusal, ProviderTemporary
 from dnslb.model.names import marker_name
 from dnslb.model.readiness import Blocker, blocker_of
 from dnslb.model.records import RRsetKey
-from dnslb.providers.bind.connections import ServerLink
+from dnslb.providers.bind.connections import DnsServerClient
 from dnslb.providers.bind.server import UNMET, KeyRefused, update_error
-from dnslb.providers.bind.update_messages import Prerequisite, Update, address_rdata, text_rdata
+from dnslb.providers.bind.update_messages import (
+    DynamicUpdate,
+    Prerequisite,
+    address_rdata,
+    text_rdata,
+)
 
 NAMES_MAX = 200
 RRSETS_MAX = 2 * NAMES_MAX
@@ -33,7 +38,7 @@ _NO_MARKER = text_rdata("dnslb asks whether it may write here")
 
 
 async def denied_rrsets(
-    link: ServerLink, zone: str, keys: Sequence[RRsetKey], *, marked: bool
+    link: DnsServerClient, zone: str, keys: Sequence[RRsetKey], *, marked: bool
 ) -> dict[RRsetKey, Blocker]:
     """Return a blocker for each of ``keys`` that the server would refuse to change.
 
@@ -44,7 +49,7 @@ async def denied_rrsets(
     denied = [batch for batch in batches if await _is_denied(link, zone, batch)]
     if not denied:
         return {}
-    if (refusal := await _refusal(link, zone, Update(zone), marked=marked)) is not None:
+    if (refusal := await _refusal(link, zone, DynamicUpdate(zone), marked=marked)) is not None:
         return dict.fromkeys(keys, blocker_of(refusal))
     found: dict[str, list[str]] = {}
     probes = 0
@@ -58,16 +63,16 @@ async def denied_rrsets(
             denied += [half for half in halves if await _is_denied(link, zone, half)]
             probes += len(halves)
     return {
-        RRsetKey(name, rtype): _denial(link, zone, name, rtypes)
+        RRsetKey(name, rtype): _denial_blocker(link, zone, name, rtypes)
         for name, rtypes in found.items()
         for rtype in rtypes
     }
 
 
-def _denial(link: ServerLink, zone: str, name: str, rtypes: Sequence[str]) -> Blocker:
+def _denial_blocker(link: DnsServerClient, zone: str, name: str, rtypes: Sequence[str]) -> Blocker:
     server = link.server
     records = f"the {' and '.join(rtypes)} records of {name}"
-    cause = f"the server {server} refuses to change {records} for {server.key_words}"
+    cause = f"the server {server} refuses to change {records} for {server.key_description}"
     if server.key is None:
         return Blocker(cause, "set bind-key-file to a TSIG key that is allowed to change it")
     return Blocker(
@@ -77,23 +82,23 @@ def _denial(link: ServerLink, zone: str, name: str, rtypes: Sequence[str]) -> Bl
     )
 
 
-async def _is_denied(link: ServerLink, zone: str, keys: Sequence[RRsetKey]) -> bool:
-    update = Update(zone)
+async def _is_denied(link: DnsServerClient, zone: str, keys: Sequence[RRsetKey]) -> bool:
+    update = DynamicUpdate(zone)
     for name, rtype in keys:
-        update.discard(name, rtype, _NOWHERE[rtype])
+        update.delete_record(name, rtype, _NOWHERE[rtype])
     return await _refusal(link, zone, update) is not None
 
 
 async def _refusal(
-    link: ServerLink, zone: str, update: Update, *, marked: bool = False
+    link: DnsServerClient, zone: str, update: DynamicUpdate, *, marked: bool = False
 ) -> ProviderRefusal | None:
     try:
-        error = await _ask(link, zone, update, (), marked=marked)
+        error = await _send_probe(link, zone, update, (), marked=marked)
     except KeyRefused:
         # Knot reports an ACL denial as an unknown key, but this key has just read the zone.
         return ProviderRefusal(
-            f"The server {link.server} refuses updates of {zone} for {link.server.key_words}: "
-            "allow them in the acl of the zone."
+            f"The server {link.server} refuses updates of {zone} for "
+            f"{link.server.key_description}: allow them in the acl of the zone."
         )
     if error is None or isinstance(error, ProviderRefusal):
         return error
@@ -101,49 +106,56 @@ async def _refusal(
 
 
 async def check_permission(
-    link: ServerLink, zone: str, names: Sequence[str], *, marked: bool
+    link: DnsServerClient, zone: str, names: Sequence[str], *, marked: bool
 ) -> None:
     """Check that the server would accept our updates to ``zone``, without changing anything.
 
     Raises `ProviderError` for the first name that may not be written. With ``marked``, the
     ownership marker is checked too.
     """
-    if marked and (error := await _ask_marker(link, zone, [marker_name(zone)])) is not None:
+    if marked and (error := await _probe_marker(link, zone, [marker_name(zone)])) is not None:
         try:
             await check_permission(link, zone, names, marked=False)
         except ProviderRefusal:  # the denial is not limited to the marker
-            error = await _ask_marker(link, zone, []) or error
+            error = await _probe_marker(link, zone, []) or error
         raise error
     for at in range(0, len(names), NAMES_MAX):
-        await _check(link, zone, names[at : at + NAMES_MAX])
+        await _check_names(link, zone, names[at : at + NAMES_MAX])
 
 
-async def _ask_marker(link: ServerLink, zone: str, names: Sequence[str]) -> ProviderError | None:
-    update = Update(zone)
-    update.discard(marker_name(zone), "TXT", _NO_MARKER)
-    return await _ask(link, zone, update, names, marked=True)
+async def _probe_marker(
+    link: DnsServerClient, zone: str, names: Sequence[str]
+) -> ProviderError | None:
+    update = DynamicUpdate(zone)
+    update.delete_record(marker_name(zone), "TXT", _NO_MARKER)
+    return await _send_probe(link, zone, update, names, marked=True)
 
 
-async def _check(link: ServerLink, zone: str, names: Sequence[str]) -> None:
-    update = Update(zone)
+async def _check_names(link: DnsServerClient, zone: str, names: Sequence[str]) -> None:
+    update = DynamicUpdate(zone)
     for name in names:
         for rtype, rdata in _NOWHERE.items():
-            update.discard(name, rtype, rdata)
-    error = await _ask(link, zone, update, names)
+            update.delete_record(name, rtype, rdata)
+    error = await _send_probe(link, zone, update, names)
     if error is None:
         return
     if len(names) == 1:
         raise type(error)(f"{names[0]}: {error}") from error
     half = len(names) // 2
-    await _check(link, zone, names[:half])
-    await _check(link, zone, names[half:])
+    await _check_names(link, zone, names[:half])
+    await _check_names(link, zone, names[half:])
 
 
-async def _ask(
-    link: ServerLink, zone: str, update: Update, names: Sequence[str], *, marked: bool = False
+async def _send_probe(
+    link: DnsServerClient,
+    zone: str,
+    update: DynamicUpdate,
+    names: Sequence[str],
+    *,
+    marked: bool = False,
 ) -> ProviderError | None:
     update.require(Prerequisite(zone, "SOA"))
-    answer = await link.ask(update.to_wire)
+    answer = await link.query(update.to_wire)
     rcode = answer.rcode
     if rcode in UNMET:
         return None

@@ -26,41 +26,54 @@ from dnslb.errors import (
 )
 from dnslb.model.lease import FencingToken
 from dnslb.model.readiness import Blocker, Caveat
-from dnslb.model.records import Capabilities, Change, Plan, Receipt, RRset, RRsetKey, ZoneReading
+from dnslb.model.records import (
+    Capabilities,
+    Change,
+    Plan,
+    RRset,
+    RRsetKey,
+    WriteReceipt,
+    ZoneReading,
+)
 from dnslb.net.clock import Clock
-from dnslb.net.dns.wire import Request, Signer, query
-from dnslb.ports import Fence, ZoneNews
+from dnslb.net.dns.wire import DnsRequest, Signer, query
+from dnslb.ports import Fence, ZoneChangeListener
 from dnslb.providers import marker
-from dnslb.providers.bind.connections import UPDATE_S_MAX, Checkout, Connect, ServerLink
+from dnslb.providers.bind.connections import (
+    UPDATE_S_MAX,
+    Connect,
+    ConnectionCheckout,
+    DnsServerClient,
+)
 from dnslb.providers.bind.fence import Rfc2136Fence
 from dnslb.providers.bind.permissions import check_permission, denied_rrsets
 from dnslb.providers.bind.reader import (
     ADDRESS_TYPES,
-    Observed,
+    ObservedRecords,
+    PrimaryZoneReader,
     Rtypes,
-    TooLarge,
-    ZoneReader,
-    found_at,
+    TransferTooLarge,
+    interpret_response,
     read_by_axfr,
     with_checkpoints,
 )
 from dnslb.providers.bind.server import (
     UNMET,
-    Server,
+    PrimaryServer,
     TsigKey,
-    no_host,
+    invalid_hostname_error,
     update_error,
 )
 from dnslb.providers.bind.signing import ServedMarkers, signing_caveat
-from dnslb.providers.bind.soa_polling import ZoneWatch
+from dnslb.providers.bind.soa_polling import SoaPoller
 from dnslb.providers.bind.update_messages import (
+    DynamicUpdate,
     MessageTooLarge,
     Prerequisite,
-    Update,
     address_rdata,
 )
 from dnslb.providers.bind.wildcards import WildcardFinder
-from dnslb.providers.readiness import at_names
+from dnslb.providers.readiness import block_names
 
 BATCH_MAX = 200
 REFUSED_S_MAX = 10.0
@@ -86,7 +99,7 @@ class Rfc2136Provider:
     - ``key``: the TSIG key, or None if the server authorizes updates by address.
     - ``ownership``: whether to maintain an ownership marker in each zone and check it with every
       write.
-    - ``read_key``: see `ServerLink`.
+    - ``read_key``: see `DnsServerClient`.
 
     Raises `InvalidValue` if the owner id is too long for a marker.
     """
@@ -103,12 +116,12 @@ class Rfc2136Provider:
         read_key: Callable[[], TsigKey] | None = None,
     ) -> None:
         if ownership:
-            marker.to_text(FencingToken(owner_id, 10**17, 10**17, "0" * 32))
+            marker.format_marker(FencingToken(owner_id, 10**17, 10**17, "0" * 32))
         self._clock = clock or Clock()
-        self._link = ServerLink(Server(*server, key), self._clock, connect, read_key)
-        self._link.on_move = self._forget
-        self._reader = ZoneReader(self._link)
-        self._watch = ZoneWatch(self._link, self._clock)
+        self._link = DnsServerClient(PrimaryServer(*server, key), self._clock, connect, read_key)
+        self._link.on_move = self._clear_caches
+        self._reader = PrimaryZoneReader(self._link)
+        self._watch = SoaPoller(self._link, self._clock)
         self._markers = ServedMarkers(self._link, self._reader, self._clock)
         fence = Rfc2136Fence(self._link, self._reader, self._watch, self._markers.expect)
         self._fence = fence if ownership else None
@@ -128,17 +141,17 @@ class Rfc2136Provider:
         self._no_transfer: dict[str, float] = {}
         self._denied: dict[str, dict[RRsetKey, Blocker]] = {}
 
-    def move(self, server: tuple[str, int], key: TsigKey | None) -> None:
+    def switch_server(self, server: tuple[str, int], key: TsigKey | None) -> None:
         """Switch to another primary server or key; do nothing if both are unchanged."""
-        self._link.move(Server(*server, key))
+        self._link.switch_server(PrimaryServer(*server, key))
 
-    def _forget(self) -> None:
+    def _clear_caches(self) -> None:
         """Discard everything that was cached about the previous server."""
         self._elsewhere.clear()
         self._no_transfer.clear()
         self._denied.clear()
         self._markers.forget()
-        self._watch.forget()
+        self._watch.reset()
 
     @property
     def capabilities(self) -> Capabilities:
@@ -155,7 +168,7 @@ class Rfc2136Provider:
         Raises `ProviderRefusal` if the name is delegated to another server, or if the server has
         the zone but refuses queries for it.
         """
-        async with self._link.at_one_server():
+        async with self._link.guard_server_switch():
             return await self._reader.find_zone(name)
 
     async def read(
@@ -170,11 +183,13 @@ class Rfc2136Provider:
 
         ``scan`` is ignored, because the fastest method is also the cheapest for the server.
         """
-        async with self._link.at_one_server():
-            observed = self._watch.pop_kept(zone, names) or await self._observe(zone, names)
+        async with self._link.guard_server_switch():
+            observed = self._watch.pop_cached_records(zone, names) or await self._read_records(
+                zone, names
+            )
             rrsets, cnames, elsewhere = {}, {}, {}
             async for name in with_checkpoints(names):
-                if why := observed.elsewhere(name):
+                if why := observed.other_zone_message(name):
                     elsewhere[name] = why
                 elif alias := observed.alias(name):
                     cnames[name] = alias.target
@@ -188,13 +203,13 @@ class Rfc2136Provider:
             absent = names.difference(cnames, elsewhere, (key.name for key in rrsets))
             wildcards = await WildcardFinder(self._link, self._reader, zone).find(absent)
         if (unserved := self._markers.blocker(zone)) is not None:
-            blockers = at_names(names, unserved) | blockers
+            blockers = block_names(names, unserved) | blockers
         known = self._elsewhere.setdefault(zone, {})
         for name in names & known.keys():
             del known[name]
         known.update(elsewhere)
         for name, why in elsewhere.items():
-            blockers |= at_names([name], Blocker(why.removesuffix(".")))
+            blockers |= block_names([name], Blocker(why.removesuffix(".")))
         return ZoneReading(
             zone,
             names,
@@ -215,23 +230,23 @@ class Rfc2136Provider:
             log.warning("the readiness check of %s is incomplete: %s", zone, error)
         return {key: one for key, one in self._denied.get(zone, {}).items() if key in keys}
 
-    async def _observe(self, zone: str, names: frozenset[str]) -> Observed:
-        await self._watch.begin_reading(zone, names)
+    async def _read_records(self, zone: str, names: frozenset[str]) -> ObservedRecords:
+        await self._watch.record_baseline(zone, names)
         rtypes = dict.fromkeys(sorted(names), ADDRESS_TYPES)
-        observed = await self._transferred(zone, rtypes)
+        observed = await self._read_by_transfer(zone, rtypes)
         if observed is None:
-            return await self._reader.observe(zone, rtypes)
+            return await self._reader.read_records(zone, rtypes)
         await self._reader.confirm(zone, observed)
         return observed
 
-    async def _transferred(self, zone: str, rtypes: Rtypes) -> Observed | None:
+    async def _read_by_transfer(self, zone: str, rtypes: Rtypes) -> ObservedRecords | None:
         """Read the names by zone transfer; return None if they should be queried individually."""
         now_mono, count = self._clock.now().mono, len(rtypes)
         if count < TRANSFER_NAMES_MIN or now_mono < self._no_transfer.get(zone, now_mono):
             return None
         try:
             observed = await read_by_axfr(self._link, zone, rtypes, count * TRANSFER_BYTES_A_NAME)
-        except TooLarge:
+        except TransferTooLarge:
             self._no_transfer[zone] = now_mono + TRANSFER_AGAIN_S
             return None
         except ProviderRefusal as refusal:
@@ -271,21 +286,22 @@ class Rfc2136Provider:
         Raises `ProviderError` if the server would refuse.
         """
         marked = self._fence is not None
-        async with self._link.at_one_server():
+        async with self._link.guard_server_switch():
             await check_permission(self._link, zone, sorted(names), marked=marked)
         what = "the A and AAAA records of all names" + (
             " and the ownership marker" if marked else ""
         )
         return (
-            f"the server lets {self._link.server.key_words} change {what} (BIND before 9.18.11 and "
-            "PowerDNS reveal a rule for single names only at the first real change)"
+            f"the server lets {self._link.server.key_description} change {what} (BIND before "
+            "9.18.11 and PowerDNS reveal a rule for single names only at the first real "
+            "change)"
         )
 
     async def caveat(self, zone: str) -> Caveat | None:
         """Return what `rehearse` cannot show about ``zone``. Raises `ProviderError`."""
         return await signing_caveat(self._link, zone, marked=self._fence is not None)
 
-    async def watch(self, news: ZoneNews) -> None:
+    async def watch(self, news: ZoneChangeListener) -> None:
         """Poll for external zone changes and report them to ``news``, until cancelled."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._markers.run, news)
@@ -323,15 +339,15 @@ class PreparedUpdate:
     """
 
     def __init__(
-        self, link: ServerLink, fence: Rfc2136Fence | None, plan: Plan, token: FencingToken
+        self, link: DnsServerClient, fence: Rfc2136Fence | None, plan: Plan, token: FencingToken
     ) -> None:
         self._link = link
         self._fence = fence
         self._plan = plan
         self._token = token
-        self._checkout: Checkout | None = None
-        self._requests: list[Request] = []
-        self._unrehearsed: Update | None = None
+        self._checkout: ConnectionCheckout | None = None
+        self._requests: list[DnsRequest] = []
+        self._unrehearsed: DynamicUpdate | None = None
         self._has_place = False
 
     async def prepare(self) -> None:
@@ -339,9 +355,9 @@ class PreparedUpdate:
 
         Called by the provider.
         """
-        updates = self._updates(self._plan.changes)
+        updates = self._build_updates(self._plan.changes)
         try:
-            async with self._link.at_one_server():
+            async with self._link.guard_server_switch():
                 await self._link.updates.acquire_on_behalf_of(self)
                 self._has_place = True
                 self._checkout = self._link.checkout()
@@ -350,32 +366,32 @@ class PreparedUpdate:
                     self._unrehearsed = updates[0]
                 else:
                     for update in updates:
-                        await self._rehearse(self._checkout, update)
+                        await self._dry_run(self._checkout, update)
                 self._requests = [self._link.sign(update.to_wire) for update in updates]
         except BaseException:
             await self.aclose()
             raise
 
-    async def _rehearse(self, checkout: Checkout, update: Update) -> None:
-        answer = await checkout.ask(update.to_rehearsal)
-        await self._raise_unless_done(answer.rcode, rehearsed=False)
+    async def _dry_run(self, checkout: ConnectionCheckout, update: DynamicUpdate) -> None:
+        answer = await checkout.query(update.to_dry_run_wire)
+        await self._raise_for_rcode(answer.rcode, rehearsed=False)
 
-    async def send(self) -> Receipt:
-        async with self._link.at_one_server(OutcomeUnknown):
+    async def send(self) -> WriteReceipt:
+        async with self._link.guard_server_switch(OutcomeUnknown):
             return await self._send()
 
-    async def _send(self) -> Receipt:
+    async def _send(self) -> WriteReceipt:
         requests, self._requests = self._requests, []
         if self._checkout is None or not requests:
             raise RuntimeError("a prepared update is sent once, before it is closed")
         for done, request in enumerate(requests):
             try:
-                answer = await self._checkout.send(request)
+                answer = await self._checkout.send_update(request)
                 if self._unrehearsed is not None and answer.rcode != dns.rcode.NOERROR:
                     # Nothing was changed. A dry run shows whether the whole zone or only these
                     # records were refused.
-                    await self._rehearse(self._checkout, self._unrehearsed)
-                await self._raise_unless_done(answer.rcode, rehearsed=True)
+                    await self._dry_run(self._checkout, self._unrehearsed)
+                await self._raise_for_rcode(answer.rcode, rehearsed=True)
             except FenceLost:
                 raise
             except ProviderError as e:
@@ -387,13 +403,13 @@ class PreparedUpdate:
                 ) from e
         after = (change.after for change in self._plan.changes)
         rrsets = tuple(replace(rrset, basis=None) for rrset in after if rrset is not None)
-        notices = await self._check_kept(self._checkout)
+        notices = await self._verify_addresses_stored(self._checkout)
         limit, ttl_notices = await self._ttl_limit(self._checkout)
         if limit is not None:
             rrsets = tuple(replace(rrset, ttl=min(rrset.ttl, limit)) for rrset in rrsets)
-        return Receipt(rrsets, notices=notices + ttl_notices)
+        return WriteReceipt(rrsets, notices=notices + ttl_notices)
 
-    async def _check_kept(self, checkout: Checkout) -> tuple[str, ...]:
+    async def _verify_addresses_stored(self, checkout: ConnectionCheckout) -> tuple[str, ...]:
         """Verify that the server stored all addresses of the RRsets that grew; return any notices.
 
         BIND silently drops records beyond an update-policy limit such as A(1). The check uses
@@ -407,9 +423,9 @@ class PreparedUpdate:
         which = str(grown[0].key) if len(grown) == 1 else f"one of {len(grown)} RRsets"
         try:
             try:
-                answer = await checkout.ask(self._holding(grown).to_rehearsal)
+                answer = await checkout.query(self._existence_check(grown).to_dry_run_wire)
             except MessageTooLarge:
-                answer = await checkout.ask(self._holding(grown[:1]).to_rehearsal)
+                answer = await checkout.query(self._existence_check(grown[:1]).to_dry_run_wire)
         except ProviderError as e:
             return (f"Could not verify that {which} has all its addresses: {e}",)
         if answer.rcode in UNMET:
@@ -421,13 +437,13 @@ class PreparedUpdate:
             )
         return ()
 
-    def _holding(self, rrsets: Sequence[RRset]) -> Update:
+    def _existence_check(self, rrsets: Sequence[RRset]) -> DynamicUpdate:
         """Build a no-op update that succeeds only if the zone contains exactly these RRsets."""
-        update = Update(self._plan.zone)
+        update = DynamicUpdate(self._plan.zone)
         update.require(*(Prerequisite(*rrset.key, _rdatas(rrset)) for rrset in rrsets))
         return update
 
-    async def _ttl_limit(self, checkout: Checkout) -> tuple[int | None, tuple[str, ...]]:
+    async def _ttl_limit(self, checkout: ConnectionCheckout) -> tuple[int | None, tuple[str, ...]]:
         """Return the limit to which the server silently lowered our TTLs, if any, and notices.
 
         The RRset with the highest new TTL is read back. An unchanged TTL may come from a lagging
@@ -442,8 +458,10 @@ class PreparedUpdate:
         for pause_s in TTL_PAUSES_S:
             await trio.sleep(pause_s)
             try:
-                answer = await checkout.ask(partial(query, name, rtype))
-                found = found_at(self._link.server, self._plan.zone, name, rtype, answer).records
+                answer = await checkout.query(partial(query, name, rtype))
+                found = interpret_response(
+                    self._link.server, self._plan.zone, name, rtype, answer
+                ).records
             except ProviderError as e:
                 notice = f"Could not verify the new TTL of {highest.key}: {e}"
                 return None, (notice,)
@@ -471,16 +489,16 @@ class PreparedUpdate:
         if checkout is not None:
             await checkout.aclose()
 
-    def _updates(self, changes: tuple[Change, ...]) -> list[Update]:
+    def _build_updates(self, changes: tuple[Change, ...]) -> list[DynamicUpdate]:
         """Build one update for ``changes``, or several if one message would be too large."""
-        update = Update(self._plan.zone)
+        update = DynamicUpdate(self._plan.zone)
         if self._fence is not None:
             update.require(self._fence.prerequisite(self._plan.zone, self._token))
         for change in changes:
             update.require(*_prerequisites(change))
             name, rtype = change.key
             if change.after is None:
-                update.delete(name, rtype)
+                update.delete_rrset(name, rtype)
             else:
                 update.replace(name, rtype, change.after.ttl, _rdatas(change.after))
         try:
@@ -492,9 +510,9 @@ class PreparedUpdate:
                     f"{changes[0].key} has too many addresses for one DNS message: use fewer."
                 ) from e
             half = len(changes) // 2
-            return self._updates(changes[:half]) + self._updates(changes[half:])
+            return self._build_updates(changes[:half]) + self._build_updates(changes[half:])
 
-    async def _raise_unless_done(self, rcode: dns.rcode.Rcode, *, rehearsed: bool) -> None:
+    async def _raise_for_rcode(self, rcode: dns.rcode.Rcode, *, rehearsed: bool) -> None:
         if rcode == dns.rcode.NOERROR:
             return
         server, zone = self._link.server, self._plan.zone
@@ -503,10 +521,10 @@ class PreparedUpdate:
         marked = self._fence is not None
         names = {change.key.name for change in self._plan.changes} if rehearsed else ()
         if rehearsed and rcode == dns.rcode.REFUSED:
-            await self._raise_if_no_host(names)
+            await self._raise_if_invalid_hostname(names)
         raise update_error(server, zone, rcode, marked=marked, rehearsed=rehearsed, names=names)
 
-    async def _raise_if_no_host(self, names: Collection[str]) -> None:
+    async def _raise_if_invalid_hostname(self, names: Collection[str]) -> None:
         """Raise a specific error if REFUSED was caused by an underscore in a name.
 
         BIND refuses addresses at invalid host names even if the key has permission to change them.
@@ -520,7 +538,7 @@ class PreparedUpdate:
             await check_permission(self._link, self._plan.zone, sorted(names), marked=False)
         except ProviderError:
             return  # the key lacks permission for one of the names
-        raise no_host(self._link.server, self._plan.zone, odd)
+        raise invalid_hostname_error(self._link.server, self._plan.zone, odd)
 
     async def _raise_conflict(self, rcode: dns.rcode.Rcode) -> NoReturn:
         """Raise the error for a failed prerequisite: a lost marker, or else a changed RRset."""

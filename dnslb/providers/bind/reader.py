@@ -29,41 +29,41 @@ from dnslb.net.dns.wire import (
     SOA,
     A,
     BadMessage,
-    Reader,
-    Request,
-    Response,
-    RRs,
-    Signatures,
-    name_text,
-    name_wire,
+    DnsMessageReader,
+    DnsRequest,
+    DnsResponse,
+    ParsedRRset,
+    TsigVerifier,
+    decode_name,
+    encode_name,
     query,
     to_rcode,
 )
 from dnslb.providers.bind.connections import (
     ANSWER_S_MAX,
-    AT_ONCE,
+    PIPELINE_MAX,
     QUERIES_MAX,
-    BrokenOff,
-    Connection,
-    ServerLink,
+    ConnectionLost,
+    DnsConnection,
+    DnsServerClient,
 )
 from dnslb.providers.bind.server import (
     UNMET,
-    Server,
-    delegated,
-    key_refused,
+    PrimaryServer,
+    delegation_error,
     query_error,
     transfer_error,
+    tsig_error,
     update_error,
 )
-from dnslb.providers.bind.update_messages import MessageTooLarge, Prerequisite, Update
+from dnslb.providers.bind.update_messages import DynamicUpdate, MessageTooLarge, Prerequisite
 
 ADDRESS_TYPES = ("A", "AAAA")
 _ROOT = b"\0"
 
 
 @dataclass(frozen=True, slots=True)
-class Records:
+class WireRRset:
     """An RRset in wire format. Without ``rdatas``, the RRset is known not to exist."""
 
     ttl: int = 0
@@ -71,11 +71,11 @@ class Records:
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class QueryResult:
     """The result of querying one name and record type."""
 
-    records: Records = Records()
-    alias: Records = Records()
+    records: WireRRset = WireRRset()
+    alias: WireRRset = WireRRset()
     """The CNAME record at the name, if there is one."""
     target: str = ""
     """The CNAME's target, as text."""
@@ -86,25 +86,27 @@ class Found:
 
 
 @dataclass(frozen=True, slots=True)
-class Zone:
+class AuthoritativeZone:
     """An SOA lookup result: the server is authoritative for the name, in the zone ``name``."""
 
     name: str
 
 
 @dataclass(frozen=True, slots=True)
-class Elsewhere:
+class NotAuthoritative:
     """An SOA lookup result: the server is not authoritative for the name."""
 
     cut: str | None
     """The name at which it is delegated, if the server knows that."""
 
 
-class Alias:
+class AliasedName:
     """An SOA lookup result: the name has a CNAME or is below a DNAME, so it is not an apex."""
 
 
-def found_at(server: Server, zone: str, name: str, rtype: str, answer: Response) -> Found:
+def interpret_response(
+    server: PrimaryServer, zone: str, name: str, rtype: str, answer: DnsResponse
+) -> QueryResult:
     """Interpret the response to a query for ``name``; raise `ProviderError` if it is unusable.
 
     Records are accepted only with the AA bit, and an empty response only with the zone's SOA (RFC
@@ -114,34 +116,36 @@ def found_at(server: Server, zone: str, name: str, rtype: str, answer: Response)
     rcode = answer.rcode
     if rcode not in (dns.rcode.NOERROR, dns.rcode.NXDOMAIN):
         raise query_error(server, zone, rcode)
-    owner, wanted = name_wire(name), RTYPES[rtype]
+    owner, wanted = encode_name(name), RTYPES[rtype]
     if not answer.flags & AUTHORITATIVE:
-        cut = _cut(answer, owner)
+        cut = _delegation_point(answer, owner)
         if cut is not None and is_within(cut, zone) and cut != zone:
-            return Found(elsewhere=str(delegated(server, name, cut, zone)))
+            return QueryResult(elsewhere=str(delegation_error(server, name, cut, zone)))
         raise ProviderRefusal(
             f"The server {server} is not authoritative for {name} in {zone}: check that it is "
             "the zone's primary, and that the TSIG key selects the right view."
         )
-    renamed = _is_renamed(answer, owner)
+    renamed = _is_below_dname(answer, owner)
     for rrset in answer.answer:
         if rrset.owner == owner and rrset.rtype == wanted:
-            return Found(records=Records(rrset.ttl, rrset.rdatas))
+            return QueryResult(records=WireRRset(rrset.ttl, rrset.rdatas))
         if rrset.owner == owner and rrset.rtype == CNAME:
-            alias = Records(rrset.ttl, rrset.rdatas)
-            return Found(alias=alias, target=_target(rrset.rdatas[0]), renamed=renamed)
+            alias = WireRRset(rrset.ttl, rrset.rdatas)
+            return QueryResult(alias=alias, target=_target(rrset.rdatas[0]), renamed=renamed)
     soa = _soa(answer.authority)
     if soa is None:
         raise ProviderTemporary(
             f"The server {server} returned an invalid response for {name} {rtype}: it has "
             "neither records nor an SOA."
         )
-    if soa != name_wire(zone):
-        return Found(elsewhere=moved(name, zone, name_text(soa)))
-    return Found()
+    if soa != encode_name(zone):
+        return QueryResult(elsewhere=moved_name_message(name, zone, decode_name(soa)))
+    return QueryResult()
 
 
-def zone_in(server: Server, name: str, answer: Response) -> Zone | Elsewhere | Alias:
+def zone_from_soa_response(
+    server: PrimaryServer, name: str, answer: DnsResponse
+) -> AuthoritativeZone | NotAuthoritative | AliasedName:
     """Determine the zone of ``name`` from the response to an SOA query.
 
     The caller must handle REFUSED itself.
@@ -149,22 +153,22 @@ def zone_in(server: Server, name: str, answer: Response) -> Zone | Elsewhere | A
     rcode = answer.rcode
     if rcode not in (dns.rcode.NOERROR, dns.rcode.NXDOMAIN):
         raise query_error(server, name, rcode)
-    owner = name_wire(name)
+    owner = encode_name(name)
     if not answer.flags & AUTHORITATIVE:
-        return Elsewhere(_cut(answer, owner))
-    if _is_renamed(answer, owner) or any(
+        return NotAuthoritative(_delegation_point(answer, owner))
+    if _is_below_dname(answer, owner) or any(
         rrset.owner == owner and rrset.rtype == CNAME for rrset in answer.answer
     ):
-        return Alias()
+        return AliasedName()
     apex = _soa(answer.answer) or _soa(answer.authority)
-    if apex is None or not _is_in(owner, apex):
+    if apex is None or not _is_subdomain(owner, apex):
         raise ProviderTemporary(
             f"The server {server} returned no SOA record in its response for {name} SOA."
         )
-    return Elsewhere(None) if apex == _ROOT else Zone(name_text(apex))
+    return NotAuthoritative(None) if apex == _ROOT else AuthoritativeZone(decode_name(apex))
 
 
-def moved(name: str, zone: str, actual: str | None) -> str:
+def moved_name_message(name: str, zone: str, actual: str | None) -> str:
     """Return the message for a name that has moved from ``zone`` to its subzone ``actual``.
 
     Raises `ProviderRefusal` if ``actual`` is not a subzone, which means that ``zone`` is gone.
@@ -179,33 +183,33 @@ def moved(name: str, zone: str, actual: str | None) -> str:
     return sentence
 
 
-def _cut(answer: Response, owner: bytes) -> str | None:
+def _delegation_point(answer: DnsResponse, owner: bytes) -> str | None:
     """Return the delegation point at or above ``owner`` in a referral, or None."""
     cuts = (
         rrset.owner
         for rrset in answer.authority
-        if rrset.rtype == NS and _is_in(owner, rrset.owner)
+        if rrset.rtype == NS and _is_subdomain(owner, rrset.owner)
     )
     cut = next(cuts, _ROOT)
-    return None if cut == _ROOT else name_text(cut)
+    return None if cut == _ROOT else decode_name(cut)
 
 
-def _is_renamed(answer: Response, owner: bytes) -> bool:
+def _is_below_dname(answer: DnsResponse, owner: bytes) -> bool:
     return any(
-        rrset.rtype == DNAME and rrset.owner != owner and _is_in(owner, rrset.owner)
+        rrset.rtype == DNAME and rrset.owner != owner and _is_subdomain(owner, rrset.owner)
         for rrset in answer.answer
     )
 
 
-def _soa(section: tuple[RRs, ...]) -> bytes | None:
+def _soa(section: tuple[ParsedRRset, ...]) -> bytes | None:
     return next((r.owner for r in section if r.rtype == SOA), None)
 
 
 def _target(rdata: bytes) -> str:
-    return name_text(rdata).lower()
+    return decode_name(rdata).lower()
 
 
-def _is_in(name: bytes, above: bytes) -> bool:
+def _is_subdomain(name: bytes, above: bytes) -> bool:
     """Return whether the wire-format ``name`` equals ``above`` or is a subdomain of it."""
     while len(name) > len(above):
         name = name[name[0] + 1 :]
@@ -231,26 +235,26 @@ Rtypes = Mapping[str, tuple[str, ...]]
 
 
 @dataclass(slots=True)
-class Observed:
+class ObservedRecords:
     """The results of querying a set of names in one zone, by name and record type."""
 
     rtypes: Rtypes
-    found: dict[tuple[str, str], Found] = field(default_factory=dict)
+    found: dict[tuple[str, str], QueryResult] = field(default_factory=dict)
 
-    def elsewhere(self, name: str) -> str:
+    def other_zone_message(self, name: str) -> str:
         """Return the message if ``name`` belongs to another zone, or "" if it is in this one."""
         for rtype in self.rtypes[name]:
             if why := self.found[name, rtype].elsewhere:
                 return why
         return ""
 
-    def records(self, name: str, rtype: str) -> Records:
-        hidden = self.alias(name) or self.elsewhere(name)
-        return Records() if hidden else self.found[name, rtype].records
+    def records(self, name: str, rtype: str) -> WireRRset:
+        hidden = self.alias(name) or self.other_zone_message(name)
+        return WireRRset() if hidden else self.found[name, rtype].records
 
-    def alias(self, name: str) -> Found | None:
+    def alias(self, name: str) -> QueryResult | None:
         """Return the query result with the CNAME at ``name``, or None if it has no CNAME."""
-        if self.elsewhere(name):
+        if self.other_zone_message(name):
             return None
         for rtype in self.rtypes[name]:
             if (found := self.found[name, rtype]).alias.rdatas:
@@ -260,7 +264,10 @@ class Observed:
     def prerequisites(self, names: Iterable[str]) -> list[Prerequisite]:
         """Return update prerequisites that hold only if the zone matches these results."""
         return [
-            c for name in names if not self.elsewhere(name) for c in self._prerequisites_of(name)
+            c
+            for name in names
+            if not self.other_zone_message(name)
+            for c in self._prerequisites_of(name)
         ]
 
     def _prerequisites_of(self, name: str) -> Iterator[Prerequisite]:
@@ -274,13 +281,13 @@ class Observed:
         elif not alias.renamed:
             yield Prerequisite(name, "CNAME", alias.alias.rdatas)
 
-    def put(self, name: str, rtype: str, found: Found) -> None:
+    def replace_result(self, name: str, rtype: str, found: QueryResult) -> None:
         """Replace the result for one record type of ``name``, or for all types if it is CNAME."""
         for key in [(name, t) for t in self.rtypes[name] if rtype in (t, "CNAME")]:
             self.found[key] = found
 
 
-class ZoneReader:
+class PrimaryZoneReader:
     """Reads records from the primary server with non-recursive queries.
 
     All results are sent back to the primary as the prerequisites of a no-op update, and names whose
@@ -288,35 +295,35 @@ class ZoneReader:
     updates confirms nothing, but it will not let us write either.
     """
 
-    def __init__(self, link: ServerLink) -> None:
+    def __init__(self, link: DnsServerClient) -> None:
         self._link = link
 
     async def find_zone(self, name: str) -> str | None:
         """Return the zone that contains ``name`` by querying its SOA; None if it is not served."""
         server, at = self._link.server, name
         while at:
-            answer = await self._link.ask(partial(query, at, "SOA"))
+            answer = await self._link.query(partial(query, at, "SOA"))
             if answer.rcode == dns.rcode.REFUSED:
-                await self._refuse_if_served(at)
+                await self._raise_if_queries_denied(at)
                 return None
-            match zone_in(server, at, answer):
-                case Alias():
+            match zone_from_soa_response(server, at, answer):
+                case AliasedName():
                     at = _parent(at)
-                case Elsewhere(cut):
-                    await self._refuse_if_cut(name, cut)
+                case NotAuthoritative(cut):
+                    await self._raise_if_delegated(name, cut)
                     return None
-                case Zone(zone):
+                case AuthoritativeZone(zone):
                     return zone
         return None
 
-    async def observe(self, zone: str, rtypes: Rtypes) -> Observed:
+    async def read_records(self, zone: str, rtypes: Rtypes) -> ObservedRecords:
         """Query and confirm the given record types, and any CNAME, at each name."""
-        observed = Observed(rtypes)
-        await self._ask_all(zone, observed, rtypes)
+        observed = ObservedRecords(rtypes)
+        await self._query_names(zone, observed, rtypes)
         await self.confirm(zone, observed)
         return observed
 
-    async def confirm(self, zone: str, observed: Observed) -> None:
+    async def confirm(self, zone: str, observed: ObservedRecords) -> None:
         """Check ``observed`` against the zone that updates apply to, and correct it in place.
 
         Raises `ProviderTemporary` if the two still differ after several attempts.
@@ -326,10 +333,12 @@ class ZoneReader:
             false = await self._all_unmet(zone, observed, suspects)
             if not false:
                 return
-            again = [c.name for c in false if not await self._drop_if_made_up(zone, c, observed)]
+            again = [
+                c.name for c in false if not await self._drop_if_synthesized(zone, c, observed)
+            ]
             if again:
                 await trio.sleep(pause_s)
-                await self._ask_all(zone, observed, again)
+                await self._query_names(zone, observed, again)
             suspects = dict.fromkeys(prerequisite.name for prerequisite in false)
         raise ProviderTemporary(
             f"The responses of the server {self._link.server} for {', '.join(list(suspects)[:3])} "
@@ -338,14 +347,14 @@ class ZoneReader:
             "restore the DNSSEC keys of the zone and restart named."
         )
 
-    async def holds(self, zone: str, prerequisites: list[Prerequisite]) -> bool | None:
+    async def prerequisites_hold(self, zone: str, prerequisites: list[Prerequisite]) -> bool | None:
         """Return whether all ``prerequisites`` hold, by sending them in a no-op update.
 
         Returns None if the server refuses to evaluate them. May raise `MessageTooLarge`.
         """
-        update = Update(zone)
+        update = DynamicUpdate(zone)
         update.require(*prerequisites)
-        answer = await self._link.ask(update.to_rehearsal)
+        answer = await self._link.query(update.to_dry_run_wire)
         rcode = answer.rcode
         if rcode in UNMET:
             return False
@@ -355,17 +364,19 @@ class ZoneReader:
             raise update_error(self._link.server, zone, rcode, marked=False)
         return True
 
-    async def _ask_all(self, zone: str, observed: Observed, names: Iterable[str]) -> None:
+    async def _query_names(
+        self, zone: str, observed: ObservedRecords, names: Iterable[str]
+    ) -> None:
         keys = [(name, rtype) for name in names for rtype in observed.rtypes[name]]
-        if len(keys) <= AT_ONCE:
-            await self._ask(zone, observed, keys)
+        if len(keys) <= PIPELINE_MAX:
+            await self._query_batch(zone, observed, keys)
             return
         waiting, failed = iter(keys), list[ProviderError]()
 
         async def work(nursery: trio.Nursery) -> None:
-            while part := list(islice(waiting, AT_ONCE)):
+            while part := list(islice(waiting, PIPELINE_MAX)):
                 try:
-                    await self._ask(zone, observed, part)
+                    await self._query_batch(zone, observed, part)
                 except ProviderError as e:
                     failed.append(e)
                     nursery.cancel_scope.cancel()
@@ -376,15 +387,17 @@ class ZoneReader:
         if failed:
             raise failed[0]
 
-    async def _ask(self, zone: str, observed: Observed, keys: list[tuple[str, str]]) -> None:
+    async def _query_batch(
+        self, zone: str, observed: ObservedRecords, keys: list[tuple[str, str]]
+    ) -> None:
         if keys:
-            answers = await self._link.ask_all([partial(query, *key) for key in keys])
+            answers = await self._link.query_all([partial(query, *key) for key in keys])
             for (name, rtype), answer in zip(keys, answers, strict=True):
-                found = found_at(self._link.server, zone, name, rtype, answer)
+                found = interpret_response(self._link.server, zone, name, rtype, answer)
                 observed.found[name, rtype] = found
 
     async def _all_unmet(
-        self, zone: str, observed: Observed, names: Iterable[str]
+        self, zone: str, observed: ObservedRecords, names: Iterable[str]
     ) -> list[Prerequisite]:
         waiting, false = iter(names), list[Prerequisite]()
         while part := list(islice(waiting, NAMES_AT_ONCE)):
@@ -394,7 +407,7 @@ class ZoneReader:
     async def _unmet(self, zone: str, prerequisites: list[Prerequisite]) -> list[Prerequisite]:
         """Return the prerequisites that fail, found by bisection."""
         try:
-            if not prerequisites or await self.holds(zone, prerequisites) is not False:
+            if not prerequisites or await self.prerequisites_hold(zone, prerequisites) is not False:
                 return []
         except MessageTooLarge:
             pass
@@ -404,22 +417,24 @@ class ZoneReader:
         first = await self._unmet(zone, prerequisites[:half])
         return first + await self._unmet(zone, prerequisites[half:])
 
-    async def _drop_if_made_up(
-        self, zone: str, prerequisite: Prerequisite, observed: Observed
+    async def _drop_if_synthesized(
+        self, zone: str, prerequisite: Prerequisite, observed: ObservedRecords
     ) -> bool:
         """Drop a result that came from a wildcard or another zone; return True if dropped."""
-        if not prerequisite.rdatas or not await self.holds(
+        if not prerequisite.rdatas or not await self.prerequisites_hold(
             zone, [Prerequisite(prerequisite.name, prerequisite.rtype)]
         ):
             return False
         actual = await self.find_zone(prerequisite.name)
         found = (
-            Found() if actual == zone else Found(elsewhere=moved(prerequisite.name, zone, actual))
+            QueryResult()
+            if actual == zone
+            else QueryResult(elsewhere=moved_name_message(prerequisite.name, zone, actual))
         )
-        observed.put(prerequisite.name, prerequisite.rtype, found)
+        observed.replace_result(prerequisite.name, prerequisite.rtype, found)
         return True
 
-    async def _refuse_if_served(self, name: str) -> None:
+    async def _raise_if_queries_denied(self, name: str) -> None:
         """Raise `ProviderRefusal` if the server has a zone for ``name`` but refuses our queries.
 
         A query gets REFUSED both for an unknown zone and for a denied client. An update tells them
@@ -427,16 +442,16 @@ class ZoneReader:
         """
         zone = name
         while zone:
-            answer = await self._link.ask(Update(zone).to_rehearsal)
+            answer = await self._link.query(DynamicUpdate(zone).to_dry_run_wire)
             if answer.rcode != dns.rcode.NOTAUTH:
                 raise query_error(self._link.server, zone, dns.rcode.REFUSED)
             zone = _parent(zone)
 
-    async def _refuse_if_cut(self, name: str, cut: str | None) -> None:
+    async def _raise_if_delegated(self, name: str, cut: str | None) -> None:
         """Raise `ProviderRefusal` if one of this server's zones delegates ``name`` elsewhere."""
         above = _parent(cut) if cut else ""
         if cut and above and (zone := await self.find_zone(above)) is not None:
-            raise delegated(self._link.server, name, cut, zone)
+            raise delegation_error(self._link.server, name, cut, zone)
 
 
 async def with_checkpoints(items: Iterable[T]) -> AsyncIterator[T]:
@@ -460,12 +475,12 @@ _ADDRESSES = {A: "A", AAAA: "AAAA"}
 
 
 @dataclass(slots=True)
-class _Kept:
+class _TransferredRecords:
     """The records of interest that were collected from a zone transfer."""
 
     addresses: dict[tuple[str, str], tuple[int, list[bytes]]] = field(default_factory=dict)
     """The TTL and rdatas of the requested addresses, by name and type."""
-    aliases: dict[str, Found] = field(default_factory=dict)
+    aliases: dict[str, QueryResult] = field(default_factory=dict)
     cuts: dict[bytes, int] = field(default_factory=dict)
     """The wire-format names below the apex that have an NS or DNAME record, with that type."""
 
@@ -480,14 +495,14 @@ class TransferReader:
     query.
     """
 
-    def __init__(self, zone: str, wanted: Mapping[bytes, str], request: Request) -> None:
+    def __init__(self, zone: str, wanted: Mapping[bytes, str], request: DnsRequest) -> None:
         self.zone = zone
-        self._apex = name_wire(zone)
+        self._apex = encode_name(zone)
         self._wanted = wanted
         self._request = request
-        self._signatures = Signatures(request)
+        self._signatures = TsigVerifier(request)
         self._first_soa: bytes | None = None
-        self.kept = _Kept()
+        self.kept = _TransferredRecords()
         self.rcode = dns.rcode.NOERROR
         self.done = False
 
@@ -499,8 +514,8 @@ class TransferReader:
         """
         if self.done:
             raise BadMessage("data followed the final SOA")
-        message = Reader(wire)
-        message.check_answers(self._request, is_transfer=True)
+        message = DnsMessageReader(wire)
+        message.check_is_response_to(self._request, is_transfer=True)
         for count, (section, owner, rtype, ttl, at, end) in enumerate(message.records(), 1):
             if count % STEP_RECORDS == 0:
                 yield
@@ -510,7 +525,7 @@ class TransferReader:
         self._signatures.check(message, is_last=self.done)
 
     def _add_record(
-        self, message: Reader, owner: bytes, rtype: int, ttl: int, at: int, end: int
+        self, message: DnsMessageReader, owner: bytes, rtype: int, ttl: int, at: int, end: int
     ) -> None:
         if self.done:
             raise BadMessage("data followed the final SOA")
@@ -529,7 +544,9 @@ class TransferReader:
             found[1].append(message.rdata(rtype, at, end))
         elif rtype == CNAME:
             rdata = message.rdata(rtype, at, end)
-            self.kept.aliases[name] = Found(alias=Records(ttl, (rdata,)), target=_target(rdata))
+            self.kept.aliases[name] = QueryResult(
+                alias=WireRRset(ttl, (rdata,)), target=_target(rdata)
+            )
 
     def _add_soa(self, soa: bytes) -> None:
         if self._first_soa is None:
@@ -539,39 +556,39 @@ class TransferReader:
         else:
             raise BadMessage("the zone changed during the transfer")
 
-    def cut_above(self, name: str) -> str | None:
+    def delegation_above(self, name: str) -> str | None:
         """Return the name of the NS or DNAME record that hides ``name``, or None."""
-        wire = own = name_wire(name)
+        wire = own = encode_name(name)
         while len(wire) > len(self._apex):
             rtype = self.kept.cuts.get(wire)
             # A DNAME redirects the names below it, not its own name (RFC 6672 2.3).
             if rtype == NS or (rtype == DNAME and wire != own):
-                return name_text(wire)
+                return decode_name(wire)
             wire = wire[wire[0] + 1 :]
         return None
 
 
-class TooLarge(Exception):
+class TransferTooLarge(Exception):
     """A zone transfer was abandoned because it exceeded its size limit."""
 
 
 async def read_by_axfr(
-    link: ServerLink, zone: str, rtypes: Rtypes, bytes_max: int = TRANSFER_BYTES_MAX
-) -> Observed:
+    link: DnsServerClient, zone: str, rtypes: Rtypes, bytes_max: int = TRANSFER_BYTES_MAX
+) -> ObservedRecords:
     """Read the A and AAAA records of many names with one zone transfer (AXFR, RFC 5936).
 
-    The result still has to be confirmed by `ZoneReader.confirm`. Raises `TooLarge` as soon as more
-    than ``bytes_max`` have arrived, and `ProviderError` on other failures.
+    The result still has to be confirmed by `PrimaryZoneReader.confirm`. Raises `TransferTooLarge`
+    as soon as more than ``bytes_max`` have arrived, and `ProviderError` on other failures.
     """
-    wanted = {name_wire(name): name async for name in with_checkpoints(rtypes)}
+    wanted = {encode_name(name): name async for name in with_checkpoints(rtypes)}
     request = link.sign(partial(query, zone, "AXFR"))
     reader = TransferReader(zone, wanted, request)
     connection = await link.connect()
     try:
         with trio.fail_after(TRANSFER_S_MAX):
             await _receive(link, connection, reader, request, bytes_max)
-    except (BrokenOff, BadMessage, trio.TooSlowError) as e:
-        if (refused := key_refused(link.server, e)) is not None:
+    except (ConnectionLost, BadMessage, trio.TooSlowError) as e:
+        if (refused := tsig_error(link.server, e)) is not None:
             raise refused from e
         slow = isinstance(e, trio.TooSlowError)
         why = f"it took more than {TRANSFER_S_MAX:g} s" if slow else str(e) or type(e).__name__
@@ -584,10 +601,10 @@ async def read_by_axfr(
 
 
 async def _receive(
-    link: ServerLink,
-    connection: Connection,
+    link: DnsServerClient,
+    connection: DnsConnection,
     reader: TransferReader,
-    request: Request,
+    request: DnsRequest,
     bytes_max: int,
 ) -> None:
     await connection.send(request.wire, limit_s=ANSWER_S_MAX)
@@ -596,7 +613,7 @@ async def _receive(
         message = await connection.receive(ANSWER_S_MAX)
         size += len(message)
         if size > bytes_max:
-            raise TooLarge
+            raise TransferTooLarge
         for _ in reader.feed(message):
             await trio.lowlevel.checkpoint()
         if reader.rcode != dns.rcode.NOERROR:
@@ -604,16 +621,20 @@ async def _receive(
         await trio.lowlevel.checkpoint()
 
 
-async def _observed(link: ServerLink, reader: TransferReader, rtypes: Rtypes) -> Observed:
-    kept, observed = reader.kept, Observed(rtypes)
-    absent = Found()
+async def _observed(
+    link: DnsServerClient, reader: TransferReader, rtypes: Rtypes
+) -> ObservedRecords:
+    kept, observed = reader.kept, ObservedRecords(rtypes)
+    absent = QueryResult()
     async for name in with_checkpoints(rtypes):
         at_all = kept.aliases.get(name, absent)
-        if kept.cuts and (cut := reader.cut_above(name)):
-            at_all = Found(elsewhere=str(delegated(link.server, name, cut, reader.zone)))
+        if kept.cuts and (cut := reader.delegation_above(name)):
+            at_all = QueryResult(
+                elsewhere=str(delegation_error(link.server, name, cut, reader.zone))
+            )
         for rtype in rtypes[name]:
             records = kept.addresses.get((name, rtype)) if at_all is absent else None
             observed.found[name, rtype] = (
-                Found(Records(records[0], tuple(records[1]))) if records else at_all
+                QueryResult(WireRRset(records[0], tuple(records[1]))) if records else at_all
             )
     return observed

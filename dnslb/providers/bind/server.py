@@ -22,15 +22,15 @@ from dnslb.errors import (
     ProviderError,
     ProviderRefusal,
     ProviderTemporary,
-    ServerSilent,
+    ServerUnresponsive,
 )
 from dnslb.model.names import marker_name
-from dnslb.net.dns.wire import FUDGE_S, PeerRefusal, Signer, make_signer
-from dnslb.net.file_access import dated, read_file, to_text
+from dnslb.net.dns.wire import FUDGE_S, Signer, TsigRejected, make_signer
+from dnslb.net.file_access import decode_text, format_path_with_mtime, read_file
 
 ALGORITHMS = ("hmac-sha256", "hmac-sha384", "hmac-sha512")
 FILE_BYTES_MAX = 65_536
-NAMES_TOLD = 5
+NAMES_LISTED_MAX = 5
 _ADVICE = "generate a key with 'tsig-keygen -a hmac-sha256 dnslb-key'"
 _ALONE = "move dnslb's key into its own file, and include that in the server's configuration"
 _COMMENT = re.compile(r'("[^"\n]*")|/\*.*?\*/|//[^\n]*|\#[^\n]*', re.DOTALL)
@@ -80,13 +80,13 @@ def load_key(path: Path) -> TsigKey:
     if len(data) > FILE_BYTES_MAX:
         raise ConfigError(f"the key file {path} is larger than {FILE_BYTES_MAX} bytes; {_ADVICE}")
     try:
-        text = to_text(data)
+        text = decode_text(data)
     except UnicodeDecodeError:
         # `named` accepts comments in any encoding; everything else in the file is ASCII.
         text = data.decode("latin-1")
     read = _parse_knot_key if _KNOT_KEYS.search(text) else parse_key
     try:
-        return replace(read(text), origin=dated(path))
+        return replace(read(text), origin=format_path_with_mtime(path))
     except ConfigError as e:
         raise ConfigError(f"the key file {path}: {e}") from e
 
@@ -174,7 +174,7 @@ UNMET = frozenset({dns.rcode.NXRRSET, dns.rcode.YXRRSET, dns.rcode.NXDOMAIN, dns
 
 
 @dataclass(frozen=True, slots=True)
-class Server:
+class PrimaryServer:
     """The address of a primary DNS server, and the TSIG key to use with it."""
 
     host: str
@@ -186,18 +186,18 @@ class Server:
         return f"{host}:{self.port}"
 
     @property
-    def key_words(self) -> str:
+    def key_description(self) -> str:
         """A description of the key, for error messages."""
         return f"the key {self.key.name!r}" if self.key else "unsigned requests"
 
 
-def query_error(server: Server, zone: str, rcode: dns.rcode.Rcode) -> ProviderError:
+def query_error(server: PrimaryServer, zone: str, rcode: dns.rcode.Rcode) -> ProviderError:
     """Return the error for a query response whose rcode is neither NOERROR nor NXDOMAIN."""
     if rcode == dns.rcode.REFUSED:
         return ProviderRefusal(
             f"The server {server} refuses queries for {zone}: check that it serves the zone in "
-            f"the view selected by {server.key_words}, and that its 'allow-query' permits the "
-            "query."
+            f"the view selected by {server.key_description}, and that its 'allow-query' "
+            "permits the query."
         )
     if rcode == dns.rcode.NOTAUTH:
         return _not_authoritative(server, zone)
@@ -210,7 +210,7 @@ def query_error(server: Server, zone: str, rcode: dns.rcode.Rcode) -> ProviderEr
 
 
 def update_error(
-    server: Server,
+    server: PrimaryServer,
     zone: str,
     rcode: dns.rcode.Rcode,
     *,
@@ -225,8 +225,8 @@ def update_error(
     - ``names``: the names that the update changed, in case the key may change only others.
     """
     if rcode == dns.rcode.REFUSED:
-        policy = _policy(server, zone, names, marked=marked)
-        return KeyRefused(_refused(server, zone, policy, rehearsed=rehearsed))
+        policy = _suggested_grants(server, zone, names, marked=marked)
+        return KeyRefused(_refused_message(server, zone, policy, rehearsed=rehearsed))
     if rcode == dns.rcode.NOTAUTH:
         return _not_authoritative(server, zone)
     if rcode == dns.rcode.NOTIMP:
@@ -255,7 +255,7 @@ def update_error(
     return _unexpected(server, zone, rcode, "an update")
 
 
-def transfer_error(server: Server, zone: str, rcode: dns.rcode.Rcode) -> ProviderError:
+def transfer_error(server: PrimaryServer, zone: str, rcode: dns.rcode.Rcode) -> ProviderError:
     if rcode == dns.rcode.REFUSED:
         named, where = "{ ADDRESS; }", ", where ADDRESS is this machine's"
         if server.key:
@@ -271,9 +271,9 @@ class KeyRefused(ProviderRefusal):
     """The server does not know our TSIG key, has another secret for it, or denies it access."""
 
 
-def key_refused(server: Server, error: Exception) -> ProviderError | None:
+def tsig_error(server: PrimaryServer, error: Exception) -> ProviderError | None:
     """Return the error for a TSIG failure that the server reported, or None for other errors."""
-    code = error.code if isinstance(error, PeerRefusal) else ""
+    code = error.code if isinstance(error, TsigRejected) else ""
     key = server.key
     name = f"{key.name!r} ({key.algorithm})" if key else "(none is configured)"
     if key is not None and key.origin:
@@ -301,17 +301,18 @@ def key_refused(server: Server, error: Exception) -> ProviderError | None:
     return None
 
 
-def unsigned_notauth(server: Server) -> KeyRefused:
+def unsigned_notauth(server: PrimaryServer) -> KeyRefused:
     """Return the error for an unsigned NOTAUTH, which is how PowerDNS rejects a signature."""
     origin = f" from {server.key.origin}" if server.key and server.key.origin else ""
     return KeyRefused(
-        f"The server {server} responded to {server.key_words}{origin} with an unsigned NOTAUTH, as "
-        "PowerDNS does for an unknown key or a wrong secret: compare the key's name, algorithm and "
-        "secret with the server's ('pdnsutil list-tsig-keys'), and check that it serves the zone."
+        f"The server {server} responded to {server.key_description}{origin} with an unsigned "
+        "NOTAUTH, as PowerDNS does for an unknown key or a wrong secret: compare the key's "
+        "name, algorithm and secret with the server's ('pdnsutil list-tsig-keys'), and check "
+        "that it serves the zone."
     )
 
 
-def no_trust(server: Server, why: str) -> ProviderTemporary:
+def untrusted_response_error(server: PrimaryServer, why: str) -> ProviderTemporary:
     """Return the error for a response that is malformed or cannot be authenticated."""
     return ProviderTemporary(
         f"Discarded an untrusted response from the server {server}: {why}; check for a proxy "
@@ -319,33 +320,33 @@ def no_trust(server: Server, why: str) -> ProviderTemporary:
     )
 
 
-def unreachable(server: Server, why: str) -> ProviderTemporary:
-    return ServerSilent(
+def unreachable_error(server: PrimaryServer, why: str) -> ProviderTemporary:
+    return ServerUnresponsive(
         f"The {legacy_text.unreachable_server(server)} by TCP: {why}; check that named is "
         "running and listening on that address, and that no firewall blocks it.",
         str(server),
     )
 
 
-def cut_off(server: Server, why: str) -> ProviderTemporary:
+def no_response_error(server: PrimaryServer, why: str) -> ProviderTemporary:
     """Return the error for a query that got no response; retrying it is harmless."""
-    return ServerSilent(
+    return ServerUnresponsive(
         f"The {legacy_text.unresponsive_server(server)}: {why}; check its log, and any "
         "firewall in between.",
         str(server),
     )
 
 
-def no_host(server: Server, zone: str, name: str) -> ProviderRefusal:
+def invalid_hostname_error(server: PrimaryServer, zone: str, name: str) -> ProviderRefusal:
     """Return the error for an address that BIND refuses because its name has an underscore."""
     return ProviderRefusal(
-        f"The server {server} allows {server.key_words} to change {name}, but refuses an "
+        f"The server {server} allows {server.key_description} to change {name}, but refuses an "
         "address there because a host name may not contain an underscore. Choose another "
         f"name, or add 'check-names ignore;' to the zone {zone} in its named.conf."
     )
 
 
-def delegated(server: Server, name: str, cut: str, zone: str) -> ProviderRefusal:
+def delegation_error(server: PrimaryServer, name: str, cut: str, zone: str) -> ProviderRefusal:
     return ProviderRefusal(
         f"{name} is below the NS or DNAME record of {cut} in {zone}, so the server {server} "
         f"does not serve it: set --bind-server to the primary of {cut}, or configure one "
@@ -353,10 +354,12 @@ def delegated(server: Server, name: str, cut: str, zone: str) -> ProviderRefusal
     )
 
 
-def _policy(server: Server, zone: str, names: Collection[str], *, marked: bool) -> str:
+def _suggested_grants(
+    server: PrimaryServer, zone: str, names: Collection[str], *, marked: bool
+) -> str:
     """Return the update-policy grants to suggest: per name if there are few, else zone-wide."""
     marker = f"name {marker_name(zone)}. TXT"
-    if not 0 < len(names) <= NAMES_TOLD:
+    if not 0 < len(names) <= NAMES_LISTED_MAX:
         rights = ["zonesub A AAAA", *([marker] if marked else [])]
     else:
         rights = [marker if n == marker_name(zone) else f"name {n}. A AAAA" for n in sorted(names)]
@@ -364,8 +367,8 @@ def _policy(server: Server, zone: str, names: Collection[str], *, marked: bool) 
     return " ".join(f'grant "{key}." {right};' for right in rights)
 
 
-def _refused(server: Server, zone: str, policy: str, *, rehearsed: bool) -> str:
-    who = f"The server {server} refuses to change {zone} for {server.key_words}"
+def _refused_message(server: PrimaryServer, zone: str, policy: str, *, rehearsed: bool) -> str:
+    who = f"The server {server} refuses to change {zone} for {server.key_description}"
     if server.key is None:
         return f"{who}: set --bind-key-file to a TSIG key that the zone's 'update-policy' allows."
     advice = f"the zone in its named.conf needs 'update-policy {{ {policy} }};'"
@@ -380,14 +383,16 @@ def _refused(server: Server, zone: str, policy: str, *, rehearsed: bool) -> str:
     )
 
 
-def _not_authoritative(server: Server, zone: str) -> ProviderRefusal:
+def _not_authoritative(server: PrimaryServer, zone: str) -> ProviderRefusal:
     return ProviderRefusal(
         f"The server {server} is not authoritative for {zone} (NOTAUTH): set --bind-server to "
         "the zone's primary, or check which view the TSIG key selects."
     )
 
 
-def _unexpected(server: Server, zone: str, rcode: dns.rcode.Rcode, what: str) -> ProviderRefusal:
+def _unexpected(
+    server: PrimaryServer, zone: str, rcode: dns.rcode.Rcode, what: str
+) -> ProviderRefusal:
     return ProviderRefusal(
         f"The server {server} returned an unexpected {dns.rcode.to_text(rcode)} to {what} for "
         f"{zone}: check its log."

@@ -18,9 +18,9 @@ from dnslb.model.names import marker_name
 from dnslb.model.readiness import Blocker, Caveat
 from dnslb.net.clock import Clock
 from dnslb.net.dns.wire import RRSIG, TXT, query
-from dnslb.ports import ZoneNews
-from dnslb.providers.bind.connections import AT_ONCE, ServerLink
-from dnslb.providers.bind.reader import ZoneReader
+from dnslb.ports import ZoneChangeListener
+from dnslb.providers.bind.connections import PIPELINE_MAX, DnsServerClient
+from dnslb.providers.bind.reader import PrimaryZoneReader
 from dnslb.providers.bind.update_messages import Prerequisite
 
 TICK_S = 5.0
@@ -29,9 +29,9 @@ SIGN_S_MAX = 15.0
 log = logging.getLogger(__name__)
 
 
-async def signing_caveat(link: ServerLink, zone: str, *, marked: bool) -> Caveat | None:
+async def signing_caveat(link: DnsServerClient, zone: str, *, marked: bool) -> Caveat | None:
     """Return what is untested in a signed zone, or None if unsigned. Raises `ProviderError`."""
-    response = await link.ask(partial(query, zone, "SOA", edns=True, dnssec=True))
+    response = await link.query(partial(query, zone, "SOA", edns=True, dnssec=True))
     if response.find(zone, RRSIG) is None:
         return None
     later = "tests it by writing the marker" if marked else "finds out only at its first change"
@@ -50,7 +50,7 @@ class _Written(NamedTuple):
 class ServedMarkers:
     """Checks that the primary serves each marker that it has accepted: one query for each zone."""
 
-    def __init__(self, link: ServerLink, reader: ZoneReader, clock: Clock) -> None:
+    def __init__(self, link: DnsServerClient, reader: PrimaryZoneReader, clock: Clock) -> None:
         self._link = link
         self._reader = reader
         self._clock = clock
@@ -78,7 +78,7 @@ class ServedMarkers:
             f"in the key-directory of {zone}, readable by named, and restart named",
         )
 
-    async def run(self, news: ZoneNews) -> None:
+    async def run(self, news: ZoneChangeListener) -> None:
         """Query the markers until cancelled, and have a zone read again if its result changes."""
         while True:
             await trio.sleep(TICK_S)
@@ -86,18 +86,18 @@ class ServedMarkers:
             zones = [zone for zone in ours if zone in self._written]
             before = set(self._unserved)
             try:
-                for at in range(0, len(zones), AT_ONCE):
-                    if not self._link.is_crowded:
-                        await self._check(zones[at : at + AT_ONCE])
+                for at in range(0, len(zones), PIPELINE_MAX):
+                    if not self._link.has_waiting_updates:
+                        await self._check(zones[at : at + PIPELINE_MAX])
             except ProviderError as error:
                 # The SOA polling raises the alert for a server that does not respond.
                 log.debug("the markers could not be queried: %s", error)
-            news.touched(before ^ self._unserved)
+            news.report_changed(before ^ self._unserved)
 
     async def _check(self, zones: list[str]) -> None:
         expected = [self._written.get(zone) for zone in zones]
         queries = [partial(query, marker_name(zone), "TXT") for zone in zones]
-        responses = await self._link.ask_all(queries)
+        responses = await self._link.query_all(queries)
         for zone, written, response in zip(zones, expected, responses, strict=True):
             if written is None:
                 continue
@@ -107,7 +107,7 @@ class ServedMarkers:
                 continue
             # If the zone does not have the marker either, another writer has replaced it.
             accepted = Prerequisite(marker_name(zone), "TXT", (written.rdata,))
-            is_open = is_open and bool(await self._reader.holds(zone, [accepted]))
+            is_open = is_open and bool(await self._reader.prerequisites_hold(zone, [accepted]))
             if self._written.get(zone) is not written:
                 continue
             if is_open:

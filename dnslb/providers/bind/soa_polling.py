@@ -14,22 +14,22 @@ import dns.rcode
 import trio
 
 from dnslb.errors import ProviderError
-from dnslb.model.records import steps
-from dnslb.net.clock import Backoff, Clock, Pace
+from dnslb.model.records import serial_distance
+from dnslb.net.clock import Backoff, ChangeThrottle, Clock
 from dnslb.net.dns.wire import (
     AUTHORITATIVE,
     CNAME,
     DNAME,
     SOA,
     BadMessage,
-    Reader,
-    name_wire,
+    DnsMessageReader,
+    encode_name,
     query,
     to_rcode,
 )
-from dnslb.ports import ZoneNews
-from dnslb.providers.bind.connections import AT_ONCE, ServerLink
-from dnslb.providers.bind.reader import Observed
+from dnslb.ports import ZoneChangeListener
+from dnslb.providers.bind.connections import PIPELINE_MAX, DnsServerClient
+from dnslb.providers.bind.reader import ObservedRecords
 
 ROUND_S = 2.0
 """The polling interval for each zone. It gets longer if there are very many zones."""
@@ -50,7 +50,7 @@ SILENT_S = 10.0
 _AGAIN = Backoff(first_s=ROUND_S, max_s=5.0, jitter=0.0)
 
 
-class Glance(NamedTuple):
+class SoaPollResult(NamedTuple):
     """The result of one SOA poll for a name."""
 
     zone: bytes = b""
@@ -61,28 +61,28 @@ class Glance(NamedTuple):
     """A description of the failure, if the poll failed; the other fields are then unset."""
 
 
-def glance_at(answer: bytes) -> Glance:
+def parse_soa_response(answer: bytes) -> SoaPollResult:
     """Parse the response to an SOA query, without verifying its signature."""
     try:
-        message = Reader(answer)
+        message = DnsMessageReader(answer)
         rcode = to_rcode(message.rcode)
         if rcode not in (dns.rcode.NOERROR, dns.rcode.NXDOMAIN):
-            return Glance(error=dns.rcode.to_text(rcode))
+            return SoaPollResult(error=dns.rcode.to_text(rcode))
         for _, owner, rtype, _, _, end in message.records():
             if rtype in (CNAME, DNAME):
-                return Glance()
+                return SoaPollResult()
             if rtype == SOA and message.flags & AUTHORITATIVE:
                 # The SOA data ends with five 32-bit numbers, the first of which is the serial.
-                return Glance(owner, int.from_bytes(answer[end - 20 : end - 16], "big"))
-        return Glance()
+                return SoaPollResult(owner, int.from_bytes(answer[end - 20 : end - 16], "big"))
+        return SoaPollResult()
     except BadMessage:
-        return Glance(error="a malformed response")
+        return SoaPollResult(error="a malformed response")
 
 
-class _Kept(NamedTuple):
+class _CachedRecords(NamedTuple):
     """The records that were read while acquiring a zone's marker, and when."""
 
-    observed: Observed
+    observed: ObservedRecords
     at_mono: float
 
 
@@ -101,14 +101,14 @@ class WatchedZone:
     error: str = ""
     elsewhere: dict[str, bytes] = field(default_factory=dict)
     """The managed names that belong to another zone, with that zone."""
-    records: Pace = field(default_factory=lambda: Pace(ROUND_S, PAUSE_S_MAX))
+    records: ChangeThrottle = field(default_factory=lambda: ChangeThrottle(ROUND_S, PAUSE_S_MAX))
     """Throttles the rereads that are triggered by serial changes."""
-    place: Pace = field(default_factory=lambda: Pace(ROUND_S, PAUSE_S_MAX))
+    place: ChangeThrottle = field(default_factory=lambda: ChangeThrottle(ROUND_S, PAUSE_S_MAX))
     """Throttles the rereads that are triggered by errors or by a name moving to another zone."""
-    observed: _Kept | None = None
+    observed: _CachedRecords | None = None
     """Records cached for the next read; cleared as soon as the zone may have changed."""
 
-    def note(self, name: str, glance: Glance, before: int, now: int) -> None:
+    def record_poll(self, name: str, glance: SoaPollResult, before: int, now: int) -> None:
         """Process the result of polling ``name``, and flag the zone if it changed externally.
 
         ``before`` is the number of our updates that had completed when the query was sent; ``now``
@@ -126,14 +126,14 @@ class WatchedZone:
             self.elsewhere[name] = there
             return
         self.elsewhere.pop(name, None)
-        self.records.waits |= not self._is_ours(glance.serial, before, now)
+        self.records.waits |= not self._is_own_increment(glance.serial, before, now)
 
-    def _is_ours(self, serial: int, before: int, now: int) -> bool:
+    def _is_own_increment(self, serial: int, before: int, now: int) -> bool:
         """Record a polled serial, and return whether our own updates explain its increase."""
         if self.serial is None:
             self.serial, self.updates, self.updates_before = serial, before, before
             return True
-        ahead = steps(self.serial, serial)
+        ahead = serial_distance(self.serial, serial)
         ours = 0 <= ahead <= now - self.updates
         self.updates = self.updates + ahead if ours else before
         if before == self.updates_before:
@@ -143,7 +143,7 @@ class WatchedZone:
         self.serial, self.updates_before = serial, before
         return ours
 
-    def is_news(self, mono: float) -> bool:
+    def needs_reread(self, mono: float) -> bool:
         """Return whether the zone has changed and is due to be read again."""
         due = [pace.is_due(mono) for pace in (self.records, self.place)]
         return any(due)
@@ -153,7 +153,7 @@ class WatchedZone:
         return self.names[self.turn % len(self.names)] if self.names else None
 
 
-class Look(NamedTuple):
+class SoaPoll(NamedTuple):
     """One SOA query, for the managed ``name`` in ``zone``."""
 
     zone: str
@@ -162,11 +162,11 @@ class Look(NamedTuple):
     before: int = 0
     """The number of our updates to the zone that had completed when the query was sent."""
 
-    def write(self, message_id: int) -> bytes:
+    def to_wire(self, message_id: int) -> bytes:
         return query(self.name, "SOA", message_id)
 
 
-class ZoneWatch:
+class SoaPoller:
     """Polls all zones of one server for external changes while `run` is active.
 
     Each poll is an SOA query for one managed name, so the response has the zone's serial and also
@@ -174,46 +174,46 @@ class ZoneWatch:
     ignored.
     """
 
-    def __init__(self, link: ServerLink, clock: Clock) -> None:
+    def __init__(self, link: DnsServerClient, clock: Clock) -> None:
         self._link = link
         self._clock = clock
         self._zones: dict[str, WatchedZone] = {}
         self._others = self._all_names()
-        self._news: ZoneNews | None = None
+        self._news: ZoneChangeListener | None = None
 
-    def forget(self) -> None:
+    def reset(self) -> None:
         """Discard all state after a server switch, and have every zone read again."""
         self._zones.clear()
         if self._news is not None:
-            self._news.touched(self._news.zones())
+            self._news.report_changed(self._news.zones())
 
-    async def begin_reading(self, zone: str, names: Collection[str]) -> None:
+    async def record_baseline(self, zone: str, names: Collection[str]) -> None:
         """Record the zone's serial before a read, so that any later change is detected.
 
         Raises `ProviderError` if the query fails.
         """
-        look = self.begin(zone, names)
+        look = self.baseline_poll(zone, names)
         if self._news is not None and look.watched.serial is None:
-            await self._look([look])
+            await self._poll([look])
 
-    def begin(self, zone: str, names: Collection[str]) -> Look:
+    def baseline_poll(self, zone: str, names: Collection[str]) -> SoaPoll:
         """Start watching ``zone``, and return an SOA query for the caller to send immediately.
 
-        This lets the caller pipeline the query with others. Pass its response to `keep`.
+        This lets the caller pipeline the query with others. Pass its response to `cache_records`.
         """
-        watched = self._zones.setdefault(zone, WatchedZone(name_wire(zone)))
+        watched = self._zones.setdefault(zone, WatchedZone(encode_name(zone)))
         watched.names = tuple(sorted(names))
-        return self._sent(Look(zone, watched, watched.next_name() or zone))
+        return self._with_update_count(SoaPoll(zone, watched, watched.next_name() or zone))
 
-    def keep(self, look: Look, answer: bytes, observed: Observed) -> None:
+    def cache_records(self, look: SoaPoll, answer: bytes, observed: ObservedRecords) -> None:
         """Cache the records ``observed``, which were read together with the SOA ``answer``.
 
         They can replace one read, for a short time, as long as the zone is not changed externally.
         """
-        look.watched.observed = _Kept(observed, self._clock.now().mono)
-        self._note(look, answer)
+        look.watched.observed = _CachedRecords(observed, self._clock.now().mono)
+        self._record_response(look, answer)
 
-    def pop_kept(self, zone: str, names: Collection[str]) -> Observed | None:
+    def pop_cached_records(self, zone: str, names: Collection[str]) -> ObservedRecords | None:
         """Remove and return the cached records if they are current and for exactly ``names``."""
         watched = self._zones.get(zone)
         if watched is None or watched.observed is None:
@@ -222,36 +222,36 @@ class ZoneWatch:
         is_old = self._clock.now().mono > at_mono + KEPT_S
         return None if is_old or observed.rtypes.keys() != set(names) else observed
 
-    async def run(self, news: ZoneNews) -> None:
+    async def run(self, news: ZoneChangeListener) -> None:
         """Poll the zones and report changes and outages to ``news``, until cancelled."""
         self._news = news
         failures, answered_mono = 0, self._clock.now().mono
         while True:
             began_mono = self._clock.now().mono
-            self._keep(news.zones())
+            self._set_zones(news.zones())
             try:
-                await self._round(news)
+                await self._poll_round(news)
                 failures, pause_s, answered_mono = 0, ROUND_S, began_mono
-                news.silent(None)
+                news.report_unresponsive(None)
             except ProviderError as error:
                 # A failed poll says nothing about the zones, so none is reported as changed.
                 failures += 1
                 pause_s = _AGAIN.delay_s(failures, 0.0)
                 if self._clock.now().mono - answered_mono >= SILENT_S:
-                    news.silent(error)
+                    news.report_unresponsive(error)
             await trio.sleep(max(0.0, began_mono + pause_s - self._clock.now().mono))
 
-    def _keep(self, zones: Collection[str]) -> None:
+    def _set_zones(self, zones: Collection[str]) -> None:
         for zone in self._zones.keys() - set(zones):
             del self._zones[zone]
         for zone in zones:
             if zone not in self._zones:
-                self._zones[zone] = WatchedZone(name_wire(zone))
+                self._zones[zone] = WatchedZone(encode_name(zone))
 
-    async def _round(self, news: ZoneNews) -> None:
+    async def _poll_round(self, news: ZoneChangeListener) -> None:
         """Poll one name of each zone, plus as many other names as the query budget allows."""
         looks = [
-            Look(zone, watched, watched.next_name() or zone)
+            SoaPoll(zone, watched, watched.next_name() or zone)
             for zone, watched in self._zones.items()
         ]
         room = max(int(ROUND_S * QUESTIONS_PER_S) - len(looks), len(looks) // 4)
@@ -259,44 +259,44 @@ class ZoneWatch:
         asked = {(look.zone, look.name) for look in looks}
         more = islice(self._others, min(room, count))
         looks += [look for look in more if (look.zone, look.name) not in asked]
-        for at in range(0, len(looks), AT_ONCE):
-            part = looks[at : at + AT_ONCE]
-            await self._give_way()
-            if touched := await self._look(part):
-                news.touched(touched)
+        for at in range(0, len(looks), PIPELINE_MAX):
+            part = looks[at : at + PIPELINE_MAX]
+            await self._yield_to_updates()
+            if touched := await self._poll(part):
+                news.report_changed(touched)
             await trio.sleep(len(part) / QUESTIONS_PER_S)
 
-    async def _give_way(self) -> None:
+    async def _yield_to_updates(self) -> None:
         """Pause polling for up to two seconds while updates are waiting to be sent."""
         for _ in range(GIVE_WAY_MAX):
-            if not self._link.is_crowded:
+            if not self._link.has_waiting_updates:
                 return
             await trio.sleep(GIVE_WAY_S)
 
-    def _all_names(self) -> Iterator[Look]:
+    def _all_names(self) -> Iterator[SoaPoll]:
         """Cycle through all managed names forever. Must not be advanced while there are none."""
         while True:
             for zone, watched in list(self._zones.items()):
                 for name in watched.names:
-                    yield Look(zone, watched, name)
+                    yield SoaPoll(zone, watched, name)
 
-    async def _look(self, looks: Sequence[Look]) -> list[str]:
+    async def _poll(self, looks: Sequence[SoaPoll]) -> list[str]:
         """Send the SOA queries, and return the zones that have to be read again."""
         async with self._link.checkout() as checkout:
-            looks = [self._sent(look) for look in looks]
-            answers = await checkout.glance([look.write for look in looks])
+            looks = [self._with_update_count(look) for look in looks]
+            answers = await checkout.query_unverified([look.to_wire for look in looks])
         for look, answer in zip(looks, answers, strict=True):
-            self._note(look, answer)
+            self._record_response(look, answer)
         mono = self._clock.now().mono
-        return [look.zone for look in looks if look.watched.is_news(mono)]
+        return [look.zone for look in looks if look.watched.needs_reread(mono)]
 
-    def _sent(self, look: Look) -> Look:
+    def _with_update_count(self, look: SoaPoll) -> SoaPoll:
         return look._replace(before=self._link.updates_done[look.watched.apex])
 
-    def _note(self, look: Look, answer: bytes) -> None:
+    def _record_response(self, look: SoaPoll, answer: bytes) -> None:
         link, watched = self._link, look.watched
         # An update in flight may have raised the serial before its own response arrives.
         now = link.updates_done[watched.apex] + link.updates_under_way[watched.apex]
-        watched.note(look.name, glance_at(answer), look.before, now)
+        watched.record_poll(look.name, parse_soa_response(answer), look.before, now)
         if watched.records.waits or watched.place.waits:
             watched.observed = None

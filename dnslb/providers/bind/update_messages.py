@@ -16,7 +16,7 @@ from dnslb.net.dns.wire import (
     RECORD,
     RTYPES,
     UPDATE,
-    name_wire,
+    encode_name,
 )
 
 _POINTER_MAX = 0x3FFF
@@ -46,7 +46,7 @@ def text_rdata(text: str) -> bytes:
     return bytes([len(data)]) + data
 
 
-class Update:
+class DynamicUpdate:
     """A builder for one dynamic update message: prerequisites and changes (RFC 2136 2.4, 2.5)."""
 
     def __init__(self, zone: str) -> None:
@@ -59,17 +59,17 @@ class Update:
         """Add prerequisites, all of which must hold for the update to be applied."""
         self.prerequisites += prerequisites
 
-    def delete(self, name: str, rtype: str) -> None:
+    def delete_rrset(self, name: str, rtype: str) -> None:
         """Add a change that deletes an RRset, if it exists."""
         self._changes.append((name, RTYPES[rtype], ANY, 0, b""))
 
-    def discard(self, name: str, rtype: str, rdata: bytes) -> None:
+    def delete_record(self, name: str, rtype: str, rdata: bytes) -> None:
         """Add a change that deletes one record from an RRset, if it exists."""
         self._changes.append((name, RTYPES[rtype], NONE, 0, rdata))
 
     def replace(self, name: str, rtype: str, ttl: int, rdatas: Iterable[bytes]) -> None:
         """Add changes that replace an RRset with ``rdatas``."""
-        self.delete(name, rtype)
+        self.delete_rrset(name, rtype)
         for rdata in rdatas:
             self._changes.append((name, RTYPES[rtype], IN, ttl, rdata))
 
@@ -83,12 +83,12 @@ class Update:
             self._written = (len(self.prerequisites), len(self._changes), wire)
         return message_id.to_bytes(2, "big") + wire[2:]
 
-    def to_rehearsal(self, message_id: int) -> bytes:
+    def to_dry_run_wire(self, message_id: int) -> bytes:
         """Serialize only the prerequisites, as a dry run. May raise `MessageTooLarge`."""
         return self._to_wire(message_id, [])
 
     def _to_wire(self, message_id: int, changes: list[tuple[str, int, int, int, bytes]]) -> bytes:
-        names = _Names(self._zone)
+        names = _CompressingBuffer(self._zone)
         conditions = [_condition(prerequisite) for prerequisite in self.prerequisites]
         count = sum(len(records) for records in conditions)
         names.out += HEADER.pack(message_id, UPDATE, 1, count, len(changes), 0)
@@ -112,7 +112,7 @@ def _condition(prerequisite: Prerequisite) -> list[tuple[str, int, int, int, byt
     return [(prerequisite.name, rtype, IN, 0, rdata) for rdata in prerequisite.rdatas]
 
 
-class _Names:
+class _CompressingBuffer:
     """A message buffer that writes domain names with DNS name compression."""
 
     def __init__(self, zone: str) -> None:
@@ -129,7 +129,7 @@ class _Names:
             self._places[name] = len(self.out)
         zone = self._zone
         if name != zone and name.endswith("." + zone):
-            self.out += name_wire(name[: -len(zone) - 1])[:-1]
+            self.out += encode_name(name[: -len(zone) - 1])[:-1]
             self.write(zone)
         else:
-            self.out += name_wire(name)
+            self.out += encode_name(name)

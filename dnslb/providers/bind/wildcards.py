@@ -14,9 +14,9 @@ import dns.rcode
 import dns.rdatatype
 
 from dnslb.model.wildcards import SIGNING_TYPES, Wildcard, wildcards_above
-from dnslb.net.dns.wire import RTYPES, name_wire, query
-from dnslb.providers.bind.connections import AT_ONCE, ServerLink
-from dnslb.providers.bind.reader import NAMES_AT_ONCE, ZoneReader
+from dnslb.net.dns.wire import RTYPES, encode_name, query
+from dnslb.providers.bind.connections import PIPELINE_MAX, DnsServerClient
+from dnslb.providers.bind.reader import NAMES_AT_ONCE, PrimaryZoneReader
 from dnslb.providers.bind.server import query_error
 from dnslb.providers.bind.update_messages import Prerequisite
 
@@ -30,7 +30,7 @@ class WildcardFinder:
     If it has none, this takes one message per 150 parent names.
     """
 
-    def __init__(self, link: ServerLink, reader: ZoneReader, zone: str) -> None:
+    def __init__(self, link: DnsServerClient, reader: PrimaryZoneReader, zone: str) -> None:
         self._link = link
         self._reader = reader
         self._zone = zone
@@ -38,42 +38,46 @@ class WildcardFinder:
     async def find(self, names: Collection[str]) -> dict[str, Wildcard]:
         """Return the wildcard that answers for each of ``names``. Raises `ProviderError`."""
         above = {name: wildcards_above(name, self._zone) for name in names}
-        owners = await self._in_use(sorted({one for each in above.values() for one in each}))
+        owners = await self._existing_names(
+            sorted({one for each in above.values() for one in each})
+        )
         served: dict[str, list[str]] = {}
         for name, candidates in above.items():
             if owner := next((one for one in candidates if one in owners), None):
                 served.setdefault(owner, []).append(name)
         found: dict[str, Wildcard] = {}
         for owner, below in served.items():
-            answers = await self._answered([(owner, rtype) for rtype in _ASKED_TYPES])
+            answers = await self._query_types([(owner, rtype) for rtype in _ASKED_TYPES])
             wildcard = Wildcard(owner, tuple(sorted(set().union(*answers))))
             rtype = next((one for one in wildcard.rtypes if one in RTYPES), "ANY")
-            answers = await self._answered([(name, rtype) for name in below])
+            answers = await self._query_types([(name, rtype) for name in below])
             answered = [name for name, rtypes in zip(below, answers, strict=True) if rtypes]
             if wildcard.rtypes:
-                found |= dict.fromkeys(set(answered) - await self._in_use(answered), wildcard)
+                found |= dict.fromkeys(
+                    set(answered) - await self._existing_names(answered), wildcard
+                )
         return found
 
-    async def _in_use(self, names: Sequence[str]) -> set[str]:
+    async def _existing_names(self, names: Sequence[str]) -> set[str]:
         """Return those of ``names`` that have records of any type, found by bisection."""
         if len(names) <= NAMES_AT_ONCE:
             unused = [Prerequisite(name, "ANY") for name in names]
             # A server that does not evaluate our prerequisites would refuse our updates, too.
-            if not names or await self._reader.holds(self._zone, unused) is not False:
+            if not names or await self._reader.prerequisites_hold(self._zone, unused) is not False:
                 return set()
             if len(names) == 1:
                 return set(names)
         half = len(names) // 2
-        return await self._in_use(names[:half]) | await self._in_use(names[half:])
+        return await self._existing_names(names[:half]) | await self._existing_names(names[half:])
 
-    async def _answered(self, questions: Sequence[tuple[str, str]]) -> list[set[str]]:
+    async def _query_types(self, questions: Sequence[tuple[str, str]]) -> list[set[str]]:
         """Query each (name, type), and return the types that each response has at the name."""
         found: list[set[str]] = []
-        for start in range(0, len(questions), AT_ONCE):
-            part = questions[start : start + AT_ONCE]
-            responses = await self._link.ask_all([partial(query, *one) for one in part])
+        for start in range(0, len(questions), PIPELINE_MAX):
+            part = questions[start : start + PIPELINE_MAX]
+            responses = await self._link.query_all([partial(query, *one) for one in part])
             for (name, asked), response in zip(part, responses, strict=True):
-                codes = (one.rtype for one in response.answer if one.owner == name_wire(name))
+                codes = (one.rtype for one in response.answer if one.owner == encode_name(name))
                 rtypes = {dns.rdatatype.RdataType.to_text(code) for code in codes}
                 # A CNAME loop causes SERVFAIL, and a server may refuse ANY. Neither should fail the
                 # read, which the other names depend on.

@@ -1,6 +1,6 @@
 """Loads an octoDNS provider class, and converts its exceptions into classified errors.
 
-Any exception from third-party code becomes a `ForeignCodeFailed` with a kind and a message. An
+Any exception from third-party code becomes a `ProviderClassError` with a kind and a message. An
 exception during a write means that the outcome is unknown. octoDNS itself is only imported
 dynamically.
 """
@@ -17,8 +17,8 @@ from contextlib import contextmanager
 from typing import Any
 
 from dnslb.errors import DnslbError, ProviderConflict, ProviderRefusal
-from dnslb.providers.octodns.http_trace import Trace
-from dnslb.providers.octodns.worker_protocol import Failed, Kind
+from dnslb.providers.octodns.http_trace import HttpTrace
+from dnslb.providers.octodns.worker_protocol import Kind, TaskFailure
 from dnslb.providers.redaction import Scrubber
 
 DETAIL_MAX = 65_536
@@ -37,38 +37,38 @@ _UNAUTHORIZED = (
 _CALLED_WRONGLY = (TypeError, ValueError, KeyError, AttributeError)
 
 
-class ForeignCodeFailed(Exception):
+class ProviderClassError(Exception):
     """An exception from third-party octoDNS code; ``failed`` describes it for the operator."""
 
-    def __init__(self, failed: Failed) -> None:
+    def __init__(self, failed: TaskFailure) -> None:
         super().__init__(failed.sentence)
         self.failed = failed
 
 
-def to_failed(error: DnslbError) -> Failed:
+def failure_from_error(error: DnslbError) -> TaskFailure:
     if isinstance(error, ProviderConflict):
-        return Failed("conflict", str(error))
-    return Failed("refused" if isinstance(error, ProviderRefusal) else "temporary", str(error))
+        return TaskFailure("conflict", str(error))
+    return TaskFailure("refused" if isinstance(error, ProviderRefusal) else "temporary", str(error))
 
 
 @contextmanager
-def foreign_call(sentence: str, *, writes: bool = False) -> Iterator[None]:
-    """Convert any exception from third-party code in this context into `ForeignCodeFailed`.
+def convert_provider_errors(sentence: str, *, writes: bool = False) -> Iterator[None]:
+    """Convert any exception from third-party code in this context into `ProviderClassError`.
 
     ``sentence`` is the error message, which states what could not be done.
     """
     try:
         yield
-    except (DnslbError, ForeignCodeFailed):
+    except (DnslbError, ProviderClassError):
         raise
     except (Exception, SystemExit) as error:  # third-party code may even call sys.exit()
-        kind: Kind = "unknown" if writes else _kind(error)
-        raise ForeignCodeFailed(Failed(kind, sentence, _text(error))) from error
+        kind: Kind = "unknown" if writes else _classify_error(error)
+        raise ProviderClassError(TaskFailure(kind, sentence, _text(error))) from error
 
 
-def explained(
-    error: ForeignCodeFailed, trace: Trace, is_refusal: Callable[[int, BaseException], bool]
-) -> Failed:
+def with_http_details(
+    error: ProviderClassError, trace: HttpTrace, is_refusal: Callable[[int, BaseException], bool]
+) -> TaskFailure:
     """Add the failed HTTP request to a failure's message, and reclassify it by the HTTP status.
 
     The outcome of a write stays unknown unless the service rejected every write request.
@@ -80,10 +80,10 @@ def explained(
     if kind != "unknown" or not trace.may_have_written:
         is_final = request.status is not None and is_refusal(request.status, error.__cause__)
         kind = "refused" if is_final or kind == "refused" else "temporary"
-    return Failed(kind, f"{failed.sentence} ({request})", failed.detail, request.retry_after_s)
+    return TaskFailure(kind, f"{failed.sentence} ({request})", failed.detail, request.retry_after_s)
 
 
-def _kind(error: BaseException) -> Kind:
+def _classify_error(error: BaseException) -> Kind:
     """Classify an exception as "refused" (retrying cannot help) or "temporary".
 
     The exceptions of provider classes share no base class, so this goes by their class names.
@@ -112,18 +112,19 @@ def load_class(name: str) -> Any:
     path, _, last = name.rpartition(".")
     package = path.partition(".")[0]
     if importlib.util.find_spec("octodns") is None:
-        raise ProviderRefusal(f"octoDNS is not installed: {_install(package)}.")
+        raise ProviderRefusal(f"octoDNS is not installed: {_install_command(package)}.")
     try:
-        with foreign_call(f"Cannot import the module {path}"):
+        with convert_provider_errors(f"Cannot import the module {path}"):
             module = importlib.import_module(path)
-    except ForeignCodeFailed as error:
+    except ProviderClassError as error:
         missing = getattr(error.__cause__, "name", None)
         if not isinstance(error.__cause__, ModuleNotFoundError) or not missing:
             raise
         if missing == path or path.startswith(f"{missing}."):
             what = "module" if importlib.util.find_spec(package) else "package"
             raise ProviderRefusal(
-                f"The {what} {missing} of the class {name} is not installed: {_install(package)}."
+                f"The {what} {missing} of the class {name} is not installed: "
+                f"{_install_command(package)}."
             ) from error
         raise ProviderRefusal(
             f"The class {name} needs the module {missing}, which is not installed."
@@ -140,12 +141,12 @@ def load_class(name: str) -> Any:
     return found
 
 
-def writer_of(kind: type) -> str:
+def apply_implementer(kind: type) -> str:
     """Return the package and name of the class that implements ``_apply`` for ``kind``."""
-    return definer_of(kind, "_apply")
+    return method_implementer(kind, "_apply")
 
 
-def definer_of(kind: type, method: str) -> str:
+def method_implementer(kind: type, method: str) -> str:
     """Return the package and name of the class that implements ``method`` for ``kind``."""
     return short_name(next(base for base in kind.__mro__ if method in vars(base)))
 
@@ -158,30 +159,32 @@ def short_name(kind: type) -> str:
 def construct(kind: Any, name: str, instance_id: str, settings: Mapping[str, Any]) -> Any:
     """Instantiate the provider class ``kind`` with ``settings``.
 
-    Raises `ForeignCodeFailed`, of kind "refused" if the constructor rejects the settings.
+    Raises `ProviderClassError`, of kind "refused" if the constructor rejects the settings.
     """
     try:
-        with foreign_call(f"{name} failed to initialize"):
+        with convert_provider_errors(f"{name} failed to initialize"):
             return kind(instance_id, **settings)
-    except ForeignCodeFailed as error:
+    except ProviderClassError as error:
         if isinstance(error.__cause__, _CALLED_WRONGLY):
             sentence = f"{name} rejected its settings in [octodns]"
-            raise ForeignCodeFailed(Failed("refused", sentence, error.failed.detail)) from error
+            raise ProviderClassError(
+                TaskFailure("refused", sentence, error.failed.detail)
+            ) from error
         raise
 
 
-PACKAGED_PLACE = "/usr/local/lib/dnslb"
+PACKAGED_CLASS_DIR = "/usr/local/lib/dnslb"
 """Where the Debian package looks for provider classes; its own directory is replaced on upgrade."""
 
 
-def _install(package: str) -> str:
+def _install_command(package: str) -> str:
     """Return the pip command that installs octoDNS and ``package`` into dnslb's environment.
 
     Only packages named octodns_* are suggested, since any other name may belong to anyone on PyPI.
     """
     wanted = f" {package.replace('_', '-')}" if package.startswith("octodns_") else ""
-    if PACKAGED_PLACE in sys.path:
-        return f"python3 -m pip install --target {PACKAGED_PLACE} octodns{wanted}"
+    if PACKAGED_CLASS_DIR in sys.path:
+        return f"python3 -m pip install --target {PACKAGED_CLASS_DIR} octodns{wanted}"
     return f"{shlex.quote(sys.executable)} -m pip install 'dnslb[octodns]'{wanted}"
 
 
@@ -204,17 +207,19 @@ class SecretScrubber(Scrubber):
     """
 
     def __init__(self, secrets: Iterable[str], settings: Mapping[str, object]) -> None:
-        guessed = (text for text in _texts(settings, "") if len(text) >= GUESSED_LENGTH_MIN)
+        guessed = (
+            text for text in _possible_secrets(settings, "") if len(text) >= GUESSED_LENGTH_MIN
+        )
         super().__init__({*secrets, *guessed})
 
 
-def to_sentence(text: str, length_max: int) -> str:
+def to_single_line(text: str, length_max: int) -> str:
     """Return ``text`` as one printable line, truncated to ``length_max``. Redact secrets first."""
     shown = " ".join("".join(c if c.isprintable() else " " for c in text).split())
     return shown if len(shown) <= length_max else f"{shown[: length_max - 3]}..."
 
 
-def _texts(value: object, key: str) -> Iterator[str]:
+def _possible_secrets(value: object, key: str) -> Iterator[str]:
     """Yield the values in a nested setting that might be secrets, judging by their keys."""
     match value:
         case str():
@@ -222,9 +227,9 @@ def _texts(value: object, key: str) -> Iterator[str]:
                 yield value
         case Mapping():
             for inner_key, inner in value.items():
-                yield from _texts(inner, str(inner_key))
+                yield from _possible_secrets(inner, str(inner_key))
         case list() | tuple():
             for inner in value:
-                yield from _texts(inner, key)
+                yield from _possible_secrets(inner, key)
         case int() | float() if not isinstance(value, bool) and not _SHOWN.fullmatch(key):
             yield str(value)

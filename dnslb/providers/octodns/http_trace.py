@@ -19,7 +19,7 @@ DENIED = frozenset({401, 403})
 
 
 @dataclass(slots=True)
-class Request:
+class TracedRequest:
     """One HTTP request and its result."""
 
     method: str
@@ -45,19 +45,19 @@ class Request:
 
 
 @dataclass(slots=True)
-class Trace:
+class HttpTrace:
     """The HTTP requests made during one call into a provider class, oldest first."""
 
-    requests: list[Request] = field(default_factory=list)
+    requests: list[TracedRequest] = field(default_factory=list)
 
     @property
-    def failures(self) -> list[Request]:
+    def failures(self) -> list[TracedRequest]:
         """The failed requests that were not retried successfully."""
         newest = {(request.method, request.path): request for request in self.requests}
         return [request for request in newest.values() if request.has_failed]
 
     @property
-    def final_failure(self) -> Request | None:
+    def final_failure(self) -> TracedRequest | None:
         """The last request, if it failed."""
         return self.requests[-1] if self.requests and self.requests[-1].has_failed else None
 
@@ -67,7 +67,7 @@ class Trace:
 
 
 @contextmanager
-def traced(timeout_s: float | None = None) -> Iterator[Trace]:
+def trace_http(timeout_s: float | None = None) -> Iterator[HttpTrace]:
     """Record the HTTP requests that this process makes within the context.
 
     ``timeout_s`` replaces the connect and read timeouts, for a class that has no setting for them.
@@ -75,10 +75,10 @@ def traced(timeout_s: float | None = None) -> Iterator[Trace]:
     from urllib3 import HTTPConnectionPool  # noqa: PLC0415 - lazy: only a worker needs it
 
     pool_class: Any = HTTPConnectionPool
-    trace, send = Trace(), pool_class.urlopen
+    trace, send = HttpTrace(), pool_class.urlopen
 
     def urlopen(pool: object, method: str, url: str, *args: Any, **options: Any) -> Any:
-        request = Request(method.upper(), urlsplit(url).path)
+        request = TracedRequest(method.upper(), urlsplit(url).path)
         trace.requests.append(request)
         if timeout_s is not None:
             options["timeout"] = timeout_s

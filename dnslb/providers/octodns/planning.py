@@ -14,8 +14,8 @@ from dnslb.errors import ProviderConflict, ProviderRefusal
 from dnslb.model.readiness import Blocker, WriteBlocked, blocker_of
 from dnslb.model.records import RRsetKey
 from dnslb.providers.octodns.adapters.adapter import Adapter
-from dnslb.providers.octodns.zone import absolute, relative, values_of
-from dnslb.providers.service_zone import Edit
+from dnslb.providers.octodns.zone import absolute_name, relative_name, values_of
+from dnslb.providers.service_zone import RRsetEdit
 
 THRESHOLDS = ("update_pcent_threshold", "delete_pcent_threshold")
 """The octoDNS settings that limit the share of a zone's RRsets one plan may update or delete.
@@ -48,7 +48,7 @@ class ZonePlanner:
             )
         return None
 
-    def plan(self, edits: Sequence[Edit]) -> Any | None:
+    def plan(self, edits: Sequence[RRsetEdit]) -> Any | None:
         """Return the octoDNS plan for ``edits``, or None if there is nothing to do.
 
         The provider class reads the zone again while planning. Raises `ProviderRefusal` or
@@ -56,8 +56,10 @@ class ZonePlanner:
         """
         if self.blocker is not None:
             raise WriteBlocked(self.blocker)
-        whole = self._instance.plan(self._desired(edits, self._adapter.minimum_ttl(self._zone)))
-        changes = self._ours(whole, edits)
+        whole = self._instance.plan(
+            self._desired_zone(edits, self._adapter.minimum_ttl(self._zone))
+        )
+        changes = self._select_our_changes(whole, edits)
         for edit in edits:
             _check_change(changes.get(edit.key), edit)
         if not changes:
@@ -70,7 +72,7 @@ class ZonePlanner:
         plan.changes.sort(key=lambda change: change.new is None)
         return plan
 
-    def rehearse(self, edits: Sequence[Edit]) -> dict[RRsetKey, Blocker]:
+    def dry_run(self, edits: Sequence[RRsetEdit]) -> dict[RRsetKey, Blocker]:
         """Dry-run `plan` without reading the zone again; return the edits it would refuse."""
         own = self._records_at({edit.key for edit in edits})
 
@@ -79,9 +81,11 @@ class ZonePlanner:
                 zone.add_record(record, lenient=True)
             return True
 
-        original = self._adapter.override(self._instance, "populate", populate)
+        original = self._adapter.patch_method(self._instance, "populate", populate)
         try:
-            changes = self._ours(self._instance.plan(self._desired(edits, 0)), edits)
+            changes = self._select_our_changes(
+                self._instance.plan(self._desired_zone(edits, 0)), edits
+            )
         finally:
             self._instance.populate = original
         blockers = {}
@@ -120,13 +124,13 @@ class ZonePlanner:
         return plan
 
     def _key(self, record: Any) -> RRsetKey:
-        return RRsetKey(absolute(record.name, self._zone), str(record._type))
+        return RRsetKey(absolute_name(record.name, self._zone), str(record._type))
 
     def _records_at(self, keys: Collection[RRsetKey]) -> dict[RRsetKey, Any]:
         records = self._populated.records
         return {key: record for record in records if (key := self._key(record)) in keys}
 
-    def _desired(self, edits: Sequence[Edit], minimum_ttl: int) -> Any:
+    def _desired_zone(self, edits: Sequence[RRsetEdit], minimum_ttl: int) -> Any:
         """Build the desired octoDNS zone, containing only the edited RRsets.
 
         A provider class validates every desired record, so an unrelated record that it can read but
@@ -147,13 +151,15 @@ class ZonePlanner:
             data.pop("value", None)
             ttl = max(edit.ttl, minimum_ttl)
             data |= {"type": edit.key.rtype, "ttl": ttl, "values": list(edit.values)}
-            self._adapter.adjust(edit, data)
-            name = relative(edit.key.name, self._zone)
+            self._adapter.adjust_record_data(edit, data)
+            name = relative_name(edit.key.name, self._zone)
             record = Record.new(desired, name, data, source=self._instance, lenient=True)
             desired.add_record(record, lenient=True)
         return desired
 
-    def _ours(self, whole: Any | None, edits: Sequence[Edit]) -> dict[RRsetKey, Any]:
+    def _select_our_changes(
+        self, whole: Any | None, edits: Sequence[RRsetEdit]
+    ) -> dict[RRsetKey, Any]:
         """Select our changes from the provider's plan, which also deletes all other records."""
         wanted = {edit.key for edit in edits}
         ours: dict[RRsetKey, Any] = {}
@@ -164,7 +170,7 @@ class ZonePlanner:
         return ours
 
 
-def _check_change(change: Any | None, edit: Edit) -> None:
+def _check_change(change: Any | None, edit: RRsetEdit) -> None:
     """Raise unless the octoDNS ``change`` has the same old and new values as ``edit``."""
     before = tuple(sorted({record.value for record in edit.present}))
     if change is None:

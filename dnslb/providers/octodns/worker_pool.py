@@ -26,15 +26,15 @@ from dnslb.errors import (
     ProviderRefusal,
     ProviderTemporary,
 )
-from dnslb.providers.octodns.class_loader import SecretScrubber, to_sentence
+from dnslb.providers.octodns.class_loader import SecretScrubber, to_single_line
 from dnslb.providers.octodns.worker_protocol import (
     LINE_BYTES_MAX,
-    Answer,
-    Failed,
     Kind,
-    Order,
     ProviderClass,
     Task,
+    TaskFailure,
+    TaskRequest,
+    TaskResult,
     from_line,
     to_line,
 )
@@ -96,7 +96,7 @@ class Worker:
             ) from error
         return cls(process, scrub)
 
-    async def introduce(self, provider: ProviderClass) -> None:
+    async def send_provider_class(self, provider: ProviderClass) -> None:
         """Send the provider class and its settings.
 
         If this fails, the first task reports the error.
@@ -114,21 +114,21 @@ class Worker:
         """
 
         def failure(how: str) -> ProviderError:
-            said = self._last_words()
+            said = self._last_stderr_line()
             sentence = f"{doing}: the octoDNS worker {how}{f': {said}' if said else ''}."
             if writes:
                 return OutcomeUnknown(f"{sentence} The outcome is unknown.")
             return ProviderTemporary(sentence)
 
         # The worker also enforces the timeout itself, in case the daemon is gone or stalled.
-        line, how = await self._exchange(to_line(Order(task, ceil(limit_s))), limit_s, writes)
+        line, how = await self._exchange(to_line(TaskRequest(task, ceil(limit_s))), limit_s, writes)
         if line is None:
             raise failure(how)
         try:
-            answer: object = from_line(line, Answer)
+            answer: object = from_line(line, TaskResult)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
             raise failure("sent an invalid response") from error
-        if isinstance(answer, Failed):
+        if isinstance(answer, TaskFailure):
             raise to_error(answer, self._scrub)
         if not isinstance(answer, expected):
             raise failure("sent a response of the wrong type")
@@ -153,7 +153,7 @@ class Worker:
         line: bytes | None = None
         how = ""
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._listen)
+            nursery.start_soon(self._collect_stderr)
             with trio.move_on_after(limit_s) as limit:
                 with contextlib.suppress(trio.BrokenResourceError):
                     await self._input.send_all(message)
@@ -167,7 +167,7 @@ class Worker:
             if limit.cancelled_caught:
                 how = f"timed out after {limit_s:g} s and was killed"
             elif line is None:
-                how = await self._how_it_ended()
+                how = await self._describe_exit()
             nursery.cancel_scope.cancel()
         return line, how
 
@@ -182,7 +182,7 @@ class Worker:
         del self._received[: at + 1]
         return line
 
-    async def _listen(self) -> None:
+    async def _collect_stderr(self) -> None:
         """Collect the tail of the worker's stderr, which usually has the cause of a crash."""
         while more := await self._errors.receive_some(65_536):
             self._said += more
@@ -191,7 +191,7 @@ class Worker:
                 self._is_cut = True
         self._heard_all.set()
 
-    async def _how_it_ended(self) -> str:
+    async def _describe_exit(self) -> str:
         if len(self._received) > LINE_BYTES_MAX:
             return "sent a response that exceeds the size limit"
         with trio.move_on_after(CLOSE_S_MAX):
@@ -205,17 +205,17 @@ class Worker:
 
     # --------------------------------------------------------------------------- the sentences
 
-    def _last_words(self) -> str:
+    def _last_stderr_line(self) -> str:
         """Return the last line of the worker's stderr, redacted and truncated."""
         said = self._said.decode(errors="replace")
         lines = self._scrub(said, is_cut=self._is_cut).strip().splitlines()
-        return to_sentence(lines[-1] if lines else "", SAID_SHOWN_MAX).rstrip(".")
+        return to_single_line(lines[-1] if lines else "", SAID_SHOWN_MAX).rstrip(".")
 
 
-def to_error(failed: Failed, scrub: SecretScrubber) -> ProviderError:
-    sentence = to_sentence(scrub(failed.sentence), 2 * DETAIL_SHOWN_MAX)
+def to_error(failed: TaskFailure, scrub: SecretScrubber) -> ProviderError:
+    sentence = to_single_line(scrub(failed.sentence), 2 * DETAIL_SHOWN_MAX)
     if failed.detail:
-        detail = to_sentence(scrub(failed.detail), DETAIL_SHOWN_MAX).rstrip(".")
+        detail = to_single_line(scrub(failed.detail), DETAIL_SHOWN_MAX).rstrip(".")
         sentence = f"{sentence.rstrip('.')}: {detail}."
     if failed.kind == "temporary":
         return ProviderTemporary(sentence, failed.retry_after_s)
@@ -244,7 +244,7 @@ class WorkerPool:
         self.places = trio.CapacityLimiter(PROCESSES_MAX)
         self._renew = renew
 
-    async def renew(self) -> bool:
+    async def reload_settings(self) -> bool:
         """Reload the settings from their files, and return whether they changed."""
         if self._renew is None or (found := await trio.to_thread.run_sync(self._renew)) is None:
             return False
@@ -254,7 +254,7 @@ class WorkerPool:
         return True
 
 
-class Job:
+class WorkerJob:
     """A sequence of tasks with its own worker process, from the first task until `aclose`."""
 
     def __init__(self, pool: WorkerPool) -> None:
@@ -281,7 +281,7 @@ class Job:
         try:
             return await (await self._start()).run_task(task, expected, limit_s, doing)
         except (ProviderRefusal, ProviderTemporary):
-            if not await self._pool.renew():
+            if not await self._pool.reload_settings():
                 raise
         await self.aclose()
         return await (await self._start()).run_task(task, expected, limit_s, doing)
@@ -301,5 +301,5 @@ class Job:
         await self._pool.places.acquire_on_behalf_of(self)
         self._has_place = True
         self._worker = worker = await Worker.start(self._pool.scrub)
-        await worker.introduce(self._pool.provider)
+        await worker.send_provider_class(self._pool.provider)
         return worker

@@ -1,7 +1,8 @@
 """The messages between the daemon and an octoDNS worker, sent as one JSON object per line.
 
-A worker first receives a `ProviderClass`, then one task at a time, and returns one `Answer` per
-task. A write takes two tasks, `PlanChange` and `Change`. Only `ProviderClass` contains secrets.
+A worker first receives a `ProviderClass`, then one task at a time, and returns one `TaskResult` per
+task. A write takes two tasks, `PlanEditsTask` and `ApplyPlanTask`. Only `ProviderClass` contains
+secrets.
 
 The tags are explicit because a running daemon may start a worker from an upgraded installation.
 """
@@ -17,7 +18,7 @@ import msgspec
 from dnslb.model.readiness import Blocker
 from dnslb.model.records import RRsetKey
 from dnslb.providers.octodns.write_behaviour import WriteBehaviour
-from dnslb.providers.service_zone import Contents, Edit
+from dnslb.providers.service_zone import RRsetEdit, ZoneContents
 
 LINE_BYTES_MAX = 16 * 1024 * 1024
 
@@ -38,7 +39,7 @@ Attributes = Mapping[str, Any]
 """The API fields of one record that are not visible in DNS, such as its comment."""
 
 
-class Metadata(msgspec.Struct, frozen=True):
+class RecordMetadata(msgspec.Struct, frozen=True):
     """The extra data that a service stores with the records of one name, and deletes with them.
 
     A worker lives for only one read or write, so the daemon keeps this data to restore it when a
@@ -50,45 +51,45 @@ class Metadata(msgspec.Struct, frozen=True):
     proxied: bool = False
 
 
-class ListZones(msgspec.Struct, frozen=True, tag="ListZones"):
-    """The task to list all zones. The worker responds with `Zones`."""
+class ListZonesTask(msgspec.Struct, frozen=True, tag="ListZones"):
+    """The task to list all zones. The worker responds with `ListZonesResult`."""
 
 
-class ReadZone(msgspec.Struct, frozen=True, tag="ReadZone"):
-    """The task to read the records at ``names``. The worker responds with `Stands`."""
+class ReadZoneTask(msgspec.Struct, frozen=True, tag="ReadZone"):
+    """The task to read the records at ``names``. The worker responds with `ReadZoneResult`."""
 
     zone: str
     names: frozenset[str]
-    metadata: Mapping[str, Metadata] = {}
+    metadata: Mapping[str, RecordMetadata] = {}
     """The record metadata from earlier reads, by name."""
 
 
-class PlanChange(msgspec.Struct, frozen=True, tag="PlanChange"):
+class PlanEditsTask(msgspec.Struct, frozen=True, tag="PlanChange"):
     """The task to plan ``edits`` to the zone that was read last.
 
-    The worker responds with `Planned`.
+    The worker responds with `PlanEditsResult`.
     """
 
-    edits: tuple[Edit, ...]
+    edits: tuple[RRsetEdit, ...]
 
 
-class TryEdits(msgspec.Struct, frozen=True, tag="TryEdits"):
-    """The task to find the edits that `PlanChange` would refuse.
+class TryEditsTask(msgspec.Struct, frozen=True, tag="TryEdits"):
+    """The task to find the edits that `PlanEditsTask` would refuse.
 
-    The worker responds with `Tried`.
+    The worker responds with `TryEditsResult`.
     """
 
-    edits: tuple[Edit, ...]
+    edits: tuple[RRsetEdit, ...]
 
 
-class Change(msgspec.Struct, frozen=True, tag="Change"):
-    """The task to apply the most recent plan. The worker responds with `Changed`."""
+class ApplyPlanTask(msgspec.Struct, frozen=True, tag="Change"):
+    """The task to apply the most recent plan. The worker responds with `ApplyPlanResult`."""
 
 
-Task = ListZones | ReadZone | PlanChange | TryEdits | Change
+Task = ListZonesTask | ReadZoneTask | PlanEditsTask | TryEditsTask | ApplyPlanTask
 
 
-class Order(msgspec.Struct, frozen=True):
+class TaskRequest(msgspec.Struct, frozen=True):
     """A task for the worker, together with its timeout."""
 
     task: Task
@@ -96,39 +97,43 @@ class Order(msgspec.Struct, frozen=True):
     """The seconds after which the kernel kills the worker, whatever it is doing."""
 
 
-class Zones(msgspec.Struct, frozen=True, tag="Zones"):
-    """The result of `ListZones`: normalized zone names, without those that dnslb cannot manage."""
+class ListZonesResult(msgspec.Struct, frozen=True, tag="Zones"):
+    """The result of `ListZonesTask`: normalized zone names, without those that dnslb
+    cannot manage.
+    """
 
     zones: frozenset[str]
 
 
-class Stands(msgspec.Struct, frozen=True, tag="Stands"):
-    """The result of `ReadZone`: the zone's records and their metadata."""
+class ReadZoneResult(msgspec.Struct, frozen=True, tag="Stands"):
+    """The result of `ReadZoneTask`: the zone's records and their metadata."""
 
-    contents: Contents
-    metadata: Mapping[str, Metadata] = {}
-    """The metadata sent with `ReadZone`, updated from this read."""
+    contents: ZoneContents
+    metadata: Mapping[str, RecordMetadata] = {}
+    """The metadata sent with `ReadZoneTask`, updated from this read."""
     calls: int = 0
     """The number of HTTP requests that the provider class made for this task."""
 
 
-class Tried(msgspec.Struct, frozen=True, tag="Tried"):
-    """The result of `TryEdits`: the RRsets whose edits would be refused, with the reasons."""
+class TryEditsResult(msgspec.Struct, frozen=True, tag="Tried"):
+    """The result of `TryEditsTask`: the RRsets whose edits would be refused, with the reasons."""
 
     blockers: tuple[tuple[RRsetKey, Blocker], ...]
     calls: int = 0
     """The number of HTTP requests that the provider class made for this task."""
 
 
-class Planned(msgspec.Struct, frozen=True, tag="Planned"):
-    """The result of `PlanChange`: the plan contains exactly the requested edits."""
+class PlanEditsResult(msgspec.Struct, frozen=True, tag="Planned"):
+    """The result of `PlanEditsTask`: the plan contains exactly the requested edits."""
 
 
-class Changed(msgspec.Struct, frozen=True, tag="Changed"):
-    """The result of `Change`: the provider class applied the plan without reporting an error."""
+class ApplyPlanResult(msgspec.Struct, frozen=True, tag="Changed"):
+    """The result of `ApplyPlanTask`: the provider class applied the plan without reporting an
+    error.
+    """
 
 
-class Failed(msgspec.Struct, frozen=True, tag="Failed"):
+class TaskFailure(msgspec.Struct, frozen=True, tag="Failed"):
     """The result of a task that failed."""
 
     kind: Kind
@@ -139,7 +144,14 @@ class Failed(msgspec.Struct, frozen=True, tag="Failed"):
     retry_after_s: float | None = None
 
 
-Answer = Zones | Stands | Tried | Planned | Changed | Failed
+TaskResult = (
+    ListZonesResult
+    | ReadZoneResult
+    | TryEditsResult
+    | PlanEditsResult
+    | ApplyPlanResult
+    | TaskFailure
+)
 M = TypeVar("M")
 
 

@@ -8,15 +8,15 @@ from typing import Any
 from dnslb.model.loadbalancer import address_of
 from dnslb.model.readiness import Blocker
 from dnslb.model.wildcards import find_wildcards
-from dnslb.providers.service_zone import Contents, Record
+from dnslb.providers.service_zone import ServiceRecord, ZoneContents
 
 
-def to_contents(populated: Any, zone: str, names: Collection[str]) -> Contents:
+def to_contents(populated: Any, zone: str, names: Collection[str]) -> ZoneContents:
     """Extract the records at ``names`` from ``populated``, an octodns.zone.Zone."""
-    records: list[Record] = []
+    records: list[ServiceRecord] = []
     refused: dict[str, Blocker] = {}
     for record in populated.records:
-        name, rtype = absolute(record.name, zone), str(record._type)
+        name, rtype = absolute_name(record.name, zone), str(record._type)
         if name not in names:
             continue
         if getattr(record, "dynamic", None) or getattr(record, "geo", None):
@@ -25,18 +25,20 @@ def to_contents(populated: Any, zone: str, names: Collection[str]) -> Contents:
                 "geo rules with plain addresses",
                 "delete that record, or remove the name from the configuration",
             )
-        records += [Record(name, rtype, int(record.ttl), value) for value in values_of(record)]
-    owners = ((absolute(record.name, zone), str(record._type)) for record in populated.records)
+        records += [
+            ServiceRecord(name, rtype, int(record.ttl), value) for value in values_of(record)
+        ]
+    owners = ((absolute_name(record.name, zone), str(record._type)) for record in populated.records)
     wildcards = find_wildcards(zone, names, owners)
-    return Contents(records, len(populated.records), refused, wildcards=wildcards)
+    return ZoneContents(records, len(populated.records), refused, wildcards=wildcards)
 
 
-def absolute(relative: str, zone: str) -> str:
+def absolute_name(relative: str, zone: str) -> str:
     relative = relative.lower()
     return f"{relative}.{zone}" if relative else zone
 
 
-def relative(name: str, zone: str) -> str:
+def relative_name(name: str, zone: str) -> str:
     return "" if name == zone else name.removesuffix(f".{zone}")
 
 

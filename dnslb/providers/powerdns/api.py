@@ -11,7 +11,7 @@ import msgspec
 
 from dnslb.errors import ProviderRefusal, ProviderTemporary
 from dnslb.providers import http_api
-from dnslb.providers.service import Cached
+from dnslb.providers.service import AsyncCache
 
 T = TypeVar("T")
 
@@ -29,7 +29,7 @@ HANG_UP_ADVICE = (
 SEARCH_RESULTS_MAX = 10_000
 
 
-class Content(msgspec.Struct, frozen=True):
+class ApiRecordContent(msgspec.Struct, frozen=True):
     """One record of an RRset."""
 
     content: str
@@ -42,7 +42,7 @@ class ApiRRset(msgspec.Struct, frozen=True):
     name: str
     type: str
     ttl: int
-    records: tuple[Content, ...] = ()
+    records: tuple[ApiRecordContent, ...] = ()
 
     @property
     def enabled(self) -> list[str]:
@@ -95,7 +95,7 @@ class _Metadata(msgspec.Struct, frozen=True):
     metadata: tuple[str, ...]
 
 
-def plain_name(text: str) -> str:
+def normalize_name(text: str) -> str:
     """Normalize a name from the API: lower case, no trailing dot.
 
     A ``..variant`` suffix is kept.
@@ -108,11 +108,11 @@ class PowerDnsApi:
 
     def __init__(self, api: http_api.JsonApi) -> None:
         self._api = api
-        self.zones: Cached[Mapping[str, str]] = Cached(self._list_zones)
+        self.zones: AsyncCache[Mapping[str, str]] = AsyncCache(self._list_zones)
         """The id of each zone and zone variant, by name."""
-        self.major_version: Cached[int | None] = Cached(self._read_major_version)
+        self.major_version: AsyncCache[int | None] = AsyncCache(self._read_major_version)
         """The server's major version, or None if it is unknown."""
-        self.settings: Cached[Mapping[str, str]] = Cached(self._read_settings)
+        self.settings: AsyncCache[Mapping[str, str]] = AsyncCache(self._read_settings)
         """The server's configuration; empty if it is unknown."""
 
     async def zone(self, zone_id: str, zone: str, name: str = "", rtype: str = "") -> ApiZone:
@@ -121,7 +121,7 @@ class PowerDnsApi:
         query |= {"rrset_type": rtype} if rtype else {}
         path = f"{SERVER}/zones/{zone_id}" + (f"?{urlencode(query)}" if query else "")
         found = await self._api.read(path, f"reading {name or zone}", ApiZone)
-        if plain_name(found.name) != zone:
+        if normalize_name(found.name) != zone:
             raise ProviderTemporary(f"PowerDNS returned an invalid response for {zone}.")
         if not name:
             return found
@@ -129,7 +129,7 @@ class PowerDnsApi:
         rrsets = tuple(
             one
             for one in found.rrsets
-            if plain_name(one.name) == name and rtype in ("", one.type) and one.records
+            if normalize_name(one.name) == name and rtype in ("", one.type) and one.records
         )
         return msgspec.structs.replace(found, rrsets=rrsets)
 
@@ -141,7 +141,7 @@ class PowerDnsApi:
         found = await self._api.read(path, f"searching for {name}", tuple[SearchResult, ...])
         if len(found) >= SEARCH_RESULTS_MAX:
             return None
-        return [one for one in found if one.zone_id == zone_id and plain_name(one.name) == name]
+        return [one for one in found if one.zone_id == zone_id and normalize_name(one.name) == name]
 
     async def metadata(self, zone: ApiZone) -> Mapping[str, str] | None:
         """Return the first value of each kind of metadata; None if access is denied."""
@@ -153,12 +153,12 @@ class PowerDnsApi:
 
     async def patch(self, zone: ApiZone, rrsets: Sequence[Mapping[str, object]]) -> None:
         """Change RRsets in one transaction."""
-        what = f"updating {plain_name(zone.name)}"
+        what = f"updating {normalize_name(zone.name)}"
         await self._api.write("PATCH", f"{SERVER}/zones/{zone.id}", what, {"rrsets": rrsets})
 
     async def notify(self, zone: ApiZone) -> None:
         """Have PowerDNS send NOTIFY to the zone's secondary servers."""
-        what = f"requesting a NOTIFY for {plain_name(zone.name)}"
+        what = f"requesting a NOTIFY for {normalize_name(zone.name)}"
         await self._api.write("PUT", f"{SERVER}/zones/{zone.id}/notify", what, {})
 
     async def _list_zones(self) -> Mapping[str, str]:
@@ -167,7 +167,7 @@ class PowerDnsApi:
         listed = await self._api.read(path, "listing the zones", tuple[ApiZone, ...])
         if not listed:
             raise ProviderRefusal("PowerDNS has no zones: check --powerdns-url.")
-        return {plain_name(zone.name): zone.id for zone in listed}
+        return {normalize_name(zone.name): zone.id for zone in listed}
 
     async def _read_major_version(self) -> int | None:
         server = await self._read_if_allowed(SERVER, "reading the version", _Server)

@@ -20,16 +20,16 @@ from dnslb.providers.http_dump import Dump
 from dnslb.providers.powerdns.api import (
     ADVICE,
     HANG_UP_ADVICE,
+    ApiRecordContent,
     ApiRRset,
     ApiZone,
-    Content,
     PowerDnsApi,
-    plain_name,
+    normalize_name,
 )
-from dnslb.providers.powerdns.reader import ZoneReader
+from dnslb.providers.powerdns.reader import PowerDnsZoneReader
 from dnslb.providers.powerdns.readiness import check_zone, find_in_variants
 from dnslb.providers.service import ServiceProvider
-from dnslb.providers.service_zone import Contents, Edit, Record
+from dnslb.providers.service_zone import RRsetEdit, ServiceRecord, ZoneContents
 
 log = logging.getLogger("dnslb.providers.powerdns")  # JSON logs show this name
 
@@ -42,8 +42,8 @@ PowerDNS resolves the zone's name servers before it responds, and continues even
 """
 
 
-class PowerDns:
-    """Implements `dnslb.providers.service.Service` for PowerDNS.
+class PowerDnsService:
+    """Implements `dnslb.providers.service.DnsService` for PowerDNS.
 
     Requests share no state, so this class is also its own `Session`.
 
@@ -70,7 +70,7 @@ class PowerDns:
         self._api = PowerDnsApi(
             http_api.JsonApi(
                 self.name,
-                http_api.checked_url("powerdns-url", url, "http://127.0.0.1:8081"),
+                http_api.validate_api_url("powerdns-url", url, "http://127.0.0.1:8081"),
                 lambda: {"X-API-Key": self.key()},
                 renew=lambda: self.key_file is not None and self.key_file.renew(),
                 advice=ADVICE,
@@ -81,7 +81,7 @@ class PowerDns:
         )
         self.zones = self._api.zones
 
-    def session(self, purpose: str = "") -> PowerDns:
+    def session(self, purpose: str = "") -> PowerDnsService:
         return self
 
     async def _id_of(self, zone: str, *ages_s_max: float) -> str:
@@ -92,8 +92,8 @@ class PowerDns:
                 return zone_id
         raise ProviderRefusal(f"PowerDNS has no zone {zone}.")
 
-    async def read(self, zone: str, names: Collection[str]) -> Contents:
-        reader = ZoneReader(self._api, await self._id_of(zone, inf, 0.0), zone)
+    async def read(self, zone: str, names: Collection[str]) -> ZoneContents:
+        reader = PowerDnsZoneReader(self._api, await self._id_of(zone, inf, 0.0), zone)
         try:
             reading = await reader.read(names)
         except ProviderRefusal:
@@ -101,15 +101,15 @@ class PowerDns:
             raise
         unready = await check_zone(self._api, reading.zone, SETTINGS_AGE_S_MAX)
         records = [
-            Record(name, rrset.type, rrset.ttl, content)
+            ServiceRecord(name, rrset.type, rrset.ttl, content)
             for rrset in reading.zone.rrsets
-            if (name := plain_name(rrset.name)) in names or name == zone
+            if (name := normalize_name(rrset.name)) in names or name == zone
             for content in rrset.enabled
         ]
         self.name_servers[zone] = tuple(
-            plain_name(one.value) for one in records if one.rtype == "NS" and one.name == zone
+            normalize_name(one.value) for one in records if one.rtype == "NS" and one.name == zone
         )
-        return Contents(
+        return ZoneContents(
             records,
             len(reading.zone.rrsets),
             refused=reading.refused,
@@ -119,21 +119,23 @@ class PowerDns:
         )
 
     async def try_edits(
-        self, zone: str, contents: Contents, edits: Sequence[Edit]
+        self, zone: str, contents: ZoneContents, edits: Sequence[RRsetEdit]
     ) -> Mapping[RRsetKey, Blocker]:
         """Return the RRsets that a zone variant overrides, so that its view cannot fail over."""
         return await find_in_variants(self._api, zone, [edit.key for edit in edits])
 
-    async def get_ready(self, zone: str, contents: Contents, edits: Sequence[Edit]) -> None:
+    async def prepare_edits(
+        self, zone: str, contents: ZoneContents, edits: Sequence[RRsetEdit]
+    ) -> None:
         """Do nothing: PowerDNS has no rate limit to wait for."""
         await trio.lowlevel.checkpoint()
 
-    async def change(self, zone: str, contents: Contents, edits: Sequence[Edit]) -> None:
+    async def change(self, zone: str, contents: ZoneContents, edits: Sequence[RRsetEdit]) -> None:
         """Make the edits in one transaction, and have the secondary servers notified."""
         read = contents.basis
         assert isinstance(read, ApiZone)
-        stored = {(plain_name(rrset.name), rrset.type): rrset for rrset in read.rrsets}
-        await self._api.patch(read, [_replacement(edit, stored.get(edit.key)) for edit in edits])
+        stored = {(normalize_name(rrset.name), rrset.type): rrset for rrset in read.rrsets}
+        await self._api.patch(read, [_patch_entry(edit, stored.get(edit.key)) for edit in edits])
         if not read.is_primary:
             return
         await self._notify(read)
@@ -159,11 +161,11 @@ class PowerDns:
         await trio.lowlevel.checkpoint()
 
 
-def _replacement(edit: Edit, old: ApiRRset | None) -> dict[str, object]:
+def _patch_entry(edit: RRsetEdit, old: ApiRRset | None) -> dict[str, object]:
     """Return the PATCH entry for ``edit``, which keeps the disabled records of ``old``."""
     name, rtype = edit.key
     values = [f'"{value}"' if rtype == "TXT" else value for value in edit.values]
-    records = [Content(value) for value in values]
+    records = [ApiRecordContent(value) for value in values]
     ttl = edit.ttl
     if old is not None:
         # PowerDNS rejects duplicates, so a disabled record that is to be published is enabled.
@@ -182,7 +184,7 @@ def _replacement(edit: Edit, old: ApiRRset | None) -> dict[str, object]:
 class PowerDnsProvider(ServiceProvider):
     """The DNS provider for a PowerDNS Authoritative Server, using its HTTP API."""
 
-    def __init__(self, service: PowerDns, owner_id: str, clock: Clock | None = None) -> None:
+    def __init__(self, service: PowerDnsService, owner_id: str, clock: Clock | None = None) -> None:
         capabilities = Capabilities(write_s_max=http_api.WRITE_S_MAX, verifiable=True)
         super().__init__(service, owner_id, capabilities, clock=clock)
         self._powerdns = service
@@ -191,5 +193,5 @@ class PowerDnsProvider(ServiceProvider):
         """Return the host names of the zone's name servers, reading the zone only if not cached."""
         await trio.lowlevel.checkpoint()
         if zone not in self._powerdns.name_servers:
-            await self.look(zone, ())
+            await self.read_snapshot(zone, ())
         return self._powerdns.name_servers[zone]

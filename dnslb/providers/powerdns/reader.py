@@ -20,7 +20,13 @@ from dnslb.model.names import marker_name
 from dnslb.model.readiness import Blocker
 from dnslb.model.wildcards import Wildcard, find_wildcards, wildcards_above
 from dnslb.providers import http_api
-from dnslb.providers.powerdns.api import ApiRRset, ApiZone, Content, PowerDnsApi, plain_name
+from dnslb.providers.powerdns.api import (
+    ApiRecordContent,
+    ApiRRset,
+    ApiZone,
+    PowerDnsApi,
+    normalize_name,
+)
 
 T = TypeVar("T")
 
@@ -37,7 +43,7 @@ _NAME_TYPES = ("A", "AAAA", "CNAME", "ALIAS", "LUA")
 
 
 @dataclass(frozen=True, slots=True)
-class Reading:
+class PowerDnsReading:
     """The result of reading a PowerDNS zone."""
 
     zone: ApiZone
@@ -47,7 +53,7 @@ class Reading:
     """Names that could not be read completely, and so must not be written."""
 
 
-async def for_each(names: Iterable[str], call: Callable[[str], Awaitable[T]]) -> dict[str, T]:
+async def gather_by_name(names: Iterable[str], call: Callable[[str], Awaitable[T]]) -> dict[str, T]:
     """Run ``call`` for each name with limited concurrency, and return the results by name.
 
     The first error cancels the other calls and is raised.
@@ -77,12 +83,12 @@ async def unless_malformed(call: Awaitable[T]) -> T | None:
     try:
         return await call
     except ProviderError as error:
-        if http_api.status_of(error) not in MALFORMED_STATUSES:
+        if http_api.http_status_of(error) not in MALFORMED_STATUSES:
             raise
         return None
 
 
-class ZoneReader:
+class PowerDnsZoneReader:
     """Performs one read of a PowerDNS zone, either as a whole or name by name."""
 
     def __init__(self, api: PowerDnsApi, zone_id: str, zone: str) -> None:
@@ -91,43 +97,47 @@ class ZoneReader:
         self._zone = zone
         self._refused: dict[str, Blocker] = {}
 
-    async def read(self, names: Collection[str]) -> Reading:
+    async def read(self, names: Collection[str]) -> PowerDnsReading:
         """Read ``names``, the apex and the ownership marker. Raises `ProviderError`."""
         shows_disabled = (await self._api.major_version.get(VERSION_AGE_S_MAX) or 0) >= 5
         if shows_disabled and len(names) <= NAMES_MAX:
-            reading = await self._by_name(names, shows_disabled=True)
+            reading = await self._read_by_name(names, shows_disabled=True)
             if not reading.wildcards:
                 return reading
             # Read the whole zone to see whether a name exists only as a parent of other names.
-            return await unless_malformed(self._whole(names)) or reading
-        whole = await unless_malformed(self._whole(names))
-        return whole or await self._by_name(names, shows_disabled=shows_disabled)
+            return await unless_malformed(self._read_whole_zone(names)) or reading
+        whole = await unless_malformed(self._read_whole_zone(names))
+        return whole or await self._read_by_name(names, shows_disabled=shows_disabled)
 
-    async def _whole(self, names: Collection[str]) -> Reading:
-        return self._reading(await self._api.zone(self._id, self._zone), names)
+    async def _read_whole_zone(self, names: Collection[str]) -> PowerDnsReading:
+        return self._build_reading(await self._api.zone(self._id, self._zone), names)
 
-    async def _by_name(self, names: Collection[str], *, shows_disabled: bool) -> Reading:
+    async def _read_by_name(
+        self, names: Collection[str], *, shows_disabled: bool
+    ) -> PowerDnsReading:
         marker = marker_name(self._zone)
         own = {*names, self._zone} - {marker}
-        found = await for_each(own, self._at)
+        found = await gather_by_name(own, self._read_name)
         absent = (name for name in own if not any(one.enabled for one in found[name]))
         wildcards = {above for name in absent for above in wildcards_above(name, self._zone)}
-        found |= await for_each(wildcards - own, self._at)
+        found |= await gather_by_name(wildcards - own, self._read_name)
         if not shows_disabled:
-            found |= await for_each(own & {*names}, lambda name: self._searched(name, found[name]))
+            found |= await gather_by_name(
+                own & {*names}, lambda name: self._add_disabled_records(name, found[name])
+            )
         # Read the ownership marker last, so that it is as fresh as possible when a write follows.
         zone = await self._api.zone(self._id, self._zone, marker)
         found[marker] = zone.rrsets
         if not shows_disabled:
-            found[marker] = await self._searched(marker, zone.rrsets)
+            found[marker] = await self._add_disabled_records(marker, zone.rrsets)
             if (blocker := self._refused.get(marker)) is not None:
                 # The backend may be unable to search, which a name without enabled records would
                 # hide.
                 raise ProviderTemporary(f"PowerDNS cannot return {self._zone}: {blocker}.")
         rrsets = tuple(one for at_name in found.values() for one in at_name)
-        return self._reading(msgspec.structs.replace(zone, rrsets=rrsets), names)
+        return self._build_reading(msgspec.structs.replace(zone, rrsets=rrsets), names)
 
-    async def _at(self, name: str) -> tuple[ApiRRset, ...]:
+    async def _read_name(self, name: str) -> tuple[ApiRRset, ...]:
         """Return the RRsets at ``name``; if one is malformed, only those that affect addresses."""
         if found := await unless_malformed(self._api.zone(self._id, self._zone, name)):
             return found.rrsets
@@ -138,31 +148,36 @@ class ZoneReader:
             if found := await unless_malformed(self._api.zone(self._id, self._zone, name, rtype)):
                 rrsets += found.rrsets
             else:
-                rrsets.append(ApiRRset(f"{name}.", rtype, 0, (Content(UNREADABLE),)))
-                self._refuse(name, f"PowerDNS cannot return the {rtype} records of {name}")
+                rrsets.append(ApiRRset(f"{name}.", rtype, 0, (ApiRecordContent(UNREADABLE),)))
+                self._block_name(name, f"PowerDNS cannot return the {rtype} records of {name}")
         return tuple(rrsets)
 
-    async def _searched(self, name: str, rrsets: tuple[ApiRRset, ...]) -> tuple[ApiRRset, ...]:
+    async def _add_disabled_records(
+        self, name: str, rrsets: tuple[ApiRRset, ...]
+    ) -> tuple[ApiRRset, ...]:
         """Add the disabled records at ``name`` to ``rrsets``; block the name if that fails."""
         found = await unless_malformed(self._api.search(self._id, name))
         enabled = {(one.type, one.content) for one in found or () if not one.disabled}
         if found is None or enabled != {(one.type, c) for one in rrsets for c in one.enabled}:
-            self._refuse(name, f"PowerDNS cannot list the disabled records of {name}")
+            self._block_name(name, f"PowerDNS cannot list the disabled records of {name}")
             return rrsets
         by_type = {one.type: one for one in rrsets}
         for one in found:
             rrset = by_type.get(one.type) or ApiRRset(one.name, one.type, one.ttl)
-            if one.disabled and (record := Content(one.content, True)) not in rrset.records:
+            if (
+                one.disabled
+                and (record := ApiRecordContent(one.content, True)) not in rrset.records
+            ):
                 by_type[one.type] = msgspec.structs.replace(rrset, records=(*rrset.records, record))
         return tuple(by_type.values())
 
-    def _refuse(self, name: str, cause: str) -> None:
+    def _block_name(self, name: str, cause: str) -> None:
         fix = f"run 'pdnsutil check-zone {self._zone}' and correct the malformed records"
         self._refused.setdefault(name, Blocker(cause, fix))
 
-    def _reading(self, zone: ApiZone, names: Collection[str]) -> Reading:
+    def _build_reading(self, zone: ApiZone, names: Collection[str]) -> PowerDnsReading:
         if not zone.rrsets:
             raise ProviderTemporary(f"PowerDNS returned an invalid response for {self._zone}.")
-        served = ((plain_name(one.name), one.type) for one in zone.rrsets if one.enabled)
+        served = ((normalize_name(one.name), one.type) for one in zone.rrsets if one.enabled)
         wanted = {*names} - {marker_name(self._zone)}
-        return Reading(zone, find_wildcards(self._zone, wanted, served), self._refused)
+        return PowerDnsReading(zone, find_wildcards(self._zone, wanted, served), self._refused)

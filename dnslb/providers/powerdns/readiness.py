@@ -10,11 +10,11 @@ from dnslb.model.names import is_within
 from dnslb.model.readiness import Blocker
 from dnslb.model.records import RRsetKey
 from dnslb.providers import http_api
-from dnslb.providers.powerdns.api import ApiRRset, ApiZone, PowerDnsApi, plain_name
+from dnslb.providers.powerdns.api import ApiRRset, ApiZone, PowerDnsApi, normalize_name
 from dnslb.providers.powerdns.reader import (
     NAMES_MAX,
     VERSION_AGE_S_MAX,
-    for_each,
+    gather_by_name,
     unless_malformed,
 )
 
@@ -31,7 +31,7 @@ async def check_zone(api: PowerDnsApi, zone: ApiZone, settings_age_s_max: float)
 
     Raises `ProviderRefusal` if the zone must not be written at all.
     """
-    name = plain_name(zone.name)
+    name = normalize_name(zone.name)
     if zone.kind in _SECONDARY_KINDS:
         raise ProviderRefusal(
             f"{name} is a secondary zone at PowerDNS and cannot be updated there: point dnslb "
@@ -60,7 +60,7 @@ async def check_zone(api: PowerDnsApi, zone: ApiZone, settings_age_s_max: float)
 
 async def _check_signing(api: PowerDnsApi, zone: ApiZone, settings_age_s_max: float) -> None:
     """Raise `ProviderRefusal` if a write would break DNSSEC validation."""
-    name = plain_name(zone.name)
+    name = normalize_name(zone.name)
     metadata = await api.metadata(zone)
     if metadata is None:
         # Without metadata, stored RRSIGs reveal a presigned zone: PowerDNS never stores its own.
@@ -97,7 +97,7 @@ async def find_in_variants(
     for variant, zone_id in sorted(_variants(await api.zones.get(LISTING_AGE_S_MAX), zone).items()):
         names = {key.name for key in keys if is_within(key.name, variant.partition("..")[0])}
         rrsets = await _read_variant(api, zone_id, variant, names)
-        for key in {RRsetKey(plain_name(one.name), one.type) for one in rrsets if one.enabled}:
+        for key in {RRsetKey(normalize_name(one.name), one.type) for one in rrsets if one.enabled}:
             holders.setdefault(key, []).append(variant)
     return {
         key: Blocker(
@@ -126,9 +126,9 @@ async def _read_variant(
     try:
         if len(names) > NAMES_MAX and (whole := await unless_malformed(api.zone(zone_id, variant))):
             return list(whole.rrsets)
-        found = await for_each(names, partial(api.zone, zone_id, variant))
+        found = await gather_by_name(names, partial(api.zone, zone_id, variant))
     except ProviderRefusal as refusal:
-        if http_api.status_of(refusal) != 404:
+        if http_api.http_status_of(refusal) != 404:
             raise
         return []
     return [one for at_name in found.values() for one in at_name.rrsets]

@@ -26,8 +26,8 @@ from dnslb.net.clock import Clock
 from dnslb.ports import Alerts
 from dnslb.providers.zonefile import disk
 from dnslb.providers.zonefile.disk import Signatures
-from dnslb.providers.zonefile.lint import crowded_rrsets, faults_of
-from dnslb.providers.zonefile.permissions import running_named_processes, who_cannot_read
+from dnslb.providers.zonefile.lint import find_limit_violations, find_zone_errors
+from dnslb.providers.zonefile.permissions import find_denied_process, running_named_processes
 from dnslb.providers.zonefile.reload_verification import Ask
 from dnslb.providers.zonefile.versions import Zones
 
@@ -58,7 +58,7 @@ class ZoneError(NamedTuple):
     """What the operator has to do, if the fix is not to correct the file."""
 
     @property
-    def is_by_setting(self) -> bool:
+    def depends_on_settings(self) -> bool:
         """Whether other server software, or another setting, would load the zone anyway."""
         return any(pattern.match(self.reason) for pattern in (_BY_SETTING, _GDNSD))
 
@@ -109,7 +109,7 @@ async def _run(
 
 
 @dataclass(slots=True)
-class _Bunch:
+class _CheckBatch:
     """A batch of new zone files that are checked by one `named-checkconf` run."""
 
     files: dict[str, Path]
@@ -118,7 +118,7 @@ class _Bunch:
     done: trio.Event = field(default_factory=trio.Event)
 
 
-class ZoneCheck:
+class NewZoneFileCheck:
     """Validates new zone files with `named-checkzone` before they are installed.
 
     If several are waiting, one `named-checkconf` run checks them all first, which takes 0.3 ms per
@@ -127,14 +127,14 @@ class ZoneCheck:
 
     def __init__(self) -> None:
         self._limiter = trio.CapacityLimiter(AT_ONCE_MAX)
-        self._bunches: dict[Path, _Bunch] = {}
+        self._bunches: dict[Path, _CheckBatch] = {}
         self._one_bunch = trio.Lock()
 
     @cached_property
     def _program(self) -> str | None:
         return _find_program("named-checkzone")
 
-    async def complaint(
+    async def find_new_error(
         self, zone: str, new: Path, old: Path, directory: Path, *, any_name: bool
     ) -> str | None:
         """Return an error that the file ``new`` has and ``old`` does not, or None.
@@ -143,7 +143,7 @@ class ZoneCheck:
         relative $INCLUDE paths. ``any_name`` means that the server accepts addresses at invalid
         host names.
         """
-        if self._program is None or await self._is_loaded(zone, new, directory):
+        if self._program is None or await self._passes_batch_check(zone, new, directory):
             return None
         async with self._limiter:
             found = await self._errors(zone, new, directory, any_name)
@@ -153,16 +153,16 @@ class ZoneCheck:
         known = {error.reason for error in before}
         return next((error.reason for error in found if error.reason not in known), None)
 
-    async def _is_loaded(self, zone: str, file: Path, directory: Path) -> bool:
+    async def _passes_batch_check(self, zone: str, file: Path, directory: Path) -> bool:
         """Return whether ``file`` passes a batched check; False if there was no batch to join."""
         if (waiting := self._bunches.get(directory)) is not None and zone not in waiting.files:
             waiting.files[zone] = file
             await waiting.done.wait()
             return zone in waiting.loaded
-        bunch = self._bunches[directory] = _Bunch({zone: file})
+        bunch = self._bunches[directory] = _CheckBatch({zone: file})
         try:
             async with self._one_bunch, self._limiter:
-                self._close(directory, bunch)
+                self._close_batch(directory, bunch)
                 if (
                     len(bunch.files) > 1
                     and (program := _find_program("named-checkconf")) is not None
@@ -176,11 +176,11 @@ class ZoneCheck:
                     verdicts = filter(None, map(_VERDICT.match, lines))
                     bunch.loaded = frozenset(v[1] for v in verdicts if v[2] == "loaded serial")
         finally:
-            self._close(directory, bunch)
+            self._close_batch(directory, bunch)
             bunch.done.set()
         return zone in bunch.loaded
 
-    def _close(self, directory: Path, bunch: _Bunch) -> None:
+    def _close_batch(self, directory: Path, bunch: _CheckBatch) -> None:
         """Stop adding files to ``bunch``, so that the next file starts a new batch."""
         if self._bunches.get(directory) is bunch:
             del self._bunches[directory]
@@ -245,23 +245,25 @@ class BackgroundCheck:
         """
         found = await self._errors_within(files)
         good = {zone: file for zone, file in files.items() if found.get(zone) == []}
-        found |= await trio.to_thread.run_sync(_by_our_reader, good, crowded_rrsets)
+        found |= await trio.to_thread.run_sync(_check_with_own_parser, good, find_limit_violations)
         return found | await trio.to_thread.run_sync(_unreadable, files)
 
     async def _errors_within(self, files: Mapping[str, FileVersion]) -> dict[str, list[ZoneError]]:
         if not self.command:
-            return await trio.to_thread.run_sync(_by_our_reader, files, faults_of)
+            return await trio.to_thread.run_sync(_check_with_own_parser, files, find_zone_errors)
         directory = next(iter(files.values())).directory
         stdin = _configuration({zone: file.path for zone, file in files.items()}, directory)
         ended = await _run(self.command, IDLE_TIMEOUT_S, stderr=subprocess.DEVNULL, stdin=stdin)
-        return {} if ended is None else _by_zone(ended.stdout.decode(errors="replace"), files)
+        return (
+            {} if ended is None else _errors_by_zone(ended.stdout.decode(errors="replace"), files)
+        )
 
 
 def _unreadable(files: Mapping[str, FileVersion]) -> dict[str, list[ZoneError]]:
     found: dict[str, list[ZoneError]] = {}
     servers = tuple(running_named_processes())
     for zone, file in files.items() if servers else ():
-        if (server := who_cannot_read(servers, file.path)) is not None:
+        if (server := find_denied_process(servers, file.path)) is not None:
             why = f"named runs as {server.user_name}, which has no permission to read this file"
             cure = (
                 f"make the file readable, for example with chmod o+r {shlex.quote(str(file.path))}"
@@ -270,7 +272,7 @@ def _unreadable(files: Mapping[str, FileVersion]) -> dict[str, list[ZoneError]]:
     return found
 
 
-def _by_our_reader(
+def _check_with_own_parser(
     files: Mapping[str, FileVersion], judge: Callable[..., Iterator[tuple[int, str]]]
 ) -> dict[str, list[ZoneError]]:
     """Check zone files with our own parser. ``judge`` is one of the functions in `lint`."""
@@ -303,7 +305,7 @@ def _quoted(path: Path) -> str:
     return '"' + re.sub(r'(["\\])', r"\\\1", _absolute(path)) + '"'
 
 
-def _by_zone(text: str, files: Mapping[str, FileVersion]) -> dict[str, list[ZoneError]]:
+def _errors_by_zone(text: str, files: Mapping[str, FileVersion]) -> dict[str, list[ZoneError]]:
     """Split the output of `named-checkconf -z` into the errors of each zone.
 
     The last line about a zone says whether it loaded, and the lines before it give the reasons.
@@ -337,13 +339,13 @@ REST_S = 3.0
 """How long background checks pause after a write, since more writes usually follow."""
 
 
-class _Row(NamedTuple):
+class _AlertText(NamedTuple):
     severity: Severity
     sentence: str
     next_step: str
 
 
-class BrokenFiles:
+class BrokenFileMonitor:
     """Raises alerts for zone files that name servers will refuse to load.
 
     Such a zone is lost when its server restarts. Checks pause while zones are being written.
@@ -371,12 +373,12 @@ class BrokenFiles:
         self._serial_before: dict[str, int | None] = {}
         # By zone: the newest serial that does not prove that the file found at startup was loaded.
         self._first_serial: dict[str, int | None] = {}
-        self._rows: dict[str, _Row] = {}
+        self._rows: dict[str, _AlertText] = {}
         self._shown: set[str] = set()
         self._rests_until_mono = -math.inf
         self._judging = trio.CancelScope()
 
-    def add(self, zone: str, serial_before: int | None) -> None:
+    def schedule_check(self, zone: str, serial_before: int | None) -> None:
         """Schedule a check for a file that was read for the first time or changed externally.
 
         ``serial_before`` is its serial before the change. May be called from any thread.
@@ -390,11 +392,11 @@ class BrokenFiles:
         checked. May be called from any thread."""
         self._first_serial.setdefault(zone, serial)
 
-    def add_again(self, zone: str) -> None:
+    def schedule_recheck(self, zone: str) -> None:
         """Schedule a check for a file that was rewritten with the same content. Thread-safe."""
         self._new.setdefault(zone, self._serial_before.get(zone))
 
-    def make_way(self) -> None:
+    def pause_for_write(self) -> None:
         """Cancel any running check and pause checking, because a zone is being written."""
         self._rests_until_mono = self._clock.now().mono + REST_S
         self._judging.cancel()
@@ -405,14 +407,14 @@ class BrokenFiles:
         while True:
             await trio.sleep(pause_s)
             began_mono = self._clock.now().mono
-            if due := self._due():
+            if due := self._due_zones():
                 with trio.CancelScope() as self._judging:
-                    await self._judge(due)
-            self._show(alerts)
+                    await self._check_zones(due)
+            self._update_alerts(alerts)
             taken_s = self._clock.now().mono - began_mono
             pause_s = min(max(LOOK_S, taken_s / SHARE_MAX), PAUSE_S_MAX)
 
-    def _due(self) -> list[str]:
+    def _due_zones(self) -> list[str]:
         mono = self._clock.now().mono
         while self._new:
             zone, before = self._new.popitem()
@@ -425,8 +427,8 @@ class BrokenFiles:
         due = [zone for zone, at in self._due_mono.items() if at <= mono and zone in ours]
         return sorted(due, key=self._due_mono.__getitem__)[:FILES_MAX]
 
-    async def _judge(self, zones: Sequence[str]) -> None:
-        files = _for_one_run(await self._look(zones), self._check.bytes_max)
+    async def _check_zones(self, zones: Sequence[str]) -> None:
+        files = _select_batch(await self._look(zones), self._check.bytes_max)
         if not files:
             return
         found = await self._check.errors(files)
@@ -436,7 +438,7 @@ class BrokenFiles:
             if errors is not None and now.get(zone) != file:
                 continue  # The file changed during the check.
             if errors and not await self._are_accepted(zone, file.serial, errors):
-                self._rows[zone] = self._row_of(zone, file.path, errors)
+                self._rows[zone] = self._alert_for(zone, file.path, errors)
             elif errors is not None:
                 self._rows.pop(zone, None)
                 del self._due_mono[zone]
@@ -448,21 +450,23 @@ class BrokenFiles:
 
         It has if it serves the file's serial, unless an older version had that same serial.
         """
-        if self._serial_before[zone] is None and not all(error.is_by_setting for error in errors):
+        if self._serial_before[zone] is None and not all(
+            error.depends_on_settings for error in errors
+        ):
             self._serial_before[zone] = self._first_serial.get(zone, serial)
         if self._ask is None or serial in (None, self._serial_before[zone]):
             return False
         return any(one.serial == serial for one in await self._ask(zone))
 
-    def _row_of(self, zone: str, path: Path, errors: list[ZoneError]) -> _Row:
-        first = min(errors, key=lambda error: error.is_by_setting)
+    def _alert_for(self, zone: str, path: Path, errors: list[ZoneError]) -> _AlertText:
+        first = min(errors, key=lambda error: error.depends_on_settings)
         more = f" (and {len(errors) - 1} more)" if len(errors) > 1 else ""
         sentence = (
             f"Name servers cannot load {path}: {first}{more}. They will stop serving the whole "
             "zone at their next restart, if not sooner"
         )
         step = f"{first.cure or 'correct the file'}, then reload the zone"
-        may_be_told = self._ask is None and first.is_by_setting
+        may_be_told = self._ask is None and first.depends_on_settings
         if may_be_told:
             sentence = (
                 f"named cannot load {path} with its default settings: {first}{more}. If so, it "
@@ -472,9 +476,9 @@ class BrokenFiles:
         if self._check.command and not first.cure:
             command = ["named-checkzone", "-k", "fail", "-i", "local", zone, str(path)]
             step += f". To check the file: {shlex.join(command)}"
-        return _Row("warning" if may_be_told else "critical", sentence, step)
+        return _AlertText("warning" if may_be_told else "critical", sentence, step)
 
-    def _show(self, alerts: Alerts) -> None:
+    def _update_alerts(self, alerts: Alerts) -> None:
         ours = self._zones()
         zones = [zone for zone in self._rows if zone in ours]
         rows = {zone: self._rows[zone] for zone in zones[:ROWS_MAX]}
@@ -482,7 +486,7 @@ class BrokenFiles:
             sentence = (
                 f"Name servers cannot load {len(more)} more zone files, including that of {more[0]}"
             )
-            rows["more"] = _Row(
+            rows["more"] = _AlertText(
                 "critical", sentence, "fix the zone files that are already listed to see the rest"
             )
         for subject in self._shown - rows.keys():
@@ -492,7 +496,7 @@ class BrokenFiles:
         self._shown = set(rows)
 
 
-def _for_one_run(files: dict[str, FileVersion], bytes_max: int) -> dict[str, FileVersion]:
+def _select_batch(files: dict[str, FileVersion], bytes_max: int) -> dict[str, FileVersion]:
     """Select the first files that share a directory and together fit into ``bytes_max``."""
     chosen: dict[str, FileVersion] = {}
     size = 0

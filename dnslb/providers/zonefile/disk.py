@@ -34,10 +34,10 @@ from dnslb.model.readiness import Blocker, WriteBlocked
 from dnslb.model.records import is_newer
 from dnslb.net.clock import Clock
 from dnslb.net.file_access import sync_directory
-from dnslb.ports import ZoneNews
+from dnslb.ports import ZoneChangeListener
 
 BYTES_MAX = 64 * 1024 * 1024
-_NEEDS_A_PERSON = frozenset(
+_PERMANENT_ERRNOS = frozenset(
     {
         errno.ENOENT,
         errno.ENOTDIR,
@@ -56,7 +56,7 @@ _GUARDED_ATTRIBUTES = ("security.", "trusted.")
 
 
 @dataclass(frozen=True, slots=True)
-class Snapshot:
+class FileSnapshot:
     """The identity and content hash of a file at the time it was read."""
 
     path: Path
@@ -67,12 +67,12 @@ class Snapshot:
     digest: bytes
     modified_wall: float
 
-    def looks_the_same(self) -> bool:
+    def is_unmodified(self) -> bool:
         """Return whether the file's metadata is unchanged since this snapshot."""
         return signature_of(self.path) == self.signature
 
 
-def journals_of(snapshot: Snapshot) -> list[Path]:
+def journals_of(snapshot: FileSnapshot) -> list[Path]:
     """Return the paths at which `named` would keep a journal (.jnl) for this zone file."""
     files = dict.fromkeys((snapshot.path, snapshot.target))
     return [file.with_name(file.name + ".jnl") for file in files]
@@ -100,7 +100,7 @@ def _usual_names(zone: str) -> tuple[str, ...]:
     return (f"{zone}.zone", *others)
 
 
-class ZoneFiles:
+class ZoneFileLocator:
     """Maps zones to their files: those in ``named``, or conventional names in ``directory``.
 
     All methods except `path` may block.
@@ -133,9 +133,9 @@ class ZoneFiles:
 
     def _first_of(self, zones: Sequence[str]) -> str | None:
         """Return the first of ``zones`` that has a file, and remember that file's path."""
-        with _translated(f"The directory {self._directory}"):
+        with _convert_os_errors(f"The directory {self._directory}"):
             for zone in zones:
-                if zone in self._named or self._note(zone, self._beside(zone)):
+                if zone in self._named or self._remember_file(zone, self._candidate_files(zone)):
                     return zone
             # Fall back to file names with capital letters, which needs a slower directory listing.
             capitals: dict[str, list[str]] = {}
@@ -144,19 +144,19 @@ class ZoneFiles:
                     capitals.setdefault(file.lower(), []).append(file)
             for zone in zones:
                 files = [file for name in _usual_names(zone) for file in capitals.get(name, ())]
-                if self._note(zone, files):
+                if self._remember_file(zone, files):
                     return zone
         for zone in zones:
             self._found.pop(zone, None)
         return None
 
-    def _beside(self, zone: str) -> list[str]:
+    def _candidate_files(self, zone: str) -> list[str]:
         first, *others = _usual_names(zone)
         if _exists(self._directory / first):
             return [first]
         return [name for name in others if _exists(self._directory / name)]
 
-    def _note(self, zone: str, files: Sequence[str]) -> bool:
+    def _remember_file(self, zone: str, files: Sequence[str]) -> bool:
         if len(files) > 1:
             raise ProviderRefusal(
                 f"Several files in {self._directory} may be the zone file of {zone} "
@@ -167,19 +167,19 @@ class ZoneFiles:
         return bool(files)
 
 
-def read_zone_file(path: Path) -> tuple[Snapshot, bytes]:
+def read_zone_file(path: Path) -> tuple[FileSnapshot, bytes]:
     """Read a zone file, and return its snapshot and content.
 
     Raises `ProviderError` if it is missing, not a regular file, or too large.
     """
-    with _translated(f"The zone file {path}", "; if it was renamed, set --file-zones"):
+    with _convert_os_errors(f"The zone file {path}", "; if it was renamed, set --file-zones"):
         is_link = stat.S_ISLNK(os.lstat(path).st_mode)
         target = Path(os.path.realpath(path, strict=True)) if is_link else path
     return _read_file(path, target, "zone file")
 
 
-def _read_file(path: Path, target: Path, what: str) -> tuple[Snapshot, bytes]:
-    with _translated(f"The {what} {path}"):
+def _read_file(path: Path, target: Path, what: str) -> tuple[FileSnapshot, bytes]:
+    with _convert_os_errors(f"The {what} {path}"):
         # Without O_NONBLOCK, opening a named pipe would block forever.
         descriptor = os.open(target, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
         try:
@@ -205,7 +205,7 @@ def read_included_file(path: Path, name: str) -> tuple[Path, tuple[int, ...], by
     found: dict[tuple[int, int], Path] = {}
     for directory in (path.parent, *path.absolute().parent.parents):
         file = directory / name
-        with _translated(f"The included file {file}"):
+        with _convert_os_errors(f"The included file {file}"):
             if _exists(file):
                 status = os.stat(file)
                 found.setdefault((status.st_dev, status.st_ino), file)
@@ -224,13 +224,13 @@ def read_included_file(path: Path, name: str) -> tuple[Path, tuple[int, ...], by
     return file, snapshot.signature, data
 
 
-def lay_beside(snapshot: Snapshot, data: bytes) -> Path:
+def write_temp_file(snapshot: FileSnapshot, data: bytes) -> Path:
     """Write ``data`` to a synced temporary file next to the zone file, and return its path.
 
     The new file gets the zone file's owner, mode and attributes. On failure it is removed.
     """
     target = snapshot.target
-    with _translated(f"The new version of {snapshot.path}"):
+    with _convert_os_errors(f"The new version of {snapshot.path}"):
         status = _replaceable_status(snapshot)
         beside = target.with_name(f".{target.name}{_LEFT_OVER}{secrets.token_hex(6)}")
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
@@ -239,18 +239,18 @@ def lay_beside(snapshot: Snapshot, data: bytes) -> Path:
             with open(descriptor, "wb") as file:
                 file.write(data)
                 file.flush()
-                _keep_attributes(snapshot, status, descriptor)
+                _copy_attributes(snapshot, status, descriptor)
                 os.fsync(descriptor)
         except BaseException:
-            discard(beside)
+            remove_temp_file(beside)
             raise
     return beside
 
 
-def check_replaceable(snapshot: Snapshot) -> None:
-    """Raise the `ProviderError` that `lay_beside` would raise, without writing anything."""
+def check_replaceable(snapshot: FileSnapshot) -> None:
+    """Raise the `ProviderError` that `write_temp_file` would raise, without writing anything."""
     directory = snapshot.target.parent
-    with _translated(f"The new version of {snapshot.path}"):
+    with _convert_os_errors(f"The new version of {snapshot.path}"):
         status = _replaceable_status(snapshot)
         space = os.statvfs(directory)
         free_blocks = space.f_bfree if os.geteuid() == 0 else space.f_bavail
@@ -269,12 +269,12 @@ def check_replaceable(snapshot: Snapshot) -> None:
             _check_owner_can_be_kept(snapshot, status)
             return
         try:
-            _keep_attributes(snapshot, status, descriptor)
+            _copy_attributes(snapshot, status, descriptor)
         finally:
             os.close(descriptor)
 
 
-def _check_owner_can_be_kept(snapshot: Snapshot, status: os.stat_result) -> None:
+def _check_owner_can_be_kept(snapshot: FileSnapshot, status: os.stat_result) -> None:
     """Raise `WriteBlocked` if chown(2) would not let a new file keep the zone file's owner.
 
     This is the fallback for file systems without O_TMPFILE, such as NFS.
@@ -287,7 +287,7 @@ def _check_owner_can_be_kept(snapshot: Snapshot, status: os.stat_result) -> None
         raise _owner_refusal(snapshot, status)
 
 
-def _replaceable_status(snapshot: Snapshot) -> os.stat_result:
+def _replaceable_status(snapshot: FileSnapshot) -> os.stat_result:
     """Return the metadata of a zone file. Raises `WriteBlocked` if it may not be replaced."""
     path, target = snapshot.path, snapshot.target
     status = os.stat(target)
@@ -307,7 +307,7 @@ def _replaceable_status(snapshot: Snapshot) -> os.stat_result:
     return status
 
 
-def _owner_refusal(snapshot: Snapshot, status: os.stat_result) -> WriteBlocked:
+def _owner_refusal(snapshot: FileSnapshot, status: os.stat_result) -> WriteBlocked:
     cause = (
         f"dnslb cannot preserve the owner of {snapshot.path} (uid {status.st_uid}, gid "
         f"{status.st_gid}) when replacing it"
@@ -316,7 +316,7 @@ def _owner_refusal(snapshot: Snapshot, status: os.stat_result) -> WriteBlocked:
     return WriteBlocked(Blocker(cause, fix))
 
 
-def put_in_place(beside: Path, snapshot: Snapshot, data: bytes) -> Snapshot:
+def replace_if_unchanged(beside: Path, snapshot: FileSnapshot, data: bytes) -> FileSnapshot:
     """Rename the temporary file ``beside`` over the zone file, if that has not changed.
 
     The rename survives a power failure only once the caller has synced the directory. Raises
@@ -325,7 +325,7 @@ def put_in_place(beside: Path, snapshot: Snapshot, data: bytes) -> Snapshot:
     current, _ = read_zone_file(snapshot.path)
     if (current.digest, current.target) != (snapshot.digest, snapshot.target):
         raise ProviderConflict(f"The zone file {snapshot.path} was modified by another process.")
-    with _translated(f"The zone file {snapshot.path}"):
+    with _convert_os_errors(f"The zone file {snapshot.path}"):
         os.rename(beside, snapshot.target)
     try:
         return _snapshot(snapshot.path, snapshot.target, os.stat(snapshot.target), data)
@@ -336,9 +336,9 @@ def put_in_place(beside: Path, snapshot: Snapshot, data: bytes) -> Snapshot:
         ) from e
 
 
-def sweep(directory: Path) -> None:
+def remove_stale_temp_files(directory: Path) -> None:
     """Delete stale temporary files that killed dnslb processes left in ``directory``."""
-    with _translated(f"The directory {directory}"):
+    with _convert_os_errors(f"The directory {directory}"):
         before = os.stat(directory).st_mtime - _LEFT_OVER_AGE_S
         with os.scandir(directory) as found:
             left = [f.path for f in found if f.name[0] == "." and _LEFT_OVER in f.name]
@@ -348,15 +348,15 @@ def sweep(directory: Path) -> None:
                 os.unlink(path)
 
 
-def discard(beside: Path) -> None:
-    """Delete a temporary file created by `lay_beside`, if it still exists."""
+def remove_temp_file(beside: Path) -> None:
+    """Delete a temporary file created by `write_temp_file`, if it still exists."""
     with contextlib.suppress(OSError):
         os.unlink(beside)
 
 
-def _snapshot(path: Path, target: Path, status: os.stat_result, data: bytes) -> Snapshot:
+def _snapshot(path: Path, target: Path, status: os.stat_result, data: bytes) -> FileSnapshot:
     digest = hashlib.blake2b(data, digest_size=16).digest()
-    return Snapshot(path, target, _signature(status), digest, status.st_mtime)
+    return FileSnapshot(path, target, _signature(status), digest, status.st_mtime)
 
 
 def _exists(path: Path) -> bool:
@@ -380,7 +380,7 @@ def _signature(status: os.stat_result) -> tuple[int, ...]:
     )
 
 
-def _keep_attributes(snapshot: Snapshot, status: os.stat_result, descriptor: int) -> None:
+def _copy_attributes(snapshot: FileSnapshot, status: os.stat_result, descriptor: int) -> None:
     made = os.fstat(descriptor)
     if (made.st_uid, made.st_gid) != (status.st_uid, status.st_gid):
         try:
@@ -408,7 +408,7 @@ def _attributes(target: Path) -> list[str]:
 
 
 @contextmanager
-def _translated(subject: str, if_missing: str = "") -> Iterator[None]:
+def _convert_os_errors(subject: str, if_missing: str = "") -> Iterator[None]:
     """Convert `OSError` into `ProviderTemporary` or, if retrying cannot help, `ProviderRefusal`.
 
     ``subject`` names the file in the message. ``if_missing`` is advice to append if it does not
@@ -421,7 +421,7 @@ def _translated(subject: str, if_missing: str = "") -> Iterator[None]:
     except FileNotFoundError as e:
         raise ProviderRefusal(f"{subject} does not exist{if_missing}.") from e
     except OSError as e:
-        kind = ProviderRefusal if e.errno in _NEEDS_A_PERSON else ProviderTemporary
+        kind = ProviderRefusal if e.errno in _PERMANENT_ERRNOS else ProviderTemporary
         raise kind(f"{subject} cannot be read or written: {e.strerror or e}.") from e
 
 
@@ -445,7 +445,7 @@ def last_serial(journal: Path) -> int | None:
     return serial if magic.rstrip(b"\0") in _FORMATS else None
 
 
-def refuse_dynamic(path: Path, journal: Path, head: str, serial: int | None) -> None:
+def reject_dynamic_zone(path: Path, journal: Path, head: str, serial: int | None) -> None:
     """Raise `ProviderRefusal` if a zone file with a BIND journal appears to be a dynamic zone.
 
     `named` rewrites the file of a dynamic zone itself, so an edit would be lost or break the zone.
@@ -532,7 +532,7 @@ def size_of(signatures: Signatures) -> int:
     return sum(signature[2] for signature in signatures if signature is not None)
 
 
-class FileWatch:
+class ZoneFileWatcher:
     """Detects external changes to zone files by polling their metadata.
 
     Each change is reported once, after the files have been stable for one interval, since an editor
@@ -547,7 +547,7 @@ class FileWatch:
         self._clock = clock
         self._told: Found = {}
 
-    async def run(self, news: ZoneNews) -> None:
+    async def run(self, news: ZoneChangeListener) -> None:
         changed: Found = {}
         pause_s = LOOK_S
         while True:
@@ -562,7 +562,7 @@ class FileWatch:
                 if before.get(zone) == signatures != self._told.get(zone)
             ]
             self._told.update({zone: changed[zone] for zone in quiet})
-            news.touched(quiet)
+            news.report_changed(quiet)
             pause_s = max(LOOK_S, (self._clock.now().mono - began) / LOOK_SHARE_MAX)
 
     def _changed(self, zones: Collection[str]) -> Found:

@@ -1,4 +1,4 @@
-"""Applies a plan to the text of a zone file. No I/O, except in `unservable`.
+"""Applies a plan to the text of a zone file. No I/O, except in `unloadable_rrset_errors`.
 
 Only the lines of the planned RRsets and the SOA serial may change. If another record inherits its
 owner or TTL from a line that would be removed, one of our remaining lines is put there instead. If
@@ -23,8 +23,8 @@ from dnslb.providers.zonefile.parser import (
     ADDRESS_TYPES,
     DEFAULT_TTL,
     NO_TTL,
-    Entry,
-    Record,
+    IndirectRecord,
+    ZoneFileEntry,
     ZoneText,
     parse,
     parse_line,
@@ -41,7 +41,7 @@ Located = dict[str, list[int]]
 """The indexes into `ZoneText.entries` of each requested name's records."""
 
 
-class _Uprooted(WriteBlocked):
+class _InheritedOwnerChanged(WriteBlocked):
     """An edit would make an unmanaged record inherit a different owner name."""
 
     def __init__(self, blocker: Blocker, position: int, owner: str) -> None:
@@ -50,7 +50,7 @@ class _Uprooted(WriteBlocked):
         self.owner = owner
 
 
-def locate(zone: ZoneText, names: Collection[str]) -> Located:
+def locate_entries(zone: ZoneText, names: Collection[str]) -> Located:
     """Return the entry indexes of each of ``names``, for which ``zone`` must have been parsed."""
     assert zone.names.issuperset(names)
     found: Located = {name: [] for name in names}
@@ -93,12 +93,14 @@ def cnames_of(zone: ZoneText, located: Located) -> dict[str, str]:
     return {r.owner: r.value for r in _records(zone, located) if r.rtype == "CNAME"}
 
 
-def _records(zone: ZoneText, located: Located) -> Iterable[Entry | Record]:
-    entries: list[Entry | Record] = [zone.entries[i] for at in located.values() for i in at]
+def _records(zone: ZoneText, located: Located) -> Iterable[ZoneFileEntry | IndirectRecord]:
+    entries: list[ZoneFileEntry | IndirectRecord] = [
+        zone.entries[i] for at in located.values() for i in at
+    ]
     return entries + [made for made in zone.made if made.owner in located]
 
 
-def cut_above(zone: ZoneText, name: str) -> tuple[str, str] | None:
+def delegation_above(zone: ZoneText, name: str) -> tuple[str, str] | None:
     """Return the owner and type of the NS or DNAME record that hides ``name``, or None."""
     below = name
     while below != zone.zone and below:
@@ -110,7 +112,7 @@ def cut_above(zone: ZoneText, name: str) -> tuple[str, str] | None:
     return None
 
 
-def raised_serial(serial: int, above: int | None = None) -> int:
+def next_serial(serial: int, above: int | None = None) -> int:
     """Return the next SOA serial (RFC 1982), which is also newer than ``above`` and never 0.
 
     The serial is always incremented by one, even if it looks like a date. Jumping to today's date
@@ -128,22 +130,22 @@ def serial_of(zone: ZoneText) -> int | None:
     return int(text) if re.fullmatch(r"[0-9]{1,10}", text) and int(text) < 2**32 else None
 
 
-def revise(zone: ZoneText, plan: Plan, place: str, above: int | None = None) -> ZoneText:
+def apply_plan(zone: ZoneText, plan: Plan, place: str, above: int | None = None) -> ZoneText:
     """Return the zone text with ``plan`` applied and a new serial, newer than ``above`` too.
 
     ``place`` is the file's path, for messages. Raises `ProviderConflict` if the file differs from
     what the plan expects, and `ProviderRefusal` if unmanaged text would have to change.
     """
-    editor = Editor(zone, {change.key.name for change in plan.changes}, place)
+    editor = ZoneTextEditor(zone, {change.key.name for change in plan.changes}, place)
     plan.check(editor.names)
     if plan.zone != zone.zone:
         raise PlanRefused(f"{place} holds {zone.zone}, not {plan.zone}")
     editor.check_file()
-    entries = editor.edit(plan.changes).settled()
+    entries = editor.edit(plan.changes).edited_entries()
     return zone._replace(entries=_with_raised_serial(zone, entries, place, above))
 
 
-class Editor:
+class ZoneTextEditor:
     """Plans edits to the records at ``names`` in a parsed zone file, whose path is ``place``.
 
     Real writes and the readiness check both use it. Trying a change touches only the surrounding
@@ -154,7 +156,7 @@ class Editor:
         self.zone = zone
         self.names = names
         self.place = place
-        self.located = locate(zone, names)
+        self.located = locate_entries(zone, names)
         self.rrsets = rrsets_of(zone, self.located)
         self.cnames = cnames_of(zone, self.located)
         found = (i for i, entry in enumerate(zone.entries) if entry.stated_ttl == DEFAULT_TTL)
@@ -165,11 +167,11 @@ class Editor:
     def check_file(self) -> None:
         """Raise `ProviderRefusal` if the file is signed, or its serial cannot be incremented."""
         if self.zone.signed:
-            raise WriteBlocked(_signed(self.zone.signed, self.place))
+            raise WriteBlocked(_signed_file_blocker(self.zone.signed, self.place))
         _with_raised_serial(self.zone, self.zone.entries, self.place, None)
 
-    def edit(self, changes: Sequence[Change]) -> _Edit:
-        """Plan the line edits for ``changes``. Raises the same errors as `revise`."""
+    def edit(self, changes: Sequence[Change]) -> _LineEdits:
+        """Plan the line edits for ``changes``. Raises the same errors as `apply_plan`."""
         for change in changes:
             self._check(change)
         try:
@@ -195,7 +197,7 @@ class Editor:
             )
         if key.name in self.cnames and change.after is not None:
             raise ProviderConflict(f"{key.name} has become a CNAME in {place}; reading it again")
-        if cut := cut_above(self.zone, key.name):
+        if cut := delegation_above(self.zone, key.name):
             cause = (
                 f"{key.name} is below the {cut[1]} record of {cut[0]} in {place}, so this zone "
                 "does not serve it"
@@ -207,23 +209,23 @@ class Editor:
             fix = "remove it there, and add it as a regular record to the zone file"
             raise WriteBlocked(Blocker(cause, fix), f"{key} in {place} comes from {by}; {fix}")
 
-    def _with_anchors(self, changes: Sequence[Change], *, append: bool) -> _Edit:
+    def _with_anchors(self, changes: Sequence[Change], *, append: bool) -> _LineEdits:
         located = {change.key.name: self.located[change.key.name] for change in changes}
         anchors: dict[int, str] = {}
         while True:
-            edit = _Edit(self, located, append=append)
+            edit = _LineEdits(self, located, append=append)
             for change in changes:
                 edit.change(change, anchors)
             try:
-                edit.settle()
+                edit.preserve_inheritance()
                 return edit
-            except _Uprooted as e:
+            except _InheritedOwnerChanged as e:
                 if e.position in anchors:
                     raise
                 anchors[e.position] = e.owner
 
 
-def _signed(rtype: str, place: str) -> Blocker:
+def _signed_file_blocker(rtype: str, place: str) -> Blocker:
     """Return the blocker for a file signed by `dnssec-signzone` or written back by Knot."""
     return Blocker(
         f"{place} is signed (it has {rtype} records), and editing it would invalidate the "
@@ -234,26 +236,28 @@ def _signed(rtype: str, place: str) -> Blocker:
     )
 
 
-class _Edit:
+class _LineEdits:
     """The planned line edits for one zone file, by entry index.
 
     A line can be inserted ``before`` or ``after`` an entry, replace it (``instead``, where None
     deletes it), or be appended to the file (``tail``).
     """
 
-    def __init__(self, editor: Editor, located: Located, *, append: bool) -> None:
+    def __init__(self, editor: ZoneTextEditor, located: Located, *, append: bool) -> None:
         self.zone = editor.zone
         self.located = located
         self.place = editor.place
         self.append = append
-        self.before: dict[int, Entry] = {}
-        self.instead: dict[int, Entry | None] = {}
-        self.after: dict[int, list[Entry]] = {}
-        self.tail: list[Entry] = []
+        self.before: dict[int, ZoneFileEntry] = {}
+        self.instead: dict[int, ZoneFileEntry | None] = {}
+        self.after: dict[int, list[ZoneFileEntry]] = {}
+        self.tail: list[ZoneFileEntry] = []
         self._line_of = editor.line_of
         self._ttl_from = editor.ttl_from
-        self._stretches: list[tuple[int, int, list[Entry]]] = []
-        """The result of `settle`: ranges of entry indexes, each with its replacement entries."""
+        self._stretches: list[tuple[int, int, list[ZoneFileEntry]]] = []
+        """The result of `preserve_inheritance`: ranges of entry indexes, each with its replacement
+        entries.
+        """
 
     def change(self, change: Change, anchors: Mapping[int, str]) -> None:
         """Plan one RRset change: keep matching lines, reuse obsolete ones, and add the rest."""
@@ -278,16 +282,16 @@ class _Edit:
                 moved, value = staying.pop()
                 free.append(moved)
                 todo.append(value)
-            self.before[i] = self._line(i, key, ttl, todo.pop(0))
-        self._fill(free, key, ttl, todo)
+            self.before[i] = self._build_line(i, key, ttl, todo.pop(0))
+        self._reuse_lines(free, key, ttl, todo)
         last = None if self.append else max(here or siblings, default=None)
-        added = [self._line(last, key, ttl, value) for value in todo]
+        added = [self._build_line(last, key, ttl, value) for value in todo]
         if added and last is not None:
             self.after.setdefault(last, []).extend(added)
         else:
             self.tail += added
 
-    def _fill(self, free: Sequence[int], key: RRsetKey, ttl: int, todo: list[str]) -> None:
+    def _reuse_lines(self, free: Sequence[int], key: RRsetKey, ttl: int, todo: list[str]) -> None:
         """Reuse the ``free`` lines for the values in ``todo``, and delete those left over.
 
         A line keeps its former value if that is still needed.
@@ -297,12 +301,14 @@ class _Edit:
             value = self.zone.entries[i].value
             if value in todo:
                 todo.remove(value)
-                self.instead[i] = self._line(i, key, ttl, value)
+                self.instead[i] = self._build_line(i, key, ttl, value)
         for i in sorted(free):
             if todo and self.instead[i] is None and not self.append:
-                self.instead[i] = self._line(i, key, ttl, todo.pop(0))
+                self.instead[i] = self._build_line(i, key, ttl, todo.pop(0))
 
-    def _line(self, at: int | None, key: RRsetKey, ttl: int, value: str, note: str = "") -> Entry:
+    def _build_line(
+        self, at: int | None, key: RRsetKey, ttl: int, value: str, note: str = ""
+    ) -> ZoneFileEntry:
         """Build a record line with explicit owner and TTL, styled like the entry ``at``."""
         zone = self.zone
         position = len(zone.entries) if at is None else at
@@ -322,7 +328,7 @@ class _Edit:
             )
         return made._replace(stated_ttl=stated)
 
-    def settle(self) -> None:
+    def preserve_inheritance(self) -> None:
         """Ensure that the edits change no record's inherited owner or TTL.
 
         Address lines at the planned names get an explicit owner and TTL where needed. Other lines
@@ -331,14 +337,14 @@ class _Edit:
         done = 0
         for position in sorted({*self.before, *self.instead, *self.after}):
             if position >= done:
-                stretch: list[Entry] = []
-                done = self._settle(position, stretch)
+                stretch: list[ZoneFileEntry] = []
+                done = self._fix_inheritance_from(position, stretch)
                 self._stretches.append((position, done, stretch))
 
-    def settled(self) -> tuple[Entry, ...]:
-        """Return the entries of the new file, after `settle`."""
+    def edited_entries(self) -> tuple[ZoneFileEntry, ...]:
+        """Return the entries of the new file, after `preserve_inheritance`."""
         entries = self.zone.entries
-        settled: list[Entry] = []
+        settled: list[ZoneFileEntry] = []
         done = 0
         for start, end, stretch in self._stretches:
             settled += entries[done:start]
@@ -349,13 +355,13 @@ class _Edit:
             self._append(settled, entry)
         return tuple(settled)
 
-    def _settle(self, position: int, settled: list[Entry]) -> int:
+    def _fix_inheritance_from(self, position: int, settled: list[ZoneFileEntry]) -> int:
         """Fix up inheritance from ``position`` on; return the first unaffected index."""
         entries = self.zone.entries
-        owner, ttl = self._stated_before(position)
+        owner, ttl = self._inherited_at(position)
         for i in range(position, len(entries)):
-            for one in self._row(i):
-                entry = self._rooted(i, one, owner, ttl)
+            for one in self._entries_at(i):
+                entry = self._with_explicit_fields(i, one, owner, ttl)
                 self._append(settled, entry)
                 if entry.kind == "record":
                     owner = entry.owner
@@ -369,14 +375,14 @@ class _Edit:
                 return i + 1
         return len(entries)
 
-    def _row(self, position: int) -> list[Entry]:
+    def _entries_at(self, position: int) -> list[ZoneFileEntry]:
         """Return the entries that take the place of the entry at ``position`` after the edits."""
         row = [self.before[position]] if position in self.before else []
         kept = self.instead.get(position, self.zone.entries[position])
         row += [kept] if kept is not None else []
         return row + self.after.get(position, [])
 
-    def _stated_before(self, position: int) -> tuple[str, int]:
+    def _inherited_at(self, position: int) -> tuple[str, int]:
         """Return the owner and TTL that an entry at ``position`` inherits in the original file."""
         owner, ttl = None, None
         for entry in map(self.zone.entries.__getitem__, range(position - 1, -1, -1)):
@@ -388,7 +394,9 @@ class _Edit:
                 break
         return self.zone.zone if owner is None else owner, NO_TTL if ttl is None else ttl
 
-    def _rooted(self, position: int, entry: Entry, owner: str, ttl: int) -> Entry:
+    def _with_explicit_fields(
+        self, position: int, entry: ZoneFileEntry, owner: str, ttl: int
+    ) -> ZoneFileEntry:
         """Return ``entry``, with an explicit owner and TTL if it would inherit wrong ones."""
         lost_owner = entry.inherits_owner and entry.owner != owner
         lost_ttl = entry.borrowed_ttl is not None and entry.borrowed_ttl != ttl
@@ -397,15 +405,15 @@ class _Edit:
         if entry.rtype not in ADDRESS_TYPES or entry.owner not in self.located:
             self._refuse(position, entry, lost_owner)
         key = RRsetKey(entry.owner, entry.rtype)
-        return self._line(position, key, entry.ttl, entry.value, _comment(entry.text))
+        return self._build_line(position, key, entry.ttl, entry.value, _comment(entry.text))
 
-    def _append(self, settled: list[Entry], entry: Entry) -> None:
+    def _append(self, settled: list[ZoneFileEntry], entry: ZoneFileEntry) -> None:
         if settled and not settled[-1].text.endswith(("\n", "\r")):
             text = settled[-1].text + self.zone.newline
             settled[-1] = settled[-1]._replace(text=text)
         settled.append(entry)
 
-    def _refuse(self, position: int, entry: Entry, lost_owner: bool) -> NoReturn:
+    def _refuse(self, position: int, entry: ZoneFileEntry, lost_owner: bool) -> NoReturn:
         at = f"{self.place}, line {self._line_of(position)}"
         if lost_owner:
             cause = (
@@ -413,7 +421,7 @@ class _Edit:
                 "remove"
             )
             fix = f"start the line with {entry.owner}. as its explicit name"
-            raise _Uprooted(Blocker(cause, fix), position, entry.owner)
+            raise _InheritedOwnerChanged(Blocker(cause, fix), position, entry.owner)
         cause = f"{at}: this record inherits its TTL from a line that dnslb would change"
         fix = "add a $TTL line at the top of the file, or give this record its own TTL"
         raise WriteBlocked(Blocker(cause, fix))
@@ -434,13 +442,13 @@ def _comment(text: str) -> str:
 
 
 def _with_raised_serial(
-    zone: ZoneText, entries: tuple[Entry, ...], place: str, above: int | None
-) -> tuple[Entry, ...]:
+    zone: ZoneText, entries: tuple[ZoneFileEntry, ...], place: str, above: int | None
+) -> tuple[ZoneFileEntry, ...]:
     serial = serial_of(zone)
     if serial is None:
         cause = f"{place}: the serial in the SOA record is not a plain number"
         raise WriteBlocked(Blocker(cause, "write it as a decimal number below 4294967296"))
-    raised = str(raised_serial(serial, above))
+    raised = str(next_serial(serial, above))
     position = next(i for i, e in enumerate(entries) if e.rtype == "SOA")
     soa = entries[position]
     spans = word_spans(soa.text)[0 if soa.inherits_owner else 1 :]
@@ -465,11 +473,12 @@ _NOTE = "; dnslb: this file had records that {} forbids"
 _NOTED = re.compile(f"^{_NOTE.format(f'({CHECK_NAMES}|{_MAX_RECORDS})')}", re.MULTILINE)
 
 
-def limits_lifted(text: str, changes: Collection[Change] = ()) -> frozenset[str]:
+def disabled_server_limits(text: str, changes: Collection[Change] = ()) -> frozenset[str]:
     """Return the default limits of `named` that this zone's server evidently does not enforce.
 
-    The evidence is a record in ``text`` that exceeds the limit, a comment left by `with_notes`, or
-    one of ``changes`` that restores such a record after an external deletion.
+    The evidence is a record in ``text`` that exceeds the limit, a comment left by
+    `with_limit_comments`, or one of ``changes`` that restores such a record after an external
+    deletion.
     """
     lifted = set(_NOTED.findall(text))
     back = (c.key.name for c in changes if c.cause == "drift" and c.before is None)
@@ -478,7 +487,7 @@ def limits_lifted(text: str, changes: Collection[Change] = ()) -> frozenset[str]
     return frozenset(lifted)
 
 
-def limits_passed(plan: Plan) -> frozenset[str]:
+def limits_no_longer_exceeded(plan: Plan) -> frozenset[str]:
     """Return the limits of `named` that records exceed before ``plan`` but not after it."""
     passed = set()
     for change in plan.changes:
@@ -490,24 +499,24 @@ def limits_passed(plan: Plan) -> frozenset[str]:
     return frozenset(passed)
 
 
-def with_notes(revised: ZoneText, plan: Plan) -> ZoneText:
+def with_limit_comments(revised: ZoneText, plan: Plan) -> ZoneText:
     """Append a comment to the file if ``plan`` removes the last evidence of a lifted limit.
 
     The comment records that the server accepts such records, so that a withdrawn address can be
     published again.
     """
-    gone = limits_passed(plan)
+    gone = limits_no_longer_exceeded(plan)
     if gone:
-        gone -= limits_lifted(revised.text)
+        gone -= disabled_server_limits(revised.text)
     entries, newline = revised.entries, revised.newline
     for limit in sorted(gone):
         ending = "" if entries[-1].text.endswith(("\n", "\r")) else newline
         text = f"{ending}{_NOTE.format(limit)}{newline}"
-        entries = (*entries, Entry(text, "gap", origin=entries[-1].origin))
+        entries = (*entries, ZoneFileEntry(text, "gap", origin=entries[-1].origin))
     return revised._replace(entries=entries)
 
 
-def refuse_unservable(
+def reject_unloadable_rrset(
     after: RRset,
     before: RRset | None,
     text: str,
@@ -519,7 +528,7 @@ def refuse_unservable(
 
     By default `named` rejects a whole zone that has an address at an invalid host name
     (``check-names``), or more than 100 records of one type at a name (``max-records-per-type``).
-    Other servers and settings accept these; see `limits_lifted`.
+    Other servers and settings accept these; see `disabled_server_limits`.
 
     ``text`` is the current content of the file ``place``, which has the RRset ``before``.
     ``changes`` are all planned changes to it. ``lifted`` are the limits that an earlier version of
@@ -527,7 +536,7 @@ def refuse_unservable(
     """
     name, count = after.key.name, len(after.values)
     is_odd = "_" in name and before is None and CHECK_NAMES not in lifted
-    if is_odd and CHECK_NAMES not in limits_lifted(text, changes):
+    if is_odd and CHECK_NAMES not in disabled_server_limits(text, changes):
         raise ProviderRefusal(
             f"{name} contains an underscore, and by default named refuses to load a zone with "
             "an address at such a name. Choose another name or, if your server accepts it "
@@ -535,7 +544,7 @@ def refuse_unservable(
         )
     had = 0 if before is None else len(before.values)
     is_long = had <= RECORDS_MAX < count and _MAX_RECORDS not in lifted
-    if is_long and _MAX_RECORDS not in limits_lifted(text):
+    if is_long and _MAX_RECORDS not in disabled_server_limits(text):
         raise ProviderRefusal(
             f"{after.key} would have {count} records, and by default named refuses to load a "
             f"zone with more than {RECORDS_MAX} in one RRset. Use fewer addresses or, if your "
@@ -544,7 +553,7 @@ def refuse_unservable(
         )
 
 
-def refuse_many_types(
+def reject_too_many_types(
     zone: ZoneText, revised: ZoneText, names: Collection[str], place: str
 ) -> None:
     """Raise `ProviderRefusal` if one of ``names`` would exceed BIND's ``max-types-per-name``.
@@ -567,12 +576,12 @@ def refuse_many_types(
 def _types(zone: ZoneText, names: Collection[str]) -> dict[str, set[str]]:
     """Return the record types that exist at each of ``names``."""
     types: dict[str, set[str]] = {name: set() for name in names}
-    for record in _records(zone, locate(zone, names)):
+    for record in _records(zone, locate_entries(zone, names)):
         types[record.owner].add(record.rtype)
     return types
 
 
-def unservable(files: disk.ZoneFiles, lb: LoadBalancer) -> Iterator[str]:
+def unloadable_rrset_errors(files: disk.ZoneFileLocator, lb: LoadBalancer) -> Iterator[str]:
     """Yield an error message for each RRset of ``lb`` that `named` would refuse to load.
 
     This assumes that all endpoints are healthy. The zone file is read only if the result depends on
@@ -587,14 +596,17 @@ def unservable(files: disk.ZoneFiles, lb: LoadBalancer) -> Iterator[str]:
         # If the file is unreadable, there is no evidence that a limit has been lifted.
         with contextlib.suppress(ProviderError):
             zone, place = _read_records(files, lb.name)
-            before, text = rrsets_of(zone, locate(zone, {lb.name})).get(after.key), zone.text
+            before, text = (
+                rrsets_of(zone, locate_entries(zone, {lb.name})).get(after.key),
+                zone.text,
+            )
         try:
-            refuse_unservable(after, before, text, place)
+            reject_unloadable_rrset(after, before, text, place)
         except ProviderRefusal as refusal:
             yield str(refusal)
 
 
-def _read_records(files: disk.ZoneFiles, name: str) -> tuple[ZoneText, str]:
+def _read_records(files: disk.ZoneFileLocator, name: str) -> tuple[ZoneText, str]:
     zone = files.zone_of(name)
     if zone is None:
         raise ProviderRefusal(f"There is no zone file for {name}.")

@@ -11,13 +11,13 @@ from collections import Counter
 from collections.abc import Iterator
 
 from dnslb.providers.zonefile.edit import RECORDS_MAX, TYPES_MAX
-from dnslb.providers.zonefile.parser import ADDRESS_TYPES, Entry, Include, parse_all
+from dnslb.providers.zonefile.parser import ADDRESS_TYPES, Include, ZoneFileEntry, parse_all
 
 _TYPE = re.compile(r"[A-Za-z][0-9A-Za-z-]*")
 _BESIDE_CNAME = frozenset({"CNAME", "RRSIG", "NSEC", "SIG", "KEY", "NXT"})
 
 
-def faults_of(
+def find_zone_errors(
     text: str, zone: str, place: str, include: Include | None = None
 ) -> Iterator[tuple[int, str]]:
     """Yield the line number and reason of each error; the fallback if BIND's tools are missing.
@@ -28,11 +28,11 @@ def faults_of(
     aliases = {entry.owner for entry in whole.entries if entry.rtype == "CNAME"}
     aliases |= {record.owner for record in whole.made if record.rtype == "CNAME"}
     for position, entry in enumerate(whole.entries):
-        if (reason := _fault_of(entry, aliases)) is not None:
+        if (reason := _entry_error(entry, aliases)) is not None:
             yield whole.line_of(position), reason
 
 
-def crowded_rrsets(
+def find_limit_violations(
     text: str, zone: str, place: str, include: Include | None = None
 ) -> Iterator[tuple[int, str]]:
     """Yield the line number and reason wherever a name exceeds BIND's record or type limit.
@@ -40,7 +40,7 @@ def crowded_rrsets(
     `named` enforces these limits, but BIND's check tools do not. Raises `ProviderRefusal` if the
     file cannot be parsed.
     """
-    if not _may_be_crowded(text):
+    if not _may_exceed_limits(text):
         return
     whole = parse_all(text, zone, place, include)
     found: dict[tuple[str, str], set[str]] = {}
@@ -59,7 +59,7 @@ def crowded_rrsets(
                 yield whole.line_of(position), f"{reason} (max-records-per-type)"
 
 
-def _may_be_crowded(text: str) -> bool:
+def _may_exceed_limits(text: str) -> bool:
     """Return whether any name has over 100 lines; a pre-check 100 times faster than parsing."""
     if text.count("\n") < RECORDS_MAX:
         return False
@@ -72,7 +72,7 @@ def _may_be_crowded(text: str) -> bool:
     return max(lines.values()) > RECORDS_MAX
 
 
-def _fault_of(entry: Entry, aliases: set[str]) -> str | None:
+def _entry_error(entry: ZoneFileEntry, aliases: set[str]) -> str | None:
     if entry.kind == "others":
         return "this line has no type and no data"
     if entry.kind == "gap":

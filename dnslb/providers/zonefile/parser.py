@@ -18,9 +18,11 @@ INCLUDES_DEEP_MAX = 8
 TTL_MAX = 2**31 - 1
 ADDRESS_TYPES = ("A", "AAAA")
 NO_TTL = -1
-"""A value of `Entry.borrowed_ttl`: no earlier record has a TTL to inherit."""
+"""A value of `ZoneFileEntry.borrowed_ttl`: no earlier record has a TTL to inherit."""
 DEFAULT_TTL = -2
-"""A value of `Entry.stated_ttl`: a $TTL directive is in effect, so later records use that."""
+"""A value of `ZoneFileEntry.stated_ttl`: a $TTL directive is in effect, so later
+records use that.
+"""
 
 _CUT_TYPES = frozenset({"NS", "DNAME"})
 _SIGNED_TYPES = frozenset({"RRSIG", "NSEC", "NSEC3", "ZONEMD"})
@@ -66,7 +68,7 @@ Include = Callable[[str], str]
 """Returns the text of an included file, given its name. Raises `ProviderRefusal` on failure."""
 
 
-class Record(NamedTuple):
+class IndirectRecord(NamedTuple):
     """A record that comes from $GENERATE or $INCLUDE, and so has no line in the zone file."""
 
     owner: str
@@ -77,7 +79,7 @@ class Record(NamedTuple):
     """The record's source, for messages: "$GENERATE" or the included file."""
 
 
-class Entry(NamedTuple):
+class ZoneFileEntry(NamedTuple):
     """One piece of a zone file: a parsed record, or a block of text that is passed through.
 
     Without a $TTL directive, a record that has no TTL inherits the last explicit one;
@@ -111,8 +113,8 @@ class ZoneText(NamedTuple):
 
     zone: str
     names: frozenset[str]
-    entries: tuple[Entry, ...]
-    made: tuple[Record, ...]
+    entries: tuple[ZoneFileEntry, ...]
+    made: tuple[IndirectRecord, ...]
     """The A, AAAA and CNAME records that $GENERATE and $INCLUDE add at ``names``."""
     newline: str
     cuts: Mapping[str, str]
@@ -127,7 +129,7 @@ class ZoneText(NamedTuple):
         return "".join([entry.text for entry in self.entries])
 
     @property
-    def records(self) -> list[Entry]:
+    def records(self) -> list[ZoneFileEntry]:
         return [entry for entry in self.entries if entry.kind == "record"]
 
     def line_of(self, position: int) -> int:
@@ -150,7 +152,7 @@ def parse(
     Raises `ProviderRefusal`, naming the file ``place`` and the line, if the file does not have
     exactly one SOA record at ``zone`` or if a record at these names is invalid.
     """
-    return _whole(_Scan(zone, frozenset(names), place, include), text)
+    return _scan_file(_Scan(zone, frozenset(names), place, include), text)
 
 
 def parse_all(text: str, zone: str, place: str, include: Include | None = None) -> ZoneText:
@@ -159,7 +161,7 @@ def parse_all(text: str, zone: str, place: str, include: Include | None = None) 
     Lines without a record type stay in entries of the kind ``others``. Raises `ProviderRefusal` if
     the file cannot be parsed.
     """
-    return _whole(_RecordScan(zone, _AnyName(), place, include), text)
+    return _scan_file(_RecordScan(zone, _AnyName(), place, include), text)
 
 
 def owners_and_types(
@@ -171,10 +173,10 @@ def owners_and_types(
     return scan.owners | {(record.owner, record.rtype) for record in scan.made}
 
 
-def _whole(scan: _Scan, text: str) -> ZoneText:
+def _scan_file(scan: _Scan, text: str) -> ZoneText:
     scan.read(text)
     if not scan.soas and "\0" in text:
-        scan.refuse_utf_16()
+        scan.raise_utf16_error()
     if scan.soas != 1:
         found = "no SOA record" if not scan.soas else "more than one SOA record"
         raise ProviderRefusal(f"{scan.place} has {found}; expected exactly one at {scan.zone}")
@@ -192,7 +194,7 @@ def _whole(scan: _Scan, text: str) -> ZoneText:
     )
 
 
-def parse_line(line: str, origin: str, zone: str, place: str) -> Entry:
+def parse_line(line: str, origin: str, zone: str, place: str) -> ZoneFileEntry:
     """Parse a single record line, resolving relative names against ``origin``."""
     words = [line[start:end] for start, end in word_spans(line)]
     name = _absolute(words[0], f"{origin}.") if words else "."
@@ -230,8 +232,8 @@ class _Scan:
         self.zone = zone
         self.names = names
         self.place = place
-        self.entries: list[Entry] = []
-        self.made: list[Record] = []
+        self.entries: list[ZoneFileEntry] = []
+        self.made: list[IndirectRecord] = []
         self.cuts: dict[str, str] = {}
         self.servers: list[str] = []
         self.owners: set[tuple[str, str]] = set()
@@ -257,14 +259,14 @@ class _Scan:
     def read(self, text: str) -> None:
         """Scan the whole ``text``, appending to ``entries``."""
         if text.startswith(_UTF_16_MARKS):
-            self.refuse_utf_16()
+            self.raise_utf16_error()
         self._text = text
         position = len(_BYTE_ORDER_MARK) if text.startswith(_BYTE_ORDER_MARK) else 0
         while position < len(text):
-            position = self._read_on(position)
-        self._end_stretch(len(text))
+            position = self._scan_from(position)
+        self._flush_text_block(len(text))
 
-    def _read_on(self, position: int) -> int:
+    def _scan_from(self, position: int) -> int:
         """Scan from ``position`` through the next entry that needs the slow path; return its end.
 
         This is the hot loop, which runs for every record of a large zone.
@@ -315,7 +317,7 @@ class _Scan:
                 case "\r" | "\n" if not opened:
                     return piece.end()
         if opened:
-            self._refuse(opened[0], "this parenthesis is not closed")
+            self._raise_at(opened[0], "this parenthesis is not closed")
         return len(self._text)
 
     def _check_quoted(self, start: int, quoted: str) -> None:
@@ -323,15 +325,15 @@ class _Scan:
         lines = re.split(r"\r\n?|\n", quoted)
         hidden = (_absolute(m[0], self._origin) for m in map(_WORD.match, lines[1:]) if m)
         if quoted == '"' or not self._wanted.isdisjoint(hidden):
-            self._refuse(start, "this quotation mark is not closed on its line")
+            self._raise_at(start, "this quotation mark is not closed on its line")
 
-    def refuse_utf_16(self) -> NoReturn:
+    def raise_utf16_error(self) -> NoReturn:
         """Raise the error for a file saved as UTF-16, as some Windows editors do."""
         raise ProviderRefusal(
             f"{self.place} is encoded as UTF-16, which name servers cannot read: save it as UTF-8"
         )
 
-    def _refuse(self, position: int, why: str) -> NoReturn:
+    def _raise_at(self, position: int, why: str) -> NoReturn:
         line = self._text.count("\n", 0, position) + 1
         raise ProviderRefusal(f"{self.place}, line {line}: {why}")
 
@@ -355,22 +357,22 @@ class _Scan:
             self.signed = self.signed or rtype
         if not (is_ours or is_soa):
             self._has_records = True
-            self._pass_over(*self._count_ttl(None if ttl is None else _to_seconds(ttl)))
+            self._track_skipped_ttl(*self._track_ttl(None if ttl is None else _to_seconds(ttl)))
             return
-        self._end_stretch(start)
+        self._flush_text_block(start)
         words = [self._text[data + a : data + b] for a, b in word_spans(self._text[data:end])]
         own_ttl = None if ttl is None else _to_seconds(ttl)
         if is_soa:
             self.soas += 1
             if own_ttl is None and self.default_ttl is None and self.last_ttl == NO_TTL:
                 self.default_ttl = (_to_seconds(words[6]) if len(words) > 6 else None) or 0
-        borrowed, stated = self._count_ttl(own_ttl)
+        borrowed, stated = self._track_ttl(own_ttl)
         in_force = self.last_ttl if self.default_ttl is None else self.default_ttl
         in_force = in_force if own_ttl is None else own_ttl
         if in_force == NO_TTL or (ttl is not None and own_ttl is None):
-            self._refuse(start, f"this {rtype} record has no valid TTL")
+            self._raise_at(start, f"this {rtype} record has no valid TTL")
         self.entries.append(
-            Entry(
+            ZoneFileEntry(
                 self._text[start:end],
                 "record",
                 owner,
@@ -393,12 +395,12 @@ class _Scan:
         if self._text[start] not in " \t":
             self._after_generate = False
         elif self._after_generate:
-            self._refuse(
+            self._raise_at(
                 start,
                 "the record's name is ambiguous after $GENERATE; start the line with its name",
             )
 
-    def _count_ttl(self, own: int | None) -> tuple[int | None, int | None]:
+    def _track_ttl(self, own: int | None) -> tuple[int | None, int | None]:
         """Return the TTLs that a record with the explicit TTL ``own`` inherits and passes on."""
         if not self.may_borrow:
             return None, DEFAULT_TTL
@@ -407,17 +409,17 @@ class _Scan:
         self.last_ttl = own
         return None, own
 
-    def _pass_over(self, borrowed: int | None, stated: int | None) -> None:
+    def _track_skipped_ttl(self, borrowed: int | None, stated: int | None) -> None:
         if self._borrowed_ttl is None and self._stated_ttl is None:
             self._borrowed_ttl = borrowed
         self._stated_ttl = self._stated_ttl if stated is None else stated
 
-    def _end_stretch(self, end: int) -> None:
+    def _flush_text_block(self, end: int) -> None:
         if end > self._from:
             kind: Literal["others", "gap"] = "others" if self._has_records else "gap"
             stated = self._stated_ttl if self.may_borrow else DEFAULT_TTL
             self.entries.append(
-                Entry(
+                ZoneFileEntry(
                     self._text[self._from : end],
                     kind,
                     origin=self._origin[:-1],
@@ -438,7 +440,7 @@ class _Scan:
         try:
             return _to_value(rtype, words)
         except (InvalidValue, ValueError):
-            self._refuse(start, f"invalid {rtype} record: {' '.join(words)[:80]}")
+            self._raise_at(start, f"invalid {rtype} record: {' '.join(words)[:80]}")
 
     def _read_other(self, start: int, end: int) -> None:
         """Process a directive, or a record that is not in the simple form."""
@@ -453,7 +455,7 @@ class _Scan:
         first = 0
         if text[0] not in " \t":
             self.owner, first = _absolute(words[0], self._origin), 1
-        at, ttl = _type_at(words, first)
+        at, ttl = _find_type_and_ttl(words, first)
         if at < len(words):
             self._add_record(start, end, ttl, words[at], start + spans[at][1])
         else:
@@ -469,17 +471,17 @@ class _Scan:
             case "$TTL" if len(words) > 1:
                 self.default_ttl, self.may_borrow = _to_seconds(words[1]) or 0, False
             case "$INCLUDE" if len(words) > 1:
-                self._follow(start, words)
+                self._scan_include(start, words)
             case "$GENERATE":
                 self._generate(start, words)
             case _:
                 pass
 
-    def _follow(self, start: int, words: list[str]) -> None:
+    def _scan_include(self, start: int, words: list[str]) -> None:
         """Scan an included file for records at the requested names. It is never written to."""
         file = _unquoted(words[1])
         if self._include is None or self._depth == INCLUDES_DEEP_MAX:
-            self._refuse(
+            self._raise_at(
                 start, f"cannot follow $INCLUDE {file} (the nesting limit is {INCLUDES_DEEP_MAX})"
             )
         origin = _absolute(words[2], self._origin) if len(words) > 2 else self._origin
@@ -488,12 +490,14 @@ class _Scan:
         inner.default_ttl, inner.last_ttl = self.default_ttl, self.last_ttl
         inner.read(self._include(file))
         if inner.soas:
-            self._refuse(start, f"the SOA record is in {file}; it must be in the zone file itself")
+            self._raise_at(
+                start, f"the SOA record is in {file}; it must be in the zone file itself"
+            )
         for entry in inner.entries:
-            self._pass_over(entry.borrowed_ttl, entry.stated_ttl)
+            self._track_skipped_ttl(entry.borrowed_ttl, entry.stated_ttl)
             if entry.rtype in _MADE_TYPES:
                 made = (entry.owner, entry.rtype, entry.ttl, entry.value)
-                self.made.append(Record(*made, f"the included file {file}"))
+                self.made.append(IndirectRecord(*made, f"the included file {file}"))
         self.made += inner.made
         self.cuts.update(inner.cuts)
         self.servers += inner.servers
@@ -505,27 +509,29 @@ class _Scan:
     def _generate(self, start: int, words: list[str]) -> None:
         """Process the directive ``$GENERATE range name [TTL] [class] type data``."""
         self._after_generate = True
-        at, ttl = _type_at(words, 3)
+        at, ttl = _find_type_and_ttl(words, 3)
         if at >= len(words):
             return
         own_ttl = None if ttl is None else _to_seconds(ttl)
-        self._pass_over(*self._count_ttl(own_ttl))
+        self._track_skipped_ttl(*self._track_ttl(own_ttl))
         rtype = _GENERIC_TYPES.get(words[at].upper(), words[at].upper())
-        if rtype not in _CUT_TYPES and not (rtype in _MADE_TYPES and self._may_make(words[2])):
+        if rtype not in _CUT_TYPES and not (
+            rtype in _MADE_TYPES and self._may_generate_wanted_name(words[2])
+        ):
             return
         in_force = self.last_ttl if self.default_ttl is None else self.default_ttl
         in_force = max(in_force if own_ttl is None else own_ttl, 0)
         data = " ".join(words[at + 1 :])
         try:
-            for owner, value in expand(words[1], words[2], rtype, data, self._origin):
+            for owner, value in expand_generate(words[1], words[2], rtype, data, self._origin):
                 if rtype in _CUT_TYPES:
                     self.cuts[owner] = rtype
                 elif owner in self.names:
-                    self.made.append(Record(owner, rtype, in_force, value, "$GENERATE"))
+                    self.made.append(IndirectRecord(owner, rtype, in_force, value, "$GENERATE"))
         except ValueError as e:
-            self._refuse(start, f"cannot expand this $GENERATE: {e}")
+            self._raise_at(start, f"cannot expand this $GENERATE: {e}")
 
-    def _may_make(self, template: str) -> bool:
+    def _may_generate_wanted_name(self, template: str) -> bool:
         """Return whether this $GENERATE template could produce one of the requested names."""
         parts = re.split(r"\$(?:\{[^}]*\})?", _absolute(template, self._origin))
         pattern = re.compile("[-0-9a-f.]*".join(map(re.escape, parts)))
@@ -555,7 +561,7 @@ class _RecordScan(_Scan):
         return words[2] if rtype == "SOA" and len(words) > 2 else " ".join(words)
 
 
-def _type_at(words: list[str], first: int) -> tuple[int, str | None]:
+def _find_type_and_ttl(words: list[str], first: int) -> tuple[int, str | None]:
     """Return the index of a record's type in ``words``, and its TTL if it has one.
 
     The TTL and the class are both optional, and may come in either order.
@@ -631,7 +637,7 @@ _PLACE = re.compile(
 )
 
 
-def expand(
+def expand_generate(
     numbers: str, template: str, rtype: str, data: str, origin: str
 ) -> Iterator[tuple[str, str]]:
     """Yield the owner and value of each record that a $GENERATE directive produces in `named`.
@@ -648,15 +654,15 @@ def expand(
     if not data:
         raise ValueError(f"the {rtype} record has no data")
     for number in range(start, stop + 1, step):
-        value = _filled_in(data, number)
+        value = _fill_template(data, number)
         if rtype == "CNAME":
             value = _absolute(value, origin)[:-1]
         elif rtype in ADDRESS_TYPES:
             value = _to_value(rtype, [_unquoted(value)])
-        yield _absolute(_filled_in(template, number), origin)[:-1], value
+        yield _absolute(_fill_template(template, number), origin)[:-1], value
 
 
-def _filled_in(template: str, number: int) -> str:
+def _fill_template(template: str, number: int) -> str:
     """Substitute ``number`` into a $GENERATE template.
 
     An offset given in one placeholder also applies to later placeholders that have none.

@@ -19,7 +19,7 @@ _READS_ALL = 1 << 1 | 1 << 2
 _ACCESS_LIST = "system.posix_acl_access"
 
 
-class Server(NamedTuple):
+class NamedProcess(NamedTuple):
     """The user and group ids of a running `named` process."""
 
     user: int
@@ -33,7 +33,7 @@ class Server(NamedTuple):
             return f"uid {self.user}"
 
 
-def running_named_processes(processes: Path = Path("/proc")) -> Iterator[Server]:
+def running_named_processes(processes: Path = Path("/proc")) -> Iterator[NamedProcess]:
     """Yield the local `named` processes that are subject to file permissions.
 
     Processes in other containers are not considered.
@@ -50,10 +50,10 @@ def running_named_processes(processes: Path = Path("/proc")) -> Iterator[Server]
             if len(about["NSpid"]) == 1 and not int(about["CapEff"][0], 16) & _READS_ALL:
                 # The fourth Uid and Gid fields are the ids used for file system access.
                 groups = frozenset(map(int, [about["Gid"][3], *about["Groups"]]))
-                yield Server(int(about["Uid"][3]), groups)
+                yield NamedProcess(int(about["Uid"][3]), groups)
 
 
-def who_cannot_read(servers: Iterable[Server], file: Path) -> Server | None:
+def find_denied_process(servers: Iterable[NamedProcess], file: Path) -> NamedProcess | None:
     """Return a `named` process that can reach ``file`` but not read it, or None.
 
     The result is also None if any other of ``servers`` can read it.
@@ -62,9 +62,9 @@ def who_cannot_read(servers: Iterable[Server], file: Path) -> Server | None:
     try:
         target = Path(os.path.realpath(file, strict=True))
         for server in servers:
-            if not all(_may(server, parent, stat.S_IXOTH) for parent in target.parents):
+            if not all(_has_permission(server, parent, stat.S_IXOTH) for parent in target.parents):
                 continue  # It cannot enter the directory, so it must be serving other files.
-            if _may(server, target, stat.S_IROTH):
+            if _has_permission(server, target, stat.S_IROTH):
                 return None
             refused = server
     except OSError:
@@ -72,7 +72,7 @@ def who_cannot_read(servers: Iterable[Server], file: Path) -> Server | None:
     return refused
 
 
-def _may(server: Server, path: Path, right: int) -> bool:
+def _has_permission(server: NamedProcess, path: Path, right: int) -> bool:
     """Return whether ``server`` has the permission ``right``, given as an S_I*OTH mode bit."""
     status = os.stat(path)
     if server.user == status.st_uid:

@@ -26,26 +26,31 @@ from dnslb.errors import (
 )
 from dnslb.model.lease import FencingToken
 from dnslb.model.readiness import Blocker, Caveat, blocker_of
-from dnslb.model.records import Capabilities, Plan, Receipt, RRsetKey, TakeBack, ZoneReading
+from dnslb.model.records import Capabilities, Plan, Rollback, RRsetKey, WriteReceipt, ZoneReading
 from dnslb.net.clock import Clock
-from dnslb.ports import Alerts, ZoneNews
-from dnslb.providers.readiness import at_names
+from dnslb.ports import Alerts, ZoneChangeListener
+from dnslb.providers.readiness import block_names
 from dnslb.providers.zonefile import disk
-from dnslb.providers.zonefile.checkzone import BrokenFiles, FileVersion, ZoneCheck
-from dnslb.providers.zonefile.disk import DirectorySync, FileWatch, Signatures, refuse_dynamic
+from dnslb.providers.zonefile.checkzone import BrokenFileMonitor, FileVersion, NewZoneFileCheck
+from dnslb.providers.zonefile.disk import (
+    DirectorySync,
+    Signatures,
+    ZoneFileWatcher,
+    reject_dynamic_zone,
+)
 from dnslb.providers.zonefile.edit import (
     CHECK_NAMES,
-    Editor,
-    cut_above,
-    limits_lifted,
-    limits_passed,
-    locate,
-    refuse_many_types,
-    refuse_unservable,
-    revise,
+    ZoneTextEditor,
+    apply_plan,
+    delegation_above,
+    disabled_server_limits,
+    limits_no_longer_exceeded,
+    locate_entries,
+    reject_too_many_types,
+    reject_unloadable_rrset,
     rrsets_of,
     serial_of,
-    with_notes,
+    with_limit_comments,
 )
 from dnslb.providers.zonefile.parser import ZoneText, parse
 from dnslb.providers.zonefile.readiness import text_blockers
@@ -61,17 +66,17 @@ from dnslb.providers.zonefile.reload_verification import (
     OTHERS_S,
     OURS_S,
     Ask,
-    LoadedWatch,
-    RefusalRows,
+    LoadedSerialMonitor,
     RiskyChange,
+    RollbackAlerts,
     Serials,
-    ServedCheck,
+    ZoneLoadCheck,
     risky_changes,
-    to_take_back,
+    rollback_plan,
 )
-from dnslb.providers.zonefile.versions import IgnoredFiles, Versions
+from dnslb.providers.zonefile.versions import StaleSerialMonitor, ZoneVersionStore
 from dnslb.providers.zonefile.wildcards import wildcards_of
-from dnslb.providers.zonefile.zone_lookup import ZoneSearch
+from dnslb.providers.zonefile.zone_lookup import BatchedZoneLookup
 
 FULL_CHECK_BYTES_MAX = 256 * 1024
 """The largest edited file that is fully parsed again as a safety check (10 ms).
@@ -97,10 +102,10 @@ class _Included(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class _KnownFile:
+class _CachedFile:
     """The cached content of a zone file, as last read or written."""
 
-    snapshot: disk.Snapshot
+    snapshot: disk.FileSnapshot
     text: ZoneText
     directory: Path
     """The base directory for the relative names of included files."""
@@ -108,7 +113,7 @@ class _KnownFile:
     derived: bool = False
     """Whether ``text`` was produced by our own edit rather than by parsing the file."""
 
-    def is_of(self, snapshot: disk.Snapshot) -> bool:
+    def matches(self, snapshot: disk.FileSnapshot) -> bool:
         return self.snapshot.digest == snapshot.digest and all(
             disk.signature_of(file.path) == file.signature for file in self.included
         )
@@ -120,7 +125,7 @@ class _KnownFile:
         return hashlib.blake2b(b"".join(digests), digest_size=16).hexdigest()
 
 
-class _Tried(NamedTuple):
+class _ReadinessResult(NamedTuple):
     """A cached readiness result: the blockers at ``names`` in the text with this ``digest``."""
 
     digest: str
@@ -159,8 +164,8 @@ class ZoneFileProvider:
         verify_timeout_s: float = 0.0,
         dry_run: bool = False,
     ) -> None:
-        self._files = disk.ZoneFiles(directory, named)
-        self._versions = Versions(memory)
+        self._files = disk.ZoneFileLocator(directory, named)
+        self._versions = ZoneVersionStore(memory)
         configured = _command_of(reload_command)
         command = None if dry_run else configured
         self._dry_run = dry_run
@@ -177,15 +182,17 @@ class ZoneFileProvider:
             timeout_s=verify_timeout_s,
             dry_run=dry_run,
         )
-        self._news: ZoneNews | None = None
-        self._known: dict[str, _KnownFile] = {}
-        self._tried: dict[str, _Tried] = {}
-        self._check = ZoneCheck()
-        self._served = None if ask is None else ServedCheck(ask, self._clock)
+        self._news: ZoneChangeListener | None = None
+        self._known: dict[str, _CachedFile] = {}
+        self._tried: dict[str, _ReadinessResult] = {}
+        self._check = NewZoneFileCheck()
+        self._served = None if ask is None else ZoneLoadCheck(ask, self._clock)
         self._loaded = None if ask is None else self._watch_loading(ask)
-        self._refusals = RefusalRows(self._clock)
-        self._broken = BrokenFiles(self._zones, self._look, ask, self._clock)
-        self._ignored = IgnoredFiles(self._zones, self._serial_in_the_way, self._path, self._clock)
+        self._refusals = RollbackAlerts(self._clock)
+        self._broken = BrokenFileMonitor(self._zones, self._file_versions, ask, self._clock)
+        self._ignored = StaleSerialMonitor(
+            self._zones, self._blocking_serial, self._path, self._clock
+        )
         # By zone: the risky changes that servers have loaded since the last external edit.
         self._proven: dict[str, frozenset[RiskyChange]] = {}
         self._to_review: dict[str, PreparedZoneFile] = {}
@@ -203,14 +210,16 @@ class ZoneFileProvider:
         self._writers = trio.CapacityLimiter(32)
         self._syncs = DirectorySync()
         # Zone lookups get their own thread, so that they do not queue behind reads.
-        self._search = ZoneSearch(partial(trio.to_thread.run_sync, limiter=trio.CapacityLimiter(1)))
+        self._search = BatchedZoneLookup(
+            partial(trio.to_thread.run_sync, limiter=trio.CapacityLimiter(1))
+        )
 
-    def _watch_loading(self, ask: Ask) -> LoadedWatch:
+    def _watch_loading(self, ask: Ask) -> LoadedSerialMonitor:
         def waits(zone: str) -> bool:
             is_reported = zone in self._unreadable or self._probe.blocker(zone) is not None
-            return is_reported or self._reloads.is_due(zone)
+            return is_reported or self._reloads.is_pending(zone)
 
-        return LoadedWatch(self._zones, ask, self._path, waits, self._clock)
+        return LoadedSerialMonitor(self._zones, ask, self._path, waits, self._clock)
 
     @property
     def capabilities(self) -> Capabilities:
@@ -220,7 +229,7 @@ class ZoneFileProvider:
         """Switch to another reload command. Raises `ConfigError` if it is invalid."""
         if text != (self._probe.command and self._probe.command.text):
             command = _command_of(text)
-            self._reloads.use(None if self._dry_run else command)
+            self._reloads.set_command(None if self._dry_run else command)
             self._probe.use(command)
 
     async def find_zone(self, name: str) -> str | None:
@@ -257,40 +266,40 @@ class ZoneFileProvider:
         ``token`` is unused: files have no fencing, so only the state directory's lock and the write
         gate protect them.
         """
-        self._broken.make_way()
+        self._broken.pause_for_write()
         wall = self._clock.now().wall
         # Edit and write in one thread, since a thread switch costs as much as either step.
         prepared = await trio.to_thread.run_sync(
-            self._lay_beside, plan, wall, limiter=self._writers
+            self._write_temp_file, plan, wall, limiter=self._writers
         )
         try:
-            await self._judge(prepared)
+            await self._validate(prepared)
         except BaseException:
             await prepared.aclose()
             raise
         return prepared
 
-    def _lay_beside(self, plan: Plan, wall: float) -> PreparedZoneFile:
+    def _write_temp_file(self, plan: Plan, wall: float) -> PreparedZoneFile:
         with self._revising:
             marker = ReloadMarker.at(wall) if self._is_test_write(plan) else None
-            new = self._revise(plan, wall) if marker is None else self._mark(plan, marker, wall)
+            new = self._apply_plan(plan, wall) if marker is None else self._mark(plan, marker, wall)
             data = new.text.text.encode("latin-1")
-        write = PreparedZoneFile(self, plan, new, data, disk.lay_beside(new.snapshot, data))
+        write = PreparedZoneFile(self, plan, new, data, disk.write_temp_file(new.snapshot, data))
         write.marker = marker
         return write
 
     def _is_test_write(self, plan: Plan) -> bool:
         return self._probe.wants_write(plan.zone) and all(c.renews for c in plan.changes)
 
-    def _mark(self, plan: Plan, marker: ReloadMarker, wall: float) -> _KnownFile:
+    def _mark(self, plan: Plan, marker: ReloadMarker, wall: float) -> _CachedFile:
         """Return the file with a new reload marker and a higher serial as its only changes."""
         zone, names = plan.zone, frozenset(change.key.name for change in plan.changes)
         known, path = self._load(zone, names, wall), str(self._path(zone))
-        present = rrsets_of(known.text, locate(known.text, names))
+        present = rrsets_of(known.text, locate_entries(known.text, names))
         if any(present.get(change.key) != change.before for change in plan.changes):
             raise ProviderConflict(f"{path} has changed since it was read; reading it again")
         newest = self._versions.newest_serial(zone)
-        raised = revise(known.text, replace(plan, changes=()), path, newest)
+        raised = apply_plan(known.text, replace(plan, changes=()), path, newest)
         # The servers accept this TTL, since the file has it already.
         ttl = min(rrset.ttl for rrset in present.values())
         return self._parse(known.snapshot, with_marker(raised, marker, ttl), zone, raised.names)
@@ -301,7 +310,7 @@ class ZoneFileProvider:
             return None
         return ProbedFile(self._path(zone), marker_in(known.text), self._versions.serials(zone))
 
-    async def _judge(self, write: PreparedZoneFile) -> None:
+    async def _validate(self, write: PreparedZoneFile) -> None:
         """Raise `ProviderRefusal` if the change would make name servers reject the whole zone.
 
         Failovers skip this check, because changing the addresses of an existing RRset cannot cause
@@ -313,9 +322,9 @@ class ZoneFileProvider:
             return
         assert write.beside is not None
         old, directory = write.known.snapshot.target, write.known.directory
-        lifted = limits_lifted(self._known[zone].text.text, write.plan.changes)
-        lifted |= self._versions.lifted(zone)
-        complaint = await self._check.complaint(
+        lifted = disabled_server_limits(self._known[zone].text.text, write.plan.changes)
+        lifted |= self._versions.disabled_limits(zone)
+        complaint = await self._check.find_new_error(
             zone, write.beside, old, directory, any_name=CHECK_NAMES in lifted
         )
         if complaint is not None:
@@ -325,9 +334,9 @@ class ZoneFileProvider:
             )
         serial = serial_of(self._known[zone].text)
         if serial is not None and self._served is not None and self._reloads.command is not None:
-            write.judges = await self._served.judges(zone, serial)
+            write.judges = await self._served.up_to_date_local_servers(zone, serial)
 
-    async def review(self, plan: Plan) -> TakeBack | None:
+    async def review(self, plan: Plan) -> Rollback | None:
         """Verify that a name server loaded ``plan`` after its write; if not, return a rollback."""
         zone = plan.zone
         write = self._to_review.pop(zone, None)
@@ -335,7 +344,7 @@ class ZoneFileProvider:
             return None
         serial = serial_of(write.known.text)
         if write.judges and self._served is not None and serial is not None:
-            why = await self._served.why_unserved(zone, serial, len(write.data), write.judges)
+            why = await self._served.wait_until_loaded(zone, serial, len(write.data), write.judges)
             if why is not None:
                 names = ", ".join(sorted({key.name for key, _ in write.risky})[:3])
                 sentence = (
@@ -343,7 +352,7 @@ class ZoneFileProvider:
                     f"{names}, so dnslb rolls that change back: {why}."
                 )
                 self._refusals.put(zone, write.risky, sentence)
-                return to_take_back(plan, sentence)
+                return rollback_plan(plan, sentence)
             self._refusals.clear(zone, write.risky)
         self._proven[zone] = self._proven.get(zone, frozenset()) | write.risky
         return None
@@ -360,12 +369,12 @@ class ZoneFileProvider:
             if self._loaded is not None:
                 nursery.start_soon(self._loaded.run, alerts)
 
-    async def watch(self, news: ZoneNews) -> None:
+    async def watch(self, news: ZoneChangeListener) -> None:
         """Report external changes to the zone files to ``news``, until cancelled."""
         self._news = news
         self._probe.follow(news)
         async with trio.open_nursery() as nursery:
-            files = FileWatch(self._in_thread, self._watched_signatures, self._clock)
+            files = ZoneFileWatcher(self._in_thread, self._watched_signatures, self._clock)
             nursery.start_soon(files.run, news)
             while True:
                 await trio.sleep(CATCH_UP_S)
@@ -373,7 +382,7 @@ class ZoneFileProvider:
 
     async def name_servers(self, zone: str) -> tuple[str, ...]:
         """Return the host names in the zone's NS records. Raises `ProviderError`."""
-        return await self._in_thread(lambda: self._read_apart(zone, frozenset()).servers)
+        return await self._in_thread(lambda: self._read_uncached(zone, frozenset()).servers)
 
     async def addresses(self, host: str) -> tuple[str, ...] | None:
         """Return the addresses of ``host`` from the zone files; None if no zone here contains it.
@@ -385,8 +394,8 @@ class ZoneFileProvider:
             zone, names = self._files.zone_of(host), frozenset({host})
             if zone is None:
                 return None
-            text = self._read_apart(zone, names)
-            found = rrsets_of(text, locate(text, names)).values()
+            text = self._read_uncached(zone, names)
+            found = rrsets_of(text, locate_entries(text, names)).values()
             return tuple(value for rrset in found for value in rrset.values)
 
         return await self._in_thread(look)
@@ -419,12 +428,12 @@ class ZoneFileProvider:
         if zone is None:
             return None
         known = self._known.get(zone)
-        if known is None or not known.snapshot.looks_the_same():
+        if known is None or not known.snapshot.is_unmodified():
             if known is not None:
                 self._unread.add(zone)
             # Parse for this name now: most zones have only one, and are read right afterwards.
             known = self._load(zone, frozenset({name}), wall)
-        if cut := cut_above(known.text, name):
+        if cut := delegation_above(known.text, name):
             raise ProviderRefusal(
                 f"{name} is below the {cut[1]} record of {cut[0]} in {self._path(zone)}, so "
                 "that zone does not serve it."
@@ -433,7 +442,7 @@ class ZoneFileProvider:
 
     def _load(
         self, zone: str, names: frozenset[str], wall: float, *, parsed: bool = False
-    ) -> _KnownFile:
+    ) -> _CachedFile:
         """Return the zone's current file, parsed for at least ``names``, from the cache if valid.
 
         With ``parsed``, a cached text that was derived from our own edit is parsed again.
@@ -446,10 +455,10 @@ class ZoneFileProvider:
             raise
         self._unreadable.discard(zone)
         known = self._known.get(zone)
-        if known is not None and known.is_of(snapshot):
+        if known is not None and known.matches(snapshot):
             if known.snapshot.signature != snapshot.signature:
-                self._broken.add_again(zone)
-            self._refuse_dynamic(snapshot, known.text)
+                self._broken.schedule_recheck(zone)
+            self._reject_dynamic_zone(snapshot, known.text)
             if names <= known.text.names and not (parsed and known.derived):
                 known = self._known[zone] = replace(known, snapshot=snapshot)
                 return known
@@ -462,31 +471,31 @@ class ZoneFileProvider:
                     QUIET_S,
                 )
             self._proven.pop(zone, None)
-            self._broken.add(zone, None if known is None else serial_of(known.text))
+            self._broken.schedule_check(zone, None if known is None else serial_of(known.text))
         known = self._parse(snapshot, data.decode("latin-1"), zone, names)
         self._versions.load()
         if zone not in self._known and (serial := serial_of(known.text)) is not None:
             unproven = self._versions.unproven_serial(zone, serial, known.digest)
             self._broken.note_first_serial(zone, unproven)
-        self._note_version(known, OTHERS_S)
-        self._refuse_dynamic(snapshot, known.text)
+        self._record_version(known, OTHERS_S)
+        self._reject_dynamic_zone(snapshot, known.text)
         self._known[zone] = known
         return known
 
-    def _read_apart(self, zone: str, names: frozenset[str]) -> ZoneText:
+    def _read_uncached(self, zone: str, names: frozenset[str]) -> ZoneText:
         """Read and parse the zone's file without updating the cache that writes rely on."""
         snapshot, data = disk.read_zone_file(self._files.find(zone))
         return self._parse(snapshot, data.decode("latin-1"), zone, names).text
 
-    def _refuse_dynamic(self, snapshot: disk.Snapshot, text: ZoneText) -> None:
+    def _reject_dynamic_zone(self, snapshot: disk.FileSnapshot, text: ZoneText) -> None:
         for journal in disk.journals_of(snapshot):
             if journal.exists():
                 serial = self._versions.newest_serial(text.zone)
-                refuse_dynamic(snapshot.path, journal, text.entries[0].text, serial)
+                reject_dynamic_zone(snapshot.path, journal, text.entries[0].text, serial)
 
     def _parse(
-        self, snapshot: disk.Snapshot, text: str, zone: str, names: frozenset[str]
-    ) -> _KnownFile:
+        self, snapshot: disk.FileSnapshot, text: str, zone: str, names: frozenset[str]
+    ) -> _CachedFile:
         directory = snapshot.target.parent
         included = []
 
@@ -500,23 +509,23 @@ class ZoneFileProvider:
             return content.decode("latin-1")
 
         parsed = parse(text, zone, str(snapshot.path), names, include)
-        return _KnownFile(snapshot, parsed, directory, tuple(included))
+        return _CachedFile(snapshot, parsed, directory, tuple(included))
 
-    def _note_version(self, known: _KnownFile, loaded_within_s: float) -> None:
+    def _record_version(self, known: _CachedFile, loaded_within_s: float) -> None:
         serial = serial_of(known.text)
         if serial is None:
             return
         if self._loaded is not None:
             self._loaded.expect(known.text.zone, serial, loaded_within_s)
-        self._versions.note(known.text.zone, serial, known.digest)
+        self._versions.record_version(known.text.zone, serial, known.digest)
 
-    def _serial_in_the_way(self, zone: str) -> int | None:
+    def _blocking_serial(self, zone: str) -> int | None:
         """Return the serial that makes secondaries ignore the current file, or None."""
         known = self._known.get(zone)
         serial = None if known is None else serial_of(known.text)
         if known is None or serial is None:
             return None
-        ignored = self._versions.is_ignored(zone, serial, known.digest)
+        ignored = self._versions.is_ignored_by_secondaries(zone, serial, known.digest)
         return self._versions.newest_serial(zone) if ignored else None
 
     def _file_signatures(self, zone: str) -> tuple[Signatures, Signatures | None]:
@@ -531,11 +540,13 @@ class ZoneFileProvider:
         return (disk.signature_of(self._path(zone)), *included), then
 
     def _watched_signatures(self, zone: str) -> tuple[Signatures, Signatures | None]:
-        """Return the signatures for `FileWatch`; a file counts as changed until it is read."""
+        """Return the signatures for `ZoneFileWatcher`; a file counts as changed until
+        it is read.
+        """
         now, then = self._file_signatures(zone)
         return now, None if now and zone in self._unread else then
 
-    async def _look(self, zones: Sequence[str]) -> dict[str, FileVersion]:
+    async def _file_versions(self, zones: Sequence[str]) -> dict[str, FileVersion]:
         def look() -> dict[str, FileVersion]:
             found = ((zone, self._version(zone)) for zone in zones)
             return {zone: file for zone, file in found if file is not None}
@@ -556,11 +567,11 @@ class ZoneFileProvider:
     def _read(self, zone: str, names: frozenset[str], wall: float) -> ZoneReading:
         self._unread.discard(zone)
         known = self._load(zone, names, wall, parsed=True)
-        editor = Editor(known.text, names, str(self._path(zone)))
+        editor = ZoneTextEditor(known.text, names, str(self._path(zone)))
         blockers = self._blockers(known, editor, names)
         can_write = any(key not in blockers for key in editor.rrsets)
         if (not_loaded := self._probe.blocker(zone)) is not None:
-            blockers = {**at_names(names, not_loaded), **blockers}
+            blockers = {**block_names(names, not_loaded), **blockers}
         return ZoneReading(
             zone=zone,
             names=names,
@@ -568,38 +579,40 @@ class ZoneFileProvider:
             cnames=editor.cnames,
             wildcards=wildcards_of(known.text, names, known.snapshot.path),
             basis=known.snapshot.digest,
-            serial_fell=self._serial_in_the_way(zone) is not None,
+            serial_fell=self._blocking_serial(zone) is not None,
             blockers=blockers,
             needs_test_write=can_write and self._probe.wants_write(zone),
         )
 
     def _blockers(
-        self, known: _KnownFile, editor: Editor, names: frozenset[str]
+        self, known: _CachedFile, editor: ZoneTextEditor, names: frozenset[str]
     ) -> Mapping[RRsetKey, Blocker]:
         """Run the readiness check. Its text part is cached until the file or ``names`` change."""
         zone, digest = known.text.zone, known.digest
         tried = self._tried.get(zone)
         if tried is None or (tried.digest, tried.names) != (digest, names):
-            tried = self._tried[zone] = _Tried(digest, names, text_blockers(editor))
+            tried = self._tried[zone] = _ReadinessResult(digest, names, text_blockers(editor))
         try:
             disk.check_replaceable(known.snapshot)
         except ProviderError as error:
-            return {**at_names(names, blocker_of(error)), **tried.blockers}
+            return {**block_names(names, blocker_of(error)), **tried.blockers}
         return tried.blockers
 
-    def _revise(self, plan: Plan, wall: float) -> _KnownFile:
+    def _apply_plan(self, plan: Plan, wall: float) -> _CachedFile:
         """Return the zone text with ``plan`` applied, with the snapshot of the file it replaces."""
         path = str(self._path(plan.zone))
         known = self._load(plan.zone, frozenset(c.key.name for c in plan.changes), wall)
-        revised = revise(known.text, plan, path, self._versions.newest_serial(plan.zone))
-        revised = with_notes(revised, plan)
-        self._versions.note_lifted(plan.zone, limits_passed(plan))
-        lifted = self._versions.lifted(plan.zone)
+        revised = apply_plan(known.text, plan, path, self._versions.newest_serial(plan.zone))
+        revised = with_limit_comments(revised, plan)
+        self._versions.record_disabled_limits(plan.zone, limits_no_longer_exceeded(plan))
+        lifted = self._versions.disabled_limits(plan.zone)
         text, before = revised.text, known.text.text
         for change in plan.changes:
             if change.after is not None:
-                refuse_unservable(change.after, change.before, before, path, plan.changes, lifted)
-        refuse_many_types(known.text, revised, {c.key.name for c in plan.changes}, path)
+                reject_unloadable_rrset(
+                    change.after, change.before, before, path, plan.changes, lifted
+                )
+        reject_too_many_types(known.text, revised, {c.key.name for c in plan.changes}, path)
         new = replace(known, text=revised, derived=True)
         if len(text) <= FULL_CHECK_BYTES_MAX:
             new = self._parse(known.snapshot, text, plan.zone, revised.names)
@@ -610,15 +623,15 @@ class ZoneFileProvider:
                 )
         if (directory := known.snapshot.target.parent) not in self._swept:
             self._swept.add(directory)
-            disk.sweep(directory)
+            disk.remove_stale_temp_files(directory)
         return new
 
-    def _put_in_place(self, write: PreparedZoneFile) -> disk.Snapshot:
+    def _rename_into_place(self, write: PreparedZoneFile) -> disk.FileSnapshot:
         assert write.beside is not None
-        self._refuse_dynamic(write.known.snapshot, write.known.text)
-        return disk.put_in_place(write.beside, write.known.snapshot, write.data)
+        self._reject_dynamic_zone(write.known.snapshot, write.known.text)
+        return disk.replace_if_unchanged(write.beside, write.known.snapshot, write.data)
 
-    async def _make_durable(self, snapshot: disk.Snapshot) -> None:
+    async def _make_durable(self, snapshot: disk.FileSnapshot) -> None:
         """Sync the directory of a replaced zone file; raise `OutcomeUnknown` if that fails."""
         try:
             await self._syncs.sync(snapshot.target.parent)
@@ -628,14 +641,14 @@ class ZoneFileProvider:
                 f"synced: {e.strerror}."
             ) from e
 
-    async def replace(self, write: PreparedZoneFile) -> Receipt:
+    async def replace(self, write: PreparedZoneFile) -> WriteReceipt:
         """Install a prepared zone file and reload the zone. Called by `PreparedZoneFile.send`."""
         zone = write.plan.zone
-        self._broken.make_way()
+        self._broken.pause_for_write()
         self._replacing.add(zone)
         try:
             snapshot = await trio.to_thread.run_sync(
-                self._put_in_place, write, limiter=self._writers
+                self._rename_into_place, write, limiter=self._writers
             )
             write.beside = None
             await self._make_durable(snapshot)
@@ -646,7 +659,7 @@ class ZoneFileProvider:
         finally:
             self._replacing.discard(zone)
         # Without a command, the server has to notice the new file by itself.
-        self._note_version(known, OURS_S if self._reloads.command else self._probe.load_s_max)
+        self._record_version(known, OURS_S if self._reloads.command else self._probe.load_s_max)
         if write.marker is not None:
             self._probe.note_written(zone, write.marker)
         failure = None
@@ -657,14 +670,14 @@ class ZoneFileProvider:
             self._to_review[zone] = write
         rrsets = tuple(c.after for c in write.plan.changes if c.after is not None)
         notices = () if failure is None else (failure,)
-        return Receipt(rrsets=rrsets, basis=snapshot.digest, notices=notices)
+        return WriteReceipt(rrsets=rrsets, basis=snapshot.digest, notices=notices)
 
 
 class PreparedZoneFile:
     """The new version of a zone file, in a synced temporary file that `send` renames into place."""
 
     def __init__(
-        self, provider: ZoneFileProvider, plan: Plan, known: _KnownFile, data: bytes, beside: Path
+        self, provider: ZoneFileProvider, plan: Plan, known: _CachedFile, data: bytes, beside: Path
     ) -> None:
         self._provider = provider
         self.plan = plan
@@ -678,11 +691,13 @@ class PreparedZoneFile:
         self.judges: Serials = {}
         self.marker: ReloadMarker | None = None
 
-    async def send(self) -> Receipt:
+    async def send(self) -> WriteReceipt:
         return await self._provider.replace(self)
 
     async def aclose(self) -> None:
         if self.beside is None:
             return
         with trio.move_on_after(CLOSE_S_MAX, shield=True):
-            await trio.to_thread.run_sync(disk.discard, self.beside, abandon_on_cancel=True)
+            await trio.to_thread.run_sync(
+                disk.remove_temp_file, self.beside, abandon_on_cancel=True
+            )

@@ -8,8 +8,8 @@ from dataclasses import replace
 from dnslb.errors import ProviderRefusal
 from dnslb.model.readiness import Blocker, blocker_of
 from dnslb.model.records import Change, RRset, RRsetKey
-from dnslb.providers.readiness import at_names, refused_changes, trial_withdrawal
-from dnslb.providers.zonefile.edit import Editor
+from dnslb.providers.readiness import block_names, refused_changes, trial_withdrawal
+from dnslb.providers.zonefile.edit import ZoneTextEditor
 
 ADDRESSES_TRIED_MAX = 8
 """The number of addresses per RRset to try withdrawing.
@@ -18,12 +18,12 @@ They are tried individually, because whether a line can be removed depends on it
 """
 
 
-def text_blockers(editor: Editor) -> dict[RRsetKey, Blocker]:
+def text_blockers(editor: ZoneTextEditor) -> dict[RRsetKey, Blocker]:
     """Return the RRsets that could not fail over because of how the zone file is written."""
     try:
         editor.check_file()
     except ProviderRefusal as refusal:
-        return at_names(editor.names, blocker_of(refusal))
+        return block_names(editor.names, blocker_of(refusal))
     trials = _trials(editor.rrsets, editor.cnames)
     return refused_changes(trials, lambda change: editor.edit([change]))
 

@@ -16,7 +16,7 @@ from dnslb.errors import ConfigError
 from dnslb.net.clock import Backoff
 from dnslb.net.subprocesses import run_command
 from dnslb.ports import Alerts
-from dnslb.providers.zonefile.versions import Versions
+from dnslb.providers.zonefile.versions import ZoneVersionStore
 
 TIMEOUT_S = 10.0
 CANCEL_GRACE_S = 2.0
@@ -41,7 +41,7 @@ class ReloadCommand:
         self._timeout_s = TIMEOUT_S if timeout_s is None else timeout_s
 
     @property
-    def serves_all(self) -> bool:
+    def reloads_all_zones(self) -> bool:
         """Whether one run reloads all zones, because the command has no {zone} or {file}."""
         return not any("{zone}" in text or "{file}" in text for text in self._arguments)
 
@@ -107,7 +107,7 @@ class ReloadQueue:
         command: ReloadCommand | None,
         file_of: Callable[[str], Path],
         digest_of: Callable[[str], str | None],
-        versions: Versions,
+        versions: ZoneVersionStore,
     ) -> None:
         self._file_of = file_of
         self._digest_of = digest_of
@@ -119,12 +119,14 @@ class ReloadQueue:
         self._left: dict[str, None] = {}
         self._caught_up: set[str] = set()
         self._news = trio.Event()
-        self.use(command)
+        self.set_command(command)
 
-    def use(self, command: ReloadCommand | None) -> None:
+    def set_command(self, command: ReloadCommand | None) -> None:
         """Switch to ``command``. `catch_up` then runs it for zones that the old one loaded."""
         self.command = command
-        self._turns = trio.Semaphore(1 if command is None or command.serves_all else AT_ONCE_MAX)
+        self._turns = trio.Semaphore(
+            1 if command is None or command.reloads_all_zones else AT_ONCE_MAX
+        )
         self._open.clear()
         self._caught_up.clear()
         if command is None:
@@ -140,7 +142,7 @@ class ReloadQueue:
         if self.command is None:
             self._failed.pop(zone, None)
             return None
-        key = "" if self.command.serves_all else zone
+        key = "" if self.command.reloads_all_zones else zone
         batch = self._open.setdefault(key, _Batch(self.command))
         batch.zones.append(zone)
         self._due[zone] = batch
@@ -160,7 +162,7 @@ class ReloadQueue:
     async def _run(self, batch: _Batch) -> None:
         batch.has_begun = True
         zones = list(dict.fromkeys(batch.zones))
-        loaded = {zone: self._proof(batch.command, zone) for zone in zones}
+        loaded = {zone: self._reload_digest(batch.command, zone) for zone in zones}
         batch.failure = await batch.command.run(_listed(zones), self._file_of(zones[0]))
         batch.has_ended = True
         for zone in zones:
@@ -171,10 +173,10 @@ class ReloadQueue:
             if self._due.get(zone) is batch:
                 del self._due[zone]
             if proof := loaded[zone]:
-                self._versions.note_loaded(zone, proof)
+                self._versions.record_reload(zone, proof)
         self._news.set()
 
-    def _proof(self, command: ReloadCommand, zone: str) -> str | None:
+    def _reload_digest(self, command: ReloadCommand, zone: str) -> str | None:
         """Return a hash of the zone's content and the command; None if the content is unknown."""
         digest = self._digest_of(zone)
         if digest is None:
@@ -192,11 +194,11 @@ class ReloadQueue:
             return
         due = []
         for zone in [zone for zone in zones if zone not in self._caught_up]:
-            if (proof := self._proof(self.command, zone)) is not None:
+            if (proof := self._reload_digest(self.command, zone)) is not None:
                 self._caught_up.add(zone)
                 if not self._versions.is_loaded(zone, proof):
                     due.append(zone)
-        if self.command.serves_all:
+        if self.command.reloads_all_zones:
             async with trio.open_nursery() as nursery:
                 for zone in due:
                     nursery.start_soon(self.reload, zone)
@@ -205,7 +207,7 @@ class ReloadQueue:
             for zone in due:
                 await self.reload(zone)
 
-    def is_due(self, zone: str) -> bool:
+    def is_pending(self, zone: str) -> bool:
         """Return whether the latest file of ``zone`` still has to be reloaded."""
         return zone in self._due
 
@@ -213,10 +215,10 @@ class ReloadQueue:
         """Finish cancelled reloads, retry failed ones and maintain the alert, until cancelled."""
         attempt = 0
         while True:
-            await self._make_up()
+            await self._finish_cancelled()
             attempt = attempt + 1 if self._failed else 0
-            if failed := await self._still_there():
-                self._put_row(alerts, failed)
+            if failed := await self._failed_with_file():
+                self._raise_alert(alerts, failed)
             else:
                 alerts.clear(KIND)
             wait_s = _AGAIN.delay_s(attempt, random.random()) if attempt else math.inf
@@ -227,13 +229,13 @@ class ReloadQueue:
             if waiting.cancelled_caught:
                 await self._try_again()
 
-    async def _make_up(self) -> None:
+    async def _finish_cancelled(self) -> None:
         left, self._left = self._left, {}
         async with trio.open_nursery() as nursery:
             for zone in left:
                 nursery.start_soon(self.reload, zone)
 
-    async def _still_there(self) -> dict[str, str]:
+    async def _failed_with_file(self) -> dict[str, str]:
         """Return the zones whose reload failed, with the errors, except those without a file.
 
         A deleted file cannot be reloaded, but is tried again if it reappears.
@@ -247,11 +249,11 @@ class ReloadQueue:
 
     async def _try_again(self) -> None:
         failures = 0
-        for zone in await self._still_there():
+        for zone in await self._failed_with_file():
             if zone in self._failed and failures < FAILURES_MAX:
                 failures += await self.reload(zone) is not None
 
-    def _put_row(self, alerts: Alerts, failed: Mapping[str, str]) -> None:
+    def _raise_alert(self, alerts: Alerts, failed: Mapping[str, str]) -> None:
         zone, sentence = next(iter(failed.items()))
         if len(failed) > 1:
             sentence = f"{sentence} In total, {len(failed)} zones are waiting for a reload."

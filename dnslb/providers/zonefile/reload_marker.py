@@ -10,7 +10,7 @@ import re
 from datetime import UTC, datetime
 from typing import NamedTuple
 
-from dnslb.providers.zonefile.edit import cut_above
+from dnslb.providers.zonefile.edit import delegation_above
 from dnslb.providers.zonefile.parser import ZoneText
 
 _LABEL = "_dnslb-reload"
@@ -41,7 +41,7 @@ def marker_owner(zone: str) -> str:
 def can_hold_marker(text: ZoneText) -> bool:
     """Return whether name servers would load and serve the record in this zone."""
     owner = marker_owner(text.zone)
-    return len(owner) <= _NAME_LENGTH_MAX and cut_above(text, owner) is None
+    return len(owner) <= _NAME_LENGTH_MAX and delegation_above(text, owner) is None
 
 
 def marker_in(text: ZoneText) -> ReloadMarker | None:

@@ -25,7 +25,7 @@ import trio
 from dnslb.model.readiness import RELOAD_UNTESTED, Blocker, Caveat, WriteBlocked
 from dnslb.model.records import LOAD_S_MIN, ServedText, is_newer
 from dnslb.net.clock import Clock
-from dnslb.ports import Alerts, ZoneNews
+from dnslb.ports import Alerts, ZoneChangeListener
 from dnslb.providers.zonefile.reload import ReloadCommand
 from dnslb.providers.zonefile.reload_marker import ReloadMarker, marker_owner
 
@@ -97,7 +97,7 @@ class ReloadProbe:
         self._clock = clock
         self._dry_run = dry_run
         self._tests: dict[str, _Test] = {}
-        self._news: ZoneNews | None = None
+        self._news: ZoneChangeListener | None = None
         self.command = command
         self.load_s_max = max(timeout_s, LOAD_S_MIN)
 
@@ -136,7 +136,7 @@ class ReloadProbe:
                 raise WriteBlocked(self._not_loaded(zone, file))
         return _caveat(self.command, is_tested=self._ask is not None)
 
-    def follow(self, news: ZoneNews) -> None:
+    def follow(self, news: ZoneChangeListener) -> None:
         """Take the zones to test from ``news``, and announce results there."""
         self._news = news
 
@@ -212,7 +212,7 @@ class ReloadProbe:
 
     def _reread(self, *zones: str) -> None:
         if self._news is not None:
-            self._news.touched(zones)
+            self._news.report_changed(zones)
 
     def _not_loaded(self, zone: str, file: ProbedFile) -> Blocker:
         cause = (

@@ -15,9 +15,9 @@ from typing import NamedTuple
 
 import trio
 
-from dnslb.model.records import Change, Plan, RRsetKey, ServerSerial, TakeBack, is_newer
+from dnslb.model.records import Change, Plan, Rollback, RRsetKey, ServerSerial, is_newer
 from dnslb.net.clock import Backoff, Clock
-from dnslb.net.own_address import is_own
+from dnslb.net.own_address import is_local_address
 from dnslb.ports import Alerts
 from dnslb.providers.zonefile.versions import Zones
 
@@ -25,7 +25,7 @@ LOAD_S_MAX = 10.0
 LOAD_BYTES_PER_S = 1 << 20
 """A server gets `LOAD_S_MAX` to load a zone file, plus the file's size at this rate."""
 KIND = "not-loaded"
-ROW_S_MAX = 600.0
+ALERT_S_MAX = 600.0
 _AGAIN = Backoff(first_s=0.02, max_s=1.0, jitter=0.2)
 
 
@@ -41,7 +41,7 @@ Serials = Mapping[str, int]
 """SOA serials by server. A server that signs the zone has its own, usually ahead of the file's."""
 
 
-class ServedCheck:
+class ZoneLoadCheck:
     """Checks whether a name server loads a new zone file, by polling SOA serials.
 
     Only local servers that had loaded the previous version count against the file, since others may
@@ -52,15 +52,19 @@ class ServedCheck:
         self._ask = ask
         self._clock = clock
 
-    async def judges(self, zone: str, serial: int) -> Serials:
+    async def up_to_date_local_servers(self, zone: str, serial: int) -> Serials:
         """Return the serial of each local server that has loaded the file with ``serial``."""
         return {
             one.server: one.serial
             for one in await self._ask(zone)
-            if one.serial is not None and not is_newer(serial, one.serial) and is_own(one.address)
+            if one.serial is not None
+            and not is_newer(serial, one.serial)
+            and is_local_address(one.address)
         }
 
-    async def why_unserved(self, zone: str, serial: int, size: int, judges: Serials) -> str | None:
+    async def wait_until_loaded(
+        self, zone: str, serial: int, size: int, judges: Serials
+    ) -> str | None:
         """Wait until a server has loaded the new file, which has ``serial`` and ``size`` bytes.
 
         Returns an error message if the servers in ``judges`` do not load it in time. Returns None
@@ -83,7 +87,7 @@ class ServedCheck:
         return None if one is None else f"{one.server} {one.sentence} instead of {serial}"
 
 
-class RefusalRows:
+class RollbackAlerts:
     """Maintains an alert for each zone in which a change was rolled back.
 
     The change is retried within five minutes, so an alert that is not renewed expires by itself.
@@ -96,7 +100,7 @@ class RefusalRows:
 
     def put(self, zone: str, risky: frozenset[RiskyChange], sentence: str) -> None:
         if self._alerts is not None:
-            self._refused[zone] = risky, self._clock.now().mono + ROW_S_MAX
+            self._refused[zone] = risky, self._clock.now().mono + ALERT_S_MAX
             step = "search that server's log for the zone to see which record it rejects"
             self._alerts.put("critical", KIND, zone, sentence, step)
 
@@ -114,7 +118,7 @@ class RefusalRows:
     async def run(self, alerts: Alerts) -> None:
         self._alerts = alerts
         while True:
-            await trio.sleep(ROW_S_MAX / 10)
+            await trio.sleep(ALERT_S_MAX / 10)
             mono = self._clock.now().mono
             for zone in [zone for zone, (_, end) in self._refused.items() if end <= mono]:
                 self._end(zone)
@@ -144,7 +148,7 @@ def _may_be_refused(change: Change) -> bool:
     return before is None or after is None or before.ttl != after.ttl
 
 
-def to_take_back(plan: Plan, why: str) -> TakeBack:
+def rollback_plan(plan: Plan, why: str) -> Rollback:
     """Build the rollback of the risky changes in ``plan``; plain address changes are kept."""
     undo = []
     for change in filter(_may_be_refused, plan.changes):
@@ -152,7 +156,7 @@ def to_take_back(plan: Plan, why: str) -> TakeBack:
         if before is not None and after is not None:
             before = replace(after, ttl=before.ttl)
         undo.append(replace(change, before=after, after=before, reason=why, empties_because=why))
-    return TakeBack(replace(plan, changes=tuple(undo), basis=None), why)
+    return Rollback(replace(plan, changes=tuple(undo), basis=None), why)
 
 
 OURS_S = 15.0
@@ -170,7 +174,7 @@ class _Due(NamedTuple):
     at_mono: float
 
 
-class LoadedWatch:
+class LoadedSerialMonitor:
     """Raises an alert if no name server has loaded the current version of a zone file.
 
     One server with the current version is enough; lagging servers are reported elsewhere.
@@ -221,16 +225,16 @@ class LoadedWatch:
             async with trio.open_nursery() as nursery:
                 for zone, due in list(self._due.items()):
                     if due.at_mono <= mono and zone in ours:
-                        nursery.start_soon(partial(self._look, zone, due, alerts, limiter))
+                        nursery.start_soon(partial(self._check_zone, zone, due, alerts, limiter))
 
-    async def _look(
+    async def _check_zone(
         self, zone: str, due: _Due, alerts: Alerts, limiter: trio.CapacityLimiter
     ) -> None:
         async with limiter:
             answers = await self._ask(zone)
         if self._due.get(zone) != due:
             return  # The file changed during the query.
-        late = next((one for one in answers if one.speaks and is_own(one.address)), None)
+        late = next((one for one in answers if one.speaks and is_local_address(one.address)), None)
         if any(one.serial is not None and not is_newer(due.serial, one.serial) for one in answers):
             late = None
         if late is None:

@@ -37,14 +37,16 @@ class _Version(NamedTuple):
     digest: str
     """The hash of the content that first had ``serial``."""
     loaded: str = ""
-    """Identifies the last successful reload; see `Versions.note_loaded`."""
+    """Identifies the last successful reload; see `ZoneVersionStore.record_reload`."""
     first: int | None = None
     """The serial that the file had when dnslb first read it."""
     lifted: Sequence[str] = ()
-    """The limits of `named` that the file has exceeded in the past; see `edit.limits_passed`."""
+    """The limits of `named` that the file has exceeded in the past; see
+    `edit.limits_no_longer_exceeded`.
+    """
 
 
-class Versions:
+class ZoneVersionStore:
     """The store of zone file versions, persisted at ``path`` or, if that is None, in memory only.
 
     No other process may use the file. All methods except `load` and `run` may be called from any
@@ -92,7 +94,7 @@ class Versions:
         is_recorded = known is not None and (known.serial, known.digest) == (serial, digest)
         return known.first if known and is_recorded and known.first is not None else serial
 
-    def note(self, zone: str, serial: int, digest: str) -> None:
+    def record_version(self, zone: str, serial: int, digest: str) -> None:
         """Record the file's current version, if its serial is the newest seen so far."""
         known = self._by_zone.get(zone)
         if known is None:
@@ -100,14 +102,14 @@ class Versions:
         elif is_newer(serial, known.serial):
             self._put(zone, known._replace(serial=serial, digest=digest))
 
-    def is_ignored(self, zone: str, serial: int, digest: str) -> bool:
+    def is_ignored_by_secondaries(self, zone: str, serial: int, digest: str) -> bool:
         """Return whether secondaries would ignore this version because its serial is not newer."""
         known = self._by_zone.get(zone)
         if known is None or is_newer(serial, known.serial):
             return False
         return serial != known.serial or digest != known.digest
 
-    def note_loaded(self, zone: str, loaded: str) -> None:
+    def record_reload(self, zone: str, loaded: str) -> None:
         """Record a successful reload; ``loaded`` is a hash of the content and the command."""
         known = self._by_zone.get(zone)
         if known is not None and known.loaded != loaded:
@@ -117,13 +119,13 @@ class Versions:
         known = self._by_zone.get(zone)
         return known is not None and known.loaded == loaded
 
-    def note_lifted(self, zone: str, limits: Collection[str]) -> None:
+    def record_disabled_limits(self, zone: str, limits: Collection[str]) -> None:
         """Record that the file exceeded ``limits``, in case it is regenerated without them."""
         known = self._by_zone.get(zone)
         if known is not None and not set(limits) <= set(known.lifted):
             self._put(zone, known._replace(lifted=sorted({*known.lifted, *limits})))
 
-    def lifted(self, zone: str) -> frozenset[str]:
+    def disabled_limits(self, zone: str) -> frozenset[str]:
         known = self._by_zone.get(zone)
         return frozenset() if known is None else frozenset(known.lifted)
 
@@ -153,7 +155,7 @@ GRACE_S = 12.0
 """The delay before alerting. The next write increments the serial, and usually comes sooner."""
 
 
-class IgnoredFiles:
+class StaleSerialMonitor:
     """Raises an alert if a zone file's content changed without a higher serial.
 
     This happens when dnslb cannot increment the serial itself, because of the `drift` setting or a

@@ -14,20 +14,20 @@ Find = Callable[[str], str | None]
 
 
 @dataclass(slots=True)
-class _Question:
+class _LookupBatch:
     names: dict[str, None] = field(default_factory=dict)
     found: dict[str, Found] = field(default_factory=dict)
     is_over: trio.Event = field(default_factory=trio.Event)
 
 
-class ZoneSearch:
+class BatchedZoneLookup:
     """Batches concurrent name-to-zone lookups. ``in_thread`` runs a function in a worker thread."""
 
     def __init__(
         self, in_thread: Callable[[Callable[[], dict[str, Found]]], Awaitable[dict[str, Found]]]
     ) -> None:
         self._in_thread = in_thread
-        self._next: _Question | None = None
+        self._next: _LookupBatch | None = None
 
     async def find(self, name: str, find: Find) -> str | None:
         """Return ``find(name)``, batched with other lookups from the same event loop iteration."""
@@ -36,7 +36,7 @@ class ZoneSearch:
             question.names[name] = None
             await question.is_over.wait()
         else:
-            question = self._next = _Question({name: None})
+            question = self._next = _LookupBatch({name: None})
             try:
                 await trio.lowlevel.checkpoint()
                 self._next = None

@@ -15,26 +15,26 @@ from urllib.parse import quote, urlencode
 import trio
 
 from dnslb.errors import SourceError
-from dnslb.net.http.client import HttpAnswer
+from dnslb.net.http.client import ClientResponse
 from dnslb.net.watchable import Watchable
-from dnslb.sources.etcd.client import AnswerTooLarge, EtcdHttp, Login
+from dnslb.sources.etcd.client import EtcdHttp, EtcdResponseTooLarge, Login
 from dnslb.sources.etcd.codec import (
     EtcdRefused,
-    Held,
-    Reading,
-    WatchNews,
+    KeyReading,
+    KeyVersion,
+    WatchMessage,
     v2_index,
+    v2_is_supported,
     v2_reading,
-    v2_speaks,
+    v3_compare_and_put,
     v3_credentials,
-    v3_news,
-    v3_put_over,
     v3_range,
     v3_reading,
     v3_refusal,
     v3_token,
     v3_wants_login,
     v3_watch,
+    v3_watch_message,
     v3_written,
 )
 
@@ -48,19 +48,19 @@ class Api(Protocol):
     @property
     def name(self) -> str: ...
 
-    async def read(self, url: str, key: str) -> Reading:
+    async def read(self, url: str, key: str) -> KeyReading:
         """Read ``key`` with a quorum read. A value that is too large is returned as empty."""
 
-    async def write(self, url: str, over: Held, value: bytes) -> int:
+    async def write(self, url: str, over: KeyVersion, value: bytes) -> int:
         """Replace the value ``over`` by compare-and-swap, and return the new modification index.
 
-        Raises `ChangedMeanwhile` if the key has changed since ``over`` was read.
+        Raises `CompareFailed` if the key has changed since ``over`` was read.
         """
 
     async def watch(self, url: str, keys: Sequence[str]) -> None:
         """Run the watch that `wait` needs for ``keys``. Never returns; it ends only by raising."""
 
-    async def wait(self, url: str, key: str, index: int) -> Held | None:
+    async def wait(self, url: str, key: str, index: int) -> KeyVersion | None:
         """Wait until ``key`` changes after ``index``, and return its new value.
 
         Returns None if the change may have happened before the call; the key must then be read.
@@ -76,18 +76,20 @@ class EtcdV2:
         self._http = http
         self._login = login
 
-    async def speaks(self, url: str, key: str) -> bool:
+    async def is_supported(self, url: str, key: str) -> bool:
         """Return whether the server supports the v2 API; raise `SourceError` if that is unclear."""
-        return v2_speaks(await self._get(url, key))
+        return v2_is_supported(await self._get(url, key))
 
-    async def read(self, url: str, key: str) -> Reading:
+    async def read(self, url: str, key: str) -> KeyReading:
         try:
             return v2_reading(await self._get(url, key), key)
-        except AnswerTooLarge as error:
+        except EtcdResponseTooLarge as error:
             index = v2_index(error.headers)
-            return Reading(Held(key, b"", index), index, error.headers.get("x-etcd-cluster-id", ""))
+            return KeyReading(
+                KeyVersion(key, b"", index), index, error.headers.get("x-etcd-cluster-id", "")
+            )
 
-    async def write(self, url: str, over: Held, value: bytes) -> int:
+    async def write(self, url: str, over: KeyVersion, value: bytes) -> int:
         where = "prevExist=false" if over.value is None else f"prevIndex={over.index}"
         form = {"Content-Type": "application/x-www-form-urlencoded", **self._headers()}
         content, path = urlencode({"value": value}).encode(), f"{_path(over.key)}?{where}"
@@ -97,13 +99,13 @@ class EtcdV2:
     async def watch(self, url: str, keys: Sequence[str]) -> None:
         await trio.sleep_forever()
 
-    async def wait(self, url: str, key: str, index: int) -> Held | None:
+    async def wait(self, url: str, key: str, index: int) -> KeyVersion | None:
         path = f"{_path(key)}?wait=true&waitIndex={index + 1}"
         try:
             async with self._http.open(url, "GET", path, headers=self._headers()) as poll:
                 begun_index = v2_index(poll.headers)
-                answer = await poll.whole()
-        except AnswerTooLarge:
+                answer = await poll.read_all()
+        except EtcdResponseTooLarge:
             return None
         if not answer.body:
             raise SourceError(f"{url}: a long poll ended without an event")
@@ -111,7 +113,7 @@ class EtcdV2:
         # A change from before the poll began may already have been superseded.
         return held if held.index > begun_index else None
 
-    async def _get(self, url: str, key: str) -> HttpAnswer:
+    async def _get(self, url: str, key: str) -> ClientResponse:
         # Use a quorum read, because a partitioned member would return stale data.
         path = f"{_path(key)}?quorum=true"
         return await self._http.call(url, "GET", path, headers=self._headers())
@@ -134,14 +136,14 @@ _WITH_LEADER = {"Grpc-Metadata-hasleader": "true"}
 
 
 @dataclass(frozen=True, slots=True)
-class _Told:
+class _WatchedValue:
     """The latest state of a key according to the watch.
 
     If ``held`` is None, the watch began at ``index``, and the key may have changed before that.
     """
 
     index: int
-    held: Held | None = None
+    held: KeyVersion | None = None
 
 
 class EtcdV3:
@@ -154,32 +156,34 @@ class EtcdV3:
         self._login = login
         # None: not logged in yet. "": authentication is disabled, which may change at any time.
         self._token: str | None = None
-        self._told: defaultdict[str, Watchable[_Told]] = defaultdict(lambda: Watchable(_Told(-1)))
+        self._told: defaultdict[str, Watchable[_WatchedValue]] = defaultdict(
+            lambda: Watchable(_WatchedValue(-1))
+        )
 
-    async def read(self, url: str, key: str) -> Reading:
+    async def read(self, url: str, key: str) -> KeyReading:
         try:
             return await self._read(url, key)
-        except AnswerTooLarge:
+        except EtcdResponseTooLarge:
             bare = await self._read(url, key, keys_only=True)
         try:
             # Retry, in case the oversized value has just been replaced by a valid one.
             return await self._read(url, key)
-        except AnswerTooLarge:
+        except EtcdResponseTooLarge:
             return bare
 
-    async def _read(self, url: str, key: str, *, keys_only: bool = False) -> Reading:
+    async def _read(self, url: str, key: str, *, keys_only: bool = False) -> KeyReading:
         content = v3_range(key, keys_only=keys_only)
         return v3_reading(await self._post(url, "/v3/kv/range", content), key)
 
-    async def write(self, url: str, over: Held, value: bytes) -> int:
-        return v3_written(await self._post(url, "/v3/kv/txn", v3_put_over(over, value)))
+    async def write(self, url: str, over: KeyVersion, value: bytes) -> int:
+        return v3_written(await self._post(url, "/v3/kv/txn", v3_compare_and_put(over, value)))
 
     async def watch(self, url: str, keys: Sequence[str]) -> None:
         try:
             while True:
                 try:
                     await self._watch(url, keys)
-                except AnswerTooLarge:
+                except EtcdResponseTooLarge:
                     # We cannot tell which keys changed. The next watch starts after the oversized
                     # message and causes all keys to be re-read.
                     await trio.sleep(AGAIN_S)
@@ -193,38 +197,38 @@ class EtcdV3:
             url, "POST", "/v3/watch", content=v3_watch(keys), headers=headers
         ) as stream:
             if stream.status != 200:
-                raise v3_refusal(await stream.whole())
-            while (line := await stream.line()) is not None:
-                news = self._news(line)
+                raise v3_refusal(await stream.read_all())
+            while (line := await stream.read_line()) is not None:
+                news = self._parse_message(line)
                 created += news.created
                 if news.created and created == len(keys):
                     # Any key may have changed before the watch began.
                     for key in keys:
-                        self._tell(key, _Told(news.header.revision))
+                        self._record_event(key, _WatchedValue(news.header.revision))
                 for held in news.held():
-                    self._tell(held.key, _Told(held.index, held))
+                    self._record_event(held.key, _WatchedValue(held.index, held))
         raise SourceError(f"{url}: the watch ended")
 
-    def _tell(self, key: str, told: _Told) -> None:
+    def _record_event(self, key: str, told: _WatchedValue) -> None:
         if told.index > self._told[key].value.index:
             self._told[key].set(told)
 
-    def _news(self, line: bytes) -> WatchNews:
+    def _parse_message(self, line: bytes) -> WatchMessage:
         try:
-            return v3_news(line)
+            return v3_watch_message(line)
         except EtcdRefused as error:
             if error.unauthorized:
                 self._token = None
             raise
 
-    async def wait(self, url: str, key: str, index: int) -> Held | None:
+    async def wait(self, url: str, key: str, index: int) -> KeyVersion | None:
         told = self._told[key]
         if told.value.index > index:
             await trio.lowlevel.checkpoint()
             return None
         return (await told.wait_value(lambda told: told.index > index)).held
 
-    async def _post(self, url: str, path: str, content: bytes) -> HttpAnswer:
+    async def _post(self, url: str, path: str, content: bytes) -> ClientResponse:
         had_token = self._token is not None
         headers = await self._authorization(url)
         answer = await self._http.call(url, "POST", path, content=content, headers=headers)

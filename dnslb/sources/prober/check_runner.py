@@ -22,12 +22,12 @@ from dnslb.model.loadbalancer import Monitor
 from dnslb.model.reason import Reason
 from dnslb.net.clock import mono_s
 from dnslb.sources.prober.checks import exec as exec_check, http, tcp
-from dnslb.sources.prober.checks.http import RequestTarget, Trust
-from dnslb.sources.prober.checks.http_codec import Exchange
-from dnslb.sources.prober.checks.regex_client import Searcher
+from dnslb.sources.prober.checks.http import RequestTarget, TrustStore
+from dnslb.sources.prober.checks.http_codec import CheckExchange
+from dnslb.sources.prober.checks.regex_client import RegexSearcher
 from dnslb.sources.prober.checks.registry import CHECK_TYPES, CheckContext
-from dnslb.sources.prober.https_limiter import Pace, Request
-from dnslb.sources.prober.idle_connections import HeldConnections, Place, Visit
+from dnslb.sources.prober.https_limiter import AdmittedRequest, HandshakeLimiter
+from dnslb.sources.prober.idle_connections import IdleConnections, Place, TrackedRequest
 from dnslb.sources.prober.result import (
     AGAIN,
     NOTHING_ASKED,
@@ -45,14 +45,14 @@ BATCH_MAX = 128
 K = TypeVar("K")
 
 
-class Checker(Generic[K]):
+class CheckRunner(Generic[K]):
     """Runs health checks and collects their results, each under a key chosen by the caller.
 
     Use it as a context manager inside a trio run. ``wake`` is called, from another task, whenever a
     check that runs as a task has finished.
     """
 
-    def __init__(self, nursery: trio.Nursery, trust: Trust, wake: Callable[[], None]) -> None:
+    def __init__(self, nursery: trio.Nursery, trust: TrustStore, wake: Callable[[], None]) -> None:
         self._nursery = nursery
         self._trust = trust
         self._wake = wake
@@ -60,14 +60,14 @@ class Checker(Generic[K]):
             self._epoll = select.epoll()
         except OSError as error:
             raise LocalError(f"health checks cannot start: {error.strerror}") from error
-        self._connecting: dict[int, _Connecting[K] | _Requesting[K]] = {}
-        self._ended: list[tuple[K, _Asking[K], CheckResult | None]] = []
-        self._held = HeldConnections[K](self._epoll)
-        self._pace = Pace()
-        self._searcher = Searcher(nursery)
+        self._connecting: dict[int, _TcpCheck[K] | _HttpCheck[K]] = {}
+        self._ended: list[tuple[K, _TaskCheck[K], CheckResult | None]] = []
+        self._held = IdleConnections[K](self._epoll)
+        self._pace = HandshakeLimiter()
+        self._searcher = RegexSearcher(nursery)
         self._commands = trio.CapacityLimiter(exec_check.AT_ONCE_MAX)
 
-    def __enter__(self) -> Checker[K]:
+    def __enter__(self) -> CheckRunner[K]:
         return self
 
     def __exit__(
@@ -115,7 +115,7 @@ class Checker(Generic[K]):
             case "epoll-http" if http.expression_of(monitor) is None:
                 return self._connect(key, monitor, names, sends_request=True)
             case "epoll-http" | "task":
-                return self._ask(key, monitor, names)
+                return self._start_task(key, monitor, names)
             case "command":
                 task = self._new_task(key, monitor)
                 self._nursery.start_soon(task.run_command, self._trust, names, self._commands)
@@ -140,8 +140,8 @@ class Checker(Generic[K]):
             sock.close()
             return self._not_begun(visit, failed_at_once(error.errno or 0))
         if sends_request:
-            return _Requesting(key, sock, monitor, names, self._connecting, self._epoll, visit)
-        return _Connecting(key, sock, monitor.port, self._connecting, self._epoll, visit)
+            return _HttpCheck(key, sock, monitor, names, self._connecting, self._epoll, visit)
+        return _TcpCheck(key, sock, monitor.port, self._connecting, self._epoll, visit)
 
     async def explain(
         self, monitor: Monitor, names: Collection[str], why: Reason, *, has_lived: bool
@@ -151,24 +151,24 @@ class Checker(Generic[K]):
             return ""
         return await diagnose(monitor, names, self._trust, why, has_lived=has_lived)
 
-    def _not_begun(self, visit: Visit[K] | None, result: CheckResult) -> CheckResult:
+    def _not_begun(self, visit: TrackedRequest[K] | None, result: CheckResult) -> CheckResult:
         if visit is not None:
             self._held.end(visit, result.healthy, is_connected=False)
         return result
 
-    def _ask(
+    def _start_task(
         self,
         key: K,
         monitor: Monitor,
         names: Collection[str],
         redirected_to: RequestTarget | None = None,
-    ) -> _Asking[K]:
+    ) -> _TaskCheck[K]:
         task = self._new_task(key, monitor)
         self._nursery.start_soon(task.run, self._trust, names, redirected_to)
         return task
 
-    def _new_task(self, key: K, monitor: Monitor) -> _Asking[K]:
-        return _Asking(
+    def _new_task(self, key: K, monitor: Monitor) -> _TaskCheck[K]:
+        return _TaskCheck(
             key, monitor, self._held, self._ended, self._wake, self._pace, self._searcher
         )
 
@@ -187,30 +187,32 @@ class Checker(Generic[K]):
         held = self._held
         for fd, _ in self._epoll.poll(0, BATCH_MAX):
             if (running := self._connecting.get(fd)) is None:
-                if (key := held.look(fd)) is not None:
+                if (key := held.handle_readable(fd)) is not None:
                     results.append((key, None))
                 continue
-            if isinstance(running, _Requesting):
-                self._go_on(running, results)
+            if isinstance(running, _HttpCheck):
+                self._advance_http(running, results)
                 continue
             results.append((running.key, running.finish(held)))
-        held.make_room()
+        held.close_blocking_connections()
         results += [(key, told) for key, asking, told in self._ended if not asking.cancelled]
         self._ended.clear()
         return results
 
-    def _go_on(self, running: _Requesting[K], results: list[tuple[K, CheckResult | None]]) -> None:
-        outcome = running.go_on()
+    def _advance_http(
+        self, running: _HttpCheck[K], results: list[tuple[K, CheckResult | None]]
+    ) -> None:
+        outcome = running.handle_event()
         if outcome is None:
             return
         if isinstance(outcome, CheckResult):
             results += [(running.key, result) for result in running.finish(self._held, outcome)]
         else:
             running.finish(self._held, _REDIRECTED)
-            running.rest = self._ask(running.key, running.monitor, running.names, outcome)
+            running.rest = self._start_task(running.key, running.monitor, running.names, outcome)
 
 
-class _Connecting(Generic[K]):
+class _TcpCheck(Generic[K]):
     """A tcp check that is waiting in the epoll set for its connection."""
 
     __slots__ = ("_all", "_epoll", "_fd", "key", "port", "sock", "visit")
@@ -224,9 +226,9 @@ class _Connecting(Generic[K]):
         key: K,
         sock: socket.socket,
         port: int,
-        connecting: dict[int, _Connecting[K] | _Requesting[K]],
+        connecting: dict[int, _TcpCheck[K] | _HttpCheck[K]],
         epoll: select.epoll,
-        visit: Visit[K] | None,
+        visit: TrackedRequest[K] | None,
     ) -> None:
         self.key = key
         self.sock = sock
@@ -243,7 +245,7 @@ class _Connecting(Generic[K]):
             if self.visit is not None:
                 self.visit.has_ended = True
 
-    def finish(self, held: HeldConnections[K]) -> CheckResult:
+    def finish(self, held: IdleConnections[K]) -> CheckResult:
         """Return the result once the socket is writable, and close or keep the connection."""
         result, visit = tcp.finish(self.sock, self.port), self.visit
         if visit is None:
@@ -255,7 +257,7 @@ class _Connecting(Generic[K]):
         elif visit is not None and visit.keeps:
             held.keep(visit, self.key, self.sock)
         else:
-            held.part(self.sock)
+            held.close_gracefully(self.sock)
         if visit is not None:
             held.end(visit, result.healthy, is_connected=False)
         return result
@@ -274,7 +276,7 @@ _TO_WRITE = select.EPOLLOUT | select.EPOLLONESHOT
 _TO_READ = select.EPOLLIN | select.EPOLLONESHOT
 
 
-class _Requesting(Generic[K]):
+class _HttpCheck(Generic[K]):
     """An http check that is driven by epoll events.
 
     After a redirect, ``rest`` is the task that continues the check.
@@ -303,20 +305,20 @@ class _Requesting(Generic[K]):
         sock: socket.socket,
         monitor: Monitor,
         names: Collection[str],
-        all_: dict[int, _Connecting[K] | _Requesting[K]],
+        all_: dict[int, _TcpCheck[K] | _HttpCheck[K]],
         epoll: select.epoll,
-        visit: Visit[K] | None,
+        visit: TrackedRequest[K] | None,
     ) -> None:
         self.key = key
         self.monitor = monitor
         self.names = names
-        self.rest: _Asking[K] | None = None
+        self.rest: _TaskCheck[K] | None = None
         self._sock = sock
         self._fd = sock.fileno()
         self._all = all_
         self._epoll = epoll
         self._visit = visit
-        self._exchange: Exchange | None = None
+        self._exchange: CheckExchange | None = None
         self._unsent = b""
         self._stays_open = self._is_last = False
         all_[self._fd] = self
@@ -329,7 +331,7 @@ class _Requesting(Generic[K]):
     def is_connected(self) -> bool:
         return self._exchange is not None if self.rest is None else self.rest.is_connected
 
-    def go_on(self) -> CheckResult | RequestTarget | None:
+    def handle_event(self) -> CheckResult | RequestTarget | None:
         """Handle one epoll event; return the result, a redirect target, or None to keep waiting."""
         try:
             if (exchange := self._exchange) is None:
@@ -340,8 +342,8 @@ class _Requesting(Generic[K]):
             if self._unsent:
                 self._unsent = self._unsent[self._sock.send(self._unsent) :]
             elif (answer := exchange.receive(self._receive(exchange))) is not None:
-                self._is_last = not self._keeps or exchange.is_last(answer)
-                judged = http.judge(self.monitor, self._place, answer, self.names)
+                self._is_last = not self._keeps or exchange.server_closes(answer)
+                judged = http.evaluate_response(self.monitor, self._place, answer, self.names)
                 is_good = isinstance(judged, CheckResult) and bool(judged.healthy)
                 self._stays_open = is_good and self._keeps and exchange.stays_open(answer)
                 return judged
@@ -350,7 +352,7 @@ class _Requesting(Generic[K]):
         except CheckFailed as failure:
             return failure.result
         except OSError as error:
-            return http.broken_off(error)
+            return http.result_of_connection_error(error)
         self._epoll.modify(self._fd, _TO_WRITE if self._unsent else _TO_READ)
         return None
 
@@ -358,13 +360,13 @@ class _Requesting(Generic[K]):
     def _keeps(self) -> bool:
         return self._visit is not None and self._visit.keeps
 
-    def _begin(self) -> Exchange:
+    def _begin(self) -> CheckExchange:
         place = self._place = http.first_target(self.monitor)
-        exchange = Exchange(place.target, place.authority, self.monitor, self._keeps)
+        exchange = CheckExchange(place.target, place.authority, self.monitor, self._keeps)
         self._exchange, self._unsent = exchange, exchange.request
         return exchange
 
-    def _receive(self, exchange: Exchange) -> bytes:
+    def _receive(self, exchange: CheckExchange) -> bytes:
         try:
             return self._sock.recv(http.CHUNK)
         except BlockingIOError:
@@ -375,7 +377,7 @@ class _Requesting(Generic[K]):
             return b""  # a server that closes without reading the whole request sends a reset
 
     def finish(
-        self, held: HeldConnections[K], result: CheckResult
+        self, held: IdleConnections[K], result: CheckResult
     ) -> tuple[CheckResult | None, ...]:
         """End the request, and close its connection or keep it as an idle connection.
 
@@ -404,10 +406,10 @@ class _Requesting(Generic[K]):
 
     def _leave(self) -> None:
         del self._all[self._fd]
-        self._epoll.unregister(self._fd)  # see `_Connecting`
+        self._epoll.unregister(self._fd)  # see `_TcpCheck`
 
 
-class _Asking(Generic[K]):
+class _TaskCheck(Generic[K]):
     """A check that runs as a trio task. Implements `Keeper`."""
 
     __slots__ = (
@@ -432,21 +434,21 @@ class _Asking(Generic[K]):
         self,
         key: K,
         monitor: Monitor,
-        held: HeldConnections[K],
-        ended: list[tuple[K, _Asking[K], CheckResult | None]],
+        held: IdleConnections[K],
+        ended: list[tuple[K, _TaskCheck[K], CheckResult | None]],
         wake: Callable[[], None],
-        pace: Pace,
-        searcher: Searcher,
+        pace: HandshakeLimiter,
+        searcher: RegexSearcher,
     ) -> None:
         self._pace = pace
         self._searcher = searcher
-        self._request: tuple[Request, float] | None = None
+        self._request: tuple[AdmittedRequest, float] | None = None
         self._delayed_s = 0.0
         self._waits_since: float | None = None
         self._key = key
         self._monitor = monitor
         self._held = held
-        self._visit: Visit[K] | None = None
+        self._visit: TrackedRequest[K] | None = None
         self._is_to_repeat = False
         self._ended = ended
         self._wake = wake
@@ -458,7 +460,7 @@ class _Asking(Generic[K]):
         self._scope.cancel()
 
     async def run(
-        self, trust: Trust, names: Collection[str], redirected_to: RequestTarget | None
+        self, trust: TrustStore, names: Collection[str], redirected_to: RequestTarget | None
     ) -> None:
         with self._scope:
             result = await self._check(CheckContext(trust, names, self, redirected_to))
@@ -472,7 +474,7 @@ class _Asking(Generic[K]):
         self._end_request(None)
 
     async def run_command(
-        self, trust: Trust, names: Collection[str], places: trio.CapacityLimiter
+        self, trust: TrustStore, names: Collection[str], places: trio.CapacityLimiter
     ) -> None:
         with self._scope:
             with self._being_delayed():
@@ -537,7 +539,7 @@ class _Asking(Generic[K]):
         self._held.dismiss(sock)
 
     def _end_request(self, healthy: bool | None) -> bool:
-        """End the current request; return whether to retry it (see `HeldConnections.end`)."""
+        """End the current request; return whether to retry it (see `IdleConnections.end`)."""
         if self._request is not None:
             request, delayed_s = self._request
             self._request = None

@@ -12,7 +12,7 @@ import socket
 from dataclasses import dataclass
 
 from dnslb.net.clock import mono_s
-from dnslb.sources.prober.checks.tcp import close_in_order
+from dnslb.sources.prober.checks.tcp import close_gracefully
 
 COUNT_MAX = 100
 """The limit on connections being drained; more are closed at once.
@@ -29,7 +29,7 @@ Linux tracks 4,096 such connections on a machine with 1 GB of memory (tcp_max_tw
 
 
 @dataclass(slots=True)
-class _Farewell:
+class _DrainingConnection:
     """A connection whose remaining response is being read and discarded before it is closed."""
 
     sock: socket.socket
@@ -50,27 +50,27 @@ class _Farewell:
         return True
 
 
-class Farewells:
+class GracefulCloser:
     """Drains and closes the connections of finished checks.
 
-    The sockets are registered in ``epoll``; the caller passes their events to `look`.
+    The sockets are registered in ``epoll``; the caller passes their events to `handle_readable`.
     """
 
     def __init__(self, epoll: select.epoll) -> None:
         self._epoll = epoll
-        self._by_fd: dict[int, _Farewell] = {}
+        self._by_fd: dict[int, _DrainingConnection] = {}
         self._port_at = -math.inf
 
-    def close_in_order(self, sock: socket.socket) -> None:
+    def close_now(self, sock: socket.socket) -> None:
         """Close a connection with FIN immediately, when the server will send no more data."""
         now = mono_s()
         if leaves_port := self._port_at <= now:
             self._port_at = max(self._port_at, now - 1.0) + 1 / PORTS_RATE
-        close_in_order(sock, leaves_port=leaves_port)
+        close_gracefully(sock, leaves_port=leaves_port)
 
-    def take(self, sock: socket.socket) -> None:
+    def drain_and_close(self, sock: socket.socket) -> None:
         """Drain a connection, and close it when the server does or after `PATIENCE_S`."""
-        farewell = _Farewell(sock, mono_s() + PATIENCE_S)
+        farewell = _DrainingConnection(sock, mono_s() + PATIENCE_S)
         if len(self._by_fd) >= COUNT_MAX or self._epoll.closed or farewell.is_over():
             sock.close()
             return
@@ -81,7 +81,7 @@ class Farewells:
             return
         self._by_fd[sock.fileno()] = farewell
 
-    def look(self, fd: int) -> bool:
+    def handle_readable(self, fd: int) -> bool:
         """Handle a readable socket; return whether it is one of those being drained."""
         if (farewell := self._by_fd.get(fd)) is None:
             return False
@@ -104,7 +104,7 @@ class Farewells:
         for fd, farewell in tuple(self._by_fd.items()):
             self._end(fd, farewell)
 
-    def _end(self, fd: int, farewell: _Farewell) -> None:
+    def _end(self, fd: int, farewell: _DrainingConnection) -> None:
         del self._by_fd[fd]
         self._epoll.unregister(fd)
         farewell.sock.close()

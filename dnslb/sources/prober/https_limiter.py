@@ -33,15 +33,15 @@ FORGETTING = 1.0001
 Place = tuple[str, int]
 
 
-class Request(NamedTuple):
-    """A request that `Pace.enter` has admitted."""
+class AdmittedRequest(NamedTuple):
+    """A request that `HandshakeLimiter.enter` has admitted."""
 
     place: Place
     began_at: float
     timeout_s: float
 
 
-class Pace:
+class HandshakeLimiter:
     """Adaptive concurrency limit and CPU scheduling for TLS handshakes.
 
     `take_turn` admits one task per event loop iteration, so that a handshake delays only the next
@@ -85,12 +85,12 @@ class Pace:
         """Forget the baseline latencies of all targets that are not in ``places``."""
         self._usual_s = {place: s for place, s in self._usual_s.items() if place in places}
 
-    async def enter(self, whose: object, place: Place, timeout_s: float) -> Request:
+    async def enter(self, whose: object, place: Place, timeout_s: float) -> AdmittedRequest:
         """Wait until the limit admits another request. The caller must call `leave` afterwards."""
         await self._places.acquire_on_behalf_of(whose)
-        return Request(place, mono_s(), timeout_s)
+        return AdmittedRequest(place, mono_s(), timeout_s)
 
-    def leave(self, whose: object, request: Request, delayed_s: float) -> None:
+    def leave(self, whose: object, request: AdmittedRequest, delayed_s: float) -> None:
         """Finish a request, and adjust the limit according to its latency.
 
         ``delayed_s`` is the time for which its response waited for this process, which does not

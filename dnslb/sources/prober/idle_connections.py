@@ -29,7 +29,7 @@ from typing import Generic, TypeVar
 from dnslb.model.loadbalancer import Monitor
 from dnslb.net.clock import mono_s
 from dnslb.sources.prober.checks.tcp import begin
-from dnslb.sources.prober.graceful_close import Farewells
+from dnslb.sources.prober.graceful_close import GracefulCloser
 from dnslb.sources.prober.result import CheckFailed
 
 K = TypeVar("K")
@@ -80,7 +80,7 @@ def default_held_max() -> int:
     return HELD_MAX if soft == resource.RLIM_INFINITY else min(soft // 4, HELD_MAX)
 
 
-class _State(Generic[K]):
+class _ServerState(Generic[K]):
     """The idle connection to one address and port, and what is known about that server."""
 
     __slots__ = (
@@ -118,7 +118,7 @@ class _State(Generic[K]):
         self.rests_until = 0.0
 
 
-class Visit(Generic[K]):
+class TrackedRequest(Generic[K]):
     """One request of a check, tracked in relation to the idle connection to its server."""
 
     __slots__ = (
@@ -141,7 +141,7 @@ class Visit(Generic[K]):
         self,
         monitor: Monitor,
         place: Place,
-        state: _State[K],
+        state: _ServerState[K],
         keeps: bool,
         now: float,
         spare_s: float,
@@ -173,20 +173,20 @@ class Visit(Generic[K]):
         return self.beside is not None and self.beside is self.state.gave_way
 
 
-class HeldConnections(Generic[K]):
+class IdleConnections(Generic[K]):
     """Manages the idle connections to all checked servers.
 
     For each request, call `begin`, then `keep` if its connection is to stay open, then `end`. The
-    sockets are registered in ``epoll``; the caller passes their events to `look`.
+    sockets are registered in ``epoll``; the caller passes their events to `handle_readable`.
     """
 
     def __init__(self, epoll: select.epoll, count_max: int | None = None) -> None:
         self._epoll = epoll
         self._count_max = default_held_max() if count_max is None else count_max
-        self._farewells = Farewells(epoll)
-        self._states: dict[Place, _State[K]] = {}
-        self._by_fd: dict[int, _State[K]] = {}
-        self._unanswered: list[tuple[float, int, Visit[K]]] = []
+        self._farewells = GracefulCloser(epoll)
+        self._states: dict[Place, _ServerState[K]] = {}
+        self._by_fd: dict[int, _ServerState[K]] = {}
+        self._unanswered: list[tuple[float, int, TrackedRequest[K]]] = []
         self._numbers = itertools.count()
         self._looked_at = 0.0
         self._was_full = False
@@ -199,20 +199,22 @@ class HeldConnections(Generic[K]):
         for state in tuple(self._by_fd.values()):
             self._release(state)
         for _, _, visit in self._unanswered:
-            self._leave_places(visit)
+            self._close_trial_connections(visit)
         self._farewells.close()
 
-    def part(self, sock: socket.socket) -> None:
+    def close_gracefully(self, sock: socket.socket) -> None:
         """Gracefully close the connection of a finished check that expects no more data."""
-        self._farewells.close_in_order(sock)
+        self._farewells.close_now(sock)
 
     def dismiss(self, sock: socket.socket) -> None:
         """Close a connection once the server has sent the rest of its response."""
-        self._farewells.take(sock)
+        self._farewells.drain_and_close(sock)
 
     @property
     def due_at(self) -> float:
-        """The monotonic time at which `make_room` must be called even without an event."""
+        """The monotonic time at which `close_blocking_connections` must be called even without an
+        event.
+        """
         return self._farewells.due_at
 
     def retain(self, places: Container[Place], is_current: Callable[[K], bool]) -> None:
@@ -230,18 +232,18 @@ class HeldConnections(Generic[K]):
 
     # --------------------------------------------------------------------------- one request
 
-    def begin(self, key: K, monitor: Monitor, port: int) -> Visit[K]:
+    def begin(self, key: K, monitor: Monitor, port: int) -> TrackedRequest[K]:
         """Register the start of a request.
 
         ``port`` may differ from the monitor's after a redirect.
         """
         now, place = mono_s(), (monitor.host, port)
         if (state := self._states.get(place)) is None:
-            state = _State()
+            state = _ServerState()
             if monitor.hold:
                 self._states[place] = state
         spare_s = min(PATIENCE_S, monitor.timeout_s / 4)
-        visit = Visit(
+        visit = TrackedRequest(
             monitor, place, state, self._is_wanted(state, key, monitor, now), now, spare_s
         )
         if state.sock is not None:
@@ -250,19 +252,19 @@ class HeldConnections(Generic[K]):
             heapq.heappush(self._unanswered, (now + patience_s, next(self._numbers), visit))
             visit.is_trial = state.key is key
             if visit.is_trial and not state.shares and monitor.protocol == "http":
-                self._take_places(visit)  # not for TLS: Go servers would log each one
+                self._open_trial_connections(visit)  # not for TLS: Go servers would log each one
         return visit
 
-    def _take_places(self, visit: Visit[K]) -> None:
+    def _open_trial_connections(self, visit: TrackedRequest[K]) -> None:
         with contextlib.suppress(CheckFailed):
             while len(visit.taken) < SPARE:
                 visit.taken.append(begin(*visit.place))
 
-    def _leave_places(self, visit: Visit[K]) -> None:
+    def _close_trial_connections(self, visit: TrackedRequest[K]) -> None:
         while visit.taken:
-            self._farewells.close_in_order(visit.taken.pop())
+            self._farewells.close_now(visit.taken.pop())
 
-    def _is_wanted(self, state: _State[K], key: K, monitor: Monitor, now: float) -> bool:
+    def _is_wanted(self, state: _ServerState[K], key: K, monitor: Monitor, now: float) -> bool:
         if not monitor.hold or now < state.rests_until or state.again is not None:
             return False
         if state.sock is None:
@@ -282,7 +284,7 @@ class HeldConnections(Generic[K]):
                 self._count_max,
             )
 
-    def keep(self, visit: Visit[K], key: K, sock: socket.socket) -> bool:
+    def keep(self, visit: TrackedRequest[K], key: K, sock: socket.socket) -> bool:
         """Keep the socket of a successful check as the server's idle connection.
 
         Returns whether to repeat the check at once, to test that the server still accepts other
@@ -306,7 +308,9 @@ class HeldConnections(Generic[K]):
         state.held_at, state.took_s = now, now - visit.began_at
         return not state.shares and visit.beside is None
 
-    def end(self, visit: Visit[K], healthy: bool | None, *, is_connected: bool = True) -> bool:
+    def end(
+        self, visit: TrackedRequest[K], healthy: bool | None, *, is_connected: bool = True
+    ) -> bool:
         """Register the end of a request; return whether to ignore its failure and retry the check.
 
         A new failure is retried if an idle connection was open and may have caused it. A refused
@@ -314,17 +318,17 @@ class HeldConnections(Generic[K]):
         for an inconclusive request. Call `keep` before this method.
         """
         state, monitor, visit.has_ended = visit.state, visit.monitor, True
-        self._leave_places(visit)
+        self._close_trial_connections(visit)
         if visit.is_again and healthy is not None:
             state.again = None
         if healthy:
             if state.failing:  # hashing a monitor is slow
                 state.failing.discard(monitor)
             if visit.is_again:
-                self._leave_alone(state, REFUSAL)
+                self._back_off(state, REFUSAL)
             elif visit.has_made_room:
                 if not state.shares:
-                    self._leave_alone(state)
+                    self._back_off(state)
             elif visit.is_trial:
                 state.shares = True
         elif healthy is False:
@@ -340,12 +344,12 @@ class HeldConnections(Generic[K]):
 
     # ---------------------------------------------------------------------- while they are held
 
-    def look(self, fd: int) -> K | None:
+    def handle_readable(self, fd: int) -> K | None:
         """Handle a readable socket.
 
         If the server closed it, return the key of the check to rerun.
         """
-        if self._farewells.look(fd):
+        if self._farewells.handle_readable(fd):
             return None
         if (state := self._by_fd.get(fd)) is None or state.sock is None:
             return None
@@ -353,7 +357,7 @@ class HeldConnections(Generic[K]):
             while data := state.sock.recv(DROPPED_MAX):
                 state.dropped += len(data)
                 if state.dropped > DROPPED_MAX:
-                    self._leave_alone(state)
+                    self._back_off(state)
                     self._release(state)
                     return None
         except BlockingIOError:
@@ -365,7 +369,7 @@ class HeldConnections(Generic[K]):
         self._release(state)
         return key
 
-    def make_room(self) -> None:
+    def close_blocking_connections(self) -> None:
         """Close the idle connections that may be blocking a slow check."""
         self._farewells.expire()
         now = mono_s()
@@ -373,7 +377,7 @@ class HeldConnections(Generic[K]):
         self._looked_at = now
         while self._unanswered and self._unanswered[0][0] <= now:
             _, _, visit = heapq.heappop(self._unanswered)
-            self._leave_places(visit)
+            self._close_trial_connections(visit)
             visit.is_trial = False
             if visit.has_ended or visit.state.sock is not visit.beside:
                 continue
@@ -389,27 +393,27 @@ class HeldConnections(Generic[K]):
             if visit.state.shares:  # the server may just have been slow
                 self._count_closing(visit.state)
 
-    def _give_way(self, state: _State[K]) -> None:
+    def _give_way(self, state: _ServerState[K]) -> None:
         state.gave_way = state.sock or state.gave_way
         self._release(state)
 
-    def _leave_alone(self, state: _State[K], closings: float = CLOSINGS_MAX - 1) -> None:
+    def _back_off(self, state: _ServerState[K], closings: float = CLOSINGS_MAX - 1) -> None:
         if mono_s() < state.rests_until:
             return
         state.shares = False
         state.closings = max(state.closings, closings)
         self._count_closing(state)
 
-    def _count_closing(self, state: _State[K]) -> None:
+    def _count_closing(self, state: _ServerState[K]) -> None:
         state.closings = min(state.closings + 1, CLOSINGS_COUNTED_MAX)
         if state.closings >= CLOSINGS_MAX:
             rest_s: float = REST_S * 2 ** (state.closings - CLOSINGS_MAX)
             state.rests_until = mono_s() + min(rest_s, REST_S_MAX)
 
-    def _release(self, state: _State[K]) -> None:
+    def _release(self, state: _ServerState[K]) -> None:
         sock, state.sock, state.key = state.sock, None, None
         if sock is None:
             return
         del self._by_fd[sock.fileno()]
         self._epoll.unregister(sock.fileno())
-        self._farewells.close_in_order(sock)
+        self._farewells.close_now(sock)

@@ -25,7 +25,7 @@ def phase(index: int) -> float:
     return index * _GOLDEN % 1.0
 
 
-def gathered(turn: float, interval_s: float) -> float:
+def coalesced_phase(turn: float, interval_s: float) -> float:
     """Round the phase ``turn`` down to a multiple of `GATHERED_S`, so that checks start together.
 
     One millisecond is added, so that rounding errors cannot move it to the previous grid point.
@@ -68,7 +68,7 @@ class Cadence:
         return skipped
 
 
-class Streak:
+class RiseFallCounter:
     """Applies ``rise`` and ``fall`` to turn one monitor's check results into this agent's vote.
 
         vote       success                     failure                inconclusive
@@ -107,7 +107,7 @@ class Streak:
             self.vote = DOWN
             self._was_down = True
 
-    def lost(self) -> None:
+    def reset_to_unknown(self) -> None:
         """Reset the vote to unknown, after an inconclusive check or too long without a result."""
         self._good = self._bad = 0
         self.vote = UNKNOWN
@@ -156,8 +156,8 @@ class Probe:
     - Idle: its next check starts at `next_at`, the earlier of its next regular slot (``cadence``)
       and any extra check requested with `bring_forward`.
     - Waiting (``is_waiting``): it is due, but queued behind a concurrency limit.
-    - In flight (`in_flight`): from `start` until `land`. `judge` then applies the result to the
-      vote (``streak``).
+    - In flight (`in_flight`): from `start` until `finish_check`. `apply_result` then applies the
+      result to the vote (``streak``).
 
     A slot that comes due while a check is in flight is run as soon as that check ends, so an
     endpoint that always hangs is still checked once per timeout. While ``rise`` or ``fall`` is
@@ -167,7 +167,7 @@ class Probe:
     endpoint is slow, so that two failed checks confirm an outage within about one timeout. It also
     starts while a host is unreachable, to detect its recovery sooner. The second check has its own
     `Probe`, which points back through ``first``. Whichever responds first decides for both; if the
-    first times out, the second can take its place (`go_on_with`).
+    first times out, the second can take its place (`promote_second`).
     """
 
     __slots__ = (
@@ -215,7 +215,7 @@ class Probe:
         self.index = -1
         first_at = now + turn * monitor.interval_s
         self.cadence = Cadence(first_at - first_at % GRID_S, monitor.interval_s)
-        self.streak = Streak(monitor.rise, monitor.fall)
+        self.streak = RiseFallCounter(monitor.rise, monitor.fall)
         # Why the vote is not up or, if it is up, why the last check failed or warned.
         self.reason: Reason | None = NOT_CHECKED_YET
         self.check_type = CHECK_TYPES[monitor.protocol]
@@ -250,12 +250,12 @@ class Probe:
         self.second: Probe | None = None
         self._extra_at = NEVER
         self._overdue = False
-        if self.asks_nobody:
+        if self.is_never_checked:
             self.streak.good()
             self.reason, self.checked_at, self.checked_round = None, NEVER, NEVER
 
     @property
-    def asks_nobody(self) -> bool:
+    def is_never_checked(self) -> bool:
         """Whether the monitor is healthy by definition and is never checked."""
         return self.check_type.runner == "constant"
 
@@ -290,8 +290,8 @@ class Probe:
         """Request an extra check no later than ``at``, without moving the regular schedule."""
         self._extra_at = min(self._extra_at, at)
 
-    def share_turns(self, share: float, ahead_s: float, now: float) -> None:
-        """Shift the regular schedule to this agent's phase; see `Schedule.share_turns`."""
+    def stagger(self, share: float, ahead_s: float, now: float) -> None:
+        """Shift the regular schedule to this agent's phase; see `Schedule.stagger`."""
         interval_s, due_at = self.monitor.interval_s, self.cadence.next_at
         phase_s = (self.turn + share) % 1.0 * interval_s
         # Offset the grid per agent too, because agents may share a CPU, and so may their targets.
@@ -308,7 +308,7 @@ class Probe:
         self.deadline_at = now + self.monitor.timeout_s
         return self.cadence.take(until)
 
-    def pass_turn(self, until: float) -> int:
+    def defer_slot(self, until: float) -> int:
         """Defer a slot that comes due while a check is in flight; return how many are skipped.
 
         Only the latest slot is made up, when the running check ends.
@@ -317,7 +317,7 @@ class Probe:
         self._overdue = True
         return skipped
 
-    def land(self, now: float) -> None:
+    def finish_check(self, now: float) -> None:
         """Mark the check in flight as ended, regardless of its outcome."""
         self.deadline_at = self.slow_at = NEVER
         self.flight = None
@@ -332,14 +332,14 @@ class Probe:
         second.start(now, now)
         return second
 
-    def go_on_with(self, second: Probe) -> None:
+    def promote_second(self, second: Probe) -> None:
         """Make the running second check the primary one, after the first has timed out."""
         self._extra_at = NEVER
         self.flight, self.deadline_at = second.flight, second.deadline_at
         self.began_at, self.asked_at = second.began_at, second.asked_at
         self.still_s = second.still_s
 
-    def judge(self, result: CheckResult, now: float) -> bool:
+    def apply_result(self, result: CheckResult, now: float) -> bool:
         """Apply a check result, and return whether the vote changed."""
         streak = self.streak
         before = streak.vote
@@ -353,7 +353,7 @@ class Probe:
             if streak.is_rising and self.monitor.rise == Monitor.rise:
                 self.bring_forward(now + FOLLOW_UP_S)
         elif result.healthy is None:
-            streak.lost()
+            streak.reset_to_unknown()
         else:
             if not streak.is_failing or self.began_at >= self._failed_at + APART_S:
                 streak.bad()
@@ -404,7 +404,7 @@ class Probe:
         self.round_trip_s = None
         if self.streak.vote == UNKNOWN:
             return False
-        self.streak.lost()
+        self.streak.reset_to_unknown()
         self.reason, self.explained = NOT_CHECKED_LATELY, None
         return True
 

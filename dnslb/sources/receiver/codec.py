@@ -24,7 +24,7 @@ from dnslb.errors import InvalidValue, SourceError
 from dnslb.model.bounded_text import MESSAGE_LENGTH_MAX, bounded_message
 from dnslb.model.exec_check import EXEC
 from dnslb.model.health import DOWN, UNKNOWN, UP
-from dnslb.model.http_options import HttpOptions, Method, Sourced
+from dnslb.model.http_options import HttpOptions, Method, SourcedValue
 from dnslb.model.loadbalancer import Monitor, MonitorList
 from dnslb.model.reason import Reason
 
@@ -72,7 +72,7 @@ _FIELDS = {
 }
 
 
-class Status(msgspec.Struct, gc=False, frozen=True, rename=_FIELDS):
+class LegacyStatus(msgspec.Struct, gc=False, frozen=True, rename=_FIELDS):
     """One entry of a legacy POST. An empty IP and port 0 mean that there is no result yet."""
 
     ip: str
@@ -126,11 +126,11 @@ class RichMonitor(msgspec.Struct, frozen=True):
     http: WireHttp | msgspec.UnsetType = msgspec.UNSET
 
 
-AnyStatus = TypeVar("AnyStatus", Status, RichStatus)
+AnyStatus = TypeVar("AnyStatus", LegacyStatus, RichStatus)
 Decoded = TypeVar("Decoded")
 How = Literal["id", "position", "address"]
 
-_decode_statuses = msgspec.json.Decoder(list[Status]).decode
+_decode_statuses = msgspec.json.Decoder(list[LegacyStatus]).decode
 _decode_rich_statuses = msgspec.json.Decoder(list[RichStatus]).decode
 _decode_ids = msgspec.json.Decoder(list[str]).decode
 _decode_urls = msgspec.json.Decoder(list[str]).decode
@@ -145,7 +145,7 @@ _MESSAGE = re.compile(
 
 
 @dataclass(frozen=True, slots=True)
-class Matched:
+class MatchedVotes:
     """The result of matching an agent's statuses to a monitor list: one vote per monitor."""
 
     votes: bytes
@@ -169,7 +169,7 @@ class WireMonitors:
     def __init__(self, monitors: MonitorList) -> None:
         self.monitors = monitors
         # The legacy list omits monitors that Go agents cannot parse or would check differently.
-        slots = [i for i in monitors.slots if monitors.monitors[i].is_plain]
+        slots = [i for i in monitors.slots if monitors.monitors[i].is_go_compatible]
         plain = [monitors.monitors[i] for i in slots]
         self._slots = slots
         self._ips = [monitor.host for monitor in plain]
@@ -194,10 +194,10 @@ class WireMonitors:
                 for entry, (i, one) in enumerate(told)
             ]
         )
-        self.left_out = tuple(m.url for m in monitors.monitors if not m.is_plain)
+        self.left_out = tuple(m.url for m in monitors.monitors if not m.is_go_compatible)
         """The URLs of the monitors that the legacy list omits."""
 
-    def match(self, body: bytes, *, rich: bool, trust_position: bool = True) -> Matched:
+    def match(self, body: bytes, *, rich: bool, trust_position: bool = True) -> MatchedVotes:
         """Parse the body of a POST into votes; raise `SourceError` if it is malformed.
 
         ``trust_position`` means that the agent is known to have fetched this exact list. Without
@@ -216,26 +216,26 @@ class WireMonitors:
         if len(statuses) == len(self._slots) and (trust_position or self._is_alone):
             how: How = "position" if trust_position else "address"
             if self._is_direct and self._are_in_order(statuses):
-                return _straight(statuses, how)
+                return _match_in_order(statuses, how)
             if trust_position and self._fits(statuses):
                 pairs = zip(self._slots, statuses, strict=True)
                 return _tally(pairs, len(self.monitors), how)
         return self._match_addresses(statuses)
 
-    def _are_in_order(self, statuses: list[Status]) -> bool:
+    def _are_in_order(self, statuses: list[LegacyStatus]) -> bool:
         """Return whether every status has the ip:port expected at its position, with no blanks."""
         return [status.ip for status in statuses] == self._ips and [
             status.port for status in statuses
         ] == self._ports
 
-    def _fits(self, statuses: list[Status]) -> bool:
+    def _fits(self, statuses: list[LegacyStatus]) -> bool:
         """Return whether every status is blank or has the ip:port expected at its position."""
         return all(
             (status.ip == ip and status.port == port) or _is_blank(status)
             for status, ip, port in zip(statuses, self._ips, self._ports, strict=True)
         )
 
-    def _match_addresses(self, statuses: list[Status]) -> Matched:
+    def _match_addresses(self, statuses: list[LegacyStatus]) -> MatchedVotes:
         """Match statuses by ip:port; each applies to all monitors there, and they must agree."""
         found = [(self._by_address.get((s.ip, s.port), ()), s) for s in statuses]
         pairs = ((i, status) for targets, status in found for i in targets)
@@ -244,10 +244,10 @@ class WireMonitors:
         # A blank status cannot be attributed to a monitor.
         return replace(matched, complete=not any(map(_is_blank, statuses)))
 
-    def _match_ids(self, statuses: list[RichStatus]) -> Matched:
+    def _match_ids(self, statuses: list[RichStatus]) -> MatchedVotes:
         ids = [status.id for status in statuses]
         if ids == self._ids and "" not in [status.ip for status in statuses]:
-            return _straight(statuses, "id")
+            return _match_in_order(statuses, "id")
         index_by_id = self._index_by_id
         found = [(index_by_id.get(status.id), status) for status in statuses]
         pairs = [(i, status) for i, status in found if i is not None]
@@ -263,7 +263,7 @@ class Matcher:
     def __init__(self, counts: Counter[str]) -> None:
         self._counts = counts
         self._basis: tuple[int, WireMonitors, bool, bool] | None = None
-        self._found: Matched | None = None
+        self._found: MatchedVotes | None = None
 
     def match(
         self,
@@ -273,7 +273,7 @@ class Matcher:
         rich: bool,
         trust_position: bool,
         read: Callable[[], bytes] | None = None,
-    ) -> Matched:
+    ) -> MatchedVotes:
         """Return the votes in ``told``, like `WireMonitors.match`, but cached.
 
         If ``told`` contains more than the statuses, ``read`` must return just those.
@@ -295,19 +295,19 @@ class Matcher:
         return found
 
 
-def _straight(statuses: Sequence[AnyStatus], how: How) -> Matched:
+def _match_in_order(statuses: Sequence[AnyStatus], how: How) -> MatchedVotes:
     """Convert statuses to votes in the common case: one per monitor, in order, none blank."""
     votes = bytes([DOWN - status.healthy for status in statuses])
     if how == "id":
         told = [i for i, status in enumerate(statuses) if status.message]
     else:
         told = [i for i, vote in enumerate(votes) if vote == DOWN] if DOWN in votes else []
-    return Matched(votes, _reasons((i, statuses[i]) for i in told), True, how)
+    return MatchedVotes(votes, _reasons((i, statuses[i]) for i in told), True, how)
 
 
 def _tally(
     pairs: Iterable[tuple[int, AnyStatus]], count: int, how: How, strangers: int = 0
-) -> Matched:
+) -> MatchedVotes:
     """Combine (monitor index, status) pairs into votes; conflicting statuses give unknown."""
     votes = bytearray(count)
     spoken: dict[int, AnyStatus] = {}
@@ -326,10 +326,10 @@ def _tally(
             votes[i] = UNKNOWN
             contradicted[i] = CONTRADICTION
     reasons = _reasons(spoken.items())
-    return Matched(bytes(votes), {**reasons, **contradicted}, complete, how, strangers)
+    return MatchedVotes(bytes(votes), {**reasons, **contradicted}, complete, how, strangers)
 
 
-def _is_blank(status: Status | RichStatus) -> bool:
+def _is_blank(status: LegacyStatus | RichStatus) -> bool:
     return not status.ip and not status.port
 
 
@@ -342,7 +342,7 @@ def _reasons(statuses: Iterable[tuple[int, AnyStatus]]) -> dict[int, Reason]:
     cleaned = 0
     for i, status in statuses:
         text = status.message
-        if not text or (status.healthy and isinstance(status, Status)):
+        if not text or (status.healthy and isinstance(status, LegacyStatus)):
             continue
         if len(text) > MESSAGE_LENGTH_MAX or not text.isprintable() or "  " in text:
             cleaned += 1
@@ -384,9 +384,9 @@ def _from_wire_http(wire: WireHttp, entry: int, cas: dict[int, str]) -> HttpOpti
         cas[entry] = ca
     return HttpOptions(
         method=wire.method,
-        headers=tuple((name, Sourced("", value)) for name, value in wire.headers.items()),
+        headers=tuple((name, SourcedValue("", value)) for name, value in wire.headers.items()),
         body=wire.body,
-        ca=None if ca is None else Sourced("", ca),
+        ca=None if ca is None else SourcedValue("", ca),
         server_name=wire.server_name,
     )
 
@@ -409,7 +409,7 @@ def _to_rich(monitor: Monitor, names: tuple[str, ...], http: WireHttp | None) ->
 
 
 @dataclass(frozen=True)
-class Announced:
+class FetchedMonitorList:
     """A monitor list as an agent received it."""
 
     rich: bool
@@ -422,7 +422,7 @@ class Announced:
     problems: tuple[str, ...] = ()
 
 
-def read_monitors(body: bytes, *, rich: bool, interval_s: float = 1.0) -> Announced:
+def read_monitors(body: bytes, *, rich: bool, interval_s: float = 1.0) -> FetchedMonitorList:
     """Parse a fetched monitor list. ``interval_s`` applies to the legacy format, which has none.
 
     An invalid entry affects only itself: it is never checked and gets no vote. Raises `SourceError`
@@ -462,7 +462,9 @@ def read_monitors(body: bytes, *, rich: bool, interval_s: float = 1.0) -> Announ
         ids.append(name)
     slots = tuple(i for i in entries if i is not None)
     monitors = MonitorList(tuple(index), slots, tuple(names) if any(names) else ())
-    return Announced(rich, monitors, tuple(entries), tuple(ids) if rich else (), tuple(problems))
+    return FetchedMonitorList(
+        rich, monitors, tuple(entries), tuple(ids) if rich else (), tuple(problems)
+    )
 
 
 def _from_rich(item: RichMonitor, http: HttpOptions | None) -> Monitor:
@@ -483,7 +485,7 @@ def _from_rich(item: RichMonitor, http: HttpOptions | None) -> Monitor:
 
 
 def write_statuses(
-    announced: Announced,
+    announced: FetchedMonitorList,
     votes: bytes,
     reasons: Mapping[int, Reason],
     *,
@@ -530,7 +532,7 @@ def write_statuses(
 
 
 def _to_status(
-    announced: Announced,
+    announced: FetchedMonitorList,
     slot: int,
     i: int | None,
     votes: bytes,
@@ -539,7 +541,7 @@ def _to_status(
     message_length_max: int,
     expiring: Mapping[int, float],
     of_unknown: Mapping[int, str],
-) -> Status | RichStatus:
+) -> LegacyStatus | RichStatus:
     """Build the status of one list entry.
 
     ``of_unknown`` has the messages of inconclusive checks.
@@ -557,14 +559,14 @@ def _to_status(
     if announced.rich:
         expires = 0 if i is None else int(expiring.get(i, 0))
         return RichStatus(announced.ids[slot], ip, port, healthy, message, did_change, expires)
-    return Status(ip, port, healthy, message, did_change)
+    return LegacyStatus(ip, port, healthy, message, did_change)
 
 
-def write_doubts(ids: Iterable[str]) -> bytes:
+def encode_recheck_ids(ids: Iterable[str]) -> bytes:
     return _encode(list(ids))
 
 
-def read_doubts(body: bytes) -> list[str]:
+def decode_recheck_ids(body: bytes) -> list[str]:
     """Parse the monitor ids in a `DOUBTS_TYPE` response. Raises `SourceError`."""
     return _decoded(_decode_ids, body, "doubt")[:DOUBTS_MAX]
 

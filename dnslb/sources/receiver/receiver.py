@@ -23,14 +23,14 @@ from dnslb.model.instant import Now
 from dnslb.model.loadbalancer import Monitor, MonitorList
 from dnslb.model.status import Severity
 from dnslb.net.clock import Clock
-from dnslb.net.http.messages import HttpError, Request, Response
+from dnslb.net.http.messages import HttpError, Response, ServerRequest
 from dnslb.net.http.server import HttpServer
-from dnslb.net.http.server_connection import HttpStats, Limits, Refusal
-from dnslb.net.listeners import Peer, bound_port, open_tcp
+from dnslb.net.http.server_connection import HttpLimits, HttpStats, RejectionReason
+from dnslb.net.listeners import PeerIdentity, bound_port, open_tcp
 from dnslb.net.tls import ReloadingContext, TlsError, TlsFiles, TlsListener, server_context
 from dnslb.net.watchable import wait_first
 from dnslb.ports import Alerts, Deliver, Watched
-from dnslb.sources.log_throttle import Repeats, few
+from dnslb.sources.log_throttle import RepeatFilter, join_truncated
 from dnslb.sources.receiver.codec import (
     ANEW,
     BODY_BYTES_MAX,
@@ -42,7 +42,7 @@ from dnslb.sources.receiver.codec import (
     REASONS_HEADER,
     Matcher,
     WireMonitors,
-    write_doubts,
+    encode_recheck_ids,
 )
 from dnslb.sources.receiver.refusals import RefusedAgents
 
@@ -56,7 +56,7 @@ WAITING_MAX = 32
 """The limit on one agent's POSTs that wait for the rate limit; further ones get status 429."""
 
 
-class RateLimit:
+class RequestRateLimiter:
     """A token bucket rate limiter. The current time is passed in."""
 
     def __init__(self, per_s: float, burst: float) -> None:
@@ -95,12 +95,12 @@ class Post:
     arrived: Now
 
 
-class TooFast(SourceError):
+class PostRateExceeded(SourceError):
     """An agent exceeds the POST rate limit. Its newest POST is kept and delivered later."""
 
 
 @dataclass(slots=True)
-class _Turn:
+class _PendingPost:
     """The POSTs of one agent that wait for the next token; only the newest is delivered."""
 
     post: Post
@@ -109,11 +109,11 @@ class _Turn:
     error: SourceError | None = None
 
 
-class DoubtQueue:
+class RecheckQueue:
     """The monitor ids that one agent should recheck, queued until its long poll fetches them."""
 
     def __init__(self) -> None:
-        self.polls = RateLimit(POSTS_PER_S, POSTS_BURST)
+        self.polls = RequestRateLimiter(POSTS_PER_S, POSTS_BURST)
         self._told_at: dict[str, float] = {}
         self._reader: trio.Event | None = None
 
@@ -164,17 +164,17 @@ class AgentPosts:
         positions_trusted: Callable[[WireMonitors | None], bool],
     ) -> None:
         self.agent = agent
-        self.lists = RateLimit(LISTS_PER_S, LISTS_BURST)
+        self.lists = RequestRateLimiter(LISTS_PER_S, LISTS_BURST)
         self.fetched: WireMonitors | None = None
         """The list that this agent last fetched in the legacy format."""
-        self.doubts = DoubtQueue()
-        self._posts = RateLimit(POSTS_PER_S, POSTS_BURST)
+        self.doubts = RecheckQueue()
+        self._posts = RequestRateLimiter(POSTS_PER_S, POSTS_BURST)
         self._deliver = deliver
         self._clock = clock
         self._counts = counts
         self._positions_trusted = positions_trusted
         self._in_order = trio.StrictFIFOLock()
-        self._turn: _Turn | None = None
+        self._turn: _PendingPost | None = None
         self._matcher = Matcher(counts)
 
     async def add(
@@ -183,21 +183,21 @@ class AgentPosts:
         """Process a POST, and return once it or a newer one has been delivered.
 
         Above the rate limit, a task in ``nursery`` delivers it later, even if the caller is
-        cancelled. Raises `SourceError` if it is malformed, and `TooFast` if too many are already
-        waiting.
+        cancelled. Raises `SourceError` if it is malformed, and `PostRateExceeded` if too many are
+        already waiting.
         """
         turn = self._turn
         if turn is None:
             if self._posts.take(post.arrived.mono):
                 await self._report(post, wire)
                 return
-            turn = self._turn = _Turn(post)
+            turn = self._turn = _PendingPost(post)
             nursery.start_soon(self._report_later, turn, wire)
         else:
             turn.post = post
             self._counts["coalesced"] += 1
         if turn.waiting >= WAITING_MAX:
-            raise TooFast(
+            raise PostRateExceeded(
                 f"more than {POSTS_PER_S:g} posts a second: the newest is kept, come back later"
             )
         turn.waiting += 1
@@ -205,7 +205,7 @@ class AgentPosts:
         if turn.error is not None:
             raise SourceError(str(turn.error)) from turn.error
 
-    async def _report_later(self, turn: _Turn, wire: Callable[[], WireMonitors]) -> None:
+    async def _report_later(self, turn: _PendingPost, wire: Callable[[], WireMonitors]) -> None:
         await trio.sleep(self._posts.reserve(self._clock.now().mono))
         self._turn = None
         try:
@@ -237,7 +237,7 @@ class AgentPosts:
 
 log = logging.getLogger(__name__)
 
-LIMITS = Limits(
+LIMITS = HttpLimits(
     # One byte above the limit, so that an oversized body gets the same response as from healthd.
     body_bytes_max=BODY_BYTES_MAX + 1,
     # Well above any keep-alive interval, so that a POST does not race with an idle close.
@@ -265,14 +265,14 @@ class HealthdReceiver:
         agents: Agents,
         clock: Clock,
         alerts: Alerts,
-        limits: Limits = LIMITS,
+        limits: HttpLimits = LIMITS,
     ) -> None:
         self._host = host
         self._port = port
         self._files = files
         self._agents = agents
         self._clock = clock
-        self._notices = Repeats()
+        self._notices = RepeatFilter()
         self._refused = RefusedAgents(alerts, clock)
         self._listeners: Sequence[trio.SocketListener] = ()
         self._tls: ReloadingContext | None = None
@@ -312,7 +312,7 @@ class HealthdReceiver:
         """The error that prevented reloading the certificate files, if any."""
         return self._tls.problem if self._tls else None
 
-    def doubt(self, monitors: Iterable[Monitor], seen_by: str) -> None:
+    def recheck_if_up(self, monitors: Iterable[Monitor], seen_by: str) -> None:
         """Ask all agents except ``seen_by`` to recheck monitors that ``seen_by`` sees failing."""
         ids, now = [monitor.id for monitor in monitors], self._clock.now()
         for name, posts in self._posts_of.items():
@@ -390,7 +390,7 @@ class HealthdReceiver:
 
     # ------------------------------------------------------------------------------- the requests
 
-    async def _handle(self, request: Request) -> Response:
+    async def _handle(self, request: ServerRequest) -> Response:
         arrived = self._clock.now()
         if request.method not in ("GET", "POST"):
             raise self._refusal("method", 400, "Expected GET or POST.")
@@ -404,7 +404,7 @@ class HealthdReceiver:
             self._posts_of[name] = posts
         if request.method == "GET":
             if _accepts(request, DOUBTS_TYPE):
-                return await self._doubts(request, posts.doubts)
+                return await self._handle_recheck_poll(request, posts.doubts)
             return self._list(request, posts)
         if not 1 <= len(request.body) <= BODY_BYTES_MAX:
             sentence = f"Expected a body of 1 to {BODY_BYTES_MAX} bytes."
@@ -413,7 +413,7 @@ class HealthdReceiver:
         await self._add_post(posts, Post(request.body, rich, arrived))
         return Response()
 
-    def _authenticated(self, request: Request) -> str:
+    def _authenticated(self, request: ServerRequest) -> str:
         """Authenticate the request and return the configured agent's name, or raise `HttpError`."""
         name = request.headers.get("x-agent-name", "")
         if not name:
@@ -452,17 +452,17 @@ class HealthdReceiver:
             raise self._refusal(
                 "not_configured", 403, f"Agent {_ascii(shown)} is not configured here."
             )
-        self._refused.accepted(name, request.peer.account)
+        self._refused.accepted(name, request.peer.limit_key)
         return name
 
-    async def _doubts(self, request: Request, doubts: DoubtQueue) -> Response:
+    async def _handle_recheck_poll(self, request: ServerRequest, doubts: RecheckQueue) -> Response:
         if not doubts.polls.take(self._clock.now().mono):
             retry = (("retry-after", "1"),)
             raise self._refusal("too_fast", 429, "Recheck polls are too frequent.", retry)
         ids = await doubts.wait(request.closing, self._clock)
-        return Response(body=write_doubts(ids), content_type=DOUBTS_TYPE)
+        return Response(body=encode_recheck_ids(ids), content_type=DOUBTS_TYPE)
 
-    def _list(self, request: Request, posts: AgentPosts) -> Response:
+    def _list(self, request: ServerRequest, posts: AgentPosts) -> Response:
         if not posts.lists.take(self._clock.now().mono):
             retry = (("retry-after", "1"),)
             raise self._refusal("too_fast", 429, "The list is asked for too often.", retry)
@@ -478,7 +478,7 @@ class HealthdReceiver:
                 "agent %s supports only the legacy monitor list, which omits %d monitors: %s",
                 posts.agent,
                 len(wire.left_out),
-                few(wire.left_out),
+                join_truncated(wire.left_out),
             )
         return Response(body=wire.legacy_body)
 
@@ -487,7 +487,7 @@ class HealthdReceiver:
         self._counts["posts"] += 1
         try:
             await posts.add(post, lambda: self._wire, self._nursery)
-        except TooFast as error:
+        except PostRateExceeded as error:
             retry = (("retry-after", "1"),)
             raise self._refusal("too_fast", 429, str(error), retry) from error
         except SourceError as error:
@@ -508,21 +508,25 @@ class HealthdReceiver:
         return HttpError(status, sentence, headers)
 
     def _warn(self, key: tuple[object, ...], sentence: str, *values: object) -> None:
-        if self._notices.is_news(key, self._clock.now().mono):
+        if self._notices.should_log(key, self._clock.now().mono):
             log.warning(sentence, *values)
 
-    def _alert_refused(self, name: str, peer: Peer, what: str, step: str) -> None:
+    def _alert_refused(self, name: str, peer: PeerIdentity, what: str, step: str) -> None:
         """Raise an alert about a refused agent. ``what`` describes what the peer did."""
         severity: Severity = "warning" if name in self._agents() else "info"
         host = peer.address[0] if peer.address else "an unknown address"
         sentence = f"a process at {host} {what}, so its reports are refused"
-        self._refused.add(severity, bounded_message(name), peer.account, sentence, step)
+        self._refused.add(severity, bounded_message(name), peer.limit_key, sentence, step)
 
-    def _on_refused(self, kind: Refusal, peer: Peer, sentence: str) -> None:
+    def _on_refused(self, kind: RejectionReason, peer: PeerIdentity, sentence: str) -> None:
         """Log a connection that the HTTP server rejected before reading a request."""
-        if kind in (Refusal.DISCONNECTED, Refusal.EVICTED, Refusal.GRACE_ENDED):
+        if kind in (
+            RejectionReason.DISCONNECTED,
+            RejectionReason.EVICTED,
+            RejectionReason.GRACE_ENDED,
+        ):
             return
-        self._warn((kind, peer.account), "%s: %s", peer, bounded_message(sentence))
+        self._warn((kind, peer.limit_key), "%s: %s", peer, bounded_message(sentence))
 
     def _on_error(self, error: Exception) -> None:
         self._counts["errors"] += 1
@@ -533,7 +537,7 @@ def _media_type(header: str) -> str:
     return header.partition(";")[0].strip().lower()
 
 
-def _accepts(request: Request, media_type: str) -> bool:
+def _accepts(request: ServerRequest, media_type: str) -> bool:
     accepted = request.headers.get("accept", "").split(",")
     return any(_media_type(part) == media_type for part in accepted)
 

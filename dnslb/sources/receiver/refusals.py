@@ -30,8 +30,8 @@ class _Refused:
 class RefusedAgents:
     """Raises an alert for each rejected agent, and clears it on success or when attempts stop.
 
-    ``account`` identifies the client (`Peer.account`), so that another machine that is accepted
-    under the same name does not clear the alert.
+    ``account`` identifies the client (`PeerIdentity.limit_key`), so that another machine that is
+    accepted under the same name does not clear the alert.
     """
 
     def __init__(self, alerts: Alerts, clock: Clock) -> None:

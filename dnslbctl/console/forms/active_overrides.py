@@ -13,51 +13,57 @@ from dnslb.api.codec import from_time
 from dnslbctl.console.forms.base import (
     Field,
     Form,
-    Judgement,
+    FormEvaluation,
     Order,
-    command,
-    length_of,
-    verb_line,
+    command_request,
+    format_command_line,
+    parse_duration,
 )
-from dnslbctl.console.forms.preview import WHY, Foretold, ends, say, warn
-from dnslbctl.display_terms import said_of
-from dnslbctl.output import Line, clock, plain
-from dnslbctl.viewmodel import Key, Picture
+from dnslbctl.console.forms.preview import (
+    REASON_REQUIRED,
+    PreviewedForm,
+    describe_expiry,
+    text_line,
+    warning_line,
+)
+from dnslbctl.display_terms import describe_override
+from dnslbctl.output import Line, clock, sanitize
+from dnslbctl.viewmodel import Key, ViewModel
 
-PROLONGED = frozenset({"for", "reason"})
+EXTENSION_FIELDS = frozenset({"for", "reason"})
 """The fields that apply only when a drain is extended."""
 
 
 @dataclass(frozen=True)
-class Clear(Foretold):
+class ClearForm(PreviewedForm):
     """The form that clears the override on an endpoint or site."""
 
     subject: str = ""
     """An endpoint of `lb`, or "site:NAME"."""
     lb: str | None = None
 
-    def orders(self, values: Mapping[str, str]) -> Sequence[Order]:
+    def preview_commands(self, values: Mapping[str, str]) -> Sequence[Order]:
         order: Order = {"kind": "clear", "subjects": [self.subject]}
         return (order if self.lb is None else {**order, "lb": self.lb},)
 
 
-def clear(key: Key, override: messages.EndpointOverride, at: str) -> Form:
-    what = _what(key, override, at)
+def clear_form(key: Key, override: messages.EndpointOverride, at: str) -> Form:
+    what = _describe_override(key, override, at)
     if site := override.get("site"):
-        return Clear("Clear", what, (), "Clear", subject=f"site:{site}")
-    return Clear("Clear", what, (), "Clear", subject=key[1], lb=key[0])
+        return ClearForm("Clear", what, (), "Clear", subject=f"site:{site}")
+    return ClearForm("Clear", what, (), "Clear", subject=key[1], lb=key[0])
 
 
-def _what(key: Key, override: messages.EndpointOverride, at: str) -> tuple[Line, Line]:
-    reason = f": {plain(override['reason'])}"
-    order: Line = [(plain(said_of(override, at)), "held"), (reason, "")]
+def _describe_override(key: Key, override: messages.EndpointOverride, at: str) -> tuple[Line, Line]:
+    reason = f": {sanitize(override['reason'])}"
+    order: Line = [(sanitize(describe_override(override, at)), "held"), (reason, "")]
     if site := override.get("site"):
-        return [(f"site {plain(site)}", "bold")], order
-    return [(plain(key[1]), "bold"), (f" of {plain(key[0])}", "")], order
+        return [(f"site {sanitize(site)}", "bold")], order
+    return [(sanitize(key[1]), "bold"), (f" of {sanitize(key[0])}", "")], order
 
 
 @dataclass(frozen=True)
-class Drained(Form):
+class ActiveDrainForm(Form):
     """The form for an existing drain, which either clears or extends it."""
 
     subject: str = ""
@@ -65,34 +71,38 @@ class Drained(Form):
     ending: Form | None = None
     """The form to delegate to when the user chooses to clear the drain."""
 
-    def orders(self, values: Mapping[str, str]) -> Sequence[Order]:
+    def preview_commands(self, values: Mapping[str, str]) -> Sequence[Order]:
         """Return the commands to preview: none for an extension, which does not change DNS."""
         if self.ending is None or values["act"] != "clear":
             return ()
-        return self.ending.orders({})
+        return self.ending.preview_commands({})
 
-    def judge(self, values: Mapping[str, str], picture: Picture) -> Judgement:
+    def evaluate(self, values: Mapping[str, str], picture: ViewModel) -> FormEvaluation:
         if self.ending is not None and values["act"] == "clear":
-            return replace(self.ending.judge({}, picture), unused=PROLONGED)
+            return replace(self.ending.evaluate({}, picture), unused=EXTENSION_FIELDS)
         subject, lb = self.subject, self.lb
-        reason, length = values["reason"], length_of(values["for"])
-        verb = verb_line("drain", subject, lb=lb, reason=reason, **{"for": length.text})
-        request = command("drain", [subject], lb=lb, reason=reason, for_seconds=length.seconds)
+        reason, length = values["reason"], parse_duration(values["for"])
+        verb = format_command_line("drain", subject, lb=lb, reason=reason, **{"for": length.text})
+        request = command_request(
+            "drain", [subject], lb=lb, reason=reason, for_seconds=length.seconds
+        )
         known = find_drain(picture, subject, lb)
         if known is None:
             forbids = "the drain is no longer active; close this form and press d to drain again"
-            return Judgement(verb, request, forbids=forbids)
-        so = ends(length, picture, "the drain expires")
+            return FormEvaluation(verb, request, forbids=forbids)
+        so = describe_expiry(length, picture, "the drain expires")
         if (end := known["expires_at"]) is None:
-            so.append(say("the current drain has no expiry"))
+            so.append(text_line("the current drain has no expiry"))
         else:
-            so.append(say(f"the current drain expires at {clock(end, picture.at)}"))
+            so.append(text_line(f"the current drain expires at {clock(end, picture.at)}"))
             if length.seconds is not None and picture.now_s() + length.seconds < from_time(end):
-                so.append(warn("this shortens the drain: the duration counts from now"))
-        return Judgement(verb, request, tuple(so), length.wrong or ("" if reason else WHY))
+                so.append(warning_line("this shortens the drain: the duration counts from now"))
+        return FormEvaluation(
+            verb, request, tuple(so), length.wrong or ("" if reason else REASON_REQUIRED)
+        )
 
 
-def find_drain(picture: Picture, subject: str, lb: str | None) -> messages.StandingOrder | None:
+def find_drain(picture: ViewModel, subject: str, lb: str | None) -> messages.StandingOrder | None:
     """Return the active drain of an endpoint or site, if any.
 
     With `lb` None, look for a site drain that covers all load balancers.
@@ -107,12 +117,12 @@ def find_drain(picture: Picture, subject: str, lb: str | None) -> messages.Stand
     )
 
 
-def drained(key: Key, override: messages.EndpointOverride, picture: Picture) -> Form:
+def active_drain_form(key: Key, override: messages.EndpointOverride, picture: ViewModel) -> Form:
     """Build the form that clears or extends an endpoint's drain."""
     site = override.get("site")
     subject = f"site:{site}" if site else key[1]
     order = find_drain(picture, subject, key[0]) or find_drain(picture, subject, None)
-    ending = clear(key, override, picture.at)
+    ending = clear_form(key, override, picture.at)
     if order is None:  # the list of overrides arrives with the next event
         return ending
     acts = (("clear", "clear the drain"), ("drain", "extend the drain"))
@@ -121,4 +131,6 @@ def drained(key: Key, override: messages.EndpointOverride, picture: Picture) -> 
         Field("for", "duration", "2h", "from now: 30m, 2h, 1d, forever"),
         Field("reason", "reason", override["reason"]),
     )
-    return Drained("Drained", ending.what, fields, subject=subject, lb=order["lb"], ending=ending)
+    return ActiveDrainForm(
+        "Drained", ending.what, fields, subject=subject, lb=order["lb"], ending=ending
+    )

@@ -11,11 +11,17 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from dnslb.api import messages
-from dnslbctl.console.forms.base import Field, Judgement, Order, command, verb_line
-from dnslbctl.console.forms.preview import Foretold
-from dnslbctl.output import Line, count, plain
-from dnslbctl.pages.changes import difference_lines, record
-from dnslbctl.viewmodel import Picture
+from dnslbctl.console.forms.base import (
+    Field,
+    FormEvaluation,
+    Order,
+    command_request,
+    format_command_line,
+)
+from dnslbctl.console.forms.preview import PreviewedForm
+from dnslbctl.output import Line, count, sanitize
+from dnslbctl.pages.changes import difference_lines, record_heading
+from dnslbctl.viewmodel import ViewModel
 
 RETURN = "held-return"
 """The kind of alert for recovered addresses that need approval to be published again."""
@@ -24,32 +30,32 @@ APPROVED_MAX = 100
 
 
 @dataclass(frozen=True)
-class Decide(Foretold):
+class ApprovalForm(PreviewedForm):
     """The form that approves or drops one or more held changes."""
 
     ids: tuple[str, ...] = ()
     """The ids of the held changes, starting with the one that the form was opened for."""
 
-    def orders(self, values: Mapping[str, str]) -> Sequence[Order]:
+    def preview_commands(self, values: Mapping[str, str]) -> Sequence[Order]:
         asked = self.ids[:1] if values.get("which") == "one" else self.ids
         return [{"kind": values["act"], "subjects": [id_]} for id_ in asked]
 
-    def sent(
+    def build_request(
         self, values: Mapping[str, str], orders: Sequence[Order], insists: Sequence[Order]
-    ) -> Judgement:
+    ) -> FormEvaluation:
         """Combine all selected changes into a single request."""
         kind, ids = values["act"], [order["subjects"][0] for order in orders]
-        return Judgement(verb_line(kind, *ids), command(kind, ids))
+        return FormEvaluation(format_command_line(kind, *ids), command_request(kind, ids))
 
 
 _ACTS = (("drop", "drop: keep DNS as is"), ("approve", "approve: update DNS"))
 
 
-def decide_together(said: str, held: Sequence[messages.Change]) -> Decide:
+def bulk_approval_form(said: str, held: Sequence[messages.Change]) -> ApprovalForm:
     """Build the form for exactly these held changes. `said` is the alert's explanation, if any."""
-    return Decide(
+    return ApprovalForm(
         f"Review {count(len(held), 'held change')}",
-        ([(plain(said), "")],) if said else (),
+        ([(sanitize(said), "")],) if said else (),
         (Field("act", "action", "drop", choices=_ACTS),),
         "Submit",
         danger=True,
@@ -57,37 +63,37 @@ def decide_together(said: str, held: Sequence[messages.Change]) -> Decide:
     )
 
 
-def decide(change: messages.Change, picture: Picture) -> Decide:
+def approval_form(change: messages.Change, picture: ViewModel) -> ApprovalForm:
     """Build the form for one held change, with an option to include all others."""
     others = [c["id"] for c in picture.changes if c["state"] == "held" and c["id"] != change["id"]]
     ids = (change["id"], *others[: APPROVED_MAX - 1])
-    reason: Line = [(plain(change["reason"]), "")]
-    what = [record(change), *difference_lines(change), reason]
+    reason: Line = [(sanitize(change["reason"]), "")]
+    what = [record_heading(change), *difference_lines(change), reason]
     fields = [Field("act", "action", "drop", choices=_ACTS)]
     if len(ids) > 1:
         which = (("one", "this change"), ("all", f"all {len(ids)} held changes"))
         fields.insert(0, Field("which", "scope", "one", choices=which))
-    return Decide(
+    return ApprovalForm(
         "Review a held change", tuple(what), tuple(fields), "Submit", danger=True, ids=ids
     )
 
 
 @dataclass(frozen=True)
-class Return(Foretold):
+class RepublishForm(PreviewedForm):
     """The form that approves or drops the return of recovered addresses to DNS."""
 
     subject: str = ""
     """The site or load balancer whose addresses are awaiting approval."""
 
-    def orders(self, values: Mapping[str, str]) -> Sequence[Order]:
+    def preview_commands(self, values: Mapping[str, str]) -> Sequence[Order]:
         return ({"kind": values["act"], "subjects": [self.subject]},)
 
 
-def come_back(row: messages.Attention) -> Return:
+def republish_form(row: messages.Attention) -> RepublishForm:
     acts = (("approve", "approve: publish them again"), ("drop", "drop: keep DNS as is"))
-    return Return(
+    return RepublishForm(
         "Review recovered addresses",
-        ([(plain(row["sentence"]), "")],),
+        ([(sanitize(row["sentence"]), "")],),
         (Field("act", "action", "approve", choices=acts),),
         "Submit",
         subject=row["subject"],
@@ -95,22 +101,22 @@ def come_back(row: messages.Attention) -> Return:
 
 
 @dataclass(frozen=True)
-class Release(Foretold):
+class ReleaseForm(PreviewedForm):
     """The form that releases a name removed from the configuration, optionally deleting its
     records.
     """
 
     name: str = ""
 
-    def orders(self, values: Mapping[str, str]) -> Sequence[Order]:
+    def preview_commands(self, values: Mapping[str, str]) -> Sequence[Order]:
         order: Order = {"kind": "release", "subjects": [self.name]}
         return ({**order, "delete": True} if values["records"] == "delete" else order,)
 
 
-def release(name: str) -> Release:
+def release_form(name: str) -> ReleaseForm:
     choices = (("keep", "keep its records"), ("delete", "delete its records"))
     what: tuple[Line, ...] = (
-        [(plain(name), "bold"), (" is no longer configured; its records are still in DNS", "")],
+        [(sanitize(name), "bold"), (" is no longer configured; its records are still in DNS", "")],
     )
     fields = (Field("records", "records", "keep", choices=choices),)
-    return Release("Release a name", what, fields, "Release", danger=True, name=name)
+    return ReleaseForm("Release a name", what, fields, "Release", danger=True, name=name)

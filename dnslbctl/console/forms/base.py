@@ -15,7 +15,7 @@ from typing import ClassVar
 from dnslb.api import messages
 from dnslbctl import cli
 from dnslbctl.output import Line
-from dnslbctl.viewmodel import Picture
+from dnslbctl.viewmodel import ViewModel
 
 COMMAND_S = 30.0
 """Seconds that the daemon may wait for a command to take effect before it replies."""
@@ -39,7 +39,7 @@ class Field:
 
 
 @dataclass(frozen=True, slots=True)
-class Request:
+class FormRequest:
     """A POST request to the control API. `target` is the path after the API's prefix."""
 
     target: str
@@ -47,18 +47,18 @@ class Request:
 
 
 @dataclass(frozen=True, slots=True)
-class Part:
+class RowRequest:
     """One of several requests that a form sends, each for one row."""
 
     about: Hashable
     """The key of the row that this request applies to."""
     name: str
     """The row's display name, used in error messages."""
-    request: Request
+    request: FormRequest
 
 
 @dataclass(frozen=True, slots=True)
-class Judgement:
+class FormEvaluation:
     """The result of evaluating a form's values against the daemon's current state.
 
     The submit button is disabled while `lacks` or `forbids` is set.
@@ -66,7 +66,7 @@ class Judgement:
 
     verb: str
     """The equivalent `dnslbctl` command line."""
-    request: Request
+    request: FormRequest
     so: tuple[Line, ...] = ()
     """The predicted consequences."""
     lacks: str = ""
@@ -80,13 +80,13 @@ class Judgement:
     what: tuple[Line, ...] = ()
     """The current state of the form's target; if empty, `Form.what` is shown."""
     wait_s: float = COMMAND_S
-    parts: tuple[Part, ...] = ()
+    parts: tuple[RowRequest, ...] = ()
     """The requests to send instead of `request`, if the form applies to several rows."""
 
 
 @dataclass(frozen=True)
 class Form(ABC):
-    """The base class of forms. Subclasses store their target and implement `judge`."""
+    """The base class of forms. Subclasses store their target and implement `evaluate`."""
 
     needs_leader: ClassVar[bool] = True
     """Whether only the leader can run the command."""
@@ -98,17 +98,17 @@ class Form(ABC):
     danger: bool = False
     """Whether the form gets a warning frame."""
 
-    def orders(self, values: Mapping[str, str]) -> Sequence[Order]:
+    def preview_commands(self, values: Mapping[str, str]) -> Sequence[Order]:
         """Return the commands that the daemon should preview for these values."""
         return ()
 
     @abstractmethod
-    def judge(self, values: Mapping[str, str], picture: Picture) -> Judgement:
+    def evaluate(self, values: Mapping[str, str], picture: ViewModel) -> FormEvaluation:
         """Evaluate the entered values against the daemon's current state."""
 
 
 @dataclass(frozen=True, slots=True)
-class Length:
+class OverrideDuration:
     """The parsed duration of an override."""
 
     seconds: float | None = None
@@ -118,26 +118,28 @@ class Length:
     text: str = ""
 
 
-def length_of(text: str) -> Length:
+def parse_duration(text: str) -> OverrideDuration:
     """Parse a duration such as `30m`, `2h` or `forever`. Empty input is an error, not `forever`."""
     if text == cli.FOREVER:
-        return Length(text=text)
+        return OverrideDuration(text=text)
     if not text:
-        return Length(wrong="enter a duration, such as 30m, 2h or forever")
+        return OverrideDuration(wrong="enter a duration, such as 30m, 2h or forever")
     try:
-        return Length(cli.duration_s(text), text=text)
+        return OverrideDuration(cli.duration_s(text), text=text)
     except ValueError:
-        return Length(wrong=f"invalid duration '{text}'; examples: 30m, 2h, 1h30m, 7d, forever")
+        return OverrideDuration(
+            wrong=f"invalid duration '{text}'; examples: 30m, 2h, 1h30m, 7d, forever"
+        )
 
 
-def command(kind: str, subjects: list[str], **more: object) -> Request:
+def command_request(kind: str, subjects: list[str], **more: object) -> FormRequest:
     """Build a request to `/commands`, omitting options that are None or False."""
     kept = {key: value for key, value in more.items() if value is not None and value is not False}
     body = {"kind": kind, "subjects": subjects, "timeout": COMMAND_S, **kept}
-    return Request("/commands", body)
+    return FormRequest("/commands", body)
 
 
-def verb_line(*words: str, **options: str | None) -> str:
+def format_command_line(*words: str, **options: str | None) -> str:
     """Format a shell-quoted `dnslbctl` command line, with `--lb` and `--yes` before the command."""
     front = ["dnslbctl"]
     if (lb := options.pop("lb", None)) is not None:

@@ -8,15 +8,15 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from dnslbctl.console.forms.base import Field, Judgement, Order
+from dnslbctl.console.forms.base import Field, FormEvaluation, Order
 from dnslbctl.console.forms.overrides import KINDS, LENGTH, REASON
-from dnslbctl.console.forms.preview import Foretold, to_part
+from dnslbctl.console.forms.preview import PreviewedForm, build_row_request
 from dnslbctl.output import Line, count
-from dnslbctl.viewmodel import Key, Picture
+from dnslbctl.viewmodel import Key, ViewModel
 
 
 @dataclass(frozen=True)
-class Together(Foretold):
+class BulkOverrideForm(PreviewedForm):
     """The form that applies one kind of override to several endpoints."""
 
     keys: tuple[Key, ...] = ()
@@ -24,35 +24,35 @@ class Together(Foretold):
     kind: str = ""
     """The kind of command, unless the form has a "kind" field."""
 
-    def orders(self, values: Mapping[str, str]) -> Sequence[Order]:
+    def preview_commands(self, values: Mapping[str, str]) -> Sequence[Order]:
         """Return one command per endpoint, grouped by load balancer like the daemon's preview."""
         kind = values.get("kind", self.kind)
         names = [*dict.fromkeys(lb for lb, _ in self.keys)]
         keys = sorted(self.keys, key=lambda key: names.index(key[0]))
         return [{"kind": kind, "subjects": [id_], "lb": lb} for lb, id_ in keys]
 
-    def present(self, picture: Picture) -> tuple[Line, ...]:
+    def describe_target(self, picture: ViewModel) -> tuple[Line, ...]:
         there = [lb for lb, id_ in self.keys if picture.find((lb, id_)) is not None]
         names = f" of {count(len({*there}), 'name')}"
         return ([(count(len(there), "endpoint"), "bold"), (names, "")],)
 
-    def judge(self, values: Mapping[str, str], picture: Picture) -> Judgement:
-        found = super().judge(values, picture)
+    def evaluate(self, values: Mapping[str, str], picture: ViewModel) -> FormEvaluation:
+        found = super().evaluate(values, picture)
         return replace(found, verb="") if found.forbids else found
 
-    def sent(
+    def build_request(
         self, values: Mapping[str, str], orders: Sequence[Order], insists: Sequence[Order]
-    ) -> Judgement:
+    ) -> FormEvaluation:
         """Build a separate request for each endpoint."""
-        made = [to_part(values, order, insist=order in insists) for order in orders]
+        made = [build_row_request(values, order, insist=order in insists) for order in orders]
         more = f"\n# and the same for {len(made) - 1} more" if len(made) > 1 else ""
         parts = tuple(part for part, _ in made)
-        return Judgement(made[0][1] + more, parts[0].request, parts=parts)
+        return FormEvaluation(made[0][1] + more, parts[0].request, parts=parts)
 
 
-def drain(keys: Sequence[Key]) -> Together:
+def drain_form(keys: Sequence[Key]) -> BulkOverrideForm:
     fields = (REASON, LENGTH)
-    return Together(
+    return BulkOverrideForm(
         *("Drain endpoints", (), fields, "Drain"),
         danger=True,
         then="the drains expire",
@@ -61,13 +61,13 @@ def drain(keys: Sequence[Key]) -> Together:
     )
 
 
-def force(keys: Sequence[Key]) -> Together:
+def force_form(keys: Sequence[Key]) -> BulkOverrideForm:
     fields = (
         Field("kind", "state", "force-down", choices=KINDS),
         REASON,
         Field("for", "duration", "1h", "30m, 2h, 1d, forever"),
     )
-    return Together(
+    return BulkOverrideForm(
         *("Force endpoints", (), fields, "Force"),
         danger=True,
         then="the overrides expire",
@@ -75,5 +75,5 @@ def force(keys: Sequence[Key]) -> Together:
     )
 
 
-def clear(keys: Sequence[Key]) -> Together:
-    return Together("Clear overrides", (), (), "Clear", keys=tuple(keys), kind="clear")
+def clear_form(keys: Sequence[Key]) -> BulkOverrideForm:
+    return BulkOverrideForm("Clear overrides", (), (), "Clear", keys=tuple(keys), kind="clear")

@@ -1,8 +1,8 @@
 """The base of forms that show the daemon's preview of their commands. No I/O.
 
 The `actions` module fetches a preview for each choice that a form offers, and caches it in
-`Picture.foretold`. Daemons up to 0.2.0 have no previews; every command then needs confirmation, and
-none may go below `min-published`.
+`ViewModel.foretold`. Daemons up to 0.2.0 have no previews; every command then needs confirmation,
+and none may go below `min-published`.
 """
 
 from __future__ import annotations
@@ -16,19 +16,19 @@ from dnslb.api import messages
 from dnslb.api.codec import encode, to_time
 from dnslbctl.console.forms.base import (
     Form,
-    Judgement,
-    Length,
+    FormEvaluation,
     Order,
-    Part,
-    command,
-    length_of,
-    verb_line,
+    OverrideDuration,
+    RowRequest,
+    command_request,
+    format_command_line,
+    parse_duration,
 )
-from dnslbctl.output import Line, clock, plain
-from dnslbctl.viewmodel import Picture
+from dnslbctl.output import Line, clock, sanitize
+from dnslbctl.viewmodel import ViewModel
 
-WHY = "enter a reason; other operators will see it"
-_ASKED = "loading the preview"
+REASON_REQUIRED = "enter a reason; other operators will see it"
+_LOADING_PREVIEW = "loading the preview"
 UNKNOWN: messages.Preview = {
     "effects": [
         {"text": "no preview: this daemon cannot predict the command's effect", "warns": True}
@@ -41,30 +41,30 @@ UNKNOWN: messages.Preview = {
 """The preview used for a daemon that does not support previews."""
 
 
-def warn(text: str) -> Line:
+def warning_line(text: str) -> Line:
     return [("! ", "warn"), (text, "warn")]
 
 
-def say(text: str, tone: str = "") -> Line:
+def text_line(text: str, tone: str = "") -> Line:
     return [(text, tone)]
 
 
-def ends(length: Length, picture: Picture, then: str) -> list[Line]:
+def describe_expiry(length: OverrideDuration, picture: ViewModel, then: str) -> list[Line]:
     """Describe when an override will expire; return nothing if its duration is invalid."""
     if length.wrong:
         return []
     if length.seconds is None:
-        return [warn("no expiry: after an hour it raises an alert until it is lifted")]
+        return [warning_line("no expiry: after an hour it raises an alert until it is lifted")]
     at = to_time(picture.now_s() + length.seconds)
-    return [say(f"{then} at {clock(at, picture.at)}")]
+    return [text_line(f"{then} at {clock(at, picture.at)}")]
 
 
-def key_of(orders: Sequence[Order]) -> bytes:
-    """Return the key under which `Picture.foretold` caches the preview of these commands."""
+def preview_cache_key(orders: Sequence[Order]) -> bytes:
+    """Return the key under which `ViewModel.foretold` caches the preview of these commands."""
     return encode(orders)
 
 
-def choices(form: Form) -> Iterator[Sequence[Order]]:
+def commands_per_choice(form: Form) -> Iterator[Sequence[Order]]:
     """Yield the commands for every combination of the form's choices."""
     options = [
         [value for value, _ in field.choices] if field.choices else [field.value]
@@ -72,70 +72,76 @@ def choices(form: Form) -> Iterator[Sequence[Order]]:
     ]
     names = [field.name for field in form.fields]
     for values in product(*options):
-        if orders := form.orders(dict(zip(names, values, strict=True))):
+        if orders := form.preview_commands(dict(zip(names, values, strict=True))):
             yield orders
 
 
-def _line(effect: messages.Effect) -> Line:
-    text, tone = plain(effect["text"]), "warn" if effect.get("warns") else ""
+def _effect_line(effect: messages.Effect) -> Line:
+    text, tone = sanitize(effect["text"]), "warn" if effect.get("warns") else ""
     if effect.get("lists"):
-        return say(f"  {text}", "dim")
+        return text_line(f"  {text}", "dim")
     if name := effect.get("name"):
-        return [(plain(name), "bold"), (f"  {text}", tone)]
-    return warn(text) if tone else say(text)
+        return [(sanitize(name), "bold"), (f"  {text}", tone)]
+    return warning_line(text) if tone else text_line(text)
 
 
 @dataclass(frozen=True)
-class Foretold(Form):
+class PreviewedForm(Form):
     """A form whose consequences come from the daemon's preview."""
 
     then: str = ""
     """The phrase that describes what happens when the override expires."""
 
     @abstractmethod
-    def orders(self, values: Mapping[str, str]) -> Sequence[Order]:
+    def preview_commands(self, values: Mapping[str, str]) -> Sequence[Order]:
         """Return the commands to preview, each with one subject and without reason or duration."""
 
-    def present(self, picture: Picture) -> tuple[Line, ...]:
+    def describe_target(self, picture: ViewModel) -> tuple[Line, ...]:
         """Describe the current state of the form's target; if empty, `Form.what` is shown."""
         return ()
 
-    def judge(self, values: Mapping[str, str], picture: Picture) -> Judgement:
-        orders = self.orders(values)
-        told = picture.foretold.get(key_of(orders))
+    def evaluate(self, values: Mapping[str, str], picture: ViewModel) -> FormEvaluation:
+        orders = self.preview_commands(values)
+        told = picture.foretold.get(preview_cache_key(orders))
         if told is None:
-            return replace(self.sent(values, orders, ()), lacks=_ASKED, what=self.present(picture))
+            return replace(
+                self.build_request(values, orders, ()),
+                lacks=_LOADING_PREVIEW,
+                what=self.describe_target(picture),
+            )
         done = [order for place, order in enumerate(orders) if place not in told["left_out"]]
-        so, lacks = [*map(_line, told["effects"])], ""
+        so, lacks = [*map(_effect_line, told["effects"])], ""
         if "for" in values:
-            length = length_of(values["for"])
-            lacks = length.wrong or ("" if values["reason"] else WHY)
-            so += ends(length, picture, self.then) if done else []
-        forbids = plain(told["forbids"] or "")
+            length = parse_duration(values["for"])
+            lacks = length.wrong or ("" if values["reason"] else REASON_REQUIRED)
+            so += describe_expiry(length, picture, self.then) if done else []
+        forbids = sanitize(told["forbids"] or "")
         return replace(
-            self.sent(values, done or orders, [orders[place] for place in told["insist"]]),
+            self.build_request(values, done or orders, [orders[place] for place in told["insist"]]),
             so=tuple(so),
             lacks=lacks,
             forbids=forbids,
             needs_confirmation=told["confirm"] and not forbids,
-            what=self.present(picture),
+            what=self.describe_target(picture),
         )
 
-    def sent(
+    def build_request(
         self, values: Mapping[str, str], orders: Sequence[Order], insists: Sequence[Order]
-    ) -> Judgement:
+    ) -> FormEvaluation:
         """Build the request to send, and the equivalent command line."""
         (order,) = orders
-        part, verb = to_part(values, order, insist=order in insists)
-        return Judgement(verb, part.request)
+        part, verb = build_row_request(values, order, insist=order in insists)
+        return FormEvaluation(verb, part.request)
 
 
-def to_part(values: Mapping[str, str], order: Order, *, insist: bool) -> tuple[Part, str]:
+def build_row_request(
+    values: Mapping[str, str], order: Order, *, insist: bool
+) -> tuple[RowRequest, str]:
     """Build the request for one command, and return it with the equivalent command line."""
     kind, subject, lb = order["kind"], order["subjects"][0], order.get("lb")
     reason, delete = values.get("reason"), order.get("delete", False)
-    length = length_of(values["for"]) if "for" in values else Length()
-    request = command(
+    length = parse_duration(values["for"]) if "for" in values else OverrideDuration()
+    request = command_request(
         kind,
         [subject],
         lb=lb,
@@ -146,5 +152,5 @@ def to_part(values: Mapping[str, str], order: Order, *, insist: bool) -> tuple[P
     )
     words = [kind, subject, *(["--delete"] if delete else [])]
     options = {"for": length.text} if "for" in values else {}
-    verb = verb_line(*words, lb=lb, yes="" if insist else None, reason=reason, **options)
-    return Part((lb, subject), plain(subject), request), verb
+    verb = format_command_line(*words, lb=lb, yes="" if insist else None, reason=reason, **options)
+    return RowRequest((lb, subject), sanitize(subject), request), verb

@@ -10,8 +10,8 @@ from dnslbctl.client import Failed, Refused, Unreached
 from dnslbctl.console.forms import membership
 
 if TYPE_CHECKING:
-    from dnslbctl.console.connection import Connection
-    from dnslbctl.console.forms.base import Judgement, Part, Request
+    from dnslbctl.console.connection import DaemonConnection
+    from dnslbctl.console.forms.base import FormEvaluation, FormRequest, RowRequest
 
 AT_ONCE_MAX = 8
 """The maximum number of concurrent requests. Each blocks until its command has taken effect."""
@@ -26,7 +26,7 @@ class Outcome(NamedTuple):
     """The key of the affected row, if the form applies to several rows."""
 
 
-async def send(client: Connection, judgement: Judgement) -> Sequence[Outcome]:
+async def send(client: DaemonConnection, judgement: FormEvaluation) -> Sequence[Outcome]:
     """Send a form's requests, and return their outcomes.
 
     Raises `Failed` if nothing was applied. If a reply is lost, a single request raises `Unreached`,
@@ -37,7 +37,7 @@ async def send(client: Connection, judgement: Judgement) -> Sequence[Outcome]:
         return [Outcome(sentence) for sentence in said]
     slots = asyncio.Semaphore(AT_ONCE_MAX)
 
-    async def send_part(part: Part) -> Outcome | Failed:
+    async def send_part(part: RowRequest) -> Outcome | Failed:
         async with slots:
             try:
                 said = await _send(client, part.request, judgement.wait_s)
@@ -57,8 +57,8 @@ async def send(client: Connection, judgement: Judgement) -> Sequence[Outcome]:
     ]
 
 
-async def _send(client: Connection, request: Request, wait_s: float) -> Sequence[str]:
+async def _send(client: DaemonConnection, request: FormRequest, wait_s: float) -> Sequence[str]:
     reply = await client.post(request.target, request.body, wait_s=wait_s)
     if request.target == membership.TARGET:
-        return [membership.outcome(request.body, reply.value["values"])]
+        return [membership.describe_outcome(request.body, reply.value["values"])]
     return list(reply.value.get("sentences") or ["done"])

@@ -25,15 +25,19 @@ class BaseScreen(Screen[object]):
     focused: Reactive[Widget | None] = Reactive(None, repaint=False)
 
 
-class OverScreen(ModalScreen[None]):
+class OverlayScreen(ModalScreen[None]):
     """The base of forms and pages, which are shown over the dimmed panes."""
 
     def render(self) -> RenderableType:
         drawn = super().render()
-        return Behind(drawn.screen, drawn.color) if isinstance(drawn, BackgroundScreen) else drawn
+        return (
+            DimmedBackground(drawn.screen, drawn.color)
+            if isinstance(drawn, BackgroundScreen)
+            else drawn
+        )
 
 
-class Behind(BackgroundScreen):
+class DimmedBackground(BackgroundScreen):
     """A dimmed background that caches blended styles.
 
     Textual blends the colours of each segment separately, although thousands of segments share a

@@ -18,18 +18,18 @@ from textual.widgets import Button, Input, Label
 
 from dnslbctl.client import Failed, Unreached
 from dnslbctl.console import background
-from dnslbctl.console.forms.base import CONFIRM, Field, Form, Judgement
+from dnslbctl.console.forms.base import CONFIRM, Field, Form, FormEvaluation
 from dnslbctl.console.forms.submit import Outcome
-from dnslbctl.console.screens.base import OverScreen
-from dnslbctl.console.styles import Ink
+from dnslbctl.console.screens.base import OverlayScreen
+from dnslbctl.console.styles import TextStyler
 from dnslbctl.console.widgets.choice import Choice
-from dnslbctl.console.widgets.styled_text import Prose
-from dnslbctl.console.widgets.text_input import Entry
-from dnslbctl.output import Line, plain
+from dnslbctl.console.widgets.styled_text import StyledText
+from dnslbctl.console.widgets.text_input import TextInput
+from dnslbctl.output import Line, sanitize
 
 State = Literal["opening", "open", "sent", "done"]
-Judge = Callable[[Form, dict[str, str]], Judgement]
-Send = Callable[[Judgement], Awaitable[Sequence[Outcome]]]
+Judge = Callable[[Form, dict[str, str]], FormEvaluation]
+Send = Callable[[FormEvaluation], Awaitable[Sequence[Outcome]]]
 Propose = Callable[[], Awaitable[tuple[str, str] | None]]
 _YES = ("y", "yes")
 _OUTCOMES_MAX = 6
@@ -38,7 +38,7 @@ ROOMY = 20
 """The minimum terminal height for blank lines between fields."""
 
 
-class FormScreen(OverScreen):
+class FormScreen(OverlayScreen):
     """The modal screen for one form.
 
     It moves from "opening" to "open" when mounted, to "sent" on submission, and to "done" when the
@@ -66,7 +66,7 @@ class FormScreen(OverScreen):
     ]
 
     def __init__(
-        self, form: Form, ink: Ink, judge: Judge, send: Send, propose: Propose | None = None
+        self, form: Form, ink: TextStyler, judge: Judge, send: Send, propose: Propose | None = None
     ) -> None:
         super().__init__(classes="danger" if form.danger else "")
         self.form = form
@@ -76,20 +76,20 @@ class FormScreen(OverScreen):
         self._propose = propose
         self._state: State = "opening"
         self._refused: list[Line] = []
-        self.judgement: Judgement | None = None
+        self.judgement: FormEvaluation | None = None
 
     def compose(self) -> ComposeResult:
         with Vertical(classes="form") as box:
             box.border_title = self.form.title
             with VerticalScroll(id="body", can_focus=False):
-                yield Prose(self._ink, name="what")
+                yield StyledText(self._ink, name="what")
                 for field in self.form.fields:
                     yield from self._row(field)
                 yield from self._row(Field(CONFIRM, "confirm", hint="y/N"))
-                yield Prose(self._ink, name="so")
-                yield Prose(self._ink, name="verb")
+                yield StyledText(self._ink, name="so")
+                yield StyledText(self._ink, name="verb")
             with Vertical(id="foot"):
-                yield Prose(self._ink, name="verdict")
+                yield StyledText(self._ink, name="verdict")
                 with Horizontal(id="buttons"):
                     yield Button("Cancel", id="cancel", compact=True)
                     kind: Literal["warning", "primary"]
@@ -102,17 +102,17 @@ class FormScreen(OverScreen):
             if field.choices:
                 yield Choice(field.choices, field.value, self._ink, name=field.name)
             else:
-                yield Entry(field.value, placeholder=field.hint, id=field.name, compact=True)
+                yield TextInput(field.value, placeholder=field.hint, id=field.name, compact=True)
 
     def on_mount(self) -> None:
         self.query_one("#row-confirm").display = False
         self._state = "open"
-        self.consider()
-        self.set_focus(self._first())
+        self.reevaluate()
+        self.set_focus(self._initial_focus())
         if self._propose is not None:
             background.start(self, partial(self._fill_in, self._propose))
 
-    def _first(self) -> Widget:
+    def _initial_focus(self) -> Widget:
         """Return the widget to focus first: a field that needs input, or else a button."""
         for name in (*(field.name for field in self.form.fields if not field.settled), CONFIRM):
             if self.query_one(f"#row-{name}").display:
@@ -141,17 +141,17 @@ class FormScreen(OverScreen):
             if widget.value == field.value:
                 widget.value = value
 
-    def consider(self) -> None:
+    def reevaluate(self) -> None:
         """Evaluate the form and update the screen; called after each key and each state change."""
         # A key event may arrive after the form has closed, and a state change while its widgets are
         # being mounted or removed.
-        if self._state != "open" or not self._is_seen() or not self._is_whole():
+        if self._state != "open" or not self._is_top_screen() or not self._is_fully_mounted():
             return
         found = self.judgement = self._judge(self.form, self.values())
         what = found.what or self.form.what
-        self.query_one("#what", Prose).show(what)
+        self.query_one("#what", StyledText).show(what)
         self.query_one("#what").display = bool(what)
-        self.query_one("#so", Prose).show(found.so)
+        self.query_one("#so", StyledText).show(found.so)
         self.query_one("#so").display = bool(found.so)
         confirm = self.query_one(f"#{CONFIRM}", Input)
         if not found.forbids:
@@ -168,18 +168,18 @@ class FormScreen(OverScreen):
             verdict.append([("✗ " if self._ink.unicode else "x ", "bad"), (found.forbids, "bad")])
         elif lacks:
             verdict.append([(lacks, "key")])
-        self._show_verdict(verdict)
+        self._show_status(verdict)
         verb = [[("$ ", "dim"), (found.verb, "dim")]] if found.verb else []
-        self.query_one("#verb", Prose).show(verb)
+        self.query_one("#verb", StyledText).show(verb)
         self.query_one("#do", Button).disabled = bool(found.forbids or lacks)
         self.call_after_refresh(self._fit)
 
-    def _is_whole(self) -> bool:
+    def _is_fully_mounted(self) -> bool:
         shown = ("body", "what", "so", CONFIRM, f"row-{CONFIRM}", "foot", "verdict", "verb", "do")
         return all(self.query(f"#{name}") for name in shown)
 
-    def _show_verdict(self, lines: Sequence[Line]) -> None:
-        self.query_one("#verdict", Prose).show(lines)
+    def _show_status(self, lines: Sequence[Line]) -> None:
+        self.query_one("#verdict", StyledText).show(lines)
         self.query_one("#verdict").display = bool(lines)
 
     @on(Choice.Changed)
@@ -187,12 +187,12 @@ class FormScreen(OverScreen):
         """Clear the confirmation, which was given for a different choice."""
         for confirm in self.query(f"#{CONFIRM}").results(Input):
             confirm.value = ""
-        self._typed()
+        self._on_value_changed()
 
     @on(Input.Changed)
-    def _typed(self) -> None:
+    def _on_value_changed(self) -> None:
         self._refused = []
-        self.consider()
+        self.reevaluate()
 
     def check_action(self, action: str, parameters: tuple[object, ...]) -> bool | None:
         """Enable the option keys (j, k, space) only on a choice; in other fields they are text."""
@@ -206,7 +206,7 @@ class FormScreen(OverScreen):
 
         The form is evaluated first, because the previous key may have revealed another field.
         """
-        self.consider()
+        self.reevaluate()
         names = [*(field.name for field in self.form.fields), CONFIRM]
         shown = [self.query_one(f"#{n}") for n in names if self.query_one(f"#row-{n}").display]
         stops: list[Widget] = [w for w in (*shown, *self.query(Button)) if not w.disabled]
@@ -234,7 +234,7 @@ class FormScreen(OverScreen):
 
     def _fit(self) -> None:
         """Limit the body to the height that the footer leaves, and show a hint if it scrolls."""
-        if not self._is_whole():
+        if not self._is_fully_mounted():
             return
         box, body, foot = (self.query_one(name) for name in (".form", "#body", "#foot"))
         body.styles.max_height = max(self.size.height - foot.outer_size.height - 2, 1)
@@ -254,7 +254,7 @@ class FormScreen(OverScreen):
             case Button() as button:
                 button.press()
             case field:
-                self.consider()
+                self.reevaluate()
                 order = self.query_one("#do", Button)
                 if self.action_go(1) is self.query_one("#cancel"):
                     # Skip Cancel: a user who presses enter after each field wants to submit.
@@ -268,84 +268,86 @@ class FormScreen(OverScreen):
         self.dismiss(None)
 
     @on(Button.Pressed, "#do")
-    def _order(self) -> None:
-        self.consider()
+    def _submit(self) -> None:
+        self.reevaluate()
         if self._state == "done" or self.query_one("#do", Button).disabled:
             return
         assert self.judgement is not None
         self._state = "sent"
         self._enable(False)
-        self._show_verdict([[("waiting for the command to take effect", "key")]])
+        self._show_status([[("waiting for the command to take effect", "key")]])
         self.query_one("#cancel", Button).label = "Hide"
         self.set_focus(self.query_one("#cancel"))
         # Run this in the app's worker, so that it survives closing the screen.
-        background.start(self.app, partial(self._carry_out, self.judgement))
+        background.start(self.app, partial(self._send_and_report, self.judgement))
 
     def _enable(self, on: bool) -> None:
         for field in (*self.form.fields, Field(CONFIRM, "")):
             self.query_one(f"#{field.name}").disabled = not on
         self.query_one("#do", Button).disabled = not on
 
-    async def _carry_out(self, judgement: Judgement) -> None:
+    async def _send_and_report(self, judgement: FormEvaluation) -> None:
         try:
             outcomes = await self._send(judgement)
         except Unreached as error:
-            self._end(
+            self._finish(
                 [
-                    [(plain(str(error)), "bad")],
+                    [(sanitize(str(error)), "bad")],
                     [("check Events (5) and alerts (1) to see whether it was applied", "")],
                 ],
                 "error",
             )
         except Failed as error:
-            self._refuse(str(error))
+            self._show_refusal(str(error))
         else:
-            self._tell_outcomes(outcomes)
+            self._show_outcomes(outcomes)
 
-    def _tell_outcomes(self, outcomes: Sequence[Outcome]) -> None:
+    def _show_outcomes(self, outcomes: Sequence[Outcome]) -> None:
         """Show the outcomes, failures first."""
         good, bad = ("✓ ", "✗ ") if self._ink.unicode else ("+ ", "x ")
-        failed = [[(bad, "bad"), (plain(one.text), "bad")] for one in outcomes if not one.is_good]
-        done = [[(good, "ok"), (plain(one.text), "ok")] for one in outcomes if one.is_good]
+        failed = [
+            [(bad, "bad"), (sanitize(one.text), "bad")] for one in outcomes if not one.is_good
+        ]
+        done = [[(good, "ok"), (sanitize(one.text), "ok")] for one in outcomes if one.is_good]
         if failed:
             failed.insert(0, [(f"{len(done)} of {len(outcomes)} succeeded:", "bold")])
-        self._end([*failed, *done], "error" if failed else "information")
+        self._finish([*failed, *done], "error" if failed else "information")
 
-    def _refuse(self, sentence: str) -> None:
+    def _show_refusal(self, sentence: str) -> None:
         """Show the daemon's refusal, and reopen the form for correction."""
         bad = "✗ " if self._ink.unicode else "x "
-        self._refused = [[(bad, "bad"), (plain(one), "bad")] for one in sentence.splitlines()]
-        if not self._is_seen():
-            self._tell(self._refused, "error")
+        self._refused = [[(bad, "bad"), (sanitize(one), "bad")] for one in sentence.splitlines()]
+        if not self._is_top_screen():
+            self._notify_outcome(self._refused, "error")
             return
         self._state = "open"
         self._enable(True)
         self.query_one("#cancel", Button).label = "Cancel"
-        self.consider()
-        self.set_focus(self._first())
+        self.reevaluate()
+        self.set_focus(self._initial_focus())
 
-    def _end(self, lines: list[Line], severity: Literal["information", "error"]) -> None:
-        if not self._is_seen():
-            self._tell(lines, severity)
+    def _finish(self, lines: list[Line], severity: Literal["information", "error"]) -> None:
+        if not self._is_top_screen():
+            self._notify_outcome(lines, severity)
             return
         self._state = "done"
         for selector in ("#so", "#verb", "#do", ".field"):
             for widget in self.query(selector):
                 widget.display = False
-        self._show_verdict(lines[:_OUTCOMES_MAX])
+        self._show_status(lines[:_OUTCOMES_MAX])
         if rest := lines[_OUTCOMES_MAX:]:  # the rest goes into the scrollable body
-            self.query_one("#so", Prose).show(rest)
+            self.query_one("#so", StyledText).show(rest)
             self.query_one("#so").display = True
         cancel = self.query_one("#cancel", Button)
         cancel.label = "Close"
         self.set_focus(cancel)
 
-    def _is_seen(self) -> bool:
+    def _is_top_screen(self) -> bool:
         return self.is_attached and self.app.screen is self
 
-    def _tell(self, lines: list[Line], severity: Literal["information", "error"]) -> None:
+    def _notify_outcome(self, lines: list[Line], severity: Literal["information", "error"]) -> None:
         text = "\n".join("".join(words for words, _ in line) for line in lines[:_OUTCOMES_MAX])
         title = self.form.title
         self.app.notify(
-            self._ink.words(text), title=title, severity=severity, timeout=15, markup=False
+            self._ink.displayable(text), title=title, severity=severity, timeout=15, markup=False
         )

@@ -14,13 +14,13 @@ from textual.widgets import Static
 
 from dnslbctl.client import Failed
 from dnslbctl.console import background
-from dnslbctl.console.screens.base import OverScreen
-from dnslbctl.output import plain
+from dnslbctl.console.screens.base import OverlayScreen
+from dnslbctl.output import sanitize
 
 Fetch = Callable[[int], Awaitable[Text]]
 
 
-class Page(OverScreen):
+class Page(OverlayScreen):
     """A scrollable modal page. `fetch` returns its text for a given width, or raises `Failed`."""
 
     BINDINGS: ClassVar[list[BindingType]] = [
@@ -52,7 +52,7 @@ class Page(OverScreen):
         try:
             text = await self._fetch(max(box.scrollable_content_region.width, 20))
         except Failed as error:
-            text = Text(plain(str(error)))
+            text = Text(sanitize(str(error)))
         # empty if the page was closed during the fetch
         for shown in self.query("#text").results(Static):
             shown.update(text)

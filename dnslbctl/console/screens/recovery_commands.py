@@ -11,9 +11,9 @@ from textual.containers import VerticalScroll
 from textual.content import Content
 from textual.screen import ModalScreen
 
-from dnslbctl.console.recovery_advice import Step
-from dnslbctl.console.styles import Ink
-from dnslbctl.console.widgets.styled_text import Prose
+from dnslbctl.console.recovery_advice import RecoveryStep
+from dnslbctl.console.styles import TextStyler
+from dnslbctl.console.widgets.styled_text import StyledText
 from dnslbctl.output import Line
 
 
@@ -31,7 +31,11 @@ class Repair(ModalScreen[None]):
     ]
 
     def __init__(
-        self, ink: Ink, about: Sequence[Line], steps: Sequence[Step], copy: Callable[[str], None]
+        self,
+        ink: TextStyler,
+        about: Sequence[Line],
+        steps: Sequence[RecoveryStep],
+        copy: Callable[[str], None],
     ) -> None:
         super().__init__()
         self._ink = ink
@@ -44,20 +48,20 @@ class Repair(ModalScreen[None]):
         with VerticalScroll(classes="page") as box:
             box.border_title = Content("Troubleshoot")
             box.border_subtitle = "j/k select, y copies, esc closes"
-            yield Prose(self._ink, name="about")
+            yield StyledText(self._ink, name="about")
             for number in range(len(self._steps)):
-                yield Prose(self._ink, name=f"step-{number}")
+                yield StyledText(self._ink, name=f"step-{number}")
 
     def on_mount(self) -> None:
         self.set_focus(self.query_one(VerticalScroll))
-        self.query_one("#about", Prose).show(self._about)
+        self.query_one("#about", StyledText).show(self._about)
         self._paint()
 
     def _paint(self) -> None:
         for number, (what, command) in enumerate(self._steps):
             mark, tone = ("> ", "key") if number == self._at else ("  ", "")
             lines: list[Line] = [[], [(what, "dim")], [(mark, tone), (command, tone or "bold")]]
-            self.query_one(f"#step-{number}", Prose).show(lines)
+            self.query_one(f"#step-{number}", StyledText).show(lines)
 
     def action_choose(self, by: int) -> None:
         self._at = (self._at + by) % len(self._steps)

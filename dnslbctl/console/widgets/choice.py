@@ -12,7 +12,7 @@ from textual.message import Message
 from textual.reactive import reactive
 from textual.widget import Widget
 
-from dnslbctl.console.styles import Ink
+from dnslbctl.console.styles import TextStyler
 
 LINES_MAX = 5
 """The maximum number of visible options; a longer list scrolls around the selected one."""
@@ -26,11 +26,13 @@ class Choice(Widget, can_focus=True):
     class Changed(Message):
         """Posted when another option is selected."""
 
-    def __init__(self, options: Sequence[tuple[str, str]], value: str, ink: Ink, name: str) -> None:
+    def __init__(
+        self, options: Sequence[tuple[str, str]], value: str, ink: TextStyler, name: str
+    ) -> None:
         super().__init__(id=name)
         self._options = options
         self._ink = ink
-        self._labels = [ink.words(label) for _, label in options]
+        self._labels = [ink.displayable(label) for _, label in options]
         self.set_reactive(Choice.chosen, next(i for i, o in enumerate(options) if o[0] == value))
 
     @property

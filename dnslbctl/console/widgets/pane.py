@@ -10,9 +10,9 @@ from textual.containers import Vertical
 from textual.content import Content
 from textual.geometry import Region
 
-from dnslbctl.console.styles import Ink
+from dnslbctl.console.styles import TextStyler
 from dnslbctl.console.widgets.rowlist import RowList
-from dnslbctl.console.widgets.styled_text import Prose
+from dnslbctl.console.widgets.styled_text import StyledText
 
 _BORDER_LINES = 2
 DETAIL_LINES = 6
@@ -26,7 +26,7 @@ class Pane(Vertical):
     """
 
     def __init__(
-        self, name: str, title: str, rows: RowList, ink: Ink, *, is_told: bool = False
+        self, name: str, title: str, rows: RowList, ink: TextStyler, *, is_told: bool = False
     ) -> None:
         super().__init__(id=f"pane-{name}", classes="pane")
         self._title = title
@@ -36,7 +36,7 @@ class Pane(Vertical):
         self.reserved_lines = DETAIL_LINES
         """The lines that the list leaves to the details, if `is_told` is set."""
         self.rows = rows
-        self.detail = Prose(ink, classes="detail")
+        self.detail = StyledText(ink, classes="detail")
 
     def compose(self) -> ComposeResult:
         yield self.rows
@@ -65,7 +65,7 @@ class Pane(Vertical):
         for edge in ("border_top", "border_right", "border_bottom", "border_left"):
             self.styles.set_rule(edge, (kind, colour) if has_focus else None)
 
-    def say(self, subtitle: str) -> None:
+    def set_subtitle(self, subtitle: str) -> None:
         """Show `subtitle` in the bottom border."""
         if self._said != subtitle:
             self._said = subtitle

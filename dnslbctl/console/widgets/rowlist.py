@@ -33,7 +33,7 @@ from textual.strip import Strip
 from textual.widget import Widget
 
 from dnslbctl.console.columns import Column
-from dnslbctl.console.styles import Ink
+from dnslbctl.console.styles import TextStyler
 from dnslbctl.output import Span
 
 if TYPE_CHECKING:
@@ -62,7 +62,7 @@ def _wrap(text: str, width: int) -> tuple[str, ...]:
     return tuple(line.plain.rstrip() for line in Text(text).wrap(_MEASURE, width))
 
 
-class Moved(Message):
+class CursorMoved(Message):
     """Posted when the selected row or the list's size changes, since the details depend on both.
 
     `key` is None if the list is empty.
@@ -74,11 +74,11 @@ class Moved(Message):
         self.key = key
 
 
-class Picked(Moved):
+class RowOpened(CursorMoved):
     """Posted when the user opens a row with enter or a double click."""
 
 
-class Sorted(Message):
+class HeadingClicked(Message):
     """Posted when the user clicks a column heading."""
 
     def __init__(self, rows: RowList, column: str) -> None:
@@ -98,8 +98,8 @@ class RowList(Widget, can_focus=True):
     returns monotonic seconds.
     """
 
-    # These have priority, as in `app._key`: the cursor must move before a following command key is
-    # handled.
+    # These have priority, as in `app._ordered_binding`: the cursor must move before a following
+    # command key is handled.
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("up,k", "move(-1)", priority=True),
         Binding("down,j", "move(1)", priority=True),
@@ -114,7 +114,7 @@ class RowList(Widget, can_focus=True):
         self,
         row_of: Callable[[Any], Sequence[Span]],
         columns_of: Callable[[int], Sequence[Column]],
-        ink: Ink,
+        ink: TextStyler,
         *,
         is_worst: Callable[[Hashable], bool] | None = None,
         marked: Container[Hashable] = (),
@@ -167,7 +167,7 @@ class RowList(Widget, can_focus=True):
         before = self.key
         self.keys = keys
         if not self._is_moved or before is None:
-            self._index = self._worst
+            self._index = self._most_urgent_index
             self._top = 0
         elif not (self._index < len(keys) and keys[self._index] == before):
             try:
@@ -176,18 +176,18 @@ class RowList(Widget, can_focus=True):
                 self._index = min(self._index, max(len(keys) - 1, 0))
         self.key = keys[self._index] if keys else None
         self._scroll_to_cursor()
-        self.touch()
+        self.repaint_changed()
         if self.key != before:
             if before is not None and not asked:
                 self._jumped_at = self._clock()
-            self.post_message(Moved(self, self.key))
+            self.post_message(CursorMoved(self, self.key))
 
-    def use(self) -> None:
+    def freeze_order(self) -> None:
         """Record user activity, which freezes the row order for `STILL_S` seconds."""
         self._used_at = self._clock()
 
     @property
-    def is_used(self) -> bool:
+    def is_order_frozen(self) -> bool:
         return self._clock() - self._used_at < STILL_S
 
     def has_jumped(self) -> bool:
@@ -201,7 +201,7 @@ class RowList(Widget, can_focus=True):
         return is_late
 
     @property
-    def _worst(self) -> int:
+    def _most_urgent_index(self) -> int:
         """The index of the most urgent row: the first, or the second if the first is a heading."""
         is_worst = self._is_worst
         return int(is_worst is not None and [*map(is_worst, self.keys[:2])] == [False, True])
@@ -210,10 +210,10 @@ class RowList(Widget, can_focus=True):
         """Move the cursor to the row with this key, and return whether it exists."""
         if key not in self.keys:
             return False
-        self._go(self.keys.index(key))
+        self._move_cursor_to(self.keys.index(key))
         return True
 
-    def touch(self) -> None:
+    def repaint_changed(self) -> None:
         """Repaint the visible lines whose content changed."""
         self._base = None
         if self.size and self.size != self._room:
@@ -222,7 +222,7 @@ class RowList(Widget, can_focus=True):
             return
         self._map_lines()
         for y in range(self._room.height):
-            if self._drawn.get(y) != self._look(y):
+            if self._drawn.get(y) != self._line_content(y):
                 self._repaint(y)
 
     def _repaint(self, y: int) -> None:
@@ -262,7 +262,7 @@ class RowList(Widget, can_focus=True):
             return [cells]
         at, width = prose[0]
         text, tone = cells[at]
-        first, *rest = _wrap(self._ink.words(text), width)
+        first, *rest = _wrap(self._ink.displayable(text), width)
         return [
             (*cells[:at], (first, tone), *cells[at + 1 :]),
             *((*[("", "")] * at, (line, tone)) for line in rest),
@@ -292,7 +292,7 @@ class RowList(Widget, can_focus=True):
                 return min(index + 1, last)
         return 0
 
-    def _look(self, y: int) -> object:
+    def _line_content(self, y: int) -> object:
         """Return a comparable description of line `y`, used to draw it and to detect changes."""
         thumb = self._has_thumb(y)
         if y == 0 and self.keys:
@@ -323,7 +323,7 @@ class RowList(Widget, can_focus=True):
         return max(self._room.height - 1, 1)
 
     def render_line(self, y: int) -> Strip:
-        look = self._drawn[y] = self._look(y)
+        look = self._drawn[y] = self._line_content(y)
         base = self._base = self._base or self.rich_style
         match look:
             case (tuple() as cells, int() as here, bool() as thumb, str() as edge):
@@ -335,7 +335,9 @@ class RowList(Widget, can_focus=True):
                 cells = tuple((self._heading(column), "head") for column in self.columns)
                 return self._strip(cells, base, "  ", thumb=False)
             case (False, str() as text, bool() as thumb):
-                segments = [Segment(f"  {self._ink.words(text)}", base + self._ink.style("dim"))]
+                segments = [
+                    Segment(f"  {self._ink.displayable(text)}", base + self._ink.style("dim"))
+                ]
                 return Strip(segments).adjust_cell_length(self.size.width, base)
         raise AssertionError(look)
 
@@ -347,9 +349,9 @@ class RowList(Widget, can_focus=True):
         used = 2
         for i, width in self._layout:
             text, tone = cells[i] if i < len(cells) else ("", "")
-            text = self._ink.words(text)
+            text = self._ink.displayable(text)
             if self.columns[i].prose and len(text) > width:
-                text = self._tightened(text, width)
+                text = self._abbreviate(text, width)
             text = self._cut(text, width)
             space = Segment(" " * (width - cell_len(text)), style)
             words = Segment(text, style + self._ink.style(tone))
@@ -360,7 +362,7 @@ class RowList(Widget, can_focus=True):
         edge = Segment(self._thumb if thumb else " ", style + self._ink.style("dim"))
         return Strip([*strip, edge], self.size.width)
 
-    def _tightened(self, text: str, width: int) -> str:
+    def _abbreviate(self, text: str, width: int) -> str:
         """Shorten a sentence so that less of its end is cut off.
 
         This drops a leading "name: " if the name is repeated later, and abbreviates very long names
@@ -387,17 +389,17 @@ class RowList(Widget, can_focus=True):
 
     # ------------------------------------------------------------------------------------ moving
 
-    def _go(self, index: int) -> None:
+    def _move_cursor_to(self, index: int) -> None:
         if not self.keys:
             return
-        self.use()
+        self.freeze_order()
         self._jumped_at = -math.inf
         self._is_moved = True
         self._index = max(0, min(index, len(self.keys) - 1))
         self.key = self.keys[self._index]
         self._scroll_to_cursor()
-        self.touch()
-        self.post_message(Moved(self, self.key))
+        self.repaint_changed()
+        self.post_message(CursorMoved(self, self.key))
 
     def _scroll_to_cursor(self) -> None:
         if self.keys:
@@ -411,25 +413,25 @@ class RowList(Widget, can_focus=True):
         index = max(self._top, min(self._index, self._top + self._view_rows - 1))
         while index > self._top and self._top_to_show(index) > self._top:
             index -= 1
-        self._go(index)
+        self._move_cursor_to(index)
 
     def action_move(self, rows: int) -> None:
-        self._go(self._index + rows)
+        self._move_cursor_to(self._index + rows)
 
     def action_page(self, pages: int) -> None:
-        self._go(self._index + pages * max(self._rows_in_view - 1, 1))
+        self._move_cursor_to(self._index + pages * max(self._rows_in_view - 1, 1))
 
     def action_edge(self, last: bool) -> None:
         if last:
-            self._go(len(self.keys) - 1)
+            self._move_cursor_to(len(self.keys) - 1)
         else:
             self._top = 0
-            self._go(self._worst)
+            self._move_cursor_to(self._most_urgent_index)
             self._is_moved = False
 
     def action_pick(self) -> None:
         if self.key is not None:
-            self.post_message(Picked(self, self.key))
+            self.post_message(RowOpened(self, self.key))
 
     # ------------------------------------------------------------------------------------ events
 
@@ -438,15 +440,15 @@ class RowList(Widget, can_focus=True):
         if not self._is_moved:
             self._top = 0  # while hidden, the list may have scrolled its first heading out of view
         self.lay_out()
-        self.post_message(Moved(self, self.key))
+        self.post_message(CursorMoved(self, self.key))
 
     def on_focus(self, event: Focus) -> None:
-        self._take(event, DescendantFocus(self), has_focus=True)
+        self._handle_focus_change(event, DescendantFocus(self), has_focus=True)
 
     def on_blur(self, event: Blur) -> None:
-        self._take(event, DescendantBlur(self), has_focus=False)
+        self._handle_focus_change(event, DescendantBlur(self), has_focus=False)
 
-    def _take(self, event: Event, told: Event, *, has_focus: bool) -> None:
+    def _handle_focus_change(self, event: Event, told: Event, *, has_focus: bool) -> None:
         """Handle a focus change by repainting only the selected row, not the whole widget."""
         event.prevent_default()
         # no rule in app.tcss depends on it, so no restyling is needed
@@ -463,10 +465,10 @@ class RowList(Widget, can_focus=True):
             return
         if offset.y == 0:
             if (column := self._column_at(offset.x)) is not None:
-                self.post_message(Sorted(self, column.title))
+                self.post_message(HeadingClicked(self, column.title))
             return
         if offset.y <= len(self._lines):
-            self._go(self._lines[offset.y - 1][0])
+            self._move_cursor_to(self._lines[offset.y - 1][0])
             if event.chain == 2:
                 self.action_pick()
 

@@ -8,7 +8,7 @@ from rich.text import Text
 from textual.events import Click
 from textual.widgets import Static
 
-from dnslbctl.console.styles import Ink
+from dnslbctl.console.styles import TextStyler
 from dnslbctl.output import Line
 
 _VALUE_WIDTH_MIN = 20
@@ -19,10 +19,10 @@ Textual's own `@click` is not used, because it styles the text as a link.
 """
 
 
-class Prose(Static):
+class StyledText(Static):
     """A block of styled text. Calling `show` with unchanged content is cheap."""
 
-    def __init__(self, ink: Ink, *, name: str | None = None, classes: str = "") -> None:
+    def __init__(self, ink: TextStyler, *, name: str | None = None, classes: str = "") -> None:
         super().__init__(id=name, classes=classes, markup=False)
         self._ink = ink
         self._shown: Text | None = None

@@ -14,7 +14,7 @@ _ACTIONS = {
 }
 
 
-class Entry(Input):
+class TextInput(Input):
     """A text input that runs editing keys immediately.
 
     Textual resolves key bindings only after the event has bubbled up. Letters typed later may be

@@ -1,7 +1,7 @@
 """Holds what one program answers for one name against which endpoints live.
 
 Does no I/O and reads no clock. Addresses are known by their last octet. The caller tells when
-endpoints die and return; an `Observer` notes when the answers follow, and counts those that are
+endpoints die and return; an `DnsVerifier` notes when the answers follow, and counts those that are
 wrong otherwise.
 """
 

@@ -14,22 +14,25 @@ from functools import partial
 import trio
 
 from dnslb.election.kubernetes.codec import (
-    Answer,
-    Call,
+    ApiRequest,
+    ApiResponse,
     Changes,
-    Kind,
     KubernetesObject,
+    ObjectKind,
     Payload,
     Verb,
-    from_answer,
-    to_new,
-    to_replacement,
+    decode_response,
+    encode_create,
+    encode_update,
 )
 from dnslb.errors import KubernetesError
 from tests.doubles.kubernetes_api.kinds import CONFIG_MAPS, LEASES, Document, Refused, Resource
 from tests.doubles.kubernetes_api.objects import Objects, read_body
 
-RESOURCE_OF: dict[Kind, Resource] = {Kind.LEASE: LEASES, Kind.CONFIG_MAP: CONFIG_MAPS}
+RESOURCE_OF: dict[ObjectKind, Resource] = {
+    ObjectKind.LEASE: LEASES,
+    ObjectKind.CONFIG_MAP: CONFIG_MAPS,
+}
 
 
 @dataclass
@@ -52,7 +55,7 @@ class DirectObjects:
     objects: Objects
     namespace: str = "dns"
     mishaps: list[Mishap] = field(default_factory=list)
-    calls: list[Call] = field(default_factory=list)
+    calls: list[ApiRequest] = field(default_factory=list)
     late: list[Callable[[], object]] = field(default_factory=list)
 
     def __post_init__(self) -> None:
@@ -66,14 +69,14 @@ class DirectObjects:
 
         self.objects.changed = changed
 
-    async def read(self, kind: Kind, name: str) -> KubernetesObject | None:
+    async def read(self, kind: ObjectKind, name: str) -> KubernetesObject | None:
         call = self._call("get", kind, name)
         resource = RESOURCE_OF[kind]
         return await self._do(call, lambda: self.objects.get(resource, self.namespace, name))
 
-    async def create(self, kind: Kind, name: str, payload: Payload) -> KubernetesObject:
+    async def create(self, kind: ObjectKind, name: str, payload: Payload) -> KubernetesObject:
         call = self._call("create", kind, name)
-        body, resource = to_new(call, payload), RESOURCE_OF[kind]
+        body, resource = encode_create(call, payload), RESOURCE_OF[kind]
         made = await self._do(
             call, lambda: self.objects.create(resource, self.namespace, read_body(body), 0)
         )
@@ -82,7 +85,7 @@ class DirectObjects:
 
     async def replace(self, existing: KubernetesObject, payload: Payload) -> KubernetesObject:
         call = self._call("update", existing.kind, existing.name)
-        body, resource = to_replacement(call, existing, payload), RESOURCE_OF[existing.kind]
+        body, resource = encode_update(call, existing, payload), RESOURCE_OF[existing.kind]
         replaced = await self._do(
             call,
             lambda: self.objects.replace(
@@ -93,16 +96,18 @@ class DirectObjects:
         return replaced
 
     @asynccontextmanager
-    async def watch(self, kind: Kind, name: str) -> AsyncIterator[Changes]:
+    async def watch(self, kind: ObjectKind, name: str) -> AsyncIterator[Changes]:
         async with aclosing(self._changes(kind, name)) as changes:
             yield changes
 
-    async def _changes(self, kind: Kind, name: str) -> AsyncGenerator[KubernetesObject | None]:
+    async def _changes(
+        self, kind: ObjectKind, name: str
+    ) -> AsyncGenerator[KubernetesObject | None]:
         resource, seen = RESOURCE_OF[kind], -1
         while True:
             if seen != self.objects.version:
                 seen = self.objects.version
-                call = Call("get", kind, self.namespace, name)
+                call = ApiRequest("get", kind, self.namespace, name)
                 get = partial(self.objects.get, resource, self.namespace, name)
                 yield self._answer(call, get)
             else:
@@ -117,12 +122,12 @@ class DirectObjects:
                 continue
         self.late.clear()
 
-    def _call(self, verb: Verb, kind: Kind, name: str) -> Call:
-        call = Call(verb, kind, self.namespace, name)
+    def _call(self, verb: Verb, kind: ObjectKind, name: str) -> ApiRequest:
+        call = ApiRequest(verb, kind, self.namespace, name)
         self.calls.append(call)
         return call
 
-    async def _do(self, call: Call, what: Callable[[], Document]) -> KubernetesObject | None:
+    async def _do(self, call: ApiRequest, what: Callable[[], Document]) -> KubernetesObject | None:
         await trio.lowlevel.checkpoint()
         mishap = next((each for each in self.mishaps if each.verb == call.verb), None)
         if mishap is not None and mishap.after:
@@ -138,8 +143,10 @@ class DirectObjects:
             raise mishap.error
         return self._answer(call, what)
 
-    def _answer(self, call: Call, what: Callable[[], Document]) -> KubernetesObject | None:
+    def _answer(self, call: ApiRequest, what: Callable[[], Document]) -> KubernetesObject | None:
         try:
-            return from_answer(call, Answer(200, json.dumps(what()).encode()))
+            return decode_response(call, ApiResponse(200, json.dumps(what()).encode()))
         except Refused as refused:
-            return from_answer(call, Answer(refused.code, json.dumps(refused.document).encode()))
+            return decode_response(
+                call, ApiResponse(refused.code, json.dumps(refused.document).encode())
+            )

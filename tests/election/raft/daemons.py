@@ -15,7 +15,7 @@ import trio
 import trio.testing
 
 from dnslb.api import legacy_text
-from dnslb.election.interfaces import Surroundings
+from dnslb.election.interfaces import DaemonServices
 from dnslb.election.raft.member import MemberOptions, RaftElection
 from dnslb.election.raft.status import MemberInfo
 from dnslb.election.raft.transport import Dial, accept_any_peer
@@ -76,7 +76,7 @@ class RaftDaemon:
 
     # ------------------------------------------------------------------- what a daemon does
 
-    async def rest(self, token: FencingToken) -> None:
+    async def quiesce(self, token: FencingToken) -> None:
         await trio.sleep(self.works)
         self.rested.append(f"rest {token.term}")
 
@@ -198,7 +198,7 @@ class RaftCluster:
             bootstrap,
             self.first_members,
         )
-        around = Surroundings(
+        around = DaemonServices(
             daemon,
             daemon.perform,
             daemon.read,
@@ -282,7 +282,7 @@ class RaftCluster:
             if other.member_ is not None:
                 for peer in other.member.node.transport.peers:
                     if daemon.name in (other.name, peer):
-                        other.member.node.transport.hang_up(peer)
+                        other.member.node.transport.disconnect(peer)
 
     async def wait_lease(self, *, but: str = "") -> RaftDaemon:
         """The member that may write."""
@@ -292,7 +292,7 @@ class RaftCluster:
                     lease = daemon.lease
                     if daemon.member_ is None or lease is None or daemon.name in (but, *self.cut):
                         continue
-                    if lease.holds(daemon.clock.now().boot):
+                    if lease.is_valid_at(daemon.clock.now().boot):
                         return daemon
                 await trio.sleep(0.01)
 

@@ -9,7 +9,7 @@ import math
 
 from msgspec.structs import replace
 
-from dnslb.election.raft.lease import LeaseBook, Release, Span
+from dnslb.election.raft.lease import LeaseInterval, LeaseRelease, LeaseState
 from tests.election.raft.lease_members import Member, Message
 from tests.election.raft.lease_model import LeaseModel
 
@@ -61,7 +61,7 @@ class OwnLeaseForOthers(StaticMixed):
 class NoWait(Static):
     """1.4: a new leader waits for what its voters promised."""
 
-    def stand_book(self, one: Member, release: Release | None) -> LeaseBook:
+    def stand_book(self, one: Member, release: LeaseRelease | None) -> LeaseState:
         return replace(super().stand_book(one, release), waits_until=-math.inf)
 
     def read_vote(self, one: Member, message: Message) -> None:
@@ -78,7 +78,7 @@ class WaitsForItselfOnly(Static):
 class KeepsLeaseAfterRelease(Static):
     """1.5: who asked another to stand does not write for the rest of its term."""
 
-    def release(self, one: Member) -> Release:
+    def release(self, one: Member) -> LeaseRelease:
         release = super().release(one)
         one.book = replace(one.book, released=False)
         return release
@@ -90,7 +90,7 @@ class KeepsLeaseWithoutOwnPromise(Static):
 
     def __init__(self, seed: int, nodes: int = 3) -> None:
         super().__init__(seed, nodes)
-        self.kept: dict[str, Span] = {}
+        self.kept: dict[str, LeaseInterval] = {}
 
     def begin_round(self, one: Member) -> None:
         before = one.book.promised_until
@@ -98,7 +98,7 @@ class KeepsLeaseWithoutOwnPromise(Static):
         one.book = replace(one.book, promised_until=before)
 
     def follow(self, one: Member) -> None:
-        span = one.book.span(one.config()) if one.book.leading else None
+        span = one.book.lease_interval(one.config()) if one.book.leading else None
         if span is not None:
             self.kept[one.id] = span
         super().follow(one)

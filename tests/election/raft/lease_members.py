@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from dnslb.election.raft.lease import LeaseBook
+from dnslb.election.raft.lease import LeaseState
 
 Config = frozenset[str]
 
@@ -33,7 +33,7 @@ class Member:
     id: str
     rate: float
     offset: float
-    book: LeaseBook
+    book: LeaseState
     log: tuple[tuple[int, Config | None], ...]
     term: int = 0
     voted: str | None = None

@@ -13,7 +13,7 @@ from __future__ import annotations
 import math
 import random
 
-from dnslb.election.raft.lease import DRIFT, LeaseBook, Release
+from dnslb.election.raft.lease import DRIFT, LeaseRelease, LeaseState
 from tests.election.raft.lease_members import Config, Member, Message, Overlap
 
 MESSAGES_MAX = 40
@@ -40,7 +40,7 @@ class LeaseModel:
             rate = rng.choice([1.0, 1 + DRIFT, 1 + DRIFT, 1 + rng.random() * DRIFT])
             lease_s = rng.choice(self.leases_s)
             # All have been running for long: what a start owes is tried by restarts.
-            book = LeaseBook(one, lease_s, promised_until=-math.inf)
+            book = LeaseState(one, lease_s, promised_until=-math.inf)
             offset = rng.uniform(-50, 50)
             self.members[one] = Member(one, rate, offset, book, ((0, first),), largest_s=lease_s)
 
@@ -63,21 +63,21 @@ class LeaseModel:
 
     # --------------------------------------------------------- what an ablation may leave out
 
-    def started(self, one: Member, lease_s: float) -> LeaseBook:
+    def started(self, one: Member, lease_s: float) -> LeaseState:
         at = one.clock(self.true_s)
         one.largest_s = max(one.largest_s, lease_s)
-        return LeaseBook.started(one.id, at=at, lease_s=lease_s, largest_s=one.largest_s)
+        return LeaseState.started(one.id, at=at, lease_s=lease_s, largest_s=one.largest_s)
 
     def promise(self, one: Member, lease_s: float, *, entries_only: bool) -> None:
         one.largest_s = max(one.largest_s, lease_s)
         one.book = one.book.promise(at=one.clock(self.true_s), lease_s=lease_s)
 
-    def stand_book(self, one: Member, release: Release | None) -> LeaseBook:
-        return one.book.stand(one.term, at=one.clock(self.true_s), release=release)
+    def stand_book(self, one: Member, release: LeaseRelease | None) -> LeaseState:
+        return one.book.become_candidate(one.term, at=one.clock(self.true_s), release=release)
 
     def read_vote(self, one: Member, message: Message) -> None:
         at = one.clock(self.true_s)
-        one.book = one.book.vote(message.term, left_s=message.value_s, at=at)
+        one.book = one.book.record_vote(message.term, left_s=message.value_s, at=at)
 
     def begin_round(self, one: Member) -> None:
         one.book = one.book.begin_round(at=one.clock(self.true_s))
@@ -89,9 +89,9 @@ class LeaseModel:
         return one.config()
 
     def follow(self, one: Member) -> None:
-        one.book = one.book.follow()
+        one.book = one.book.become_follower()
 
-    def release(self, one: Member) -> Release:
+    def release(self, one: Member) -> LeaseRelease:
         one.book, release = one.book.release(at=one.clock(self.true_s))
         return release
 
@@ -109,7 +109,7 @@ class LeaseModel:
     # -------------------------------------------------------------------------------- oracle
 
     def interval(self, one: Member) -> tuple[float, float] | None:
-        span = one.book.span(self.lease_voters(one))
+        span = one.book.lease_interval(self.lease_voters(one))
         if span is None:
             return None
         return max(one.true_s(span.begins_at), self.true_s), one.true_s(span.ends_at)
@@ -143,7 +143,7 @@ class LeaseModel:
         self.follow(one)
         one.votes, one.match = set(), {}
 
-    def stand(self, one: Member, release: Release | None = None) -> None:
+    def stand(self, one: Member, release: LeaseRelease | None = None) -> None:
         if one.id not in one.config():
             return
         self.step_down(one, one.term + 1)
@@ -169,7 +169,7 @@ class LeaseModel:
     def count_votes(self, one: Member) -> None:
         config = one.config()
         if one.book.standing and len(one.votes & config) > len(config) // 2:
-            one.book = one.book.lead()
+            one.book = one.book.become_leader()
             one.match = {one.id: len(one.log) + 1}
             one.commit = 0
             one.log = (*one.log, (one.term, None))
@@ -238,7 +238,7 @@ class LeaseModel:
             if one.book.leading or not self.late_release(one, message):
                 return
             self.step_down(one, max(one.term, message.term))
-            self.stand(one, Release(message.term, message.value_s))
+            self.stand(one, LeaseRelease(message.term, message.value_s))
             return
         if message.term > one.term:
             self.step_down(one, message.term)

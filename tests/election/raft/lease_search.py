@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from dnslb.election.raft.lease import LeaseBook, Release
+from dnslb.election.raft.lease import LeaseRelease, LeaseState
 
 LEASE_S = 2.0
 VOTERS = ("a", "b", "c")
@@ -26,7 +26,7 @@ class Node(NamedTuple):
     term: int
     voted: str
     votes: frozenset[str]
-    book: LeaseBook
+    book: LeaseState
 
 
 class Note(NamedTuple):
@@ -52,27 +52,27 @@ class World(NamedTuple):
 class Rules:
     """What one step does to a book; an ablation replaces one of them."""
 
-    start: Callable[[str, int], LeaseBook] = lambda one, at: LeaseBook.started(
+    start: Callable[[str, int], LeaseState] = lambda one, at: LeaseState.started(
         one, at=at, lease_s=LEASE_S, largest_s=LEASE_S
     )
-    stand: Callable[[LeaseBook, int, int, Release | None], LeaseBook] = (
-        lambda book, term, at, release: book.stand(term, at=at, release=release)
+    stand: Callable[[LeaseState, int, int, LeaseRelease | None], LeaseState] = (
+        lambda book, term, at, release: book.become_candidate(term, at=at, release=release)
     )
-    vote: Callable[[LeaseBook, Note, int], LeaseBook] = lambda book, note, at: book.vote(
+    vote: Callable[[LeaseState, Note, int], LeaseState] = lambda book, note, at: book.record_vote(
         note.term, left_s=note.value_s, at=at
     )
-    answer: Callable[[LeaseBook, Note, int], LeaseBook] = lambda book, note, at: book.acknowledge(
+    answer: Callable[[LeaseState, Note, int], LeaseState] = lambda book, note, at: book.acknowledge(
         note.source, term=note.term, number=note.number
     )
-    promise: Callable[[LeaseBook, int], LeaseBook] = lambda book, at: book.promise(
+    promise: Callable[[LeaseState, int], LeaseState] = lambda book, at: book.promise(
         at=at, lease_s=LEASE_S
     )
-    release: Callable[[LeaseBook, int], tuple[LeaseBook, Release]] = lambda book, at: book.release(
-        at=at
+    release: Callable[[LeaseState, int], tuple[LeaseState, LeaseRelease]] = lambda book, at: (
+        book.release(at=at)
     )
     releases: bool = True
     late_release: bool = False
-    closing: Callable[[LeaseBook], LeaseBook] | None = None
+    closing: Callable[[LeaseState], LeaseState] | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,8 +86,13 @@ class Found:
 def beginning(crashes: int) -> World:
     """``a`` was elected by ``b``, which heard its first round; ``a`` does not know that yet. All
     have been running for long: no promise is owed from a start."""
-    a, b, c = (LeaseBook(one, LEASE_S, promised_until=-math.inf) for one in VOTERS)
-    leader = a.stand(1, at=0).vote(1, left_s=0.0, at=0).lead().begin_round(at=0)
+    a, b, c = (LeaseState(one, LEASE_S, promised_until=-math.inf) for one in VOTERS)
+    leader = (
+        a.become_candidate(1, at=0)
+        .record_vote(1, left_s=0.0, at=0)
+        .become_leader()
+        .begin_round(at=0)
+    )
     nodes = (
         Node(1, "a", frozenset("ab"), leader),
         Node(1, "a", frozenset(), b.promise(at=0, lease_s=LEASE_S)),
@@ -132,7 +137,7 @@ def _way(ways: dict[World, tuple[World, str] | None], world: World) -> tuple[str
 def _two_writers(world: World) -> bool:
     spans = []
     for node in world.nodes:
-        span = node.book.span(VOTERS)
+        span = node.book.lease_interval(VOTERS)
         if span is not None:
             begins = max(span.begins_at, world.at)
             if begins < span.ends_at:
@@ -184,7 +189,7 @@ def _own_steps(
 
 
 def _candidacy(
-    rules: Rules, world: World, i: int, node: Node, release: Release | None
+    rules: Rules, world: World, i: int, node: Node, release: LeaseRelease | None
 ) -> tuple[str, World]:
     me, term = VOTERS[i], node.term + 1
     book = rules.stand(node.book, term, world.at, release)
@@ -204,21 +209,21 @@ def _delivery(rules: Rules, world: World, note: Note, terms: int) -> Iterator[tu
                 note.term > node.term or not node.voted
             ):
                 answer = Note("vote", me, note.source, note.term, value_s=book.promise_left_s(at))
-                made = Node(note.term, note.source, frozenset(), book.follow())
+                made = Node(note.term, note.source, frozenset(), book.become_follower())
                 yield f"{me} votes for {note.source} in {note.term}", _put(world, i, made, answer)
             case "vote" if book.standing and node.term == note.term:
                 if note.source not in node.votes:
-                    read = rules.vote(book, note, at).lead()
+                    read = rules.vote(book, note, at).become_leader()
                     voted = node._replace(book=read, votes=node.votes | {note.source})
                     yield f"{me} wins {note.term} by {note.source}", _put(world, i, voted)
             case "round" if note.term >= node.term and not book.leading:
-                promised = rules.promise(book.follow(), at)
+                promised = rules.promise(book.become_follower(), at)
                 voted_for = node.voted if note.term == node.term else ""
                 made = Node(note.term, voted_for, frozenset(), promised)
                 answer = note._replace(kind="answer", source=me, target=note.source)
                 yield f"{me} hears {note.source} in {note.term}", _put(world, i, made, answer)
             case "round" if note.term > node.term:
-                made = Node(note.term, "", frozenset(), rules.promise(book.follow(), at))
+                made = Node(note.term, "", frozenset(), rules.promise(book.become_follower(), at))
                 answer = note._replace(kind="answer", source=me, target=note.source)
                 yield f"{me} yields to {note.source}", _put(world, i, made, answer)
             case "answer" if book.leading and node.term == note.term:
@@ -228,7 +233,7 @@ def _delivery(rules: Rules, world: World, note: Note, terms: int) -> Iterator[tu
                 if note.term >= node.term or rules.late_release:
                     moved = node._replace(term=max(node.term, note.term))
                     term = moved.term if rules.late_release else note.term
-                    yield _candidacy(rules, world, i, moved, Release(term, note.value_s))
+                    yield _candidacy(rules, world, i, moved, LeaseRelease(term, note.value_s))
 
 
 def _cut(world: World, before: World) -> World:

@@ -6,7 +6,7 @@ in `durable` when the machine stops is gone.
 
 from __future__ import annotations
 
-from dnslb.election.raft.log import Entry, HardState, Snapshot, StoredMember, WriteBatch
+from dnslb.election.raft.log import HardState, RaftEntry, RaftSnapshot, StoredMember, WriteBatch
 from dnslb.errors import StoreError
 
 
@@ -65,11 +65,11 @@ class MemoryStore:
 
 
 def applied(stored: StoredMember, batch: WriteBatch) -> StoredMember:
-    kept: list[Entry] = [
+    kept: list[RaftEntry] = [
         entry for entry in stored.entries if batch.first <= entry.position < batch.rewrite_from
     ]
     facts: HardState = stored.hard_state if batch.hard_state is None else batch.hard_state
-    snapshot: Snapshot | None = batch.snapshot or stored.snapshot
+    snapshot: RaftSnapshot | None = batch.snapshot or stored.snapshot
     incarnation = batch.incarnation or stored.incarnation
     accepted = {**stored.accepted, **batch.accepted}
     return StoredMember(incarnation, facts, (*kept, *batch.entries), snapshot, accepted)

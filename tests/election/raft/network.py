@@ -17,8 +17,8 @@ from dnslb.election.raft.handshake import (
     ConnectionFailure,
     FrameReader,
     Hello,
-    Identity,
-    Introduction,
+    LocalIdentity,
+    RunIdExchange,
     greeting_frame,
 )
 from dnslb.election.raft.messages import MESSAGE_BYTES_MAX, Message
@@ -32,17 +32,17 @@ SETTLED_S = 0.01
 class Driver:
     """Remembers what the wire told it."""
 
-    us: Identity
+    us: LocalIdentity
     runs: list[str] = field(default_factory=lambda: ["01"])
     accepted: dict[str, str] = field(default_factory=dict)
     told: list[tuple[str, object]] = field(default_factory=list)
     rebuffs: list[ConnectionFailure] = field(default_factory=list)
 
-    def identity(self) -> Identity:
+    def identity(self) -> LocalIdentity:
         return self.us
 
-    def introduction(self, peer: str) -> Introduction:
-        return Introduction(self.runs[-1], self.accepted.get(peer, ""), f"{self.us.id}:1")
+    def introduction(self, peer: str) -> RunIdExchange:
+        return RunIdExchange(self.runs[-1], self.accepted.get(peer, ""), f"{self.us.id}:1")
 
     def has_run(self, run: str) -> bool:
         return run in self.runs
@@ -65,8 +65,8 @@ class Driver:
         return [str(what) for kind, what in self.told if kind == "refused"]
 
 
-def identity(one: str) -> Identity:
-    return Identity(one, "ab", "c1", 1, configuration("abc"))
+def identity(one: str) -> LocalIdentity:
+    return LocalIdentity(one, "ab", "c1", 1, configuration("abc"))
 
 
 @dataclass

@@ -10,9 +10,9 @@ from dataclasses import dataclass, field
 import trio
 import trio.testing
 
-from dnslb.election.raft.core import RaftMember, Settings, bootstrap_cluster
+from dnslb.election.raft.core import RaftMember, RaftSettings, bootstrap_cluster
 from dnslb.election.raft.lease import LAN
-from dnslb.election.raft.log import Journal, Member, Store
+from dnslb.election.raft.log import RaftLog, RaftServer, RaftStorage
 from dnslb.election.raft.node import RaftNode
 from dnslb.errors import StoreError
 from dnslb.net.clock import FakeClock
@@ -25,7 +25,7 @@ class RunningNode:
     """One machine: its node, if it runs, and what outlives it."""
 
     id: str
-    store: Store
+    store: RaftStorage
     clock: FakeClock = field(default_factory=FakeClock)
     version: int = 1
     node: RaftNode | None = None
@@ -54,13 +54,13 @@ class NodeCluster:
         place = self.places.setdefault(
             one, RunningNode(one, MemoryStore(f"{len(self.places):02x}"))
         )
-        journal = Journal(place.store)
+        journal = RaftLog(place.store)
         if found:
             assert bootstrap_cluster(
                 journal, member_id=one, address=f"{one}:1", cluster_id="c1", epoch=7
             )
         place.machine = Lines()
-        settings = Settings(LAN, command_version=place.version)
+        settings = RaftSettings(LAN, command_version=place.version)
         rng = random.Random(one)
         member = RaftMember(one, journal, place.machine, settings, rng, place.clock.now())
 
@@ -141,8 +141,10 @@ class NodeCluster:
         hello = await leader.node.transport.probe(one, f"{one}:1")
         suffrages = ("nonvoter", "voter") if voter else ("nonvoter",)
         for suffrage in suffrages:
-            entry = Member(one, f"{one}:1", suffrage, hello.incarnation)  # type: ignore[arg-type]
-            finished = await leader.node.change(leader.member.configuration.with_member(entry))
+            entry = RaftServer(one, f"{one}:1", suffrage, hello.incarnation)  # type: ignore[arg-type]
+            finished = await leader.node.propose_configuration(
+                leader.member.configuration.with_member(entry)
+            )
             assert finished.outcome == "applied"
         return place
 

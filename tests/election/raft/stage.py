@@ -8,13 +8,13 @@ from collections.abc import Callable
 from itertools import pairwise
 from typing import TypeVar
 
-from dnslb.election.raft.core import Effects, ProposalResult, RaftMember, Settings
+from dnslb.election.raft.core import Effects, ProposalResult, RaftMember, RaftSettings
 from dnslb.election.raft.lease import LAN
 from dnslb.election.raft.log import (
-    Configuration,
-    Entry,
-    Journal,
-    Member,
+    RaftConfiguration,
+    RaftEntry,
+    RaftLog,
+    RaftServer,
     bootstrap_entry,
     regular_command,
 )
@@ -55,17 +55,17 @@ class Lines:
         self.lines = state.split(b"\n") if state else []
 
 
-def member(one: str, suffrage: str = "voter", incarnation: str = INCARNATION) -> Member:
-    return Member(one, f"{one}:1", suffrage, incarnation)  # type: ignore[arg-type]
+def member(one: str, suffrage: str = "voter", incarnation: str = INCARNATION) -> RaftServer:
+    return RaftServer(one, f"{one}:1", suffrage, incarnation)  # type: ignore[arg-type]
 
 
-def configuration(voters: str, nonvoters: str = "") -> Configuration:
+def configuration(voters: str, nonvoters: str = "") -> RaftConfiguration:
     entries = [member(one) for one in voters] + [member(one, "nonvoter") for one in nonvoters]
-    return Configuration("c1", 7, tuple(sorted(entries)))
+    return RaftConfiguration("c1", 7, tuple(sorted(entries)))
 
 
-def entry(index: int, term: int, data: bytes | None = None) -> Entry:
-    return Entry(regular_command(b"%d" % index if data is None else data, 1), index, term)
+def entry(index: int, term: int, data: bytes | None = None) -> RaftEntry:
+    return RaftEntry(regular_command(b"%d" % index if data is None else data, 1), index, term)
 
 
 class Stage:
@@ -77,16 +77,16 @@ class Stage:
         voters: str = "abc",
         *,
         store: MemoryStore | None = None,
-        settings: Settings | None = None,
+        settings: RaftSettings | None = None,
         nonvoters: str = "",
     ) -> None:
-        self.settings = settings or Settings(LAN)
+        self.settings = settings or RaftSettings(LAN)
         self.mono = 100.0
         self.sent: list[tuple[str, Message]] = []
         self.finished: list[ProposalResult] = []
         self.store = store or MemoryStore(INCARNATION)
         if store is None and voters:
-            journal = Journal(self.store)
+            journal = RaftLog(self.store)
             journal.append(bootstrap_entry(configuration(voters, nonvoters)))
             journal.sync()
         self.start()
@@ -94,7 +94,7 @@ class Stage:
     def start(self) -> None:
         self.machine = Lines()
         self.member = RaftMember(
-            "a", Journal(self.store), self.machine, self.settings, random.Random(1), self.now
+            "a", RaftLog(self.store), self.machine, self.settings, random.Random(1), self.now
         )
 
     def restart(self) -> None:
@@ -151,7 +151,7 @@ class Stage:
         term: int,
         prev: int,
         prev_term: int,
-        *entries: Entry,
+        *entries: RaftEntry,
         commit: int = 1,
         number: int = 1,
         lease_s: float = 0.4,

@@ -10,7 +10,7 @@ import trio.lowlevel
 import trio.testing
 
 from dnslb.election.raft import admin
-from dnslb.election.raft.admin import ARGUMENTS, AT_LEADER, CHANGING
+from dnslb.election.raft.admin import ARGUMENTS, LEADER_COMMANDS, MUTATING_COMMANDS
 from dnslb.errors import CommandRefused
 from dnslb.model.cluster import ClusterReply
 from tests.election.raft.daemons import RaftDaemon, raft_cluster
@@ -293,7 +293,7 @@ async def test_unknown_command_or_wrong_argument_count_is_refused(
         assert "unknown raft command 'elect'" in await refused(a, "elect")
         assert "add_voter takes 3 arguments, not 1" in await refused(a, "add_voter", "b")
         assert len(ARGUMENTS) == 20
-        assert ARGUMENTS.keys() > AT_LEADER > CHANGING
+        assert ARGUMENTS.keys() > LEADER_COMMANDS > MUTATING_COMMANDS
 
 
 async def test_a_member_that_is_alone_records_its_new_address(

@@ -9,9 +9,9 @@ from collections.abc import Callable
 
 import pytest
 
-from dnslb.election.raft.core import Settings
+from dnslb.election.raft.core import RaftSettings
 from dnslb.election.raft.lease import LAN, WAN, promise_s
-from dnslb.election.raft.log import ConfigurationChange, Entry, configuration_command
+from dnslb.election.raft.log import ConfigurationChange, RaftEntry, configuration_command
 from dnslb.election.raft.messages import (
     InstallSnapshot,
     PreVote,
@@ -29,7 +29,7 @@ from tests.election.raft.stage import Stage, configuration, entry, filled, membe
 def test_1_only_one_membership_change_can_be_in_progress() -> None:
     stage = Stage("abc")
     stage.lead("b")
-    change = stage.member.change
+    change = stage.member.propose_configuration
     with pytest.raises(CommandRefused, match="has not committed an entry yet"):
         change(configuration("abc", "d"), stage.now)
     stage.answer("b")
@@ -45,7 +45,9 @@ def test_1_membership_change_may_differ_by_only_one_voter() -> None:
     stage.lead("b")
     stage.answer("b")
     with pytest.raises(CommandRefused, match="Only one voter can be added or removed at a time"):
-        stage.member.change(configuration("ab", "").with_member(member("d")), stage.now)
+        stage.member.propose_configuration(
+            configuration("ab", "").with_member(member("d")), stage.now
+        )
     assert stage.member.configuration == configuration("abc")
 
 
@@ -105,7 +107,7 @@ def test_3_leader_steps_down_on_a_reply_from_a_newer_term() -> None:
 
 
 def test_4_snapshot_and_log_compaction_are_written_in_one_batch() -> None:
-    stage = Stage("a", settings=Settings(LAN, compact_every=10**6, keep=2))
+    stage = Stage("a", settings=RaftSettings(LAN, compact_every=10**6, keep=2))
     stage.wait(1)
     for i in range(9):
         stage.propose(b"%d" % i)
@@ -170,9 +172,9 @@ def test_5_longest_acknowledged_lease_duration_survives_a_crash() -> None:
 
 
 def test_5_leader_remembers_its_lease_duration_after_restarting_with_a_shorter_one() -> None:
-    stage = Stage("abc", settings=Settings(WAN))
+    stage = Stage("abc", settings=RaftSettings(WAN))
     stage.lead("b")
-    stage.settings = Settings(LAN)
+    stage.settings = RaftSettings(LAN)
     stage.restart()
     stage.receive("c", RequestVote(9, 99, 9))
     assert stage.said(RequestVoteReply, "c")[-1].left_s == pytest.approx(promise_s(WAN.lease_s))
@@ -201,7 +203,9 @@ def test_7_restart_uses_the_latest_membership_even_if_uncommitted() -> None:
     stage.wait(1)
     ticket = 0
     for nonvoters, voters in (("b", "a"), ("", "ab"), ("c", "ab")):
-        ticket, effects = stage.member.change(configuration(voters, nonvoters), stage.now)
+        ticket, effects = stage.member.propose_configuration(
+            configuration(voters, nonvoters), stage.now
+        )
         stage.took(effects)
         if voters == "ab" and not nonvoters:
             stage.connect("b")
@@ -219,7 +223,7 @@ def test_7_truncated_membership_change_is_reverted() -> None:
     stage = Stage("abc")
     stage.connect("b", "c")
     change = ConfigurationChange(configuration("abc"), configuration("abcd"))
-    stage.call("b", 1, 2, 0, Entry(configuration_command(change), 3, 1))
+    stage.call("b", 1, 2, 0, RaftEntry(configuration_command(change), 3, 1))
     assert stage.member.configuration == configuration("abcd")
     stage.call("c", 2, 2, 0, entry(3, 2))
     assert stage.member.configuration == configuration("abc")

@@ -16,11 +16,11 @@ from dnslb.errors import CommandRefused, StoreError, StoreUncertain
 from dnslb.model.operator_commands import Command, Override, SetOverrides
 from dnslb.model.records import RRsetKey
 from dnslb.model.stored_state import (
+    ActivateConfig,
+    ConfigDigests,
     Flaps,
     GuardMemory,
-    Owned,
-    Precedent,
-    PutInForce,
+    OwnedRRset,
     RecordDecisions,
     StoredState,
 )
@@ -31,7 +31,7 @@ KEY = RRsetKey("www.example.org", "A")
 
 
 def decisions(*values: str, episodes: int = 1) -> RecordDecisions:
-    owned = Owned("example.org", 60, values)
+    owned = OwnedRRset("example.org", 60, values)
     return RecordDecisions({KEY: owned}, GuardMemory(episodes=episodes))
 
 
@@ -115,7 +115,7 @@ async def test_isolated_leader_loses_its_lease_before_a_successor_gets_one(
         assert successor.lease is not None
         assert successor.lease.token.term > old.token.term
         assert successor.clock.now().boot >= old.good_until_boot
-        assert await a.member.elector.confirm(old.good_until_boot) is not None
+        assert await a.member.elector.confirm_leadership(old.good_until_boot) is not None
         await trio.sleep(6)
         # The successor writes meanwhile: this one may speak for itself only.
         row = a.rows["raft-no-leader", "a"]
@@ -135,9 +135,9 @@ async def test_a_round_that_stored_the_decision_also_confirms_the_leader(
         await a.member.store.replicate((RecordMarkers(("example.org",)),))
         stored_boot = a.clock.now().boot
         made.isolate(a)
-        assert await a.member.elector.confirm(planned_boot) is None
+        assert await a.member.elector.confirm_leadership(planned_boot) is None
         assert a.clock.now().boot == stored_boot
-        assert await a.member.elector.confirm(stored_boot) is not None
+        assert await a.member.elector.confirm_leadership(stored_boot) is not None
 
 
 async def test_lease_expires_unless_it_is_renewed(autojump_clock: Clock, tmp_path: Path) -> None:
@@ -220,7 +220,7 @@ async def test_transfer_to_an_unreachable_member_fails_and_keeps_the_lease(
             await a.member.elector.hand_over("c")
         assert a.rested == ["rest 1", "resume 1"]
         assert a.lease is not None
-        assert a.lease.holds(a.clock.now().boot)
+        assert a.lease.is_valid_at(a.clock.now().boot)
         await a.member.store.propose((decisions("1"),))
 
 
@@ -344,7 +344,7 @@ async def test_down_member_does_not_block_new_command_versions_after_others_rest
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     """It announced its version to processes that are gone."""
-    newest = PutInForce(Precedent("d1"))
+    newest = ActivateConfig(ConfigDigests("d1"))
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
         await a.member.store.propose((newest,))
         for daemon in made.daemons.values():
@@ -353,7 +353,9 @@ async def test_down_member_does_not_block_new_command_versions_after_others_rest
         for name in "ab":
             await made.open(name)
         leader = await made.wait_lease()
-        state = await leader.member.store.propose((PutInForce(Precedent("d2")), decisions("1")))
+        state = await leader.member.store.propose(
+            (ActivateConfig(ConfigDigests("d2")), decisions("1"))
+        )
         assert state.checkpoint.precedent.digest == "d2"
 
 
@@ -377,7 +379,7 @@ async def test_state_survives_a_snapshot_and_a_full_cluster_restart(
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
         state = await a.member.store.propose((decisions("1"), drained("tcp://192.0.2.1:80")))
-        await a.member.note_marker("example.org")
+        await a.member.record_marker("example.org")
         await trio.sleep(0.5)
         await made.daemons["b"].raft("snapshot")
         for daemon in made.daemons.values():
@@ -395,18 +397,18 @@ async def test_single_member_tracks_the_term_since_which_it_has_been_alone(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path) as (made, a):
-        before = a.member.alone_since()
+        before = a.member.sole_voter_since()
         assert before is not None
         assert before < a.member.node.member.term
         await made.shut(a)
         a.leases.clear()
         await made.open("a")
         await made.wait_lease()
-        after = a.member.alone_since()
+        after = a.member.sole_voter_since()
         assert after is not None
         assert before < after < a.member.node.member.term
     async with raft_cluster(tmp_path / "more", "b", "c") as (_, a):
-        assert a.member.alone_since() is None
+        assert a.member.sole_voter_since() is None
 
 
 async def test_guard_state_ages_by_the_local_clock_and_by_wall_time_during_downtime(

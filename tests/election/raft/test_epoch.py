@@ -25,7 +25,7 @@ async def test_raised_epoch_takes_effect_in_the_next_term(
         before = a.lease
         assert before is not None
         seen = before.token.epoch + 1000
-        await a.member.outbid("example.org", seen)
+        await a.member.take_over_zone("example.org", seen)
         tokens = {one.token for one in a.leases if one is not None}
         assert tokens == {before.token}
         assert a.member.node.member.role == "follower"
@@ -36,7 +36,7 @@ async def test_raised_epoch_takes_effect_in_the_next_term(
         assert successor.member.knows_marker("example.org")
         assert f"raised the cluster's epoch to {seen + 1}," in str(a.events)
         # Another zone's, seen before that and not as new.
-        await successor.member.outbid("example.net", seen - 500)
+        await successor.member.take_over_zone("example.net", seen - 500)
         successor = await made.wait_lease()
         assert successor.lease is not None
         assert successor.lease.token.epoch == seen + 1
@@ -45,7 +45,7 @@ async def test_raised_epoch_takes_effect_in_the_next_term(
         successor.clock.jump_wall(seen * 2.0)
         successor = await made.wait_lease()
         wall = int(successor.clock.now().wall)
-        await successor.member.outbid("example.org", seen + 1)
+        await successor.member.take_over_zone("example.org", seen + 1)
         next_one = await made.wait_lease()
         assert next_one.lease is not None
         assert next_one.lease.token.epoch >= wall
@@ -59,9 +59,9 @@ async def test_an_epoch_that_cannot_be_raised_changes_nothing(
         before = a.lease
         assert before is not None
         with pytest.raises(StoreError, match="dnslb fence reset"):
-            await a.member.outbid("example.org", EPOCH_MAX)
+            await a.member.take_over_zone("example.org", EPOCH_MAX)
         b = made.daemons["b"]
         with pytest.raises(StoreError, match="b is not the leader"):
-            await b.member.outbid("example.org", before.token.epoch)
+            await b.member.take_over_zone("example.org", before.token.epoch)
         assert a.member.node.member.configuration.epoch == before.token.epoch
         assert not a.member.knows_marker("example.org")

@@ -15,7 +15,7 @@ import trio.testing
 
 from dnslb.election.raft.core import RaftMember
 from dnslb.election.raft.lease import WAN
-from dnslb.election.raft.log import Member
+from dnslb.election.raft.log import RaftServer
 from tests.election.raft.daemons import RaftCluster, RaftDaemon, raft_cluster
 
 Clock = trio.testing.MockClock
@@ -223,7 +223,11 @@ class Trouble:
             writing = []
             for daemon in self.made.daemons.values():
                 lease = daemon.lease
-                if daemon.member_ is not None and lease and lease.holds(daemon.clock.now().boot):
+                if (
+                    daemon.member_ is not None
+                    and lease
+                    and lease.is_valid_at(daemon.clock.now().boot)
+                ):
                     journal = daemon.member.node.member.journal
                     writing.append(journal.hard_state.cluster_id)
             assert len(writing) <= 1
@@ -265,8 +269,8 @@ async def test_member_closes_connections_to_other_clusters_after_joining_one(
         # Of the other cluster, only the follower reaches b.
         made.cut.add("x")
         node, us = x.member.node, b.member.node.identity()
-        added = Member("b", b.address, "nonvoter", us.incarnation)
-        await node.change(node.member.configuration.with_member(added))
+        added = RaftServer("b", b.address, "nonvoter", us.incarnation)
+        await node.propose_configuration(node.member.configuration.with_member(added))
         while "b" not in y.member.node.transport.peers:
             await y.member.node.wait_event()
         await a.raft("add_voter", "b", "b:1", "0")

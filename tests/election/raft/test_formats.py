@@ -13,22 +13,22 @@ import pytest
 
 from dnslb.election.raft import messages, peers, state_machine
 from dnslb.election.raft.handshake import (
-    Begin,
+    CloneCheckResult,
     Greeting,
+    HandshakeComplete,
+    HandshakeRefusal,
     Hello,
-    Introduction,
-    Refusal,
     RunCheck,
-    Verdict,
+    RunIdExchange,
     greeting_frame,
 )
 from dnslb.election.raft.log import (
     AcceptedRun,
-    Configuration,
-    Entry,
     HardState,
-    Member,
-    Snapshot,
+    RaftConfiguration,
+    RaftEntry,
+    RaftServer,
+    RaftSnapshot,
     WriteBatch,
     bootstrap_entry,
 )
@@ -68,15 +68,15 @@ from dnslb.election.raft.peers import (
 from dnslb.election.raft.sqlite_store import DATABASE_NAME, SqliteStore
 from dnslb.election.raft.state_diff import DecisionStep
 from dnslb.election.raft.state_machine import CommandPart, RecordMarkers
-from dnslb.model.auto_checks import Known, Way
+from dnslb.model.auto_checks import AutoCheck, StoredAutoCheck
 from dnslb.model.cluster import ClusterCommand, ClusterReply
 from dnslb.model.operator_commands import Command
-from dnslb.model.stored_state import RecordWays
+from dnslb.model.stored_state import RecordAutoChecks
 
-MEMBERS = Configuration("c1", 7, (Member("a", "a:1", "voter", "ab"),))
+MEMBERS = RaftConfiguration("c1", 7, (RaftServer("a", "a:1", "voter", "ab"),))
 RAFT: list[tuple[Message, bytes]] = [
     (
-        AppendEntries(3, 4, 0.5, 5, 6, 7, 2, (Entry(b"\x00\x01x", 8, 3),)),
+        AppendEntries(3, 4, 0.5, 5, 6, 7, 2, (RaftEntry(b"\x00\x01x", 8, 3),)),
         (
             b"\x99\xa6append\x03\x04\xcb?\xe0\x00\x00\x00\x00\x00\x00\x05\x06\x07\x02\x91\x93\xc4"
             b"\x03\x00\x01x\x08\x03"
@@ -106,10 +106,10 @@ GREETINGS: list[tuple[Greeting | RunCheck, bytes]] = [
         Hello("b", "a", "c1", "ab", 3, "member"),
         b"\x00\x00\x00\x19\x97\xa5hello\xa1b\xa1a\xa2c1\xa2ab\x03\xa6member",
     ),
-    (Refusal("no", True), b"\x00\x00\x00\r\x93\xa7refusal\xa2no\xc3"),
-    (Introduction("ab", "cd", "a:1"), b"\x00\x00\x00\x18\x94\xacintroduction\xa2ab\xa2cd\xa3a:1"),
-    (Verdict(True, "no", True), b"\x00\x00\x00\x0e\x94\xa7verdict\xc3\xa2no\xc3"),
-    (Begin(), b"\x00\x00\x00\x07\x91\xa5begin"),
+    (HandshakeRefusal("no", True), b"\x00\x00\x00\r\x93\xa7refusal\xa2no\xc3"),
+    (RunIdExchange("ab", "cd", "a:1"), b"\x00\x00\x00\x18\x94\xacintroduction\xa2ab\xa2cd\xa3a:1"),
+    (CloneCheckResult(True, "no", True), b"\x00\x00\x00\x0e\x94\xa7verdict\xc3\xa2no\xc3"),
+    (HandshakeComplete(), b"\x00\x00\x00\x07\x91\xa5begin"),
 ]
 BESIDE_RAFT: list[tuple[PeerMessage, bytes]] = [
     (PeerFacts("1.0", "d1"), b"\x93\xa5facts\xa31.0\xa2d1"),
@@ -213,7 +213,9 @@ CHANGES = (
         *(5.0, 1.5, 2, 0.5, True, 3), lost={LOST: 4.0}, places={"z": "p"}, kept_out={LOST: True}
     ),
     CommandPart(1, 2, b"x"),
-    RecordWays({"www": Known(Way("https", 443, 404, "x"), ("192.0.2.1",)), "api": None}),
+    RecordAutoChecks(
+        {"www": StoredAutoCheck(AutoCheck("https", 443, 404, "x"), ("192.0.2.1",)), "api": None}
+    ),
 )
 COMMAND = (
     b"\x93\xa2n1\xcb@\x1c\x00\x00\x00\x00\x00\x00\x94\x92\xa7markers\x81\xa5zones\x91\xa1"
@@ -272,9 +274,13 @@ def test_sqlite_store_format_is_stable(tmp_path: Path) -> None:
         WriteBatch(
             first=1,
             rewrite_from=1,
-            entries=(Entry(b"\x01", 1, 0), bootstrap_entry(MEMBERS), Entry(b"\x00\x01x", 3, 4)),
+            entries=(
+                RaftEntry(b"\x01", 1, 0),
+                bootstrap_entry(MEMBERS),
+                RaftEntry(b"\x00\x01x", 3, 4),
+            ),
             hard_state=HardState(4, "b", 2, 0.5, "c1"),
-            snapshot=Snapshot(2, 0, MEMBERS, 2, b"state"),
+            snapshot=RaftSnapshot(2, 0, MEMBERS, 2, b"state"),
             incarnation="ab",
             runs=("12",),
             accepted={"b": AcceptedRun("cd", "34")},

@@ -15,7 +15,7 @@ from dnslb.election.raft.peers import LeaderReply
 from dnslb.errors import CommandRefused, NoLeader, NotLeader
 from dnslb.model.cluster import ClusterCommand, ClusterReply
 from dnslb.model.operator_commands import Command
-from dnslb.model.status import AlertFacts, Attention
+from dnslb.model.status import AlertFacts, StatusAlert
 from tests.election.raft.daemons import RaftCluster, RaftDaemon, raft_cluster
 
 Clock = trio.testing.MockClock
@@ -69,19 +69,19 @@ async def test_alerts_of_the_leader_are_shown_by_all_members(
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
         await trio.sleep(0.5)
         b = made.daemons["b"]
-        held = Attention(
+        held = StatusAlert(
             "critical", "held", "h1", a.clock.now().wall, "held by the guard", "approve"
         )
-        info = Attention("info", "config-restart", "x", 0.0, "nothing to do", "")
-        a.member.tell_needs((held, info))
-        b.member.tell_needs((held._replace(subject="h2"),))
+        info = StatusAlert("info", "config-restart", "x", 0.0, "nothing to do", "")
+        a.member.set_alerts((held, info))
+        b.member.set_alerts((held._replace(subject="h2"),))
         await trio.sleep(2.5)
         assert b.rows == {("held", "h1"): "held by the guard"}
         assert a.rows == {}, "what a follower sees is its own"
-        a.member.tell_needs(())
+        a.member.set_alerts(())
         await trio.sleep(2.5)
         assert b.rows == {}
-        a.member.tell_needs((held,))
+        a.member.set_alerts((held,))
         await trio.sleep(2.5)
         await a.member.elector.hand_over(None)
         await trio.sleep(2.5)
@@ -102,7 +102,7 @@ async def test_facts_of_alerts_reach_only_the_members_that_announce_the_feature(
         monkeypatch.setattr(old.member.status.inquiries, "answer", refuse)
         a.member.status.inquiries.disconnected("c")
         facts = AlertFacts(("h1", "h2"), "a.example", ("b.example",), "192.0.2.53:53", "a command")
-        a.member.tell_needs((Attention.new("critical", "outage", "x", "text", "step", facts),))
+        a.member.set_alerts((StatusAlert.new("critical", "outage", "x", "text", "step", facts),))
         await trio.sleep(ASK_EVERY_S + 2.5)
         assert new.rows == old.rows == {("outage", "x"): "text"}
         assert (new.facts["outage", "x"], old.facts["outage", "x"]) == (facts, None)
@@ -126,7 +126,7 @@ async def test_forwarded_command_is_answered_only_by_its_addressee_while_it_lead
             reply = await b.member.perform(Command("sync", (), "eve"), 5)
         assert reply.sentences == ("done by a",)
         with pytest.raises(NoLeader, match="c is no longer the leader"):
-            await carrier.ask_raft("c", ClusterCommand("barrier", (), "eve"))
+            await carrier.forward_raft_command("c", ClusterCommand("barrier", (), "eve"))
         a.works = 30.0
         async with trio.open_nursery() as nursery:
             nursery.start_soon(_shut_later, made, a)

@@ -8,8 +8,8 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.config.digests import parts_of
-from dnslb.election.raft.peer_queries import Inquiries, OwnAlerts
+from dnslb.config.digests import digest_parts
+from dnslb.election.raft.peer_queries import OwnAlerts, PeerPoller
 from dnslb.errors import CommandRefused
 from tests.config.loading import MINIMAL, Loader
 from tests.election.raft.daemons import raft_cluster
@@ -28,11 +28,11 @@ async def difference(tmp_path: Path, theirs: str) -> str:
     """What ``a`` finds out of ``b``, which has the configuration ``theirs``."""
     loader = Loader(tmp_path)
     there, here = (loader.load(text, MINIMAL) for text in (theirs, OURS))
-    alerts, b = OwnAlerts(Board()), Inquiries("b", refuse)
-    b.parts = lambda: parts_of(there)
-    a = Inquiries("a", lambda peer, path: b.answer(path, alerts))
-    a.parts = lambda: parts_of(here)
-    await a.look({"b": there.digest}, here.digest)
+    alerts, b = OwnAlerts(Board()), PeerPoller("b", refuse)
+    b.parts = lambda: digest_parts(there)
+    a = PeerPoller("a", lambda peer, path: b.answer(path, alerts))
+    a.parts = lambda: digest_parts(here)
+    await a.poll({"b": there.digest}, here.digest)
     assert a.difference("b", "another", here.digest) == ""
     return a.difference("b", there.digest, here.digest)
 
@@ -76,8 +76,8 @@ async def test_refused_or_malformed_peer_response_raises_no_alert() -> None:
         return b"<html>"
 
     for ask in (refuse, answer):
-        a = Inquiries("a", ask)
-        await a.look({"b": "other"}, "ours")
+        a = PeerPoller("a", ask)
+        await a.poll({"b": "other"}, "ours")
         assert (a.alerts, a.difference("b", "other", "ours")) == ({}, "")
 
 

@@ -9,35 +9,35 @@ from msgspec.structs import replace
 
 from dnslb.election.raft.log import (
     FIRST_ENTRY,
-    BrokenLog,
-    Configuration,
     ConfigurationChange,
-    Entry,
     HardState,
-    Journal,
-    Member,
-    Snapshot,
+    RaftConfiguration,
+    RaftEntry,
+    RaftInvariantError,
+    RaftLog,
+    RaftServer,
+    RaftSnapshot,
     bootstrap_entry,
     configuration_command,
     regular_command,
 )
-from dnslb.election.raft.sqlite_store import _incoherence
+from dnslb.election.raft.sqlite_store import _find_inconsistency
 from dnslb.errors import InvalidValue, StoreError
 from tests.election.raft.memory_store import MemoryStore
 
-A = Member("a", "localhost:1", "voter", "aa")
-B = Member("b", "localhost:2", "voter", "bb")
-ONE = Configuration("cc", 7, (A,))
+A = RaftServer("a", "localhost:1", "voter", "aa")
+B = RaftServer("b", "localhost:2", "voter", "bb")
+ONE = RaftConfiguration("cc", 7, (A,))
 TWO = ONE.with_member(B)
 
 
-def entry(index: int, term: int = 1) -> Entry:
-    return Entry(regular_command(b"%d" % index, 1), index, term)
+def entry(index: int, term: int = 1) -> RaftEntry:
+    return RaftEntry(regular_command(b"%d" % index, 1), index, term)
 
 
-def journal(upto: int = 5, commit: int = 3) -> tuple[Journal, MemoryStore]:
+def journal(upto: int = 5, commit: int = 3) -> tuple[RaftLog, MemoryStore]:
     store = MemoryStore()
-    made = Journal(store)
+    made = RaftLog(store)
     made.set_term(1, "a")
     made.append(bootstrap_entry(ONE), *(entry(index) for index in range(3, upto + 1)))
     made.set_commit(commit)
@@ -47,7 +47,7 @@ def journal(upto: int = 5, commit: int = 3) -> tuple[Journal, MemoryStore]:
 
 def test_new_log_starts_with_the_fixed_first_entry() -> None:
     store = MemoryStore()
-    made = Journal(store)
+    made = RaftLog(store)
     assert (made.first, made.last, made.last_term) == (1, 1, 0)
     made.sync()
     assert store.durable.entries == (FIRST_ENTRY,)
@@ -68,14 +68,14 @@ def test_a_commit_index_waits_for_the_next_batch() -> None:
     made.set_commit(5)
     made.sync()
     assert len(store.batches) == 1
-    made.note_lease(0.4)
+    made.record_lease_duration(0.4)
     made.sync()
     assert store.durable.hard_state == HardState(1, "a", 5, 0.4, "cc")
 
 
 def test_truncation_without_new_entries_is_persisted() -> None:
     made, store = journal()
-    made.cut_from(4)
+    made.truncate_from(4)
     made.sync()
     assert store.durable.entries[-1].position == 3
 
@@ -89,7 +89,7 @@ def test_any_sequence_is_read_back_as_it_was() -> None:
             if draw < 0.5:
                 made.append(entry(made.last + 1, made.last_term + rng.randrange(2)))
             elif draw < 0.65 and made.last > made.hard_state.commit:
-                made.cut_from(rng.randrange(made.hard_state.commit + 1, made.last + 1))
+                made.truncate_from(rng.randrange(made.hard_state.commit + 1, made.last + 1))
             elif draw < 0.75:
                 made.set_commit(rng.randrange(made.hard_state.commit, made.last + 1))
             elif draw < 0.8:
@@ -97,21 +97,23 @@ def test_any_sequence_is_read_back_as_it_was() -> None:
                 term = made.term_at(at)
                 assert term is not None
                 place, configuration = made.configuration_at(at)
-                made.compact(Snapshot(at, term, configuration, place, b"s"), keep=rng.randrange(4))
+                made.compact(
+                    RaftSnapshot(at, term, configuration, place, b"s"), keep=rng.randrange(4)
+                )
             elif draw < 0.85:
                 at = made.hard_state.commit + rng.randrange(1, 9)
                 term = made.term_at(at) or made.last_term + 1
-                made.install(Snapshot(at, term, ONE, 2, b"i"))
+                made.install_snapshot(RaftSnapshot(at, term, ONE, 2, b"i"))
             made.set_term(max(made.hard_state.term, made.last_term), made.hard_state.voted)
             if rng.random() < 0.5:
                 made.sync()
-                again = Journal(store)
+                again = RaftLog(store)
                 assert again.entries == made.entries
                 assert again.hard_state.commit <= made.hard_state.commit
                 assert replace(again.hard_state, commit=made.hard_state.commit) == made.hard_state
                 assert again.configuration == made.configuration
                 assert again.configuration_index == made.configuration_index
-                assert _incoherence(store.durable) is None
+                assert _find_inconsistency(store.durable) is None
 
 
 # ------------------------------------------------------------------------------ the laws of Raft
@@ -119,22 +121,22 @@ def test_any_sequence_is_read_back_as_it_was() -> None:
 
 def test_index_gap_older_term_and_truncating_a_committed_entry_are_refused() -> None:
     made, _ = journal()
-    with pytest.raises(BrokenLog, match="cannot follow"):
+    with pytest.raises(RaftInvariantError, match="cannot follow"):
         made.append(entry(7))
-    with pytest.raises(BrokenLog, match="term 0"):
+    with pytest.raises(RaftInvariantError, match="term 0"):
         made.append(entry(6, 0))
-    with pytest.raises(BrokenLog, match="the commit index is 3"):
-        made.cut_from(3)
-    made.cut_from(4)
+    with pytest.raises(RaftInvariantError, match="the commit index is 3"):
+        made.truncate_from(3)
+    made.truncate_from(4)
 
 
 def test_a_vote_is_given_once_and_terms_only_rise() -> None:
     made, _ = journal()
-    with pytest.raises(BrokenLog, match="voted for both a and b"):
+    with pytest.raises(RaftInvariantError, match="voted for both a and b"):
         made.set_term(1, "b")
-    with pytest.raises(BrokenLog, match="voted for both a and "):
+    with pytest.raises(RaftInvariantError, match="voted for both a and "):
         made.set_term(1, "")
-    with pytest.raises(BrokenLog, match="cannot decrease from 1 to 0"):
+    with pytest.raises(RaftInvariantError, match="cannot decrease from 1 to 0"):
         made.set_term(0, "")
     made.set_term(2, "")
     made.set_term(2, "b")
@@ -143,14 +145,14 @@ def test_a_vote_is_given_once_and_terms_only_rise() -> None:
 def test_a_commit_index_neither_falls_nor_passes_the_log() -> None:
     made, _ = journal()
     for index in (2, 6):
-        with pytest.raises(BrokenLog, match="commit index"):
+        with pytest.raises(RaftInvariantError, match="commit index"):
             made.set_commit(index)
 
 
 def test_a_longer_lease_is_remembered_a_shorter_one_is_not() -> None:
     made, store = journal()
     for lease_s in (0.4, 1.0, 0.4):
-        made.note_lease(lease_s)
+        made.record_lease_duration(lease_s)
     made.sync()
     assert store.durable.hard_state.largest_lease_s == 1.0
 
@@ -160,24 +162,24 @@ def test_a_longer_lease_is_remembered_a_shorter_one_is_not() -> None:
 
 def test_the_newest_configuration_counts_committed_or_not() -> None:
     made, store = journal()
-    made.append(Entry(configuration_command(ConfigurationChange(ONE, TWO)), 6, 1))
+    made.append(RaftEntry(configuration_command(ConfigurationChange(ONE, TWO)), 6, 1))
     assert (made.configuration, made.configuration_index) == (TWO, 6)
     assert made.configuration_at(5) == (2, ONE)
     made.sync()
-    assert Journal(store).configuration == TWO
-    made.cut_from(6)
+    assert RaftLog(store).configuration == TWO
+    made.truncate_from(6)
     assert (made.configuration, made.configuration_index) == (ONE, 2)
 
 
 def test_configuration_of_another_cluster_is_refused() -> None:
     made, store = journal()
     assert store.durable.hard_state.cluster_id == "cc"
-    other = Configuration("dd", 7, (A,))
-    with pytest.raises(BrokenLog, match="belongs to cluster cc"):
-        made.append(Entry(configuration_command(ConfigurationChange(ONE, other)), 6, 1))
+    other = RaftConfiguration("dd", 7, (A,))
+    with pytest.raises(RaftInvariantError, match="belongs to cluster cc"):
+        made.append(RaftEntry(configuration_command(ConfigurationChange(ONE, other)), 6, 1))
     made, _ = journal()
-    with pytest.raises(BrokenLog, match="belongs to cluster cc"):
-        made.install(Snapshot(9, 2, other, 2, b""))
+    with pytest.raises(RaftInvariantError, match="belongs to cluster cc"):
+        made.install_snapshot(RaftSnapshot(9, 2, other, 2, b""))
 
 
 # ---------------------------------------------------------------------------------- snapshots
@@ -185,10 +187,10 @@ def test_configuration_of_another_cluster_is_refused() -> None:
 
 def test_snapshot_and_log_compaction_are_written_in_one_batch() -> None:
     made, store = journal(9, 8)
-    made.compact(Snapshot(8, 1, ONE, 2, b"state"), keep=2)
+    made.compact(RaftSnapshot(8, 1, ONE, 2, b"state"), keep=2)
     made.sync()
     [batch] = store.batches[1:]
-    assert (batch.first, batch.snapshot) == (6, Snapshot(8, 1, ONE, 2, b"state"))
+    assert (batch.first, batch.snapshot) == (6, RaftSnapshot(8, 1, ONE, 2, b"state"))
     assert [one.position for one in store.durable.entries] == [6, 7, 8, 9]
     assert made.configuration == ONE
 
@@ -196,14 +198,14 @@ def test_snapshot_and_log_compaction_are_written_in_one_batch() -> None:
 def test_a_snapshot_of_what_is_not_committed_here_is_refused() -> None:
     made, _ = journal(9, 5)
     for index, term in ((6, 1), (5, 2)):
-        with pytest.raises(BrokenLog, match="not committed"):
-            made.compact(Snapshot(index, term, ONE, 2, b""), keep=0)
+        with pytest.raises(RaftInvariantError, match="not committed"):
+            made.compact(RaftSnapshot(index, term, ONE, 2, b""), keep=0)
 
 
 def test_an_installed_snapshot_replaces_what_contradicts_it() -> None:
     made, store = journal(9, 5)
     made.set_term(2, "")
-    made.install(Snapshot(8, 2, TWO, 7, b"theirs"))
+    made.install_snapshot(RaftSnapshot(8, 2, TWO, 7, b"theirs"))
     made.sync()
     assert [(one.position, one.term) for one in store.durable.entries] == [(8, 2)]
     assert (made.configuration, made.configuration_index) == (TWO, 7)
@@ -212,15 +214,15 @@ def test_an_installed_snapshot_replaces_what_contradicts_it() -> None:
 
 def test_installed_snapshot_keeps_later_entries() -> None:
     made, store = journal(9, 5)
-    made.install(Snapshot(8, 1, TWO, 7, b"theirs"))
+    made.install_snapshot(RaftSnapshot(8, 1, TWO, 7, b"theirs"))
     made.sync()
     assert [one.position for one in store.durable.entries] == [8, 9]
 
 
 def test_an_old_snapshot_is_refused() -> None:
     made, _ = journal(9, 5)
-    with pytest.raises(BrokenLog, match="outdated snapshot"):
-        made.install(Snapshot(5, 1, ONE, 2, b""))
+    with pytest.raises(RaftInvariantError, match="outdated snapshot"):
+        made.install_snapshot(RaftSnapshot(5, 1, ONE, 2, b""))
 
 
 def test_reading_is_bounded_but_gives_one_entry_at_least() -> None:
@@ -246,4 +248,4 @@ def test_every_sync_fails_after_one_failed_sync() -> None:
 def test_corrupt_membership_entry_is_rejected() -> None:
     made, _ = journal()
     with pytest.raises(InvalidValue):
-        made.append(Entry(b"\x02garbage", 6, 1))
+        made.append(RaftEntry(b"\x02garbage", 6, 1))

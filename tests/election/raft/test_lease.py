@@ -14,9 +14,9 @@ from dnslb.election.raft.lease import (
     PROMISE_S_MAX,
     ROUNDS_MAX,
     WAN,
-    LeaseBook,
-    Release,
-    Timings,
+    LeaseRelease,
+    LeaseState,
+    RaftTimings,
     promise_s,
 )
 from dnslb.errors import InvalidValue
@@ -25,22 +25,24 @@ VOTERS = ("a", "b", "c")
 L = 1.0
 
 
-def book(member: str = "a", **values: float) -> LeaseBook:
-    return LeaseBook(member, L, promised_until=values.get("promised_until", -math.inf))
+def book(member: str = "a", **values: float) -> LeaseState:
+    return LeaseState(member, L, promised_until=values.get("promised_until", -math.inf))
 
 
-def leader(*, at: float = 0.0, term: int = 1, left_s: float = 0.0) -> LeaseBook:
-    return book().stand(term, at=at).vote(term, left_s=left_s, at=at).lead()
+def leader(*, at: float = 0.0, term: int = 1, left_s: float = 0.0) -> LeaseState:
+    return (
+        book().become_candidate(term, at=at).record_vote(term, left_s=left_s, at=at).become_leader()
+    )
 
 
-def heard(one: LeaseBook, *voters: str, number: int | None = None) -> LeaseBook:
+def heard(one: LeaseState, *voters: str, number: int | None = None) -> LeaseState:
     for voter in voters:
         one = one.acknowledge(voter, term=one.term, number=number or one.newest_round)
     return one
 
 
-def ends_at(one: LeaseBook) -> float:
-    span = one.span(VOTERS)
+def ends_at(one: LeaseState) -> float:
+    span = one.lease_interval(VOTERS)
     assert span is not None
     return span.ends_at
 
@@ -51,14 +53,14 @@ def ends_at(one: LeaseBook) -> float:
 def test_1_1_a_jump_of_the_wall_clock_ends_the_lease_until_a_later_round() -> None:
     one = heard(leader().begin_round(at=5.0), "b")
     dropped = one.forget_rounds()
-    assert dropped.span(VOTERS) is None
-    assert heard(dropped, "c").span(VOTERS) is None
+    assert dropped.lease_interval(VOTERS) is None
+    assert heard(dropped, "c").lease_interval(VOTERS) is None
     assert ends_at(heard(dropped.begin_round(at=6.0), "b")) == 7.0
 
 
 def test_1_2_lease_runs_from_send_time_and_needs_a_majority() -> None:
     one = leader().begin_round(at=5.0)
-    assert one.span(VOTERS) is None
+    assert one.lease_interval(VOTERS) is None
     assert ends_at(heard(one, "b")) == 5.0 + L
     later = heard(one, "b").begin_round(at=5.4)
     assert ends_at(later) == 6.0
@@ -69,20 +71,20 @@ def test_1_2_lease_runs_from_send_time_and_needs_a_majority() -> None:
 def test_1_2_a_majority_of_five_is_three() -> None:
     five = ("a", "b", "c", "d", "e")
     one = heard(leader().begin_round(at=0.0), "b")
-    assert one.span(five) is None
-    assert heard(one, "e").span(five) is not None
+    assert one.lease_interval(five) is None
+    assert heard(one, "e").lease_interval(five) is not None
 
 
 def test_1_2_only_voters_count_and_the_leader_only_if_it_is_one() -> None:
     one = heard(leader().begin_round(at=0.0), "x", "y")
-    assert one.span(VOTERS) is None
-    assert heard(one, "b").span(("b", "c")) is None
-    assert heard(one, "b", "c").span(("b", "c")) is not None
+    assert one.lease_interval(VOTERS) is None
+    assert heard(one, "b").lease_interval(("b", "c")) is None
+    assert heard(one, "b", "c").lease_interval(("b", "c")) is not None
 
 
 def test_1_2_single_voter_holds_the_lease_without_acknowledgements() -> None:
-    alone = book().stand(1, at=0.0).lead().begin_round(at=2.0)
-    span = alone.span(("a",))
+    alone = book().become_candidate(1, at=0.0).become_leader().begin_round(at=2.0)
+    span = alone.lease_interval(("a",))
     assert span is not None
     assert span.holds(2.0)
     assert span.holds(2.99)
@@ -101,16 +103,21 @@ def test_1_2_heartbeat_round_carries_the_lease_duration() -> None:
 
 
 def test_1_2_stepping_down_ends_the_lease_at_once() -> None:
-    one = heard(leader().begin_round(at=0.0), "b").follow()
-    assert one.span(VOTERS) is None
+    one = heard(leader().begin_round(at=0.0), "b").become_follower()
+    assert one.lease_interval(VOTERS) is None
     assert one.confirmed_round(VOTERS) == 0
 
 
 def test_1_2_a_new_term_starts_with_nothing_acknowledged() -> None:
     one = heard(leader().begin_round(at=0.0), "b", "c")
-    again = one.stand(2, at=5.0).vote(2, left_s=0.0, at=5.0).lead().begin_round(at=5.0)
+    again = (
+        one.become_candidate(2, at=5.0)
+        .record_vote(2, left_s=0.0, at=5.0)
+        .become_leader()
+        .begin_round(at=5.0)
+    )
     assert again.newest_round == 1
-    assert again.span(VOTERS) is None
+    assert again.lease_interval(VOTERS) is None
 
 
 # ------------------------------------------------------------------------------------------ 1.3
@@ -123,8 +130,10 @@ def test_1_3_promise_lasts_the_requested_duration_plus_clock_drift() -> None:
 def test_1_3_the_longest_promise_stays() -> None:
     one = book().promise(at=0.0, lease_s=10.0).promise(at=1.0, lease_s=0.5)
     assert one.promised_until == promise_s(10.0)
-    assert one.follow().promised_until == promise_s(10.0)
-    assert one.stand(1, at=0.0).lead().begin_round(at=0.0).promised_until == promise_s(10.0)
+    assert one.become_follower().promised_until == promise_s(10.0)
+    assert one.become_candidate(1, at=0.0).become_leader().begin_round(
+        at=0.0
+    ).promised_until == promise_s(10.0)
 
 
 def test_1_3_leader_is_bound_by_the_promise_that_it_requests() -> None:
@@ -132,12 +141,12 @@ def test_1_3_leader_is_bound_by_the_promise_that_it_requests() -> None:
 
 
 def test_1_3_restart_promises_the_longest_lease_ever_acknowledged() -> None:
-    again = LeaseBook.started("a", at=7.0, lease_s=1.0, largest_s=2.5)
+    again = LeaseState.started("a", at=7.0, lease_s=1.0, largest_s=2.5)
     assert again.promised_until == 7.0 + promise_s(2.5)
 
 
 def test_1_3_first_start_promises_the_configured_lease_duration() -> None:
-    first = LeaseBook.started("a", at=7.0, lease_s=1.0, largest_s=0.0)
+    first = LeaseState.started("a", at=7.0, lease_s=1.0, largest_s=0.0)
     assert first.promised_until == 7.0 + promise_s(1.0)
 
 
@@ -150,8 +159,8 @@ def test_1_3_promise_with_an_invalid_duration_is_rejected(lease_s: float) -> Non
 # ------------------------------------------------------------------------------------------ 1.4
 
 
-def begins_at(one: LeaseBook, *, at: float) -> float:
-    span = heard(one.lead().begin_round(at=at), "b").span(VOTERS)
+def begins_at(one: LeaseState, *, at: float) -> float:
+    span = heard(one.become_leader().begin_round(at=at), "b").lease_interval(VOTERS)
     assert span is not None
     return span.begins_at
 
@@ -163,35 +172,40 @@ def test_1_4_remaining_promise_time_decreases_to_zero() -> None:
 
 
 def test_1_4_new_leader_waits_for_the_longest_promise_among_its_votes() -> None:
-    one = book().stand(1, at=0.0)
-    one = one.vote(1, left_s=0.9, at=0.1).vote(1, left_s=0.2, at=0.2)
+    one = book().become_candidate(1, at=0.0)
+    one = one.record_vote(1, left_s=0.9, at=0.1).record_vote(1, left_s=0.2, at=0.2)
     assert begins_at(one, at=0.2) == 1.0
 
 
 def test_1_4_new_leader_also_waits_for_its_own_promise() -> None:
-    one = book(promised_until=3.0).stand(1, at=0.0).vote(1, left_s=0.1, at=0.0)
+    one = book(promised_until=3.0).become_candidate(1, at=0.0).record_vote(1, left_s=0.1, at=0.0)
     assert begins_at(one, at=0.0) == 3.0
 
 
 def test_1_4_wait_starts_when_the_vote_is_received() -> None:
-    one = book().stand(1, at=0.0).vote(1, left_s=0.9, at=0.5)
+    one = book().become_candidate(1, at=0.0).record_vote(1, left_s=0.9, at=0.5)
     assert begins_at(one, at=0.5) == 1.4
 
 
 def test_1_4_a_vote_of_another_term_or_after_the_election_changes_nothing() -> None:
-    one = book().stand(2, at=0.0)
-    assert one.vote(1, left_s=1.0, at=0.0) == one
-    assert one.lead().vote(2, left_s=1.0, at=0.0) == one.lead()
+    one = book().become_candidate(2, at=0.0)
+    assert one.record_vote(1, left_s=1.0, at=0.0) == one
+    assert one.become_leader().record_vote(2, left_s=1.0, at=0.0) == one.become_leader()
 
 
 @pytest.mark.parametrize("left_s", [-0.1, math.nan, math.inf, PROMISE_S_MAX * 1.01])
 def test_1_4_vote_with_an_out_of_range_promise_is_rejected(left_s: float) -> None:
     with pytest.raises(InvalidValue):
-        book().stand(1, at=0.0).vote(1, left_s=left_s, at=0.0)
+        book().become_candidate(1, at=0.0).record_vote(1, left_s=left_s, at=0.0)
 
 
 def test_1_4_a_new_candidacy_forgets_the_waits_of_the_one_before() -> None:
-    one = book().stand(1, at=0.0).vote(1, left_s=5.0, at=0.0).stand(2, at=1.0)
+    one = (
+        book()
+        .become_candidate(1, at=0.0)
+        .record_vote(1, left_s=5.0, at=0.0)
+        .become_candidate(2, at=1.0)
+    )
     assert begins_at(one, at=1.0) == -math.inf
 
 
@@ -200,29 +214,34 @@ def test_1_4_a_new_candidacy_forgets_the_waits_of_the_one_before() -> None:
 
 def test_1_5_a_released_lease_is_over_for_the_rest_of_the_term() -> None:
     one, release = heard(leader().begin_round(at=0.0), "b").release(at=0.1)
-    assert release == Release(term=1, wait_s=0.0)
-    assert one.span(VOTERS) is None
-    assert heard(one.begin_round(at=0.2), "b", "c").span(VOTERS) is None
-    again = one.stand(2, at=3.0).vote(2, left_s=0.0, at=3.0).lead().begin_round(at=3.0)
-    assert heard(again, "b").span(VOTERS) is not None
+    assert release == LeaseRelease(term=1, wait_s=0.0)
+    assert one.lease_interval(VOTERS) is None
+    assert heard(one.begin_round(at=0.2), "b", "c").lease_interval(VOTERS) is None
+    again = (
+        one.become_candidate(2, at=3.0)
+        .record_vote(2, left_s=0.0, at=3.0)
+        .become_leader()
+        .begin_round(at=3.0)
+    )
+    assert heard(again, "b").lease_interval(VOTERS) is not None
 
 
 def test_1_5_release_passes_the_remaining_wait_to_the_successor() -> None:
     _, release = leader(left_s=0.8).begin_round(at=0.0).release(at=0.3)
     assert release.wait_s == pytest.approx(0.5)
-    successor = book("b", promised_until=9.0).stand(2, at=4.0, release=release)
-    successor = successor.vote(2, left_s=1.0, at=4.0).lead().begin_round(at=4.0)
-    span = heard(successor, "a").span(VOTERS)
+    successor = book("b", promised_until=9.0).become_candidate(2, at=4.0, release=release)
+    successor = successor.record_vote(2, left_s=1.0, at=4.0).become_leader().begin_round(at=4.0)
+    span = heard(successor, "a").lease_interval(VOTERS)
     assert span is not None
     assert span.begins_at == pytest.approx(4.5)
 
 
 def test_1_5_a_release_serves_only_the_candidacy_of_the_next_term() -> None:
-    late = book(promised_until=9.0).stand(3, at=4.0, release=Release(1, 0.0))
-    assert begins_at(late.vote(3, left_s=0.0, at=4.0), at=4.0) == 9.0
-    successor = book(promised_until=9.0).stand(2, at=4.0, release=Release(1, 0.0))
-    lost = successor.stand(3, at=5.0)
-    assert begins_at(lost.vote(3, left_s=0.0, at=5.0), at=5.0) == 9.0
+    late = book(promised_until=9.0).become_candidate(3, at=4.0, release=LeaseRelease(1, 0.0))
+    assert begins_at(late.record_vote(3, left_s=0.0, at=4.0), at=4.0) == 9.0
+    successor = book(promised_until=9.0).become_candidate(2, at=4.0, release=LeaseRelease(1, 0.0))
+    lost = successor.become_candidate(3, at=5.0)
+    assert begins_at(lost.record_vote(3, left_s=0.0, at=5.0), at=5.0) == 9.0
 
 
 # --------------------------------------------------------------------------- misuse and limits
@@ -230,9 +249,9 @@ def test_1_5_a_release_serves_only_the_candidacy_of_the_next_term() -> None:
 
 def test_lower_term_and_invalid_role_transitions_are_rejected() -> None:
     with pytest.raises(InvalidValue):
-        leader(term=2).stand(2, at=0.0)
+        leader(term=2).become_candidate(2, at=0.0)
     with pytest.raises(InvalidValue):
-        book().lead()
+        book().become_leader()
     with pytest.raises(InvalidValue):
         book().begin_round(at=0.0)
     with pytest.raises(InvalidValue):
@@ -244,14 +263,14 @@ def test_round_history_is_bounded_and_dropped_rounds_grant_no_lease() -> None:
     for _ in range(ROUNDS_MAX + 10):
         one = one.begin_round(at=1.0)
     assert len(one.rounds) == ROUNDS_MAX
-    assert heard(one, "b", number=3).span(VOTERS) is None
+    assert heard(one, "b", number=3).lease_interval(VOTERS) is None
     assert one.begin_round(at=2.0).rounds == one.begin_round(at=2.0).rounds[-1:]
 
 
 def test_lan_and_wan_profiles_have_the_documented_timings() -> None:
     assert PROFILES == {"lan": LAN, "wan": WAN}
-    assert Timings(0.4, 0.8, 0.1, 0.4) == LAN
-    assert Timings(1.0, 2.0, 0.25, 1.0) == WAN
+    assert RaftTimings(0.4, 0.8, 0.1, 0.4) == LAN
+    assert RaftTimings(1.0, 2.0, 0.25, 1.0) == WAN
 
 
 @pytest.mark.parametrize(
@@ -269,4 +288,4 @@ def test_lan_and_wan_profiles_have_the_documented_timings() -> None:
 )
 def test_unsound_timings_are_refused(values: tuple[float, ...], reason: str) -> None:
     with pytest.raises(InvalidValue, match=reason):
-        Timings(*values)
+        RaftTimings(*values)

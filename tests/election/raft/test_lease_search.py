@@ -7,11 +7,11 @@ import math
 import pytest
 from msgspec.structs import replace
 
-from dnslb.election.raft.lease import LeaseBook, Release
+from dnslb.election.raft.lease import LeaseRelease, LeaseState
 from tests.election.raft.lease_search import LEASE_S, VOTERS, Note, Rules, search
 
 
-def counts_from_the_answer(book: LeaseBook, note: Note, at: int) -> LeaseBook:
+def counts_from_the_answer(book: LeaseState, note: Note, at: int) -> LeaseState:
     heard = book.acknowledge(note.source, term=note.term, number=note.number)
     newest = heard.confirmed_round(VOTERS)
     moved = (replace(r, sent_at=at) if r.number == newest else r for r in heard.rounds)
@@ -19,23 +19,23 @@ def counts_from_the_answer(book: LeaseBook, note: Note, at: int) -> LeaseBook:
 
 
 def waits_for_others_only(
-    book: LeaseBook, term: int, at: int, release: Release | None
-) -> LeaseBook:
-    stood = book.stand(term, at=at, release=release)
+    book: LeaseState, term: int, at: int, release: LeaseRelease | None
+) -> LeaseState:
+    stood = book.become_candidate(term, at=at, release=release)
     return stood if stood.inherits else replace(stood, waits_until=-math.inf)
 
 
-def waits_for_the_last_vote(book: LeaseBook, note: Note, at: int) -> LeaseBook:
+def waits_for_the_last_vote(book: LeaseState, note: Note, at: int) -> LeaseState:
     forgetful = book if book.inherits else replace(book, waits_until=-math.inf)
-    return forgetful.vote(note.term, left_s=note.value_s, at=at)
+    return forgetful.record_vote(note.term, left_s=note.value_s, at=at)
 
 
-def owes_nothing_at_start(member: str, at: int) -> LeaseBook:
-    started = LeaseBook.started(member, at=at, lease_s=LEASE_S, largest_s=LEASE_S)
+def owes_nothing_at_start(member: str, at: int) -> LeaseState:
+    started = LeaseState.started(member, at=at, lease_s=LEASE_S, largest_s=LEASE_S)
     return replace(started, promised_until=-math.inf)
 
 
-def clears_its_promise(book: LeaseBook) -> LeaseBook:
+def clears_its_promise(book: LeaseState) -> LeaseState:
     return replace(book, promised_until=-math.inf)
 
 

@@ -12,7 +12,7 @@ import trio.testing
 from dnslb.election.raft import peers
 from dnslb.election.raft.peers import ClusterProgress, MemberProgress
 from dnslb.election.raft.status import (
-    TOLD_S_MAX,
+    REPORT_AGE_S_MAX,
     PeerContact,
     disconnected_pairs,
     irreplaceable_voters,
@@ -87,13 +87,13 @@ async def test_without_a_progress_report_from_the_leader_direct_contact_is_shown
         b = made.daemons["b"]
         await trio.sleep(1.5)
         contacts = b.member.status.liveness
-        assert contacts.of("c").lag == 0
+        assert contacts.contact_of("c").lag == 0
         contacts.receive("c", ClusterProgress(9, (MemberProgress("c", 60.0, 1, False),)))
-        assert contacts.of("c") == PeerContact(reached=True), "c does not lead"
+        assert contacts.contact_of("c") == PeerContact(reached=True), "c does not lead"
         await trio.sleep(1.5)
-        assert contacts.of("c").lag == 0
-        contacts._progress_at -= TOLD_S_MAX
-        assert contacts.of("c") == PeerContact(reached=True), (
+        assert contacts.contact_of("c").lag == 0
+        contacts._progress_at -= REPORT_AGE_S_MAX
+        assert contacts.contact_of("c") == PeerContact(reached=True), (
             "its word is old, and c speaks to b, too"
         )
 
@@ -113,7 +113,7 @@ async def test_disconnected_followers_raise_a_zero_failure_tolerance_alert(
         await trio.sleep(15.0)
         assert row not in a.rows
         made.hidden |= {"b", "c"}
-        made.daemons["b"].member.node.transport.hang_up("c")
+        made.daemons["b"].member.node.transport.disconnect("c")
         await trio.sleep(5.0)
         assert row not in a.rows, "a restart takes as long"
         await trio.sleep(10.0)

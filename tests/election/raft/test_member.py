@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.election.raft.core import PENDING_MAX, Settings
+from dnslb.election.raft.core import PENDING_MAX, RaftSettings
 from dnslb.election.raft.lease import LAN, promise_s
-from dnslb.election.raft.log import COMMAND_BYTES_MAX, Entry, opaque_command, regular_command
+from dnslb.election.raft.log import COMMAND_BYTES_MAX, RaftEntry, opaque_command, regular_command
 from dnslb.election.raft.messages import (
     AppendEntries,
     PreVote,
@@ -98,9 +98,11 @@ def test_1_2_voters_are_those_of_the_newest_configuration_in_the_log() -> None:
     stage.lead("b")
     stage.answer("b")
     stage.connect("c", "d")
-    stage.took(stage.member.change(configuration("abc"), stage.now)[1])
+    stage.took(stage.member.propose_configuration(configuration("abc"), stage.now)[1])
     stage.answer("b")
-    stage.took(stage.member.change(configuration("abcd"), stage.now)[1])  # not committed yet
+    stage.took(
+        stage.member.propose_configuration(configuration("abcd"), stage.now)[1]
+    )  # not committed yet
     stage.wait(0.2)
     before = stage.member.lease()
     stage.answer("b")
@@ -131,7 +133,7 @@ def test_no_lease_before_the_first_entry_of_the_term_is_applied() -> None:
 def test_stepping_down_with_a_frozen_log_ends_the_lease() -> None:
     stage = leading()
     stage.answer("b")
-    stage.member.freeze("A transfer is under way.")
+    stage.member.freeze_proposals("A transfer is under way.")
     stage.took(stage.member.step_down(stage.now))
     assert stage.member.lease() is None
     assert (stage.role(), stage.member.leader) == ("follower", None)
@@ -144,7 +146,7 @@ def test_1_5_transfer_releases_the_lease_and_sends_the_remaining_wait() -> None:
     stage = leading(left_s=0.3)
     stage.answer("b")
     stage.mono += 0.1
-    successor, effects = stage.member.transfer(None, stage.now)
+    successor, effects = stage.member.transfer_leadership(None, stage.now)
     stage.took(effects)
     assert successor == "b"
     [call] = stage.said(TimeoutNow, "b")
@@ -159,7 +161,7 @@ def test_1_5_transfer_releases_the_lease_and_sends_the_remaining_wait() -> None:
 def test_1_5_leader_steps_down_if_its_transfer_does_not_complete() -> None:
     stage = leading()
     stage.answer("b")
-    stage.took(stage.member.transfer("b", stage.now)[1])
+    stage.took(stage.member.transfer_leadership("b", stage.now)[1])
     for _ in range(40):
         stage.wait(0.1)
         if stage.role() != "leader":
@@ -176,7 +178,7 @@ def test_transfer_to_an_ineligible_member_is_refused(target: str, sentence: str)
     stage = leading()
     stage.answer("b")
     with pytest.raises(CommandRefused, match=sentence):
-        stage.member.transfer(target, stage.now)
+        stage.member.transfer_leadership(target, stage.now)
     assert stage.member.lease() is not None
 
 
@@ -223,10 +225,10 @@ def test_1_5_lease_release_does_not_apply_to_a_later_election() -> None:
 
 def test_frozen_log_refuses_proposals_until_it_is_unfrozen() -> None:
     stage = leading()
-    stage.member.freeze("A transfer is under way.")
+    stage.member.freeze_proposals("A transfer is under way.")
     with pytest.raises(CommandRefused, match="A transfer is under way"):
         stage.propose(b"x")
-    stage.member.freeze(None)
+    stage.member.freeze_proposals(None)
     stage.propose(b"x")
 
 
@@ -273,12 +275,12 @@ def test_heartbeat_round_confirms_leadership_without_a_disk_write() -> None:
     batches = len(stage.store.batches)
     asked, effects = stage.member.begin_round(stage.now)
     stage.took(effects)
-    assert stage.member.confirmed(asked) is None
+    assert stage.member.is_round_confirmed(asked) is None
     stage.answer("b")
-    assert stage.member.confirmed(asked) is True
+    assert stage.member.is_round_confirmed(asked) is True
     assert len(stage.store.batches) == batches
     stage.took(stage.member.step_down(stage.now))
-    assert stage.member.confirmed(asked) is False
+    assert stage.member.is_round_confirmed(asked) is False
 
 
 def test_member_reports_the_leader_and_the_last_contact_time() -> None:
@@ -348,7 +350,7 @@ def test_removing_the_other_of_two_leaves_a_leader_that_decides_alone() -> None:
     stage = Stage("ab")
     stage.lead("b")
     stage.answer("b")
-    stage.took(stage.member.change(configuration("a"), stage.now)[1])
+    stage.took(stage.member.propose_configuration(configuration("a"), stage.now)[1])
     assert stage.member.commit == stage.member.journal.last
     stage.propose(b"alone")
     assert stage.machine.lines == [b"alone"]
@@ -387,10 +389,10 @@ def test_nonvoter_forgets_a_leader_that_stops_sending_heartbeats() -> None:
 
 def test_downgraded_member_stops_at_an_unsupported_command_version() -> None:
     """It may not go on without a decision that all others have."""
-    stage = Stage(settings=Settings(LAN, command_version=2))
+    stage = Stage(settings=RaftSettings(LAN, command_version=2))
     stage.connect("b")
-    known = Entry(regular_command(b"known", 2), 3, 1)
-    newer = Entry(regular_command(b"newer", 3), 4, 1)
+    known = RaftEntry(regular_command(b"known", 2), 3, 1)
+    newer = RaftEntry(regular_command(b"newer", 3), 4, 1)
     stage.call("b", 1, 2, 0, known, newer, commit=3)
     with pytest.raises(StoreError, match="version 3, but this dnslb supports only up to 2"):
         stage.call("b", 1, 4, 1, commit=4)
@@ -398,7 +400,7 @@ def test_downgraded_member_stops_at_an_unsupported_command_version() -> None:
     with pytest.raises(StoreError, match="This member has stopped"):
         stage.wait(1)
     # The newer release goes on where it stopped.
-    stage.settings = Settings(LAN, command_version=3)
+    stage.settings = RaftSettings(LAN, command_version=3)
     stage.restart()
     stage.connect("b")
     stage.call("b", 1, 4, 1, commit=4)

@@ -11,9 +11,9 @@ from hypothesis import given, strategies as st
 
 from dnslb.election.raft.log import (
     MEMBERS_MAX,
-    Configuration,
     ConfigurationChange,
-    Member,
+    RaftConfiguration,
+    RaftServer,
     from_bytes,
     majority,
     to_bytes,
@@ -21,10 +21,10 @@ from dnslb.election.raft.log import (
 )
 from dnslb.errors import InvalidValue
 
-A = Member("a", "localhost:1", "voter", "aa")
-B = Member("b", "localhost:2", "voter", "bb")
-C = Member("c", "[::1]:3", "nonvoter", "cc")
-THREE = Configuration("cd", 7, (A, B, C))
+A = RaftServer("a", "localhost:1", "voter", "aa")
+B = RaftServer("b", "localhost:2", "voter", "bb")
+C = RaftServer("c", "[::1]:3", "nonvoter", "cc")
+THREE = RaftConfiguration("cd", 7, (A, B, C))
 
 
 def test_configuration_lists_voters_finds_members_and_computes_majorities() -> None:
@@ -35,7 +35,7 @@ def test_configuration_lists_voters_finds_members_and_computes_majorities() -> N
 
 
 def test_members_stay_sorted_and_ids_unique() -> None:
-    assert Configuration("cd", 7, (B,)).with_member(A).members == (A, B)
+    assert RaftConfiguration("cd", 7, (B,)).with_member(A).members == (A, B)
     assert THREE.with_member(replace(C, suffrage="voter")).voters == {"a", "b", "c"}
     assert THREE.without("b").members == (A, C)
 
@@ -61,7 +61,7 @@ def test_member_with_an_invalid_field_is_rejected(field: str, value: str) -> Non
         replace(A, **values)
 
 
-MANY = tuple(Member(f"m{i:02}", f"h:{i + 1}", "voter", "aa") for i in range(MEMBERS_MAX + 1))
+MANY = tuple(RaftServer(f"m{i:02}", f"h:{i + 1}", "voter", "aa") for i in range(MEMBERS_MAX + 1))
 
 
 @pytest.mark.parametrize(
@@ -78,10 +78,10 @@ MANY = tuple(Member(f"m{i:02}", f"h:{i + 1}", "voter", "aa") for i in range(MEMB
     ],
 )
 def test_invalid_cluster_configuration_is_rejected(
-    cluster_id: str, epoch: int, members: tuple[Member, ...]
+    cluster_id: str, epoch: int, members: tuple[RaftServer, ...]
 ) -> None:
     with pytest.raises(InvalidValue):
-        Configuration(cluster_id, epoch, members)
+        RaftConfiguration(cluster_id, epoch, members)
 
 
 @pytest.mark.parametrize(
@@ -100,7 +100,7 @@ def test_invalid_cluster_configuration_is_rejected(
     ],
 )
 def test_disallowed_membership_change_is_refused_with_a_reason(
-    new: Configuration, sentence: str
+    new: RaftConfiguration, sentence: str
 ) -> None:
     refusal = why_change_refused(ConfigurationChange(THREE, new), leader="a")
     assert refusal is not None
@@ -114,16 +114,16 @@ def test_disallowed_membership_change_is_refused_with_a_reason(
         THREE.without("c"),
         THREE.without("b"),
         THREE.with_member(replace(B, address="other:9")),
-        THREE.with_member(Member("d", "h:4", "nonvoter", "dd")).without("c"),
+        THREE.with_member(RaftServer("d", "h:4", "nonvoter", "dd")).without("c"),
         replace(THREE, epoch=8),
     ],
 )
-def test_change_of_at_most_one_voter_is_allowed(new: Configuration) -> None:
+def test_change_of_at_most_one_voter_is_allowed(new: RaftConfiguration) -> None:
     assert why_change_refused(ConfigurationChange(THREE, new), leader="a") is None
 
 
 def test_membership_change_encoding_round_trips() -> None:
-    change = ConfigurationChange(Configuration(), THREE)
+    change = ConfigurationChange(RaftConfiguration(), THREE)
     assert from_bytes(to_bytes(change)) == change
 
 
@@ -136,10 +136,12 @@ def test_malformed_membership_change_bytes_are_rejected(data: bytes) -> None:
 
 
 def test_decoded_membership_change_is_validated() -> None:
-    data = to_bytes(ConfigurationChange(Configuration(), THREE)).replace(b"nonvoter", b"gonvoter")
+    data = to_bytes(ConfigurationChange(RaftConfiguration(), THREE)).replace(
+        b"nonvoter", b"gonvoter"
+    )
     with pytest.raises(InvalidValue):
         from_bytes(data)
-    same_address = to_bytes(ConfigurationChange(Configuration(), THREE)).replace(
+    same_address = to_bytes(ConfigurationChange(RaftConfiguration(), THREE)).replace(
         b"localhost:2", b"localhost:1"
     )
     with pytest.raises(InvalidValue, match="the same address"):

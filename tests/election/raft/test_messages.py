@@ -14,9 +14,9 @@ from dnslb.election.raft.handshake import (
     HELLO_BYTES_MAX,
     MAGIC,
     FrameReader,
+    HandshakeRefusal,
     Hello,
-    Identity,
-    Refusal,
+    LocalIdentity,
     frame,
     greeting_frame,
     greeting_from_bytes,
@@ -24,7 +24,7 @@ from dnslb.election.raft.handshake import (
     why_refused,
 )
 from dnslb.election.raft.lease import LEASE_S_MAX, PROMISE_S_MAX
-from dnslb.election.raft.log import COMMAND_BYTES_MAX, STATE_BYTES_MAX, Configuration, Entry
+from dnslb.election.raft.log import COMMAND_BYTES_MAX, STATE_BYTES_MAX, RaftConfiguration, RaftEntry
 from dnslb.election.raft.messages import (
     BATCH_BYTES_MAX,
     CHUNK_BYTES_MAX,
@@ -136,8 +136,8 @@ def nested(depth: int) -> bytes:
         AppendEntries(1, 1, float("nan"), 1, 1, 1, 1),
         AppendEntries(1, 1, float("inf"), 1, 1, 1, 1),
         AppendEntries(1, 1, 0.4, 1, 1, 1, 1, (entry(2, 1),) * (ENTRIES_MAX + 1)),
-        AppendEntries(1, 1, 0.4, 1, 1, 1, 1, (Entry(b"", 2, 1),)),
-        AppendEntries(1, 1, 0.4, 1, 1, 1, 1, (Entry(bytes(COMMAND_BYTES_MAX + 1), 2, 1),)),
+        AppendEntries(1, 1, 0.4, 1, 1, 1, 1, (RaftEntry(b"", 2, 1),)),
+        AppendEntries(1, 1, 0.4, 1, 1, 1, 1, (RaftEntry(bytes(COMMAND_BYTES_MAX + 1), 2, 1),)),
         InstallSnapshot(1, 1, 0.4, 1, 1, 1, configuration("a"), 1, STATE_BYTES_MAX + 1, 0, 0, b""),
         InstallSnapshot(
             1, 1, 0.4, 1, 1, 1, configuration("a"), 1, 9, 0, 0, bytes(CHUNK_BYTES_MAX + 1)
@@ -162,16 +162,16 @@ def test_malformed_message_bytes_are_rejected(data: bytes) -> None:
 
 
 def test_the_largest_message_fits_its_frame() -> None:
-    largest = Entry(bytes(COMMAND_BYTES_MAX), 2**61, 2**61)
-    almost = Entry(bytes(BATCH_BYTES_MAX // (ENTRIES_MAX - 1)), 2**61, 2**61)
+    largest = RaftEntry(bytes(COMMAND_BYTES_MAX), 2**61, 2**61)
+    almost = RaftEntry(bytes(BATCH_BYTES_MAX // (ENTRIES_MAX - 1)), 2**61, 2**61)
     entries = (*([almost] * (ENTRIES_MAX - 1)), largest)
     assert len(to_bytes(AppendEntries(1, 1, 0.4, 1, 1, 1, 1, entries))) <= MESSAGE_BYTES_MAX
 
 
 # ---------------------------------------------------------------------------------- greetings
 
-US = Identity("a", "ab", "c1", 1, configuration("abc"))
-WAITING = Identity("d", "dd", "", 1, Configuration())
+US = LocalIdentity("a", "ab", "c1", 1, configuration("abc"))
+WAITING = LocalIdentity("d", "dd", "", 1, RaftConfiguration())
 
 
 def hello(**values: Any) -> Hello:
@@ -181,7 +181,7 @@ def hello(**values: Any) -> Hello:
 
 def test_greetings_round_trip_within_their_size_limit() -> None:
     longest = Hello("x" * 128, "y" * 128, "a" * 64, "b" * 64, 255, "probe")
-    for greeting in (hello(), longest, Refusal("x" * 500), US.hello("b")):
+    for greeting in (hello(), longest, HandshakeRefusal("x" * 500), US.hello("b")):
         reader = FrameReader(HELLO_BYTES_MAX)
         reader.feed(greeting_frame(greeting))
         [data] = reader.frames()
@@ -191,7 +191,7 @@ def test_greetings_round_trip_within_their_size_limit() -> None:
 @given(st.binary(max_size=100))
 def test_arbitrary_bytes_decode_to_a_greeting_or_raise_invalid_value(data: bytes) -> None:
     with contextlib.suppress(InvalidValue):
-        assert isinstance(greeting_from_bytes(data), Hello | Refusal)
+        assert isinstance(greeting_from_bytes(data), Hello | HandshakeRefusal)
 
 
 @pytest.mark.parametrize(
@@ -227,7 +227,7 @@ DEPARTED = replace(US, leads=True, removed_members={"z": "by eve (index 9)"})
     ],
 )
 def test_only_the_leader_of_its_cluster_reports_a_peer_as_removed(
-    us: Identity, values: dict[str, Any], removed: bool
+    us: LocalIdentity, values: dict[str, Any], removed: bool
 ) -> None:
     assert is_removed(us, hello(**values)) is removed
 
@@ -256,7 +256,7 @@ def test_only_the_leader_of_its_cluster_reports_a_peer_as_removed(
     ],
 )
 def test_mismatched_peer_is_refused_with_advice(
-    us: Identity, values: dict[str, Any], sentence: str
+    us: LocalIdentity, values: dict[str, Any], sentence: str
 ) -> None:
     refusal = why_refused(us, hello(**values))
     assert refusal is not None
@@ -274,5 +274,5 @@ def test_mismatched_peer_is_refused_with_advice(
         (WAITING, {"to": "d", "cluster_id": "c7"}),
     ],
 )
-def test_member_new_node_and_probe_are_accepted(us: Identity, values: dict[str, Any]) -> None:
+def test_member_new_node_and_probe_are_accepted(us: LocalIdentity, values: dict[str, Any]) -> None:
     assert why_refused(us, hello(**values)) is None

@@ -15,7 +15,7 @@ from dnslb.config.config import Config
 from dnslb.config.load import load_config
 from dnslb.election.raft import sibling_directories
 from dnslb.election.raft.core import bootstrap_cluster
-from dnslb.election.raft.log import Journal
+from dnslb.election.raft.log import RaftLog
 from dnslb.election.raft.sqlite_store import SqliteStore
 from dnslb.election.raft.status import WAITING
 from dnslb.election.state_directory import StateDirectory
@@ -26,12 +26,12 @@ OURS = "127.0.0.1:7648"
 
 @pytest.fixture(autouse=True)
 def _new_process() -> None:
-    sibling_directories.earlier_name.cache_clear()
+    sibling_directories.previous_member_id.cache_clear()
 
 
 def founded(directory: Path, name: str, address: str = OURS, *, used_at: float = 0.0) -> None:
     with StateDirectory(directory / name):
-        journal = Journal(SqliteStore(directory / name))
+        journal = RaftLog(SqliteStore(directory / name))
         assert bootstrap_cluster(journal, member_id=name, address=address, cluster_id="ab", epoch=1)
         journal.close()
     if used_at:
@@ -53,7 +53,7 @@ def test_a_member_without_an_id_keeps_that_of_its_old_host_name(
 ) -> None:
     renamed(monkeypatch, "web-2")
     assert loaded(tmp_path).instance_id == "web-2"
-    sibling_directories.earlier_name.cache_clear()
+    sibling_directories.previous_member_id.cache_clear()
     founded(tmp_path, "web-1")
     before = sorted(path.name for path in tmp_path.rglob("*"))
     config = loaded(tmp_path)

@@ -11,7 +11,7 @@ import trio.testing
 
 from dnslb.election.raft.core import PENDING_MAX, bootstrap_cluster
 from dnslb.election.raft.lease import LAN
-from dnslb.election.raft.log import COMMAND_BYTES_MAX, Journal, Member
+from dnslb.election.raft.log import COMMAND_BYTES_MAX, RaftLog, RaftServer
 from dnslb.election.raft.sqlite_store import SqliteStore
 from dnslb.errors import CommandRefused, StoreError
 from tests.election.raft.memory_store import MemoryStore
@@ -74,12 +74,12 @@ async def test_concurrent_proposals_are_refused_individually(autojump_clock: Clo
             nursery.start_soon(propose, b"good")
             nursery.start_soon(propose, bytes(COMMAND_BYTES_MAX))
         assert list(refused) == [bytes(COMMAND_BYTES_MAX)]
-        leader.member.freeze("Not now.")
+        leader.member.freeze_proposals("Not now.")
         async with trio.open_nursery() as nursery:
             for data in (b"x", b"y"):
                 nursery.start_soon(propose, data)
         assert (refused[b"x"], refused[b"y"]) == ("Not now.", "Not now.")
-        leader.member.freeze(None)
+        leader.member.freeze_proposals(None)
         # Enough wait for everybody's patience: the next one is told at once.
         async with trio.open_nursery() as nursery:
             for number in range(PENDING_MAX + 1):
@@ -116,10 +116,10 @@ async def test_leader_without_quorum_steps_down_and_fails_verification(
 ) -> None:
     async with node_cluster("b", "c") as (made, leader):
         assert leader.node is not None
-        assert await leader.node.verify(1.0)
+        assert await leader.node.verify_leader(1.0)
         await made.stop("b")
         await made.stop("c")
-        assert not await leader.node.verify(0.2)
+        assert not await leader.node.verify_leader(0.2)
         await trio.sleep(2)
         assert leader.member.role == "follower"
         with pytest.raises(CommandRefused, match="a is not the leader"):
@@ -131,7 +131,7 @@ async def test_a_transfer_moves_the_lease_at_once(autojump_clock: Clock) -> None
         assert leader.node is not None
         await trio.sleep(1)
         began_at = trio.current_time()
-        successor = leader.node.transfer("c")
+        successor = leader.node.transfer_leadership("c")
         assert successor == "c"
         assert leader.member.lease() is None
         found = await made.wait_leader(but="a")
@@ -178,7 +178,7 @@ async def test_removed_member_is_disconnected(autojump_clock: Clock) -> None:
         await made.start("c")
         await trio.sleep(0.1)
         assert leader.node.transport.peers == {"b", "c"}
-        await leader.node.change(leader.member.configuration.without("c"))
+        await leader.node.propose_configuration(leader.member.configuration.without("c"))
         await trio.sleep(10)
         assert leader.node.transport.peers == {"b"}
         gone = made.places["c"]
@@ -199,9 +199,9 @@ async def test_member_that_lost_its_directory_is_refused_until_it_is_readded(
         )
         assert made.places["c"].role() == "waiting"
         assert leader.node is not None
-        await leader.node.change(leader.member.configuration.without("c"))
-        entry = Member("c", "c:1", "voter", "ee")
-        await leader.node.change(leader.member.configuration.with_member(entry))
+        await leader.node.propose_configuration(leader.member.configuration.without("c"))
+        entry = RaftServer("c", "c:1", "voter", "ee")
+        await leader.node.propose_configuration(leader.member.configuration.with_member(entry))
         await trio.sleep(2)
         assert made.places["c"].role() == "follower"
 
@@ -234,15 +234,15 @@ async def test_node_waiting_to_be_added_starts_no_election(autojump_clock: Clock
 
 def test_only_an_unused_state_directory_can_bootstrap_a_cluster() -> None:
     store = MemoryStore("aa")
-    journal = Journal(store)
+    journal = RaftLog(store)
     values = {"member_id": "a", "address": "a:1", "cluster_id": "c1"}
     assert bootstrap_cluster(journal, epoch=7, **values)
     assert not bootstrap_cluster(journal, epoch=8, **values)
-    again = Journal(store)
+    again = RaftLog(store)
     assert again.hard_state.cluster_id == "c1"
     assert again.configuration.epoch == 7
     assert not bootstrap_cluster(again, epoch=8, **values)
-    voted = Journal(MemoryStore("bb"))
+    voted = RaftLog(MemoryStore("bb"))
     voted.set_term(3, "x")
     assert not bootstrap_cluster(voted, epoch=8, **values)
 

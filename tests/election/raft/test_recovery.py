@@ -11,21 +11,21 @@ import trio
 import trio.testing
 
 from dnslb.election.raft.admin import MembershipChanges
-from dnslb.election.raft.core import RaftMember, Settings
+from dnslb.election.raft.core import RaftMember, RaftSettings
 from dnslb.election.raft.handshake import why_refused
 from dnslb.election.raft.lease import LAN
 from dnslb.election.raft.log import (
     FIRST_ENTRY,
     NO_OP,
     ConfigurationChange,
-    Entry,
-    Journal,
-    Snapshot,
-    Store,
+    RaftEntry,
+    RaftLog,
+    RaftSnapshot,
+    RaftStorage,
     bootstrap_entry,
     configuration_command,
 )
-from dnslb.election.raft.recovery import examine, found_new_cluster
+from dnslb.election.raft.recovery import inspect_lost_cluster, recover_cluster
 from dnslb.election.raft.sqlite_store import SqliteStore, why_no_store
 from dnslb.errors import CommandRefused
 from dnslb.model.instant import Now
@@ -37,26 +37,26 @@ from tests.election.raft.stage import Lines, configuration, entry
 Clock = trio.testing.MockClock
 
 
-def recover(store: Store, us: str, journal: Journal | None = None) -> None:
-    journal = journal or Journal(store)
-    remains = examine(journal, us)
+def recover(store: RaftStorage, us: str, journal: RaftLog | None = None) -> None:
+    journal = journal or RaftLog(store)
+    remains = inspect_lost_cluster(journal, us)
     epoch = next_epoch(0.0, remains.epoch)
     member = replace(remains.us, address=f"{us}:1")
-    store.commit(found_new_cluster(journal, member, cluster_id="c2", incarnation="ff", epoch=epoch))
+    store.commit(recover_cluster(journal, member, cluster_id="c2", incarnation="ff", epoch=epoch))
 
 
-def survivor(store: Store, *, compacted: bool = False) -> Journal:
+def survivor(store: RaftStorage, *, compacted: bool = False) -> RaftLog:
     """``a`` of a, b, c: entries 3 to 6 are known to be committed, 7 and 8 only logged."""
-    journal = Journal(store)
+    journal = RaftLog(store)
     journal.append(
         bootstrap_entry(configuration("abc")), *(entry(index, 4) for index in range(3, 9))
     )
     journal.set_term(4, "b")
     journal.set_commit(6)
-    journal.note_lease(0.4)
+    journal.record_lease_duration(0.4)
     if compacted:
         state = b"\n".join(b"%d" % index for index in range(3, 6))
-        journal.compact(Snapshot(5, 4, configuration("abc"), 2, state), keep=2)
+        journal.compact(RaftSnapshot(5, 4, configuration("abc"), 2, state), keep=2)
     journal.sync()
     return journal
 
@@ -123,7 +123,7 @@ async def test_recovered_node_is_never_accepted_as_the_old_member() -> None:
     store = MemoryStore("aa")
     before = survivor(store).incarnation
     recover(store, "a")
-    assert (before, Journal(store).incarnation) == ("aa", "ff")
+    assert (before, RaftLog(store).incarnation) == ("aa", "ff")
     async with node_cluster("b") as (made, leader):
         assert leader.node is not None
         us = leader.node.identity()
@@ -165,7 +165,7 @@ def test_recovery_keeps_all_log_entries_at_their_indexes(tmp_path: Path, compact
     recover(store, "a", before)
     store.close()
     store = SqliteStore(tmp_path)
-    journal = Journal(store)
+    journal = RaftLog(store)
     facts = journal.hard_state
     assert (facts.term, facts.voted, facts.commit, facts.cluster_id) == (5, "a", 9, "c2")
     assert facts.largest_lease_s == 0.4
@@ -173,10 +173,10 @@ def test_recovery_keeps_all_log_entries_at_their_indexes(tmp_path: Path, compact
     kept = [one for one in before.entries if one.position > 2]
     assert [one for one in journal.entries if 2 < one.position < 9] == kept
     if not compacted:
-        assert journal.entries[:2] == [FIRST_ENTRY, Entry(NO_OP, 2, 0)]
+        assert journal.entries[:2] == [FIRST_ENTRY, RaftEntry(NO_OP, 2, 0)]
     machine = Lines()
     now = Now(mono=0.0, boot=0.0, wall=0.0)
-    member = RaftMember("a", journal, machine, Settings(LAN), random.Random(1), now)
+    member = RaftMember("a", journal, machine, RaftSettings(LAN), random.Random(1), now)
     while not member.ready:
         now = now._replace(mono=now.mono + 1.0, boot=now.boot + 1.0)
         member.tick(now)
@@ -194,28 +194,28 @@ def test_recovery_lists_members_whose_removal_is_not_committed() -> None:
     journal = survivor(store)
     fewer = configuration("ab")
     change = ConfigurationChange(configuration("abc"), fewer)
-    journal.append(Entry(configuration_command(change), 9, 4))
+    journal.append(RaftEntry(configuration_command(change), 9, 4))
     assert journal.configuration == fewer
-    remains = examine(journal, "a")
+    remains = inspect_lost_cluster(journal, "a")
     assert [one.id for one in remains.others] == ["b", "c"]
     assert (remains.commit, remains.last, remains.term) == (6, 9, 4)
     journal.set_commit(9)
-    assert [one.id for one in examine(journal, "a").others] == ["b"]
+    assert [one.id for one in inspect_lost_cluster(journal, "a").others] == ["b"]
 
 
 def test_cluster_can_be_recovered_from_a_nonvoter() -> None:
     store = MemoryStore()
-    journal = Journal(store)
+    journal = RaftLog(store)
     journal.append(bootstrap_entry(configuration("b", "a")))
     journal.set_commit(2)
     journal.sync()
-    assert examine(journal, "a").us.suffrage == "nonvoter"
+    assert inspect_lost_cluster(journal, "a").us.suffrage == "nonvoter"
     recover(store, "a")
-    assert Journal(store).configuration.voters == {"a"}
+    assert RaftLog(store).configuration.voters == {"a"}
 
 
 def test_the_epoch_is_above_the_old_one_and_the_wall_clock() -> None:
-    remains = examine(survivor(MemoryStore()), "a")
+    remains = inspect_lost_cluster(survivor(MemoryStore()), "a")
     assert remains.epoch == 7
     assert next_epoch(3.0, remains.epoch) == 8
     assert next_epoch(1_800_000_000.9, remains.epoch) == 1_800_000_000
@@ -225,15 +225,15 @@ def test_the_epoch_is_above_the_old_one_and_the_wall_clock() -> None:
 
 
 def test_recovery_is_refused_for_a_non_member_or_the_only_voter() -> None:
-    waiting = Journal(MemoryStore())
+    waiting = RaftLog(MemoryStore())
     with pytest.raises(CommandRefused, match="does not belong to a cluster yet"):
-        examine(waiting, "a")
+        inspect_lost_cluster(waiting, "a")
     with pytest.raises(CommandRefused, match=r"d is not a member .* \(members: a, b, c\)"):
-        examine(survivor(MemoryStore()), "d")
-    alone = Journal(MemoryStore())
+        inspect_lost_cluster(survivor(MemoryStore()), "d")
+    alone = RaftLog(MemoryStore())
     alone.append(bootstrap_entry(configuration("a", "b")))
     with pytest.raises(CommandRefused, match="a is the only voter of cluster c1"):
-        examine(alone, "a")
+        inspect_lost_cluster(alone, "a")
 
 
 def test_second_recovery_is_refused_and_changes_nothing() -> None:

@@ -52,7 +52,7 @@ async def hand(given: Report, ours: MonitorList, later_s: float = 0.0) -> list[R
     here = ReportRelay(FakeClock(), lambda peer, aside: said.append(aside))
     here.connected("b")
     await trio.sleep(later_s)
-    here.hand_on(given)
+    here.relay(given)
     there = ReportRelay(FakeClock(boot_at=5, wall_at=99), lambda peer, aside: None)
     there.connected("a")
     got: list[Report] = []
@@ -70,7 +70,7 @@ async def hand(given: Report, ours: MonitorList, later_s: float = 0.0) -> list[R
             there.receive("a", heard)
         await trio.testing.wait_all_tasks_blocked()
         nursery.cancel_scope.cancel()
-    assert list(there.heard) == got
+    assert list(there.latest_reports) == got
     return got
 
 
@@ -117,8 +117,8 @@ async def test_monitor_list_is_sent_once_and_a_new_peer_gets_the_latest_report()
     said: list[tuple[str, PeerMessage]] = []
     relay = ReportRelay(FakeClock(), lambda peer, aside: said.append((peer, aside)))
     relay.connected("b")
-    relay.hand_on(report("a"))
-    relay.hand_on(report("a", bytes((UP, UP))))
+    relay.relay(report("a"))
+    relay.relay(report("a", bytes((UP, UP))))
     assert [type(aside) for _, aside in said] == [MonitorIds, RelayedReport, RelayedReport]
     said.clear()
     relay.connected("c")
@@ -129,7 +129,7 @@ async def test_monitor_list_is_sent_once_and_a_new_peer_gets_the_latest_report()
     relay.disconnected("b")
     relay.disconnected("c")
     said.clear()
-    relay.hand_on(report("a"))
+    relay.relay(report("a"))
     assert said == []
 
 
@@ -142,7 +142,7 @@ async def test_votes_without_a_monitor_list_or_with_the_wrong_length_are_ignored
     relay.receive("b", handed)
     relay.receive("b", MonitorIds((ONE.id, TWO.id)))
     relay.receive("b", handed)
-    assert relay.heard == ()
+    assert relay.latest_reports == ()
 
 
 @pytest.mark.parametrize("age_s", [-1.0, math.nan, math.inf])
@@ -170,7 +170,7 @@ async def test_members_relay_reports_and_alert_on_differing_configs(
         b = made.daemons["b"]
         for daemon in made.daemons.values():
             daemon.monitors.set(LIST)
-            daemon.member.tell_digest("d1")
+            daemon.member.announce_config_digest("d1")
         await trio.sleep(0.5)
         a.member.report(report("a"))
         await trio.sleep(0.1)
@@ -178,7 +178,7 @@ async def test_members_relay_reports_and_alert_on_differing_configs(
             (got,) = made.daemons[name].reports
             assert (got.agent, got.votes, got.via) == ("a", bytes((UP, DOWN)), "member a")
         assert "config-differs" not in str(a.rows)
-        b.member.tell_digest("d2")
+        b.member.announce_config_digest("d2")
         await trio.sleep(1.5)
         assert "b and a have different load balancers" in a.rows["config-differs", "b"]
         views = {one.id: one for one in a.member.view().members}
@@ -187,10 +187,10 @@ async def test_members_relay_reports_and_alert_on_differing_configs(
         last_contact_s = views["b"].last_contact_s
         assert last_contact_s is not None
         assert last_contact_s < 0.2
-        b.member.tell_digest("d1")
+        b.member.announce_config_digest("d1")
         await trio.sleep(1.5)
         assert ("config-differs", "b") not in a.rows
-        b.member.tell_digest("d3")
+        b.member.announce_config_digest("d3")
         await trio.sleep(1.5)
         assert ("config-differs", "b") in a.rows
         await made.shut(b)
@@ -205,13 +205,13 @@ async def test_config_is_agreed_only_while_all_voters_announce_the_same_digest(
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
         b = made.daemons["b"]
         for daemon in made.daemons.values():
-            daemon.member.tell_digest("d1")
+            daemon.member.announce_config_digest("d1")
             await trio.sleep(0.1)
         assert [one.agreed for one in made.daemons.values()] == [["d1"]] * 3
-        b.member.tell_digest("d2")
+        b.member.announce_config_digest("d2")
         await trio.sleep(0.1)
         assert [one.agreed for one in made.daemons.values()] == [["d1", ""]] * 3
-        b.member.tell_digest("d1")
+        b.member.announce_config_digest("d1")
         await trio.sleep(0.1)
         assert [one.agreed[-1] for one in made.daemons.values()] == ["d1"] * 3
         await made.shut(b)
@@ -219,11 +219,11 @@ async def test_config_is_agreed_only_while_all_voters_announce_the_same_digest(
         await made.open("b")
         await trio.sleep(3)
         assert a.agreed == ["d1", "", "d1", ""]
-        b.member.tell_digest("d1")
+        b.member.announce_config_digest("d1")
         await trio.sleep(0.1)
         assert a.agreed[4:] == ["d1"]
         await a.raft("demote_voter", "b", "0")
-        b.member.tell_digest("d3")
+        b.member.announce_config_digest("d3")
         await trio.sleep(0.1)
         assert a.agreed[4:] == ["d1"]
         assert b.agreed[-1] == ""
@@ -234,11 +234,11 @@ async def test_leader_with_a_config_error_transfers_to_a_member_with_another_con
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (made, a), trio.open_nursery() as nursery:
         for daemon in made.daemons.values():
-            daemon.member.tell_digest("bad")
-        nursery.start_soon(a.member.let_others_lead)
+            daemon.member.announce_config_digest("bad")
+        nursery.start_soon(a.member.yield_to_other_config)
         await trio.sleep(10)
         assert a.member.node.member.role == "leader"  # the others are no better
-        made.daemons["c"].member.tell_digest("good")
+        made.daemons["c"].member.announce_config_digest("good")
         await trio.sleep(5)
         assert a.member.node.member.leader == "c"
         await made.daemons["c"].raft("leadership_transfer_to_server", "a", "a:1")

@@ -9,7 +9,7 @@ import trio
 import trio.testing
 
 from dnslb.election.raft import admin
-from dnslb.election.raft.log import Configuration
+from dnslb.election.raft.log import RaftConfiguration
 from dnslb.errors import CommandRefused
 from dnslb.model.operator_commands import Pause, SetPause
 from dnslb.model.stored_state import StoredState
@@ -61,7 +61,7 @@ async def test_failed_promotion_reports_its_cause(
         await made.open("c")
         change = a.member._membership._change
 
-        async def no_vote(new: Configuration) -> int:
+        async def no_vote(new: RaftConfiguration) -> int:
             if "c" in new.voters:
                 raise CommandRefused("Nothing is voted on today.")
             return await change(new)
@@ -81,7 +81,7 @@ async def test_unconfirmed_rollback_is_not_reported_as_done(
         never_catches_up(a, monkeypatch)
         change = a.member._membership._change
 
-        async def never_back(new: Configuration) -> int:
+        async def never_back(new: RaftConfiguration) -> int:
             if new.find("c") is None:
                 await trio.sleep_forever()
             return await change(new)

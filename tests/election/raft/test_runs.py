@@ -85,7 +85,7 @@ async def test_rule_5_2_process_is_not_admitted_while_one_voter_objects(
         copied(made)
         made.apart = frozenset("bc")
         unaware = made.daemons["c"].member.node
-        unaware.transport.hang_up("b")
+        unaware.transport.disconnect("b")
         accepted = unaware.introduction("b").accepted
         await made.open("copy")
         await trio.sleep(5)
@@ -128,7 +128,7 @@ async def test_backup_of_a_running_member_is_rejected_after_an_hour_of_activity(
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
         await trio.sleep(2)
         copy = copied(made)
-        await a.member.note_marker("example.org")
+        await a.member.record_marker("example.org")
         autojump_clock.jump(RENEWAL_S)
         await trio.sleep(2)
         await made.shut(made.daemons["b"])

@@ -13,8 +13,8 @@ import trio.testing
 from dnslb.election.raft.log import COMMAND_BYTES_MAX
 from dnslb.election.raft.state_machine import (
     DELTA_SINCE,
-    DecisionMachine,
     RecordMarkers,
+    ReplicatedStateMachine,
     from_bytes,
     split_command,
     to_bytes,
@@ -22,43 +22,48 @@ from dnslb.election.raft.state_machine import (
     without_new_fields,
 )
 from dnslb.errors import InvalidValue, StoreError
-from dnslb.model.auto_checks import Known, Way
+from dnslb.model.auto_checks import AutoCheck, StoredAutoCheck
 from dnslb.model.operator_commands import (
     Approval,
     Approve,
     ClearOverrides,
     ClearPauses,
-    Drop,
     Override,
     Pause,
+    RejectHeldChanges,
+    RemoveSettledEntries,
     RequestDeletion,
     SetOverrides,
     SetPause,
-    Settle,
 )
 from dnslb.model.records import RRsetKey
 from dnslb.model.stored_state import (
+    ActivateConfig,
+    ConfigDigests,
     Flaps,
     GuardMemory,
-    Held,
-    Owned,
-    Precedent,
-    PutInForce,
+    HeldWithdrawals,
+    OwnedRRset,
+    RecordAutoChecks,
     RecordDecisions,
-    RecordWays,
     StateChange,
     StoredState,
-    Window,
+    WithdrawalWindow,
 )
 from tests.election.raft.daemons import raft_cluster
 
 KEY = RRsetKey("www.example.org", "A")
 APPROVAL = Approval("h1", "eve", 5.0)
 RECORD = RecordDecisions(
-    {KEY: Owned("example.org", 60, ("192.0.2.1",), ()), RRsetKey("old.example.org", "AAAA"): None},
+    {
+        KEY: OwnedRRset("example.org", 60, ("192.0.2.1",), ()),
+        RRsetKey("old.example.org", "AAAA"): None,
+    },
     GuardMemory(
-        Window(1.5, {"www.example.org": 2}, frozenset({("www.example.org", "192.0.2.2")})),
-        {KEY: Held(3, 2.0, frozenset({"192.0.2.3"}))},
+        WithdrawalWindow(
+            1.5, {"www.example.org": 2}, frozenset({("www.example.org", "192.0.2.2")})
+        ),
+        {KEY: HeldWithdrawals(3, 2.0, frozenset({"192.0.2.3"}))},
         {("www.example.org", "192.0.2.1"): Flaps(2, None, 9.0)},
         7,
     ),
@@ -70,8 +75,8 @@ CHANGES: tuple[StateChange, ...] = (
     SetPause(Pause("", "r", "eve", 2.0, 9.0)),
     ClearPauses(("example.net",)),
     Approve((APPROVAL,)),
-    Drop((Approval("h2", "eve", 5.0),)),
-    Settle(("h3",), ("x.example.org",)),
+    RejectHeldChanges((Approval("h2", "eve", 5.0),)),
+    RemoveSettledEntries(("h3",), ("x.example.org",)),
     RequestDeletion("y.example.org", APPROVAL),
 )
 
@@ -79,7 +84,7 @@ CHANGES: tuple[StateChange, ...] = (
 def test_every_change_type_round_trips_and_is_applied() -> None:
     data = to_bytes((*CHANGES, RecordMarkers(("example.org",))), by="n1", wall=77.0)
     assert from_bytes(data) == ("n1", 77.0, (*CHANGES, RecordMarkers(("example.org",))))
-    machine = DecisionMachine()
+    machine = ReplicatedStateMachine()
     state = StoredState()
     for change in CHANGES:
         state = state.apply(change)
@@ -90,7 +95,7 @@ def test_every_change_type_round_trips_and_is_applied() -> None:
 
 
 def test_guard_state_timestamp_is_that_of_the_latest_decision_record() -> None:
-    machine = DecisionMachine()
+    machine = ReplicatedStateMachine()
     machine.apply(3, to_bytes((RECORD,), by="n1", wall=77.0))
     machine.apply(4, to_bytes((SetPause(Pause("", "r", "eve", 2.0)),), by="n2", wall=99.0))
     assert (machine.by, machine.version) == ("n2", 2)
@@ -98,7 +103,7 @@ def test_guard_state_timestamp_is_that_of_the_latest_decision_record() -> None:
 
 
 def test_snapshot_restores_the_complete_state() -> None:
-    machine, other = DecisionMachine(), DecisionMachine()
+    machine, other = ReplicatedStateMachine(), ReplicatedStateMachine()
     machine.apply(3, to_bytes((*CHANGES, RecordMarkers(("b", "a"))), by="n1", wall=77.0))
     other.load(machine.save()())
     assert (other.state, other.marked) == (machine.state, machine.marked)
@@ -110,10 +115,10 @@ def test_snapshot_restores_the_complete_state() -> None:
 
 def test_highest_applied_command_version_is_kept_in_snapshots() -> None:
     """A snapshot remembers it; one of before there were languages knows the first."""
-    machine, other = DecisionMachine(), DecisionMachine()
+    machine, other = ReplicatedStateMachine(), ReplicatedStateMachine()
     machine.apply(3, to_bytes(CHANGES, by="n1", wall=1.0))
     assert (version_needed(CHANGES), machine.language) == (1, 1)
-    newer = (PutInForce(Precedent("d", {})),)
+    newer = (ActivateConfig(ConfigDigests("d", {})),)
     assert version_needed((*CHANGES, *newer)) == 2
     machine.apply(4, to_bytes(newer, by="n1", wall=1.0))
     machine.apply(5, to_bytes(CHANGES, by="n1", wall=1.0))
@@ -131,7 +136,7 @@ def test_decisions_can_be_encoded_for_members_with_command_version_1() -> None:
     assert version_needed((added,)) == DELTA_SINCE
     plain = without_new_fields((added, *CHANGES))
     assert (plain, version_needed(plain)) == ((RECORD, *CHANGES), 1)
-    machine, other = DecisionMachine(), DecisionMachine()
+    machine, other = ReplicatedStateMachine(), ReplicatedStateMachine()
     machine.apply(3, to_bytes((added,), by="n1", wall=1.0))
     other.load(machine.save()())
     assert other.state == machine.state
@@ -139,7 +144,7 @@ def test_decisions_can_be_encoded_for_members_with_command_version_1() -> None:
 
 
 def test_malformed_command_changes_nothing() -> None:
-    machine = DecisionMachine()
+    machine = ReplicatedStateMachine()
     good = to_bytes(CHANGES, by="n1", wall=1.0)
     for bad in (b"", b"\x00", good[:-1], good + b"\x00", good.replace(b"settle", b"sattle")):
         with pytest.raises(InvalidValue, match="invalid command"):
@@ -147,8 +152,10 @@ def test_malformed_command_changes_nothing() -> None:
     assert (machine.state, machine.version) == (StoredState(), 0)
 
 
-def long_command() -> tuple[PutInForce, tuple[bytes, ...]]:
-    newest = PutInForce(Precedent("d", {f"www{n}.example.org": bytes(100) for n in range(10_000)}))
+def long_command() -> tuple[ActivateConfig, tuple[bytes, ...]]:
+    newest = ActivateConfig(
+        ConfigDigests("d", {f"www{n}.example.org": bytes(100) for n in range(10_000)})
+    )
     return newest, split_command(to_bytes((newest,), by="n1", wall=1.0), by="n1", wall=1.0)
 
 
@@ -156,12 +163,12 @@ def test_split_command_takes_effect_with_its_last_part() -> None:
     newest, parts = long_command()
     assert len(parts) > 2
     assert max(map(len, parts)) < COMMAND_BYTES_MAX
-    machine = DecisionMachine()
+    machine = ReplicatedStateMachine()
     for part in parts[:-1]:
         machine.apply(3, part)
         # Whoever begins with a snapshot of this moment goes on in the same way.
         data = machine.save()()
-        machine = DecisionMachine()
+        machine = ReplicatedStateMachine()
         machine.load(data)
         assert (machine.state, machine.language) == (StoredState(), DELTA_SINCE)
     assert machine.apply(9, parts[-1]).checkpoint.precedent == newest.precedent
@@ -169,7 +176,7 @@ def test_split_command_takes_effect_with_its_last_part() -> None:
 
 def test_incomplete_split_command_has_no_effect() -> None:
     newest, parts = long_command()
-    machine = DecisionMachine()
+    machine = ReplicatedStateMachine()
     for part in parts[:-1]:
         machine.apply(3, part)
     machine.apply(4, to_bytes(CHANGES, by="n2", wall=2.0))
@@ -188,12 +195,14 @@ async def test_auto_detected_checks_are_stored_only_once_all_members_support_the
     autojump_clock: trio.testing.MockClock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The language that they share stays: a member can go back to the release before."""
-    learned = RecordWays({"www.example.org": Known(Way("https", 443), ("192.0.2.1",))})
+    learned = RecordAutoChecks(
+        {"www.example.org": StoredAutoCheck(AutoCheck("https", 443), ("192.0.2.1",))}
+    )
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
         monkeypatch.setitem(a.member.node._versions, "b", DELTA_SINCE)
         with pytest.raises(StoreError, match="on b does not support auto-detected checks"):
             await a.member.store.propose((learned,))
-        await a.member.store.propose((RecordWays({"www.example.org": None}),))
+        await a.member.store.propose((RecordAutoChecks({"www.example.org": None}),))
         monkeypatch.undo()
         await a.member.store.propose((learned,))
         await trio.sleep(1)

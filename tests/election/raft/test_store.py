@@ -16,13 +16,13 @@ import pytest
 from dnslb.election.raft.log import (
     FIRST_ENTRY,
     AcceptedRun,
-    Configuration,
     ConfigurationChange,
-    Entry,
     HardState,
-    Journal,
-    Member,
-    Snapshot,
+    RaftConfiguration,
+    RaftEntry,
+    RaftLog,
+    RaftServer,
+    RaftSnapshot,
     StoredMember,
     configuration_command,
     regular_command,
@@ -50,13 +50,13 @@ def read(directory: Path) -> StoredMember:
 def written(directory: Path, count: int = 12) -> StoredMember:
     """A store with some entries and a snapshot, cleanly closed."""
     store = SqliteStore(directory)
-    journal = Journal(store)
+    journal = RaftLog(store)
     journal.set_term(3, "b")
     for index in range(2, count):
-        journal.append(Entry(command(index), index, 3))
+        journal.append(RaftEntry(command(index), index, 3))
     journal.set_commit(count - 3)
-    journal.note_lease(0.4)
-    journal.compact(Snapshot(count - 4, 3, Configuration(), 0, b"the state"), keep=2)
+    journal.record_lease_duration(0.4)
+    journal.compact(RaftSnapshot(count - 4, 3, RaftConfiguration(), 0, b"the state"), keep=2)
     journal.begin_run("0a")
     journal.sync()
     journal.close()
@@ -81,12 +81,12 @@ def test_a_store_that_is_in_use_can_be_copied(tmp_path: Path) -> None:
     stored, copy = written(tmp_path), tmp_path / "copy"
     copy.mkdir()
     store = SqliteStore(tmp_path)
-    journal = Journal(store)
-    journal.append(Entry(command(12), 12, 3))
+    journal = RaftLog(store)
+    journal.append(RaftEntry(command(12), 12, 3))
     journal.sync()
     copy_store(tmp_path, copy)
     store.close()
-    assert read(copy).entries == (*stored.entries, Entry(command(12), 12, 3))
+    assert read(copy).entries == (*stored.entries, RaftEntry(command(12), 12, 3))
 
 
 def test_copying_a_missing_store_creates_nothing(tmp_path: Path) -> None:
@@ -98,30 +98,30 @@ def test_what_was_committed_is_read_back(tmp_path: Path) -> None:
     stored = written(tmp_path)
     assert stored.hard_state == HardState(3, "b", 9, 0.4, "")
     assert [entry.position for entry in stored.entries] == [6, 7, 8, 9, 10, 11]
-    assert stored.entries[-1] == Entry(command(11), 11, 3)
-    assert stored.snapshot == Snapshot(8, 3, Configuration(), 0, b"the state")
+    assert stored.entries[-1] == RaftEntry(command(11), 11, 3)
+    assert stored.snapshot == RaftSnapshot(8, 3, RaftConfiguration(), 0, b"the state")
 
 
-def _add(journal: Journal, member: Member) -> None:
+def _add(journal: RaftLog, member: RaftServer) -> None:
     old = journal.configuration
-    change = ConfigurationChange(old, Configuration("c1", 1, (member,)))
-    journal.append(Entry(configuration_command(change), journal.last + 1, 3))
+    change = ConfigurationChange(old, RaftConfiguration("c1", 1, (member,)))
+    journal.append(RaftEntry(configuration_command(change), journal.last + 1, 3))
 
 
 def test_run_ids_of_this_directory_and_of_members_are_persisted(tmp_path: Path) -> None:
     written(tmp_path)
-    journal = Journal(SqliteStore(tmp_path))
-    _add(journal, Member("b", "b:1", "voter", "bb"))
+    journal = RaftLog(SqliteStore(tmp_path))
+    _add(journal, RaftServer("b", "b:1", "voter", "bb"))
     journal.begin_run("0b")
     journal.accept_run("b", AcceptedRun("bb", "01"))
     journal.accept_run("b", AcceptedRun("bb", "02"))
     journal.accept_run("c", AcceptedRun("cc", "03"))
     journal.sync()
     journal.close()
-    journal = Journal(SqliteStore(tmp_path))
+    journal = RaftLog(SqliteStore(tmp_path))
     assert [journal.has_run(one) for one in ("0a", "0b", "0c")] == [True, True, False]
     assert [journal.accepted_run(one) for one in "bc"] == ["02", ""]
-    _add(journal, Member("b", "b:1", "voter", "b2"))
+    _add(journal, RaftServer("b", "b:1", "voter", "b2"))
     assert journal.accepted_run("b") == "", "it lost its state directory, and what ran there"
     journal.close()
 
@@ -129,15 +129,15 @@ def test_run_ids_of_this_directory_and_of_members_are_persisted(tmp_path: Path) 
 @pytest.mark.parametrize(("commits", "left"), [(1, 2 * FORGET_ENTRIES_MAX), (3, 6)])
 def test_long_log_is_deleted_in_batches(tmp_path: Path, commits: int, left: int) -> None:
     """A commit that deleted all of it at once would hold up heartbeats."""
-    journal = Journal(SqliteStore(tmp_path))
+    journal = RaftLog(SqliteStore(tmp_path))
     journal.set_term(3, "b")
     for index in range(2, 3 * FORGET_ENTRIES_MAX):
-        journal.append(Entry(command(index), index, 3))
+        journal.append(RaftEntry(command(index), index, 3))
     journal.set_commit(journal.last)
     journal.sync()
-    journal.compact(Snapshot(journal.last, 3, Configuration(), 0, b"the state"), keep=2)
+    journal.compact(RaftSnapshot(journal.last, 3, RaftConfiguration(), 0, b"the state"), keep=2)
     for _ in range(commits):
-        journal.append(Entry(command(journal.last + 1), journal.last + 1, 3))
+        journal.append(RaftEntry(command(journal.last + 1), journal.last + 1, 3))
         journal.sync()
     journal.close()
     assert len(read(tmp_path).entries) == left
@@ -166,7 +166,7 @@ def test_opening_a_store_that_is_in_use_is_refused(tmp_path: Path) -> None:
 
 
 def test_closed_store_refuses_writes(tmp_path: Path) -> None:
-    journal = Journal(SqliteStore(tmp_path))
+    journal = RaftLog(SqliteStore(tmp_path))
     journal.close()
     with pytest.raises(StoreError, match="closed"):
         journal.sync()
@@ -185,7 +185,10 @@ def check_written(stored: StoredMember, index: int, term: int) -> None:
     assert stored.hard_state.term >= term
     assert stored.entries[-1].position >= index
     for entry in stored.entries:
-        assert entry in (FIRST_ENTRY, Entry(command(entry.position), entry.position, entry.term))
+        assert entry in (
+            FIRST_ENTRY,
+            RaftEntry(command(entry.position), entry.position, entry.term),
+        )
     if index >= COMPACT_EVERY:
         assert stored.snapshot is not None
         assert stored.snapshot.state == b"state of %d" % stored.snapshot.index
@@ -234,10 +237,10 @@ def test_write_to_a_full_disk_fails_and_is_not_applied(tmp_path: Path) -> None:
 
 def test_wal_truncated_at_any_point_recovers_to_an_earlier_commit(tmp_path: Path) -> None:
     store = SqliteStore(tmp_path)
-    journal = Journal(store)
-    pasts: list[tuple[Entry, ...]] = [()]
+    journal = RaftLog(store)
+    pasts: list[tuple[RaftEntry, ...]] = [()]
     for index in range(2, 9):
-        journal.append(Entry(regular_command(b"x" * 700, index), index, 0))
+        journal.append(RaftEntry(regular_command(b"x" * 700, index), index, 0))
         journal.sync()
         pasts.append(tuple(journal.entries))
     wal = tmp_path / f"{DATABASE_NAME}-wal"

@@ -12,14 +12,14 @@ from dnslb.election.raft import transport
 from dnslb.election.raft.handshake import (
     HELLO_BYTES_MAX,
     MAGIC,
+    HandshakeRefusal,
     Hello,
-    Identity,
-    Refusal,
+    LocalIdentity,
     frame,
     greeting_frame,
     greeting_from_bytes,
 )
-from dnslb.election.raft.log import COMMAND_BYTES_MAX, Entry
+from dnslb.election.raft.log import COMMAND_BYTES_MAX, RaftEntry
 from dnslb.election.raft.messages import (
     MESSAGE_BYTES_MAX,
     AppendEntries,
@@ -152,7 +152,7 @@ async def test_bytes_that_wait_on_an_older_stream_are_dropped(
 
         def receive(peer: str, message: Message) -> None:
             plain(peer, message)
-            a.hang_up(peer)
+            a.disconnect(peer)
 
         monkeypatch.setattr(driver, "receive", receive)
         await older.send_all(frame(to_bytes(StaleTerm(1))) + frame(to_bytes(StaleTerm(2))))
@@ -193,7 +193,7 @@ async def test_a_queue_is_bounded_in_bytes_too(
 async def test_after_the_greeting_messages_may_be_large(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
-    large = AppendEntries(1, 1, 0.4, 1, 1, 1, 1, (Entry(bytes(COMMAND_BYTES_MAX), 2, 1),))
+    large = AppendEntries(1, 1, 0.4, 1, 1, 1, 1, (RaftEntry(bytes(COMMAND_BYTES_MAX), 2, 1),))
     async with network() as net:
         a, b = await net.add("a"), await net.add("b")
         b.set_peers({"a": "a"})
@@ -226,7 +226,7 @@ async def test_messages_to_a_disconnected_peer_are_dropped(
         MAGIC + b"\xff\xff\xff\xff",
         MAGIC + (HELLO_BYTES_MAX + 1).to_bytes(4, "big"),
         MAGIC + frame(b"\x80"),
-        MAGIC + greeting_frame(Refusal("no")),
+        MAGIC + greeting_frame(HandshakeRefusal("no")),
         b"",
         MAGIC[:3],
     ],
@@ -283,7 +283,7 @@ async def test_streams_from_unknown_peers_are_limited_by_closing_the_oldest(
     """Whoever waits to be added does not know yet who will add it."""
     async with network() as net:
         a = await net.add("a")
-        net.drivers["a"].us = Identity("a", "ab", "", 1, configuration("bc"))
+        net.drivers["a"].us = LocalIdentity("a", "ab", "", 1, configuration("bc"))
         for one in ("b", "c", *(f"x{number}" for number in range(2 * UNKNOWN_PEERS_MAX))):
             await read_frame(await raw(a, net.nursery, one))
             await trio.testing.wait_all_tasks_blocked()

@@ -8,7 +8,7 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.election.raft.handshake import Hello, Identity, greeting_frame
+from dnslb.election.raft.handshake import Hello, LocalIdentity, greeting_frame
 from dnslb.election.raft.transport import GREETING_S
 from dnslb.errors import CommandRefused
 from tests.election.raft.network import SETTLED_S, identity, network
@@ -147,7 +147,7 @@ async def test_probe_returns_the_peer_identity_and_leaves_no_stream_open(
     async with network() as net:
         await net.add("a")
         b = await net.add("b")
-        net.drivers["a"].us = Identity("a", "77", "", 3, configuration("bc"))
+        net.drivers["a"].us = LocalIdentity("a", "77", "", 3, configuration("bc"))
         hello = await b.probe("a", "a")
         assert (hello.id, hello.incarnation, hello.cluster_id) == ("a", "77", "")
         assert hello.command_version == 3

@@ -10,7 +10,13 @@ import resource
 import sys
 from pathlib import Path
 
-from dnslb.election.raft.log import Configuration, Entry, Journal, Snapshot, regular_command
+from dnslb.election.raft.log import (
+    RaftConfiguration,
+    RaftEntry,
+    RaftLog,
+    RaftSnapshot,
+    regular_command,
+)
 from dnslb.election.raft.sqlite_store import SqliteStore
 from dnslb.errors import StoreError
 
@@ -24,31 +30,31 @@ def command(index: int) -> bytes:
 
 def main(directory: Path, bytes_max: int) -> None:
     store = SqliteStore(directory)
-    journal = Journal(store)
+    journal = RaftLog(store)
     if bytes_max:
         resource.setrlimit(resource.RLIMIT_FSIZE, (bytes_max, bytes_max))
     while True:
         index = journal.last + 1
         journal.set_term(journal.hard_state.term + 1, "a")
-        journal.append(Entry(command(index), index, journal.hard_state.term))
+        journal.append(RaftEntry(command(index), index, journal.hard_state.term))
         if index % 5 == 0:
             # A new leader's word for it: the tail is taken back and written again.
-            journal.cut_from(index - 1)
+            journal.truncate_from(index - 1)
             for again in (index - 1, index):
-                journal.append(Entry(command(again), again, journal.hard_state.term))
+                journal.append(RaftEntry(command(again), again, journal.hard_state.term))
         if index > 3:
             journal.set_commit(index - 3)
         if index % COMPACT_EVERY == 0:
             at = journal.hard_state.commit
             term = journal.term_at(at)
             assert term is not None
-            state = Snapshot(at, term, Configuration(), 0, b"state of %d" % at)
+            state = RaftSnapshot(at, term, RaftConfiguration(), 0, b"state of %d" % at)
             journal.compact(state, keep=KEEP)
         try:
             journal.sync()
         except StoreError as e:
             print(f"failed: {e}", flush=True)
-            journal.append(Entry(command(index + 1), index + 1, journal.hard_state.term))
+            journal.append(RaftEntry(command(index + 1), index + 1, journal.hard_state.term))
             try:
                 journal.sync()
             except StoreError as again_refused:

@@ -13,8 +13,8 @@ from typing import Any, ClassVar
 
 from dnslb.errors import ProviderRefusal
 from dnslb.providers.octodns.http_trace import DENIED
-from dnslb.providers.octodns.worker_protocol import Attributes, Metadata
-from dnslb.providers.service_zone import Contents, Edit
+from dnslb.providers.octodns.worker_protocol import Attributes, RecordMetadata
+from dnslb.providers.service_zone import RRsetEdit, ZoneContents
 
 WITHDRAWN_MAX = 100
 """The maximum number of withdrawn addresses per name whose record attributes are remembered."""
@@ -28,10 +28,12 @@ class Adapter:
 
     def __init__(self, instance: Any) -> None:
         self.instance = instance
-        self.metadata: dict[str, Metadata] = {}
+        self.metadata: dict[str, RecordMetadata] = {}
         """The metadata of current and withdrawn records, by name."""
 
-    def inspect(self, zone: Any, names: Collection[str], contents: Contents) -> Contents:
+    def add_hidden_details(
+        self, zone: Any, names: Collection[str], contents: ZoneContents
+    ) -> ZoneContents:
         """Return ``contents`` plus the details that the provider class hides; update `metadata`.
 
         ``zone`` is the octodns.zone.Zone that the instance has just populated.
@@ -42,14 +44,14 @@ class Adapter:
         """Return the lowest TTL that the service accepts in ``zone``. May call the API."""
         return 0
 
-    def adjust(self, edit: Edit, data: dict[str, Any]) -> None:
+    def adjust_record_data(self, edit: RRsetEdit, data: dict[str, Any]) -> None:
         """Amend the octoDNS record ``data`` that is planned for ``edit``."""
 
-    def is_refusal(self, status: int, error: BaseException) -> bool:
+    def is_permanent_error(self, status: int, error: BaseException) -> bool:
         """Return whether a failure with this HTTP status and exception is permanent."""
         return status in DENIED
 
-    def override(self, owner: Any, method: str, replacement: Callable[..., Any]) -> Any:
+    def patch_method(self, owner: Any, method: str, replacement: Callable[..., Any]) -> Any:
         """Replace a method of ``owner``, and return the original.
 
         Raises `ProviderRefusal` if there is no such method, since the correction would be lost.
@@ -63,14 +65,16 @@ class Adapter:
         setattr(owner, method, replacement)
         return original
 
-    def remember(self, name: str, present: Mapping[str, Attributes], proxied: bool = False) -> None:
+    def remember_attributes(
+        self, name: str, present: Mapping[str, Attributes], proxied: bool = False
+    ) -> None:
         """Store the attributes of the ``present`` addresses, and keep those of withdrawn ones."""
         if not present:
             return
-        known = self.metadata.get(name, Metadata()).attributes
+        known = self.metadata.get(name, RecordMetadata()).attributes
         withdrawn = [item for item in known.items() if item[0] not in present][-WITHDRAWN_MAX:]
-        self.metadata[name] = Metadata({**dict(withdrawn), **present}, proxied)
+        self.metadata[name] = RecordMetadata({**dict(withdrawn), **present}, proxied)
 
     def attributes_of(self, name: str, address: str) -> Attributes | None:
         """Return the last known attributes of an address record, or None if it was never read."""
-        return self.metadata.get(name, Metadata()).attributes.get(address)
+        return self.metadata.get(name, RecordMetadata()).attributes.get(address)

@@ -14,9 +14,9 @@ from typing import Any
 from dnslb.model.loadbalancer import address_of
 from dnslb.providers.octodns.adapters.adapter import Adapter
 from dnslb.providers.octodns.http_trace import DENIED
-from dnslb.providers.octodns.worker_protocol import Attributes, Metadata
-from dnslb.providers.octodns.zone import absolute
-from dnslb.providers.service_zone import Contents, Edit
+from dnslb.providers.octodns.worker_protocol import Attributes, RecordMetadata
+from dnslb.providers.octodns.zone import absolute_name
+from dnslb.providers.service_zone import RRsetEdit, ZoneContents
 
 AUTO_TTL, AUTO_TTL_S = 1, 300
 """Cloudflare's API value for the TTL "Auto", and the TTL that its name servers return for it."""
@@ -30,22 +30,26 @@ class CloudflareAdapter(Adapter):
         super().__init__(instance)
         self._records: dict[str, ApiRecord] = {}
         """The address records at managed names, by record id; kept up to date during a write."""
-        self._send = self.override(instance, "_try_request", self._request)
+        self._send = self.patch_method(instance, "_try_request", self._request)
         # Delete last: deleting first would briefly empty a name that moves between IPv4 and IPv6.
-        self.override(instance, "_change_keyer", lambda change: change.new is None)
+        self.patch_method(instance, "_change_keyer", lambda change: change.new is None)
 
-    def inspect(self, zone: Any, names: Collection[str], contents: Contents) -> Contents:
+    def add_hidden_details(
+        self, zone: Any, names: Collection[str], contents: ZoneContents
+    ) -> ZoneContents:
         by_name: dict[str, list[ApiRecord]] = {}
         for record in self.instance.zone_records(zone):
             if record.get("type") in ("A", "AAAA"):
-                name = absolute(zone.hostname_from_fqdn(record["name"]), zone.name.rstrip("."))
+                name = absolute_name(zone.hostname_from_fqdn(record["name"]), zone.name.rstrip("."))
                 if name in names:
                     self._records[record["id"]] = {**record, "name": name}
                     by_name.setdefault(name, []).append(record)
         for name, records in by_name.items():
             present = {_address(record): _attributes(record) for record in records}
             # One proxied record makes Cloudflare proxy all addresses of the name.
-            self.remember(name, present, any(record.get("proxied") for record in records))
+            self.remember_attributes(
+                name, present, any(record.get("proxied") for record in records)
+            )
         return replace(
             contents,
             # With pagerules = true, octoDNS presents page rules as URLFWD records; ignore them.
@@ -53,15 +57,17 @@ class CloudflareAdapter(Adapter):
             proxied=frozenset(name for name in names if self._is_proxied(name)),
         )
 
-    def adjust(self, edit: Edit, data: dict[str, Any]) -> None:
+    def adjust_record_data(self, edit: RRsetEdit, data: dict[str, Any]) -> None:
         name = edit.key.name
         if edit.proxied and not any(one["name"] == name for one in self._records.values()):
-            self.metadata[name] = Metadata(self.metadata.get(name, Metadata()).attributes, True)
+            self.metadata[name] = RecordMetadata(
+                self.metadata.get(name, RecordMetadata()).attributes, True
+            )
         if edit.ttl != AUTO_TTL_S and not self._is_proxied(name):
             # Otherwise octoDNS keeps the TTL "Auto" and ignores the configured one.
             data.get("octodns", {}).get("cloudflare", {}).pop("auto-ttl", None)
 
-    def is_refusal(self, status: int, error: BaseException) -> bool:
+    def is_permanent_error(self, status: int, error: BaseException) -> bool:
         return status == 400 or status in DENIED
 
     def _is_proxied(self, name: str) -> bool:
@@ -95,7 +101,7 @@ class CloudflareAdapter(Adapter):
         if _address(data) != _address(record):
             wanted["content"] = data["content"]
             if (own := self.attributes_of(record["name"], _address(data))) is not None:
-                cleared = {"comment": "", "tags": [], "settings": _all_off(record)}
+                cleared = {"comment": "", "tags": [], "settings": _disabled_settings(record)}
                 wanted |= {key: cleared[key] for key in _attributes(record)} | dict(own)
         patch = {key: value for key, value in wanted.items() if record.get(key) != value}
         record |= patch
@@ -120,5 +126,5 @@ def _attributes(record: ApiRecord) -> Attributes:
     return {key: record[key] for key in _ATTRIBUTES if record.get(key)}
 
 
-def _all_off(record: ApiRecord) -> dict[str, bool]:
+def _disabled_settings(record: ApiRecord) -> dict[str, bool]:
     return dict.fromkeys(record.get("settings") or (), False)

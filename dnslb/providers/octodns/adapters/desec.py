@@ -11,5 +11,5 @@ class DesecAdapter(Adapter):
         domains = self.instance.desec_api.get_domains()
         return max((int(one["minimum_ttl"]) for one in domains if one["name"] == zone), default=0)
 
-    def is_refusal(self, status: int, error: BaseException) -> bool:
+    def is_permanent_error(self, status: int, error: BaseException) -> bool:
         return status == 400 or status in DENIED

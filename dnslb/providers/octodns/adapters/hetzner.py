@@ -11,8 +11,8 @@ from dnslb.model.loadbalancer import address_of
 from dnslb.model.readiness import Blocker
 from dnslb.providers.octodns.adapters.adapter import Adapter
 from dnslb.providers.octodns.http_trace import DENIED
-from dnslb.providers.octodns.zone import absolute
-from dnslb.providers.service_zone import Contents
+from dnslb.providers.octodns.zone import absolute_name
+from dnslb.providers.service_zone import ZoneContents
 
 TTL_MIN_S = 60
 
@@ -25,11 +25,13 @@ class HetznerAdapter(Adapter):
         self._zone: Any = None
         self._rrsets: list[Any] = []
         self._client = instance._client
-        self.override(self._client, "_get_rrsets", self._list_rrsets)
-        self._upsert = self.override(self._client, "rrset_upsert", self._upsert_with_comments)
+        self.patch_method(self._client, "_get_rrsets", self._list_rrsets)
+        self._upsert = self.patch_method(self._client, "rrset_upsert", self._upsert_with_comments)
         self._record_class = self._client._ZoneRecord
 
-    def inspect(self, zone: Any, names: Collection[str], contents: Contents) -> Contents:
+    def add_hidden_details(
+        self, zone: Any, names: Collection[str], contents: ZoneContents
+    ) -> ZoneContents:
         if self._zone.mode == "secondary":
             raise ProviderRefusal(
                 f"{self._zone.name} is a secondary zone at Hetzner, which accepts no changes: "
@@ -51,17 +53,17 @@ class HetznerAdapter(Adapter):
                     "disable the protection of that RRset",
                 )
         for name, present in comments.items():
-            self.remember(name, present)
+            self.remember_attributes(name, present)
         return replace(contents, refused=refused)
 
     def minimum_ttl(self, zone: str) -> int:
         return TTL_MIN_S
 
-    def is_refusal(self, status: int, error: BaseException) -> bool:
+    def is_permanent_error(self, status: int, error: BaseException) -> bool:
         return status in (400, 422) or status in DENIED
 
     def _absolute(self, name: str) -> str:
-        return absolute("" if name == "@" else name, self._zone.name)
+        return absolute_name("" if name == "@" else name, self._zone.name)
 
     def _list_rrsets(self, zone: Any) -> list[Any]:
         """List the zone's RRsets, raising on errors; the original method returns an empty list."""

@@ -10,7 +10,7 @@ from typing import Any
 from dnslb.model.readiness import Blocker
 from dnslb.providers.octodns.adapters.adapter import Adapter
 from dnslb.providers.octodns.http_trace import DENIED
-from dnslb.providers.service_zone import Contents, Record
+from dnslb.providers.service_zone import ServiceRecord, ZoneContents
 
 _SIMPLE = frozenset({"Name", "Type", "TTL", "ResourceRecords"})
 """The fields of a simple record set.
@@ -39,15 +39,17 @@ class Route53Adapter(Adapter):
         # Before each address change, octoDNS lists all health checks of the account and deletes
         # those that it created for the name. Simple record sets have none. The call also needs an
         # extra permission, whose absence would go unnoticed until a failover.
-        self.override(instance, "_gc_health_checks", lambda record, new: None)
+        self.patch_method(instance, "_gc_health_checks", lambda record, new: None)
 
-    def inspect(self, zone: Any, names: Collection[str], contents: Contents) -> Contents:
+    def add_hidden_details(
+        self, zone: Any, names: Collection[str], contents: ZoneContents
+    ) -> ZoneContents:
         """Block names with a routing policy, for which octoDNS shows at most one record set."""
         refused, records = dict(contents.refused), list(contents.records)
         for rrset in self.instance._load_records(self.instance._get_zone_id(zone.name)):
             name = _unescaped(rrset["Name"]).rstrip(".").lower()
             is_ours = name in names and rrset["Type"] in ("A", "AAAA", "CNAME")
-            if is_ours and (feature := _feature(rrset)) is not None:
+            if is_ours and (feature := _special_feature(rrset)) is not None:
                 refused[name] = Blocker(
                     f"{name} {rrset['Type']} uses {feature}, and dnslb manages only Route 53 "
                     "record sets with simple routing",
@@ -56,18 +58,18 @@ class Route53Adapter(Adapter):
                 )
                 # Clients receive these addresses, so the status must not show them as absent.
                 records += (
-                    Record(name, rrset["Type"], rrset["TTL"], one["Value"])
+                    ServiceRecord(name, rrset["Type"], rrset["TTL"], one["Value"])
                     for one in rrset.get("ResourceRecords", ())
                 )
         return replace(contents, records=records, refused=refused)
 
-    def is_refusal(self, status: int, error: BaseException) -> bool:
+    def is_permanent_error(self, status: int, error: BaseException) -> bool:
         # Check the error code: throttling and PriorRequestNotComplete also return HTTP 400.
         code = getattr(error, "response", {}).get("Error", {}).get("Code")
         return status in DENIED or code in ("InvalidChangeBatch", "InvalidInput")
 
 
-def _feature(rrset: Mapping[str, object]) -> str | None:
+def _special_feature(rrset: Mapping[str, object]) -> str | None:
     extra = rrset.keys() - _SIMPLE
     known = (feature for field, feature in _FEATURES.items() if field in extra)
     return next(known, ", ".join(sorted(extra)) or None)

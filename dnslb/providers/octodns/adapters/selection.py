@@ -11,7 +11,7 @@ from dnslb.providers.octodns.adapters.cloudflare import CloudflareAdapter
 from dnslb.providers.octodns.adapters.desec import DesecAdapter
 from dnslb.providers.octodns.adapters.hetzner import HetznerAdapter
 from dnslb.providers.octodns.adapters.route53 import Route53Adapter
-from dnslb.providers.octodns.class_loader import definer_of, short_name
+from dnslb.providers.octodns.class_loader import method_implementer, short_name
 
 _CLOUDFLARE = {
     "min_ttl": 60,
@@ -43,7 +43,7 @@ _ADAPTERS: dict[str, type[Adapter]] = {
 
 def with_defaults(kind: type, settings: Mapping[str, Any]) -> dict[str, Any]:
     """Return ``settings`` plus those of dnslb's defaults that the installed class accepts."""
-    defaults = DEFAULTS.get(definer_of(kind, "__init__"), {})
+    defaults = DEFAULTS.get(method_implementer(kind, "__init__"), {})
     constructors = [vars(base)["__init__"] for base in kind.__mro__ if "__init__" in vars(base)]
     accepted = {name for one in constructors for name in inspect.signature(one).parameters}
     return {key: value for key, value in defaults.items() if key in accepted} | dict(settings)

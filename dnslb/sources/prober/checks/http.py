@@ -30,18 +30,18 @@ from dnslb.net.clock import OLDEST_WALL, wall_s
 from dnslb.net.tls import (
     TlsFiles,
     client_context,
-    handshake_sentence,
+    describe_handshake_error,
+    describe_verify_error,
     is_hang_up,
-    knows_anybody,
-    verify_sentence,
+    trusts_any_ca,
 )
 from dnslb.sources.prober.checks import tcp
 from dnslb.sources.prober.checks.http_codec import (
     HUNG_UP,
     NOT_HTTP,
     SWITCHING_PROTOCOLS,
-    Answer,
-    Exchange,
+    CheckExchange,
+    CheckResponse,
 )
 from dnslb.sources.prober.result import (
     SUCCESS,
@@ -216,7 +216,7 @@ SOON_SHARE = 1 / 6
 """A short-lived certificate counts as expiring only in this last fraction of its lifetime."""
 
 
-class Trust:
+class TrustStore:
     """The TLS contexts of https checks: a default one, and one per CA configured in a monitor.
 
     If the machine has no CA certificates, https checks are inconclusive rather than failed.
@@ -270,7 +270,7 @@ class Trust:
             context = client_context(self._files, ca_pem)
         except ConfigError as error:
             return not_checked(str(error))
-        if ca_pem is None and self._files.ca is None and not knows_anybody(context):
+        if ca_pem is None and self._files.ca is None and not trusts_any_ca(context):
             return not_checked("this machine has no CA certificates")
         return context
 
@@ -287,7 +287,7 @@ _CERTIFICATE_REASONS = {10: Reason("certificate-expired"), 62: Reason("certifica
 _Stream = trio.abc.Stream
 
 
-class Keeper(Protocol):
+class CheckServices(Protocol):
     """The services that the prober offers to an HTTP check.
 
     It takes over connections, limits TLS handshakes and runs regular expressions.
@@ -317,9 +317,9 @@ class Keeper(Protocol):
 
 async def check(
     monitor: Monitor,
-    trust: Trust | None = None,
+    trust: TrustStore | None = None,
     names: Collection[str] = (),
-    keeper: Keeper | None = None,
+    keeper: CheckServices | None = None,
     *,
     redirected_to: RequestTarget | None = None,
 ) -> CheckResult:
@@ -328,36 +328,38 @@ async def check(
     ``names`` are the endpoint's published names and addresses, to which redirects may lead.
     ``redirected_to`` continues a check whose first request was made elsewhere and got a redirect.
     """
-    trust = trust or Trust()
+    trust = trust or TrustStore()
     place = redirected_to or first_target(monitor)
     try:
         for _ in range(0 if redirected_to is None else 1, REQUESTS_MAX):
-            answer = await ask(monitor, place, trust, keeper)
-            result = judge(monitor, place, answer, names)
+            answer = await send_request(monitor, place, trust, keeper)
+            result = evaluate_response(monitor, place, answer, names)
             if not isinstance(result, CheckResult):
                 place = result
             elif result.healthy and (expression := expression_of(monitor)) is not None:
                 if expression == HAS_SITE:  # known to be fast, so it can run in-process
                     has_site = _HAS_SITE.search(answer.body.decode(errors="replace"))
-                    return result if has_site else _told(place, CheckResult(False, NO_SITE))
+                    return (
+                        result if has_site else _with_redirect(place, CheckResult(False, NO_SITE))
+                    )
                 assert keeper is not None, "a regular expression needs a process"
                 return _searched(await keeper.search(expression, answer.body))
             else:
                 return result
         return _TOO_MANY
     except CheckFailed as failure:
-        return _told(place, failure.result)
+        return _with_redirect(place, failure.result)
 
 
-class GoodAnswer(CheckResult):
+class HttpSuccess(CheckResult):
     """A successful `CheckResult` that also carries the HTTP status code."""
 
     status: int
 
 
 @cache
-def _good(status: int) -> GoodAnswer:
-    answer = GoodAnswer(*SUCCESS)
+def _good(status: int) -> HttpSuccess:
+    answer = HttpSuccess(*SUCCESS)
     answer.status = status
     return answer
 
@@ -367,8 +369,8 @@ def _bad(status: int) -> CheckResult:
     return CheckResult(False, Reason("status", status=status))
 
 
-def judge(
-    monitor: Monitor, place: RequestTarget, answer: Answer, names: Collection[str]
+def evaluate_response(
+    monitor: Monitor, place: RequestTarget, answer: CheckResponse, names: Collection[str]
 ) -> CheckResult | RequestTarget:
     """Evaluate a response, and return the check's result or the redirect target.
 
@@ -378,16 +380,18 @@ def judge(
         text = "" if monitor.http is None else monitor.http.text
         if text.encode() in answer.body:
             return _good(answer.status)
-        return _told(place, failed(f"the answer lacks {text!r}"))
+        return _with_redirect(place, failed(f"the answer lacks {text!r}"))
     if answer.status == SWITCHING_PROTOCOLS:
         return NOT_HTTP  # we never request an upgrade
     if not answer.location:
-        return _told(place, _bad(answer.status))
+        return _with_redirect(place, _bad(answer.status))
     try:
         target = redirect_target(monitor, place, answer.location, names)
         return target._replace(method=_method_after(monitor, place, answer.status))
     except RedirectRefused as elsewhere:
-        return _told(place, CheckResult(False, elsewhere.reason._replace(status=answer.status)))
+        return _with_redirect(
+            place, CheckResult(False, elsewhere.reason._replace(status=answer.status))
+        )
 
 
 def _method_after(monitor: Monitor, place: RequestTarget, status: int) -> Method | None:
@@ -411,16 +415,16 @@ def _searched(found: bool | None) -> CheckResult:
     return SUCCESS if found else CheckResult(False, Reason("no-match"))
 
 
-def _told(place: RequestTarget, result: CheckResult) -> CheckResult:
+def _with_redirect(place: RequestTarget, result: CheckResult) -> CheckResult:
     """Add the redirect target to the result's reason, if the request followed a redirect."""
     if result.healthy is None or not place.redirected:
         return result
     return result._replace(reason=result.reason._replace(redirected_to=str(place)))
 
 
-async def ask(
-    monitor: Monitor, place: RequestTarget, trust: Trust, keeper: Keeper | None
-) -> Answer:
+async def send_request(
+    monitor: Monitor, place: RequestTarget, trust: TrustStore, keeper: CheckServices | None
+) -> CheckResponse:
     """Send one HTTP request and return its response. Raises `CheckFailed`."""
     # Get the TLS context first: without CA certificates the check is inconclusive anyway.
     ca = None if monitor.http is None or monitor.http.ca is None else monitor.http.ca.value
@@ -436,7 +440,7 @@ async def ask(
         if context is not None:
             encrypted = stream = await _handshake(place, plain, context, keeper)
             trust.note_certificate(monitor, encrypted.getpeercert())
-        exchange = Exchange(
+        exchange = CheckExchange(
             place.target,
             place.authority,
             monitor,
@@ -452,12 +456,12 @@ async def ask(
             # what it receives.
             keeper.keep(sock)
             is_taken = True
-        elif keeper and (not is_wanted or exchange.is_last(answer)):
+        elif keeper and (not is_wanted or exchange.server_closes(answer)):
             keeper.dismiss(sock)
             is_taken = True
         return answer
     except OSError as error:
-        raise CheckFailed(broken_off(error)) from error
+        raise CheckFailed(result_of_connection_error(error)) from error
     except trio.BrokenResourceError as error:
         raise CheckFailed(_broken(error)) from error
     finally:
@@ -465,7 +469,7 @@ async def ask(
             sock.close()
 
 
-async def _receive(stream: _Stream, exchange: Exchange) -> bytes | bytearray:
+async def _receive(stream: _Stream, exchange: CheckExchange) -> bytes | bytearray:
     try:
         return await stream.receive_some(CHUNK)
     except trio.BrokenResourceError:
@@ -477,18 +481,18 @@ async def _receive(stream: _Stream, exchange: Exchange) -> bytes | bytearray:
 # ------------------------------------------------------------------------------------- the stream
 
 
-class _TakingTurns(trio.abc.HalfCloseableStream):
+class _ThrottledStream(trio.abc.HalfCloseableStream):
     """A stream wrapper that lets only one check at a time process TLS handshake data.
 
     Verifying a certificate takes milliseconds of CPU. Hundreds of handshakes in one event loop
     iteration would block everything else until all checks had timed out.
     """
 
-    def __init__(self, plain: trio.SocketStream, keeper: Keeper) -> None:
+    def __init__(self, plain: trio.SocketStream, keeper: CheckServices) -> None:
         self._plain = plain
-        self._keeper: Keeper | None = keeper
+        self._keeper: CheckServices | None = keeper
 
-    def be_free(self) -> None:
+    def stop_throttling(self) -> None:
         """Stop throttling reads, because the handshake is complete."""
         self._keeper = None
 
@@ -512,11 +516,14 @@ class _TakingTurns(trio.abc.HalfCloseableStream):
 
 
 async def _handshake(
-    place: RequestTarget, plain: trio.SocketStream, context: ssl.SSLContext, keeper: Keeper | None
+    place: RequestTarget,
+    plain: trio.SocketStream,
+    context: ssl.SSLContext,
+    keeper: CheckServices | None,
 ) -> trio.SSLStream[Any]:
     if keeper is not None:
         await keeper.wait_for_server(place.port)
-    stream = plain if keeper is None else _TakingTurns(plain, keeper)
+    stream = plain if keeper is None else _ThrottledStream(plain, keeper)
     try:
         encrypted = trio.SSLStream(
             stream, context, server_hostname=place.host, https_compatible=True
@@ -525,8 +532,8 @@ async def _handshake(
         text = f"{place.host!r} cannot be a TLS server name"
         raise CheckFailed(not_checked(text)) from error
     await encrypted.do_handshake()
-    if isinstance(stream, _TakingTurns):
-        stream.be_free()
+    if isinstance(stream, _ThrottledStream):
+        stream.stop_throttling()
     return encrypted
 
 
@@ -540,16 +547,16 @@ def _broken(error: trio.BrokenResourceError) -> CheckResult:
             if cause.verify_code == _NOT_YET_VALID and wall_s() < OLDEST_WALL:
                 return not_checked("the clock of this machine is years behind")
             known = _CERTIFICATE_REASONS.get(cause.verify_code)
-            return CheckResult(False, known or Reason("certificate", verify_sentence(cause)))
+            return CheckResult(False, known or Reason("certificate", describe_verify_error(cause)))
         if isinstance(cause, ssl.SSLError):
-            return failed(handshake_sentence(cause))
+            return failed(describe_handshake_error(cause))
         if isinstance(cause, OSError):
-            return broken_off(cause)
+            return result_of_connection_error(cause)
         cause = cause.__cause__ or cause.__context__
     return HUNG_UP
 
 
-def broken_off(error: OSError) -> CheckResult:
+def result_of_connection_error(error: OSError) -> CheckResult:
     """Return the check result for an error on an established connection."""
     # Treat a reset like EOF: which one we get depends only on whether the server had unread data.
     return HUNG_UP if error.errno in _HUNG_UP_CODES else failed_later(error.errno or 0)

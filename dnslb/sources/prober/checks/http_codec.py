@@ -44,7 +44,7 @@ _CHUNK_SIZE = re.compile(rb"[0-9A-Fa-f]{1,8}")
 _TOO_LONG = failed(f"the answer's head is longer than {HEAD_BYTES_MAX} bytes")
 
 
-class Answer(NamedTuple):
+class CheckResponse(NamedTuple):
     """The parts of an HTTP response that a health check needs."""
 
     status: int
@@ -83,7 +83,7 @@ def _request(target: str, authority: str, options: HttpOptions, keeps: bool) -> 
     return f"{options.method} {target} HTTP/1.1\r\nHost: {authority}\r\n{lines}\r\n".encode()
 
 
-class Exchange:
+class CheckExchange:
     """One HTTP request and the incremental parser for its response.
 
     Send `request`, then feed incoming data to `receive` until it returns the response.
@@ -140,7 +140,7 @@ class Exchange:
         """Whether any response data has arrived."""
         return self._left < HEAD_BYTES_MAX
 
-    def receive(self, data: bytes | bytearray) -> Answer | None:
+    def receive(self, data: bytes | bytearray) -> CheckResponse | None:
         """Feed received data (empty at EOF); return the response, or None if more data is needed.
 
         Raises `CheckFailed`.
@@ -153,17 +153,17 @@ class Exchange:
         try:
             next(self._reading)
         except StopIteration as end:
-            answer: Answer = end.value
+            answer: CheckResponse = end.value
             return answer
         return None
 
-    def is_last(self, answer: Answer) -> bool:
+    def server_closes(self, answer: CheckResponse) -> bool:
         """Return whether the headers received so far say that the server closes the connection."""
         if self._closes is None:
             self._closes = self._says_close(answer)
         return self._closes
 
-    def _says_close(self, answer: Answer) -> bool:
+    def _says_close(self, answer: CheckResponse) -> bool:
         named = self._arrived_headers().get(b"connection", b"")
         options = {option.strip().lower() for option in named.split(b",")}
         return b"close" in options or (answer.is_http_1_0 and b"keep-alive" not in options)
@@ -175,14 +175,14 @@ class Exchange:
                 raise AssertionError("nothing is waited for")
         return self._headers
 
-    def stays_open(self, answer: Answer) -> bool:
+    def stays_open(self, answer: CheckResponse) -> bool:
         """Return whether the connection can be kept open after this response.
 
         The server must support keep-alive (RFC 9112 9.3), and the body must be delimited (6.3) and
         not too long. This never waits for outstanding headers: if they would have said otherwise,
         the server will close the connection.
         """
-        if self.is_last(answer):
+        if self.server_closes(answer):
             return False
         headers = self._arrived_headers()
         length = headers.get(b"content-length", b"")
@@ -196,7 +196,7 @@ class Exchange:
 
     # The following generators yield whenever they need more data.
 
-    def _read_answer(self) -> Generator[None, None, Answer]:
+    def _read_answer(self) -> Generator[None, None, CheckResponse]:
         """Parse the final response, which is the first one without an interim (1xx) status.
 
         Headers are read only to skip an interim response, to find Location, or to reach the body.
@@ -215,9 +215,9 @@ class Exchange:
                         self._headers = headers
                         body = yield from self._read_body(status, headers)
                     is_http_1_0 = line[5:8] == b"1.0"
-                    return Answer(status, is_expected, is_http_1_0=is_http_1_0, body=body)
+                    return CheckResponse(status, is_expected, is_http_1_0=is_http_1_0, body=body)
                 yield from self._read_headers(headers)
-                return Answer(status, False, headers.get(b"location", b""))
+                return CheckResponse(status, False, headers.get(b"location", b""))
             yield from self._read_headers(headers)
         raise CheckFailed(HUNG_UP)
 

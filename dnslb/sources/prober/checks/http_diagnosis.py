@@ -18,7 +18,7 @@ from dnslb.model.http_options import HttpOptions
 from dnslb.model.loadbalancer import DEFAULT_PATH, Monitor, to_address
 from dnslb.model.reason import Reason
 from dnslb.sources.prober.checks import http
-from dnslb.sources.prober.checks.http import Trust
+from dnslb.sources.prober.checks.http import TrustStore
 from dnslb.sources.prober.checks.http_codec import NOT_HTTP
 from dnslb.sources.prober.result import CheckFailed
 
@@ -31,7 +31,7 @@ _MAY_BE_SECRET = re.compile(r"[@=]|pass|secret|token|key|credential", re.IGNOREC
 
 
 async def explain(
-    monitor: Monitor, names: Collection[str], trust: Trust, why: Reason, *, has_lived: bool
+    monitor: Monitor, names: Collection[str], trust: TrustStore, why: Reason, *, has_lived: bool
 ) -> str:
     """Return diagnostic text to append to ``why``, the reason of a check with a bad response."""
     asked = f" at {http.first_target(monitor)}"
@@ -44,7 +44,7 @@ async def explain(
         return f"{asked}; it succeeds with tcp://{monitor.host_port}"
     words = ""
     with trio.move_on_after(monitor.timeout_s):
-        words = await _first_words(monitor, trust)
+        words = await _body_excerpt(monitor, trust)
     told = f"{asked}, response body: {words}" if words else asked
     if why == _NO_LOGIN and _has_login(monitor):
         told += "; it refuses the configured login"
@@ -89,14 +89,14 @@ def _is_host(name: str) -> bool:
     return False
 
 
-async def _first_words(monitor: Monitor, trust: Trust) -> str:
+async def _body_excerpt(monitor: Monitor, trust: TrustStore) -> str:
     """Return the start of the response body as plain text; "" if it might contain a secret."""
     options = monitor.http or HttpOptions()
     if options.headers or options.method == "HEAD":
         return ""  # some servers echo rejected credentials
     any_answer = replace(monitor, expect=(200, 599), http=replace(options, body="any"))
     try:
-        answer = await http.ask(any_answer, http.first_target(monitor), trust, None)
+        answer = await http.send_request(any_answer, http.first_target(monitor), trust, None)
     except CheckFailed:
         return ""
     text = " ".join(_NO_WORDS.sub(b" ", answer.body).decode(errors="replace").split())

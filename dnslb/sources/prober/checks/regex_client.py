@@ -18,7 +18,7 @@ _COMMAND = (sys.executable, "-P", "-m", "dnslb.sources.prober.checks.regex_worke
 _GONE = (trio.BrokenResourceError, trio.ClosedResourceError)
 
 
-class Searcher:
+class RegexSearcher:
     """Runs one regular expression search at a time in a worker process.
 
     The process is started on first use and is supervised in ``nursery``.

@@ -16,7 +16,7 @@ import trio
 from dnslb.model.loadbalancer import PROTOCOLS, Monitor, Protocol
 from dnslb.model.reason import Reason
 from dnslb.sources.prober.checks import exec as exec_check, http, http_diagnosis, tcp
-from dnslb.sources.prober.checks.http import Keeper, RequestTarget, Trust
+from dnslb.sources.prober.checks.http import CheckServices, RequestTarget, TrustStore
 from dnslb.sources.prober.result import NOTHING_ASKED, CheckResult, timed_out
 
 Runner = Literal["task", "command", "constant", "epoll-tcp", "epoll-http"]
@@ -34,10 +34,10 @@ Runner = Literal["task", "command", "constant", "epoll-tcp", "epoll-http"]
 class CheckContext(NamedTuple):
     """The resources that a check may need besides its monitor."""
 
-    trust: Trust
+    trust: TrustStore
     names: Collection[str] = ()
     """The names and addresses that the endpoint is published under."""
-    keeper: Keeper | None = None
+    keeper: CheckServices | None = None
     """Takes over connections, paces TLS handshakes and searches for regular expressions."""
     redirected_to: RequestTarget | None = None
     """Where to continue an HTTP check whose first request the fast path made."""
@@ -50,7 +50,7 @@ class Diagnose(typing.Protocol):
         self,
         monitor: Monitor,
         names: Collection[str],
-        trust: Trust,
+        trust: TrustStore,
         why: Reason,
         *,
         has_lived: bool,

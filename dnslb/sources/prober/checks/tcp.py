@@ -1,7 +1,7 @@
 """The ``tcp`` check, which opens and closes a connection. HTTP checks also connect through here.
 
 Connecting has three steps (`begin`, wait until writable, `finish`), so that `check_runner` can wait
-for thousands of sockets at once. A successful check ends with `close_in_order`. All other sockets
+for thousands of sockets at once. A successful check ends with `close_gracefully`. All other sockets
 are closed with a reset, which leaves no state behind at either end.
 """
 
@@ -58,12 +58,12 @@ def finish(sock: socket.socket, port: int) -> CheckResult:
     code = sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
     if code and code not in _MADE_THEN_RESET:
         return failed_later(code)
-    if port >= _UNPRIVILEGED and _is_own_echo(sock, port):
+    if port >= _UNPRIVILEGED and _is_self_connected(sock, port):
         return failed_later(errno.ECONNREFUSED)
     return SUCCESS
 
 
-def _is_own_echo(sock: socket.socket, port: int) -> bool:
+def _is_self_connected(sock: socket.socket, port: int) -> bool:
     """Return whether the socket has connected to itself (simultaneous open, RFC 9293 3.5).
 
     This happens if a local endpoint is down and the kernel picks its port as our source port.
@@ -75,7 +75,7 @@ def _is_own_echo(sock: socket.socket, port: int) -> bool:
         return False
 
 
-def close_in_order(sock: socket.socket, *, leaves_port: bool = True) -> None:
+def close_gracefully(sock: socket.socket, *, leaves_port: bool = True) -> None:
     """Close a socket gracefully, with FIN instead of RST.
 
     Many servers treat a reset as an error: PostgreSQL logs each one, and Postfix cannot identify
@@ -111,5 +111,5 @@ async def check_tcp(monitor: Monitor) -> CheckResult:
         sock = await connect(monitor.host, monitor.port)
     except CheckFailed as failure:
         return failure.result
-    close_in_order(sock)
+    close_gracefully(sock)
     return SUCCESS

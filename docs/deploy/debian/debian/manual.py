@@ -12,7 +12,7 @@ from pathlib import Path
 
 from dnslb import __version__
 from dnslb.cli.help_index import PAGES as HELP_PAGES, SUMMARY
-from dnslb.config.help_page import HelpPage, option_head
+from dnslb.config.help_page import HelpPage, format_option
 from dnslb.config.reference import default_text, option_default, sections
 from dnslb.config.table_keys import LB_KEYS
 from dnslbctl import cli, help_text, raft_usage
@@ -49,7 +49,7 @@ def dnslb_command(command: HelpPage) -> Iterator[str]:
         yield from (".PP", "The flags of the daemon are listed under FLAGS.")
     for option in command.options:
         first, *others = option.meaning.splitlines()
-        yield from item(option_head(option), first)
+        yield from item(format_option(option), first)
         for line in others:
             yield from (".br", text(line))
     yield from block(["Example:", *(f"  {example}" for example in command.examples)])
@@ -65,7 +65,7 @@ def dnslb() -> Iterator[str]:
     for title, flags in sections():
         yield f".SS {text(title)}"
         for flag in flags:
-            yield from item(option_head(flag), f"{flag.meaning} (default: {default_text(flag)})")
+            yield from item(format_option(flag), f"{flag.meaning} (default: {default_text(flag)})")
     yield from (".SH SEE ALSO", ".BR dnslbctl (1),", ".BR dnslb.toml (5)")
 
 
@@ -75,7 +75,7 @@ def dnslbctl() -> Iterator[str]:
     yield from map(text, help_text.CLOSING)
     yield ".SH COMMANDS"
     for verb in filter(
-        None, (cli.find_verb(name) for _, names in help_text.GROUPS for name in names)
+        None, (cli.find_command(name) for _, names in help_text.GROUPS for name in names)
     ):
         yield from item(f"{verb.name} {verb.arguments}".strip(), verb.text)
         for option in verb.options:
