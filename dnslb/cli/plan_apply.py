@@ -21,7 +21,7 @@ from dnslb.api.version import STALE_HEADER
 from dnslb.cli.control_client import DaemonNotRunning, call_control_api
 from dnslb.config.config import Config
 from dnslb.config.load import socket_directories
-from dnslb.decide.phrases import join_limited, plural
+from dnslb.decide.explanations import join_limited, plural
 from dnslb.errors import CommandRefused, LocalError
 from dnslb.model.fingerprint import digest_of
 from dnslb.model.loadbalancer import rtype_of

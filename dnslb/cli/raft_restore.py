@@ -9,7 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from dnslb.config.config import Config
-from dnslb.decide.phrases import plural
+from dnslb.decide.explanations import plural
 from dnslb.election import state_codec
 from dnslb.election.raft.backup import is_empty
 from dnslb.election.raft.log import RaftServer

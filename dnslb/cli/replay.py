@@ -13,7 +13,7 @@ from dnslb.cli.help_pages import REPLAY
 from dnslb.cli.options import EXACT, JOURNAL, JSON, SINCE
 from dnslb.cli.provider_access import load_command_config
 from dnslb.control.why import parse_past_time
-from dnslb.decide.phrases import plural
+from dnslb.decide.explanations import plural
 from dnslb.errors import DnslbError
 from dnslb.journal.decision_filter import DecisionFilter
 from dnslb.journal.files import DIRECTORY, list_journal_files

@@ -8,7 +8,7 @@ from dnslb.cli.arguments import parse_arguments
 from dnslb.cli.help_pages import SIMULATE
 from dnslb.cli.options import DOWN
 from dnslb.cli.provider_access import load_command_config
-from dnslb.decide.phrases import plural
+from dnslb.decide.explanations import plural
 from dnslb.errors import DnslbError
 from dnslb.journal.failover_time import (
     DetectionTime,

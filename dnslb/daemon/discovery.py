@@ -18,7 +18,7 @@ from dnslb.config.endpoint_sources import SRV
 from dnslb.config.loadbalancers import ENDPOINTS_MAX
 from dnslb.config.target_file import ListedTarget, read_targets
 from dnslb.config.target_labels import TargetWarning
-from dnslb.decide.phrases import plural
+from dnslb.decide.explanations import plural
 from dnslb.errors import DnslbError, InvalidValue
 from dnslb.model.decision_settings import Settings
 from dnslb.model.discovery import DiscoveredTargets, Target, discovery_sources

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from datetime import UTC, datetime
 
-from dnslb.decide.phrases import join_limited
+from dnslb.decide.explanations import join_limited
 from dnslb.model.health import Report
 from dnslb.ports import Alerts
 

@@ -27,7 +27,7 @@ from dnslb.daemon.coordinators.base import Coordinator
 from dnslb.daemon.logs import file_of, log_exchange, mask_secret
 from dnslb.daemon.publish.name_mapping import NameMappingVerifier, with_name_mapping
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
-from dnslb.decide.phrases import missing_zone_next_step
+from dnslb.decide.explanations import missing_zone_next_step
 from dnslb.election.interfaces import DaemonServices
 from dnslb.errors import ConfigError, ProviderError
 from dnslb.journal.files import DIRECTORY

@@ -23,7 +23,7 @@ import trio
 from dnslb.config.config import Config, HealthdConfig, RaftConfig
 from dnslb.daemon.instance import Instance
 from dnslb.daemon.reload import Reloader, supervisor_status
-from dnslb.decide import phrases
+from dnslb.decide import explanations
 from dnslb.errors import DnslbError, LocalError, leaf_exceptions
 from dnslb.net.file_access import BackgroundCall
 from dnslb.net.resource_limits import raise_descriptor_limit, return_freed_memory
@@ -107,7 +107,7 @@ async def _announce_ready(instance: Instance, notifier: SystemdNotifier) -> None
     gc.collect()
     gc.freeze()
     config = instance.config
-    lbs = phrases.plural(len(config.loadbalancers), "load balancer")
+    lbs = explanations.plural(len(config.loadbalancers), "load balancer")
     lbs += f", provider {config.provider_text or 'none'}"
     log.info(
         "ready: %s, control socket %s, metrics port %d",

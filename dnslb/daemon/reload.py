@@ -19,7 +19,7 @@ from dnslb.config.value_parsing import Secret
 from dnslb.daemon.alerts import CONFIG_REFUSED
 from dnslb.daemon.instance import Instance
 from dnslb.daemon.logs import set_up_logging
-from dnslb.decide import phrases
+from dnslb.decide import explanations
 from dnslb.errors import DnslbError
 from dnslb.model.operator_commands import CommandReply
 from dnslb.model.status import Status
@@ -108,7 +108,7 @@ def summarize_status(status: Status) -> str:
     lbs = status.loadbalancers.values()
     healthy = sum(lb.state == "healthy" for lb in lbs)
     text = "dry run" if status.dry_run else writes
-    text += f"; {phrases.plural(len(lbs), 'load balancer')}, {healthy} healthy"
+    text += f"; {explanations.plural(len(lbs), 'load balancer')}, {healthy} healthy"
     if status.gate is not None:
         text += f"; nothing is written yet: {status.gate}"
     for severity in ("critical", "warning"):
@@ -221,9 +221,9 @@ async def reload(instance: Instance, load: Callable[[], Config]) -> CommandReply
         )
     instance.counters.reloads += 1
     lbs, later = len(config.loadbalancers), len(waiting)
-    message = f"the configuration was reloaded: {phrases.plural(lbs, 'load balancer')}"
+    message = f"the configuration was reloaded: {explanations.plural(lbs, 'load balancer')}"
     if later:
-        message += f"; {phrases.plural(later, 'setting')} pending a restart"
+        message += f"; {explanations.plural(later, 'setting')} pending a restart"
     instance.note("config-reloaded", message)
     return CommandReply(True, (message, *map(str, config.warnings), *waiting.values()))
 

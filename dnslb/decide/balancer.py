@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import lru_cache
 from typing import Literal, NamedTuple
 
-from dnslb.decide import phrases
+from dnslb.decide import explanations
 from dnslb.decide.damping import FlapDamper
 from dnslb.decide.desired import (
     AddressCandidate,
@@ -388,7 +388,7 @@ class Balancer:
         past = self._update_history(candidates, published, ours, outages, now)
         desired = choose_addresses(self.lb.policy, candidates, published, past)
         if self.awaiting:
-            text = phrases.describe_pending_failback(sorted(self.awaiting))
+            text = explanations.describe_pending_failback(sorted(self.awaiting))
             desired = desired._replace(sentence=f"{desired.sentence}; {text}")
         self._record_decision(desired, now)
         self._time_replacement_wait(now)
@@ -565,11 +565,11 @@ class Balancer:
         if order := self._orders.get(address):
             redundant = adds and self.dampers[address].damped_state == "living"
             told = (order.kind == "force-up") == adds and not redundant
-            return phrases.describe_override_briefly(order) if told else None
+            return explanations.describe_override_briefly(order) if told else None
         order = self._ended.get(address)
         told = order is not None and (order.kind == "force-up") != adds
         return (
-            phrases.describe_override_briefly(order, ended=True)
+            explanations.describe_override_briefly(order, ended=True)
             if order is not None and told
             else None
         )
@@ -591,7 +591,7 @@ class Balancer:
                 index = self.indexes[position]
                 if state == DOWN and self.lb.endpoints[position].address in self.lb.visits.unseen:
                     continue
-                sentence = phrases.describe_votes(votes.verdict(index), index, votes.details)
+                sentence = explanations.describe_votes(votes.verdict(index), index, votes.details)
                 self.turned.append((self.lb.endpoints[position], sentence))
         self._states, self._since_wall = states, since
 
@@ -759,14 +759,14 @@ class Balancer:
                 index, one = indexes[position], shown[endpoint.address]
                 override = overrides[position] if overrides else None
                 verdict = votes.verdict(index)
-                text = phrases.describe_endpoint(
+                text = explanations.describe_endpoint(
                     verdict, index, votes.details, override, one.waiting_s, one.flaps
                 )
                 if verdict.state == "down" and endpoint.address in unseen:
                     verdict = verdict._replace(state="unknown")
                     text = f"{text}; it has never passed its check, so it is treated as unknown"
                 if one.awaits_approval:
-                    text = f"{phrases.AWAITS_APPROVAL}; {text}"
+                    text = f"{explanations.AWAITS_APPROVAL}; {text}"
                 elif verdict.state == "down" and one.lives_otherwise and not override:
                     text = f"the address is healthy at another priority; {text}"
                 elif verdict.state == "up" and one.standby_priority is not None:

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 
 from dnslb.api.legacy_text import blocked_reason
-from dnslb.decide.approvals import HeldChange
+from dnslb.decide.held_changes import HeldChange
 from dnslb.decide.plan import ZonePlan
 from dnslb.decide.zones.zone import UnconfirmedWrite
 from dnslb.model.fingerprint import digest_of

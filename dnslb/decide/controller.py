@@ -14,7 +14,7 @@ from itertools import islice
 from typing import TypeVar
 
 from dnslb.api.legacy_text import change_event
-from dnslb.decide import phrases
+from dnslb.decide import explanations
 from dnslb.decide.balancer import Balancer
 from dnslb.decide.event_log import EventLogBuffer
 from dnslb.decide.events import (
@@ -302,7 +302,7 @@ class Controller:
         for change in changes[:_CHANGES_LOGGED_MAX]:
             self._journal.log("elsewhere", change_event(change.key, change.reason), now)
         if (more := len(changes) - _CHANGES_LOGGED_MAX) > 0:
-            text = f"{phrases.plural(more, 'more change')} applied by the leader"
+            text = f"{explanations.plural(more, 'more change')} applied by the leader"
             self._journal.log("elsewhere", text, now)
 
     def _log_clock_step(self, now: Now) -> None:
@@ -392,7 +392,11 @@ class Controller:
         zones, self._marked = self._marked, []
         if zones and self._lease is not None:
             epoch, term = self._lease.token.epoch, self._lease.token.term
-            what = f"zone {zones[0]}" if len(zones) == 1 else f"zones {phrases.join_limited(zones)}"
+            what = (
+                f"zone {zones[0]}"
+                if len(zones) == 1
+                else f"zones {explanations.join_limited(zones)}"
+            )
             self._journal.log(
                 "fence", f"{what}: claimed the ownership marker (epoch {epoch}, term {term})", now
             )
@@ -770,7 +774,7 @@ class Controller:
             self._journal.log("verdict", f"{endpoint.display_name}: {sentence}", now, lb=name)
         if (more := len(turned) - _HEALTH_CHANGES_LOGGED_MAX) > 0:
             self._journal.log(
-                "verdict", f"{phrases.plural(more, 'more endpoint')} changed state", now
+                "verdict", f"{explanations.plural(more, 'more endpoint')} changed state", now
             )
         if has_other_living:
             self._journal.count("living_changes")

@@ -17,10 +17,10 @@ from collections.abc import (
 )
 from dataclasses import dataclass, field, replace
 
-from dnslb.decide import approvals as questions, phrases
+from dnslb.decide import explanations, held_changes as questions
 from dnslb.decide.alerts import wording
-from dnslb.decide.approvals import HeldChange, HeldChangeKind
 from dnslb.decide.balancer import Balancer, find_pause
+from dnslb.decide.held_changes import HeldChange, HeldChangeKind
 from dnslb.decide.record_diff import (
     RRsetDifference,
     diff_load_balancer,
@@ -211,7 +211,7 @@ class Planner:
         yield from self._add_changes(zone, draft.different, kept, inputs, out)
         self._delete_released(zone, inputs, out)
         if zone.serial_fell and inputs.settings.drift == "restore" and not out.changes:
-            self._add_serial_bump(draft, inputs, phrases.RAISES_SERIAL, "drift")
+            self._add_serial_bump(draft, inputs, explanations.RAISES_SERIAL, "drift")
         elif zone.needs_test_write and not out.changes:
             self._add_serial_bump(draft, inputs, _TEST_WRITE, "configuration")
         out.held = questions.mark_rejected(out.held, inputs.operator)
@@ -508,7 +508,7 @@ class Planner:
                 change = replace(change, proxied=True)
             pause = inputs.find_pause(zone.name, d.balancer.lb.name)
             if pause is not None:
-                out.waiting.append((change, phrases.describe_pause(pause)))
+                out.waiting.append((change, explanations.describe_pause(pause)))
             else:
                 out.changes.append(change)
 
@@ -531,7 +531,7 @@ class Planner:
                 if pause is None:
                     out.changes.append(change)
                 elif cause == "drift":
-                    out.waiting.append((change, phrases.describe_pause(pause)))
+                    out.waiting.append((change, explanations.describe_pause(pause)))
                 else:
                     continue  # Another name may not be paused, and nobody waits for a test.
                 return
@@ -560,7 +560,7 @@ class Planner:
                     if pause is None:
                         out.changes.append(change)
                     else:
-                        out.waiting.append((change, phrases.describe_pause(pause)))
+                        out.waiting.append((change, explanations.describe_pause(pause)))
 
 
 def _exempt_failed_site(

@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from typing import Literal, NamedTuple
 
 from dnslb.api import legacy_text
-from dnslb.decide import phrases
+from dnslb.decide import explanations
 from dnslb.decide.balancer import Balancer
 from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.loadbalancer import rtype_of
@@ -197,7 +197,7 @@ def explain_difference(d: RRsetDifference) -> str:
     if gone := sorted(d.withdrawn - known):
         verb = "is" if len(gone) == 1 else "are"
         where = "no longer discovered" if d.balancer.lb.sources else "no longer configured"
-        text = f"{phrases.join_limited(gone)} {verb} {where}"
+        text = f"{explanations.join_limited(gone)} {verb} {where}"
         return f"{text}; {d.balancer.desired.sentence}"
     return d.balancer.desired.sentence
 
@@ -213,7 +213,7 @@ def _explain_change(d: RRsetDifference, added: Sequence[str], withdrawn: Sequenc
         a: d.balancer.describe_causing_override(a, adds=a in added) for a in (*added, *withdrawn)
     }
     orders = {address: order for address, order in told.items() if order is not None}
-    return phrases.prefix_with_overrides(orders, len(told), text) if orders else text
+    return explanations.prefix_with_overrides(orders, len(told), text) if orders else text
 
 
 def _reason_to_delete(d: RRsetDifference, others_live: bool) -> str | None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import heapq
 from collections.abc import Iterator, Mapping
 
-from dnslb.decide import phrases
+from dnslb.decide import explanations
 from dnslb.decide.event_log import EventLogBuffer
 from dnslb.decide.events import Action, VerifyPropagation
 from dnslb.decide.record_diff import matches_our_write
@@ -225,7 +225,7 @@ class PropagationTracker:
         before, zone.told_overdue = zone.told_overdue, (zone.told_overdue & behind) | overdue.keys()
         for server, lag in overdue.items():
             if server not in before:
-                text = f"zone {zone.name}: {phrases.describe_lag(lag)}"
+                text = f"zone {zone.name}: {explanations.describe_lag(lag)}"
                 self._journal.log("not-published", text, now, server=server)
         for server in sorted(before - behind):
             text = f"zone {zone.name}: {server} has caught up, or is no longer queried"

@@ -13,7 +13,7 @@ from itertools import islice
 from typing import NamedTuple
 
 from dnslb.api import legacy_text
-from dnslb.decide import phrases
+from dnslb.decide import explanations
 from dnslb.decide.alerts import wording
 from dnslb.decide.balancer import Balancer
 from dnslb.decide.change_history import ChangeHistory, FailureDurationLookup
@@ -661,7 +661,7 @@ class WriteDispatcher:
                 decisions.set_owned(key, OwnedRRset(zone.name, ttl, values))
             for id_, addresses in done.approvals.items():
                 self._consume_approval(id_, key, addresses)
-            told = f"{done.change.reason} ({phrases.UNANSWERED})"
+            told = f"{done.change.reason} ({explanations.UNANSWERED})"
             found.append(done._replace(change=replace(done.change, reason=told)))
         if found:
             self.history.record_confirmed_by_read(zone.name, found, now)
@@ -687,6 +687,6 @@ class WriteDispatcher:
             if question.dropped_by is not None:
                 continue
             text = f"held {id_}: {question.change.reason}"
-            addresses = phrases.join_limited(sorted(question.addresses))
+            addresses = explanations.join_limited(sorted(question.addresses))
             self._journal.log("held", text, now, id=id_, addresses=addresses)
         self._held_logged = set(current)

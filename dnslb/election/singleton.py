@@ -294,7 +294,7 @@ class StateFileStore:
     A change takes effect once it is durable. A corrupt file prevents startup; a missing file means
     a first start. The clean shutdown flag is cleared before anything else is written. ``directory``
     is the locked parent of ``path``; nothing is written once its lock is lost. Also implements
-    `dnslb.election.store_watch.StateFiles`.
+    `dnslb.election.state_directory_monitor.StateFiles`.
     """
 
     def __init__(self, path: Path, clock: Clock, directory: StateDirectory | None = None) -> None:

@@ -22,7 +22,7 @@ from dnslb.journal.files import JournalFileWriter
 from dnslb.journal.line_format import FORMAT, HeaderLine, JournalLine, to_bytes
 from dnslb.journal.output_codec import encode_log_entry
 from dnslb.journal.queries import JournalArchive
-from dnslb.journal.transcript import StepEncoder
+from dnslb.journal.step_encoder import StepEncoder
 from dnslb.model.instant import Now
 from dnslb.model.status import LogEntry, Status
 from dnslb.net.clock import Clock, mono_s

@@ -16,7 +16,7 @@ from dnslb.decide.events import Event, ReportArrived
 from dnslb.journal.files import JournalFileWriter
 from dnslb.journal.line_format import to_bytes
 from dnslb.journal.recorder import SYNC_EVERY_S, WRITE_EVERY_S
-from dnslb.journal.transcript import StepEncoder
+from dnslb.journal.step_encoder import StepEncoder
 from dnslb.model.health import DOWN, UP, Report
 from dnslb.model.reason import Reason
 from tests.decide.world import World, balancer, settings

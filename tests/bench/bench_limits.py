@@ -47,7 +47,7 @@ from dnslb.decide.events import (
 from dnslb.journal import recorder
 from dnslb.journal.files import JournalFileWriter, list_journal_files
 from dnslb.journal.line_format import FORMAT, HeaderLine, to_bytes
-from dnslb.journal.transcript import StepEncoder
+from dnslb.journal.step_encoder import StepEncoder
 from dnslb.model.health import DOWN, UP, Report
 from dnslb.model.reason import Reason
 from dnslb.model.records import RRset, RRsetKey, ZoneReading

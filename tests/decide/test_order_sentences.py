@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dnslb.decide import phrases
+from dnslb.decide import explanations
 from dnslb.model.operator_commands import Override
 from tests.decide.world import World, balancer, settings
 
@@ -56,13 +56,13 @@ def test_only_the_drained_address_is_attributed_to_the_override() -> None:
 
 
 def test_long_reason_is_truncated_and_extra_overrides_are_counted() -> None:
-    order = phrases.describe_override_briefly(Override(WWW, A, "drain", "x" * 200, "kim", 0.0))
+    order = explanations.describe_override_briefly(Override(WWW, A, "drain", "x" * 200, "kim", 0.0))
     assert len(order) == 120
     assert order.startswith("drained by kim: xxx")
     many = {f"192.0.2.{i}": f"drained by kim: {i}" for i in range(1, 7)}
-    assert phrases.prefix_with_overrides(many, 6, "why") == (
+    assert explanations.prefix_with_overrides(many, 6, "why") == (
         "192.0.2.1 drained by kim: 1; 192.0.2.2 drained by kim: 2; 192.0.2.3 drained by kim: 3; "
         "3 more overrides; why"
     )
-    assert phrases.prefix_with_overrides({A: "o", B: "o"}, 2, "why") == "o; why"
-    assert phrases.prefix_with_overrides({A: "o"}, 2, "why") == f"{A} o; why"
+    assert explanations.prefix_with_overrides({A: "o", B: "o"}, 2, "why") == "o; why"
+    assert explanations.prefix_with_overrides({A: "o"}, 2, "why") == f"{A} o; why"

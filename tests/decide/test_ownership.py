@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.decide import phrases
+from dnslb.decide import explanations
 from dnslb.decide.events import LeaseChanged, ZonesPossiblyChanged
 from dnslb.decide.record_diff import earlier_possible_values
 from dnslb.model.records import Failure, RRsetKey
@@ -90,7 +90,7 @@ def test_drift_is_reverted_and_given_as_the_reason_for_the_change() -> None:
 def test_drift_description_names_the_edit_even_among_many_addresses(
     there: tuple[str, ...], told: str
 ) -> None:
-    assert phrases.describe_external_edit(there, (A, B, C, D)) == told
+    assert explanations.describe_external_edit(there, (A, B, C, D)) == told
 
 
 def test_an_older_serial_is_raised_though_no_address_differs() -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from dnslb.decide import phrases
+from dnslb.decide import explanations
 from dnslb.decide.events import (
     DeadlineReached,
     LeaseChanged,
@@ -260,8 +260,8 @@ def test_unresponsive_name_server_is_not_reported_as_returning_wrong_data() -> N
 
 def test_advice_for_a_local_server_that_refuses_the_zone_omits_ns_records() -> None:
     refuses = replace(lag(silent=True), rcode="REFUSED")
-    there = phrases.lag_next_step(refuses, "file")
-    here = phrases.lag_next_step(replace(refuses, is_here=True), "file")
+    there = explanations.lag_next_step(refuses, "file")
+    here = explanations.lag_next_step(replace(refuses, is_here=True), "file")
     assert ("NS records" in there, "NS records" in here) == (True, False)
 
 

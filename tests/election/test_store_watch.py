@@ -11,7 +11,7 @@ import pytest
 
 from dnslb.election.singleton import StateFileStore
 from dnslb.election.state_directory import StateDirectory
-from dnslb.election.store_watch import StateDirectoryMonitor
+from dnslb.election.state_directory_monitor import StateDirectoryMonitor
 from dnslb.errors import CommandRefused, LocalError, StoreError
 from dnslb.model.operator_commands import Pause, SetPause
 from dnslb.net.clock import FakeClock

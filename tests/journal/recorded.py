@@ -10,7 +10,7 @@ from dnslb.decide.events import Action, Committed, Event, LeaseChanged, LoopStal
 from dnslb.journal.files import JournalFileWriter
 from dnslb.journal.line_format import FORMAT, HeaderLine, to_bytes
 from dnslb.journal.output_codec import encode_log_entry
-from dnslb.journal.transcript import StepEncoder
+from dnslb.journal.step_encoder import StepEncoder
 from dnslb.model.decision_settings import Settings
 from dnslb.model.instant import Now
 from dnslb.model.records import Failure

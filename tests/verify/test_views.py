@@ -9,7 +9,7 @@ import dns.tsig
 import pytest
 import trio
 
-from dnslb.decide.phrases import describe_lag, lag_next_step
+from dnslb.decide.explanations import describe_lag, lag_next_step
 from dnslb.model.records import ServerLag
 from dnslb.providers.bind.server import TsigKey
 from dnslb.verify import propagation

@@ -24,7 +24,7 @@ from dnslb.config.config import Config
 from dnslb.config.errors import ConfigProblems, Problem, format_key_path
 from dnslb.config.load import load_config
 from dnslb.config.value_parsing import format_duration
-from dnslb.decide.phrases import join_limited
+from dnslb.decide.explanations import join_limited
 from dnslb.errors import InvalidValue
 from dnslb.model.discovery import discovery_sources
 from dnslb.model.loadbalancer import UP_AFTER_S

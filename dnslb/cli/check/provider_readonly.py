@@ -11,7 +11,7 @@ from typing import Literal, NamedTuple
 from dnslb.config.config import Config
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.decide.alerts.readiness import names_by_blocker
-from dnslb.decide.phrases import missing_zone_next_step
+from dnslb.decide.explanations import missing_zone_next_step
 from dnslb.errors import ProviderError
 from dnslb.model.long_ttl import long_ttl
 from dnslb.model.proxying import proxy_blockers

@@ -44,7 +44,7 @@ from dnslb.cli.demo.scenario import (
 from dnslb.cli.help_pages import DEMO
 from dnslb.cli.options import CLUSTER, DURATION_S, PLAIN
 from dnslb.config.arguments import asks_for_help, expand_abbreviations
-from dnslb.decide.phrases import NO_MAJORITY
+from dnslb.decide.explanations import NO_MAJORITY
 from dnslb.errors import DnslbError
 from dnslb.net.clock import mono_s
 

@@ -12,7 +12,7 @@ from dnslb.cli.init.dns_queries import ExistingRecords
 from dnslb.cli.init.render import ACCEPTS, describe_findings
 from dnslb.cli.init.survey import SurveyedName
 from dnslb.cli.init.zone_location import ZoneLocation
-from dnslb.decide.phrases import join_limited
+from dnslb.decide.explanations import join_limited
 from dnslb.errors import DnslbError, InvalidValue
 from dnslb.model.normalize import read_address
 from dnslb.providers.octodns.write_behaviour import DANGER

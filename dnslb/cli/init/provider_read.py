@@ -11,7 +11,7 @@ from dnslb.cli.init.dns_queries import ExistingRecords
 from dnslb.config.config import Config
 from dnslb.daemon.factory import make_provider_bundle
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
-from dnslb.decide.phrases import missing_zone_next_step
+from dnslb.decide.explanations import missing_zone_next_step
 from dnslb.errors import DnslbError
 from dnslb.model.names import ancestors
 from dnslb.model.records import RRsetKey, ZoneReading

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 
 from dnslb.cli.init.survey import SurveyedName
 from dnslb.cli.init.zone_location import octodns_lines, provider_toml_lines
-from dnslb.decide.phrases import join_limited, plural
+from dnslb.decide.explanations import join_limited, plural
 from dnslb.model.auto_checks import (
     describe_detection_failure,
     detection_failure_advice,

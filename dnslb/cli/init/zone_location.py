@@ -20,7 +20,7 @@ from dnslb.cli.init.provider_read import PLACEHOLDER_FLAGS, check_write_permissi
 from dnslb.config.config import Config
 from dnslb.config.errors import ConfigProblems
 from dnslb.config.load import load_config
-from dnslb.decide.phrases import join_limited
+from dnslb.decide.explanations import join_limited
 from dnslb.errors import DnslbError, InvalidValue
 from dnslb.model.names import is_within
 from dnslb.model.normalize import read_address

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from dnslb.decide.alerts.wording import SINGLE_NAME_KINDS
 from dnslb.decide.events import RespondToCommand
-from dnslb.decide.phrases import join_limited
+from dnslb.decide.explanations import join_limited
 from dnslb.decide.write_dispatch import WRITTEN_SOON
 from dnslb.errors import InvalidValue
 from dnslb.model.names import longest_zone, to_qualified_name

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 from itertools import takewhile
 
 from dnslb.daemon.commands.outcome import has_unconfirmed_write, why_held, why_stopped
-from dnslb.decide import phrases
+from dnslb.decide import explanations
 from dnslb.decide.balancer import find_override
 from dnslb.decide.change_history import DONE_MAX
 from dnslb.decide.events import RespondToCommand
@@ -30,7 +30,7 @@ def why_blocked(status: Status, command: Command, answer: RespondToCommand) -> s
     for view, address in _affected_addresses(status, answer):
         order = _override_on(status, view, address)
         if command.kind == "clear" and order is not None:
-            return f"{address} is still {phrases.describe_override(order)}"
+            return f"{address} is still {explanations.describe_override(order)}"
         if command.kind == "drain" and order is None:
             if (command.expires_wall or math.inf) <= status.at.wall:
                 return f"the drain of {address} at {view.name} expired too soon: {_LONGER_FOR}"
@@ -163,7 +163,7 @@ def why_too_late(
     gone = "no name server returns the address any more"
     if unseen is not None:
         gone = f"{unseen}; the address has left the zone"
-    until = phrases.format_time(done_wall)
+    until = explanations.format_time(done_wall)
     late = f"{gone}, but resolvers may cache it until {until}"
     if is_over:
         return f"{late}, after the drain expires: {_LONGER_FOR}"
@@ -197,10 +197,10 @@ def _verification_gaps(status: Status, answer: RespondToCommand) -> Iterator[str
         elif zone.unasked:
             yield (
                 f"some name servers of {name} cannot be queried: "
-                f"{phrases.join_limited(zone.unasked)}"
+                f"{explanations.join_limited(zone.unasked)}"
             )
         if proxied := sorted(zone.proxied.intersection(answer.lbs)):
-            yield f"DNS queries cannot verify proxied names ({phrases.join_limited(proxied)})"
+            yield f"DNS queries cannot verify proxied names ({explanations.join_limited(proxied)})"
 
 
 def lagging(status: Status, answer: RespondToCommand) -> Iterator[str]:

@@ -21,7 +21,7 @@ from dnslb.election.interfaces import DaemonServices
 from dnslb.election.raft.member import MemberOptions, RaftElection
 from dnslb.election.raft.status import ADDRESS, LEADERLESS, REMOVED, MemberInfo
 from dnslb.election.raft.transport import dial_tcp
-from dnslb.election.store_watch import STATE_DIRECTORY
+from dnslb.election.state_directory_monitor import STATE_DIRECTORY
 from dnslb.metrics.families import Counters
 from dnslb.model.cluster import Backup, MemberAnswers
 from dnslb.model.health import Report

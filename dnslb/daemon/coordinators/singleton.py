@@ -11,7 +11,7 @@ from dnslb.daemon.coordinators.base import Coordinator
 from dnslb.election.interfaces import DaemonServices
 from dnslb.election.singleton import STATE_NAME, SingletonElector, StateFileStore
 from dnslb.election.state_directory import StateDirectory
-from dnslb.election.store_watch import (
+from dnslb.election.state_directory_monitor import (
     STATE_DIRECTORY,
     DirectoryGuardedElector,
     StateDirectoryMonitor,

@@ -15,8 +15,8 @@ from operator import attrgetter
 from typing import Literal, NamedTuple
 
 from dnslb.api import legacy_text
-from dnslb.decide import phrases
-from dnslb.decide.approvals import HeldChange
+from dnslb.decide import explanations
+from dnslb.decide.held_changes import HeldChange
 from dnslb.model.decision_settings import Settings
 from dnslb.model.status import (
     MORE,
@@ -279,12 +279,12 @@ class OutageGrouper:
             if len(down) == 1:
                 sentence = f"{what}, {down[0]} is down: {became}"
             elif down:
-                which = phrases.join_limited(down, _NAMED_MAX)
+                which = explanations.join_limited(down, _NAMED_MAX)
                 sentence = f"{what}, {len(down)} names are down: {became}; down: {which}"
         elif down:
             sentence = f"{name} is down: {what}, {became}"
             if "published" not in outage.fates:
-                shown = phrases.describe_published(self._views[name].published)
+                shown = explanations.describe_published(self._views[name].published)
                 sentence += f"; in DNS now: {shown}"
         else:
             view = self._views[name]
@@ -292,7 +292,7 @@ class OutageGrouper:
         if halved := [name for name in outage.names if self._views[name].families_lost]:
             (family,) = self._views[halved[0]].families_lost
             sentence += (
-                f"; no healthy {family} address for {phrases.join_limited(halved, _NAMED_MAX)}"
+                f"; no healthy {family} address for {explanations.join_limited(halved, _NAMED_MAX)}"
             )
         mentioned = down[:_NAMED_MAX] if len(outage.names) > 1 else [name]
         next_step, facts = _next_step(outage, waiting)

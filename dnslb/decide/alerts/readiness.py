@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Container, Mapping
 
-from dnslb.decide.phrases import join_limited
+from dnslb.decide.explanations import join_limited
 from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.decision_settings import Settings
 from dnslb.model.readiness import Blocker

@@ -10,9 +10,9 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from dnslb.api import legacy_text
-from dnslb.decide import phrases
+from dnslb.decide import explanations
 from dnslb.decide.alerts.root_causes import DISAGREEMENTS, ZONE_ERRORS, provider_alert_subject
-from dnslb.decide.approvals import HeldChange
+from dnslb.decide.held_changes import HeldChange
 from dnslb.decide.votes import SKEW_S_MAX
 from dnslb.decide.zones.failure_backoff import FailureStreak
 from dnslb.decide.zones.registry import ZoneRegistry
@@ -83,7 +83,7 @@ def load_balancer_alerts(view: LoadBalancerView, settings: Settings) -> list[Sta
         if view.published and (slow := long_ttl(view.name, lb.policy, view.ttl, ttl_min)):
             rows.append(StatusAlert.new("info", slow.kind, view.name, slow.sentence, slow.mend))
     if view.state == "down":
-        shown = phrases.describe_published(view.published)
+        shown = explanations.describe_published(view.published)
         text = f"{view.name} is down: {view.sentence}; in DNS now: {shown}"
         rows.append(StatusAlert.new("critical", "all-down", view.name, text, next_step))
     elif view.unserved:
@@ -102,7 +102,7 @@ def load_balancer_alerts(view: LoadBalancerView, settings: Settings) -> list[Sta
         text = f"{view.name}: all {family} addresses are down, so it has no {family} record in DNS"
         rows.append(StatusAlert.new("warning", "family-down", view.name, text, next_step))
     if view.awaited:
-        shown = phrases.join_limited(view.awaited, 3)
+        shown = explanations.join_limited(view.awaited, 3)
         text = (
             f"{view.name}: the health of {shown} is still unknown, so the addresses removed "
             "from the configuration stay in DNS"
@@ -110,7 +110,7 @@ def load_balancer_alerts(view: LoadBalancerView, settings: Settings) -> list[Sta
         step = "check that the agents have the same configuration and can reach the new address"
         rows.append(StatusAlert.new("warning", "awaited", view.name, text, step))
     if view.disputed and view.state != "unknown":
-        names = phrases.join_limited(view.disputed, 3)
+        names = explanations.join_limited(view.disputed, 3)
         text = f"{view.name}: the agents disagree on {names} (no majority), so DNS is unchanged"
         rows.append(StatusAlert.new("info", "disagreement", view.name, text, next_step))
     return rows
@@ -185,8 +185,9 @@ def startup_gate_alerts(
         return []  # `agent_alerts` reports this.
     late = [agent.name for agent in fresh if agent.report and not agent.report.complete]
     step = (
-        f"check the log and the load of {phrases.join_limited(late, 3) if late else 'the agents'}; "
-        "the first round of health checks has not finished"
+        "check the log and the load of "
+        f"{explanations.join_limited(late, 3) if late else 'the agents'}; the first round of "
+        "health checks has not finished"
     )
     return [
         StatusAlert.new("critical", "gate-closed", "agents", f"failover is blocked: {why}", step)
@@ -287,7 +288,7 @@ def held_change_alerts(questions: Iterable[HeldChange], settings: Settings) -> l
             StatusAlert.new(severity, f"held-{question.kind}", id_, change.reason, step, facts)
         )
     for subject, addresses in returning.items():
-        text = f"{subject}: {phrases.describe_pending_failback(sorted(addresses))}"
+        text = f"{subject}: {explanations.describe_pending_failback(sorted(addresses))}"
         step = legacy_text.approve_step([subject], f"or dnslbctl drop {subject} to reject it")
         facts = AlertFacts(held=(subject,))
         rows.append(StatusAlert.new("warning", "held-return", subject, text, step, facts))
@@ -298,13 +299,13 @@ def site_alerts(sites: Iterable[SiteView]) -> list[StatusAlert]:
     """Return an alert for each site that is down, degraded or overridden."""
     rows = []
     for name, names, counts, override in sites:
-        where = phrases.plural(names, "name")
+        where = explanations.plural(names, "name")
         if counts.dead == counts.total:
             text = f"site {name} is down: 0 of {counts.total} addresses healthy in {where}"
             step = "check the site, and the network path from the agents to it"
             rows.append(StatusAlert.new("warning", "site-down", name, text, step))
         elif override is not None:
-            text = f"site {name} is {phrases.describe_override(override)}"
+            text = f"site {name} is {explanations.describe_override(override)}"
             step = f"dnslbctl clear {override.endpoint}"
             rows.append(StatusAlert.new("info", "site-overridden", name, text, step))
         elif counts.dead:
@@ -369,8 +370,8 @@ def propagation_alerts(zone: ZoneState, provider: str) -> list[StatusAlert]:
             "warning" if lag.is_fault else "info",
             "not-published",
             f"{zone.name} at {lag.server}",
-            f"zone {zone.name}: {phrases.describe_lag(lag)}",
-            phrases.lag_next_step(lag, provider),
+            f"zone {zone.name}: {explanations.describe_lag(lag)}",
+            explanations.lag_next_step(lag, provider),
         )
         for lag in zone.lagging
         if lag.overdue
@@ -393,7 +394,7 @@ def missing_zone_alert(name: str, provider: ProviderSettings) -> StatusAlert:
         "no-zone",
         name,
         f"{name} is not published: {asked} has no zone for it",
-        phrases.missing_zone_next_step(name, provider.kind),
+        explanations.missing_zone_next_step(name, provider.kind),
     )
 
 
@@ -409,8 +410,8 @@ def zone_lookup_alerts(
         severity = _severity((troubles[name] for name in names), now)
         where = f" at {provider}" if provider else ""
         text = (
-            f"{phrases.join_limited(names, 3)}: zone lookup{where} failed, so DNS is not updated: "
-            f"{error}"
+            f"{explanations.join_limited(names, 3)}: zone lookup{where} failed, so DNS is not "
+            f"updated: {error}"
         )
         facts = _facts_of(troubles[names[0]])
         rows.append(StatusAlert.new(severity, "zone-unknown", names[0], text, _SYNC, facts))
@@ -457,11 +458,11 @@ def reverted_drift_alerts(restored: Iterable[ChangeView], now: Now) -> list[Stat
     for change in restored:
         assert change.applied_wall is not None
         if now.wall - change.applied_wall < _RESTORED_S and (key := str(change.key)) not in rows:
+            edit = explanations.describe_external_edit(change.before, change.after, is_past=True)
             text = (
-                f"{key} was changed outside "
-                "dnslb"
-                f"{phrases.describe_external_edit(change.before, change.after, is_past=True)}; "
-                f"dnslb restored it at {phrases.format_time(change.applied_wall)}"
+                f"{key} was changed outside dnslb{edit}; "
+                "dnslb restored it at "
+                f"{explanations.format_time(change.applied_wall)}"
             )
             step = "find out what changed it; make permanent changes in dnslb's configuration"
             rows[key] = StatusAlert.new("info", DRIFT_RESTORED, key, text, step)
@@ -487,7 +488,7 @@ def override_and_pause_alerts(
         if now.wall < _warning_time_wall(override):
             continue
         where = f" in {override.lb}" if override.lb else ""
-        text = f"{override.endpoint}{where} is {phrases.describe_override(override)}"
+        text = f"{override.endpoint}{where} is {explanations.describe_override(override)}"
         facts = AlertFacts(name=settings.unambiguous_name(override.lb) if override.lb else "")
         only = f" --lb {facts.name}" if facts.name else ""
         subject = shlex.quote(override.endpoint)
@@ -556,7 +557,7 @@ def state_store_alert(sentence: str) -> StatusAlert:
         "state-store",
         "state",
         f"cannot save state, so DNS updates are blocked: {sentence}",
-        phrases.STORE_NEXT_STEP,
+        explanations.STORE_NEXT_STEP,
     )
 
 
@@ -584,8 +585,8 @@ def drift_alert(key: RRsetKey, there: Sequence[str], wanted: Sequence[str]) -> S
         "warning",
         "drift",
         str(key),
-        f"{key} was changed outside dnslb{phrases.describe_external_edit(there, wanted)}; "
-        f"dnslb would publish {phrases.join_limited(wanted)} but does not restore it (drift = "
+        f"{key} was changed outside dnslb{explanations.describe_external_edit(there, wanted)}; "
+        f"dnslb would publish {explanations.join_limited(wanted)} but does not restore it (drift = "
         "report)",
         "fix the record manually, or set drift to restore",
     )
@@ -598,7 +599,7 @@ def competing_writer_alert(key: RRsetKey, pause: Pause | None, *, dry_run: bool)
         how, then = "does not restore it in a dry run", "restart without --dry-run"
     elif pause is not None:
         how, then = (
-            f"does not restore it: {phrases.describe_pause(pause)}",
+            f"does not restore it: {explanations.describe_pause(pause)}",
             f"dnslbctl resume {pause.scope}".strip(),
         )
     return StatusAlert.new(
@@ -639,7 +640,7 @@ def not_deleted_alert(key: RRsetKey, existing: RRset) -> StatusAlert:
         "warning",
         "drift",
         str(key),
-        f"{key} was changed outside dnslb to {phrases.join_limited(existing.values)}, so it is not "
-        "deleted",
+        f"{key} was changed outside dnslb to {explanations.join_limited(existing.values)}, so "
+        "it is not deleted",
         f"delete it manually, or run dnslbctl release {key.name} to keep it",
     )

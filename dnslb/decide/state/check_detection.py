@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from dnslb.decide.balancer import Balancer
 from dnslb.decide.events import Commit
-from dnslb.decide.phrases import STORE_NEXT_STEP
+from dnslb.decide.explanations import STORE_NEXT_STEP
 from dnslb.decide.state.store import StoreClient
 from dnslb.decide.votes import VoteDetails
 from dnslb.model.auto_checks import (

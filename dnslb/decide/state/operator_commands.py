@@ -11,9 +11,9 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass
 
 from dnslb.compat.overrides import decode_subject, encode_subject
-from dnslb.decide import phrases
-from dnslb.decide.approvals import HeldChange
+from dnslb.decide import explanations
 from dnslb.decide.balancer import Balancer, find_override, find_pause
+from dnslb.decide.held_changes import HeldChange
 from dnslb.decide.state.inherited_drains import providers_by_name
 from dnslb.errors import CommandRefused, InvalidValue
 from dnslb.model.decision_settings import Settings
@@ -148,7 +148,7 @@ def _require_reason(command: Command) -> str:
 def _expiry_suffix(command: Command) -> str:
     """Return the suffix `` until TIME``, or "" if the command has no expiry."""
     wall = command.expires_wall
-    return "" if wall is None else f" until {phrases.format_time(wall)}"
+    return "" if wall is None else f" until {explanations.format_time(wall)}"
 
 
 def _resolve_load_balancers(subject: str, live: CommandContext) -> list[str]:
@@ -191,10 +191,10 @@ def _override(
         _check_drains(found, command.insist, live)
     called = dict(_override_key_and_label(balancer, endpoint) for balancer, endpoint in found)
     overrides = _build_overrides(command, kind, called, live, now)
-    labels = phrases.join_limited([f"{spoken} in {lb}" for (lb, _), spoken in called.items()])
+    labels = explanations.join_limited([f"{spoken} in {lb}" for (lb, _), spoken in called.items()])
     sentence = (
-        f"{labels} {phrases.is_or_are(called)} "
-        f"{phrases.OVERRIDE_PARTICIPLES[kind]}{_expiry_suffix(command)}"
+        f"{labels} {explanations.is_or_are(called)} "
+        f"{explanations.OVERRIDE_PARTICIPLES[kind]}{_expiry_suffix(command)}"
     )
     return AcceptedCommand(
         (SetOverrides(overrides),), sentence, *_affected_names_and_addresses(found)
@@ -249,22 +249,25 @@ def _override_site(
         ]
         if few:
             raise CommandRefused(
-                f"{phrases.join_limited(few)} would have fewer healthy addresses than "
+                f"{explanations.join_limited(few)} would have fewer healthy addresses than "
                 "min-published; use --yes to drain the site anyway"
             )
     keys = [(lb, to_subject(site)) for lb in lbs or [ANY_SCOPE]]
     orders = _build_overrides(command, kind, keys, live, now)
-    size = f"{phrases.plural(len(found), 'endpoint')} of {phrases.plural(len(leaving), 'name')}"
-    where = f" in {phrases.join_limited(lbs)}" if lbs else ""
+    size = (
+        f"{explanations.plural(len(found), 'endpoint')} of "
+        f"{explanations.plural(len(leaving), 'name')}"
+    )
+    where = f" in {explanations.join_limited(lbs)}" if lbs else ""
     sentence = (
         f"site {site}{where} ({size}) is "
-        f"{phrases.OVERRIDE_PARTICIPLES[kind]}{_expiry_suffix(command)}"
+        f"{explanations.OVERRIDE_PARTICIPLES[kind]}{_expiry_suffix(command)}"
     )
     stay = [b.lb.name for b, addresses in leaving if b.living and b.living <= addresses]
     if kind == "drain" and stay:
         sentence += (
-            f"; its addresses still serve {phrases.join_limited(stay)}, where no other address is "
-            "healthy"
+            f"; its addresses still serve {explanations.join_limited(stay)}, where no other "
+            "address is healthy"
         )
     return AcceptedCommand((SetOverrides(orders),), sentence, *_affected_names_and_addresses(found))
 
@@ -300,7 +303,7 @@ def _check_drains(found: list[Target], insist: bool, live: CommandContext) -> No
         why += f"; use --lb {live.settings.unambiguous_name(possible[0])} to drain it only there"
     elif possible:
         names = [*map(live.settings.unambiguous_name, possible[:3]), *possible[3:]]
-        why += f"; use --lb NAME to drain it in only one of {phrases.join_limited(names, 3)}"
+        why += f"; use --lb NAME to drain it in only one of {explanations.join_limited(names, 3)}"
     raise CommandRefused(why)
 
 
@@ -318,7 +321,7 @@ def _check_drain(balancer: Balancer, endpoints: list[Endpoint], insist: bool) ->
         )
     if rest == "nothing":
         raise CommandRefused(
-            f"draining {phrases.join_limited(sorted(losing))} would leave {lb.name} with no "
+            f"draining {explanations.join_limited(sorted(losing))} would leave {lb.name} with no "
             "healthy endpoint; --yes cannot override this"
         )
     if rest == "few" and not insist:
@@ -347,7 +350,7 @@ def _clear(command: Command, live: CommandContext) -> AcceptedCommand:
     if not found:
         return _already_clear(command, live)
     keys = tuple((name, id_) for name, id_, _ in found)
-    labels = phrases.join_limited(
+    labels = explanations.join_limited(
         [
             f"{id_ if id_ == endpoint.address else endpoint.display_name} in {name}"
             for name, id_, endpoint in found
@@ -376,7 +379,7 @@ def _already_clear(command: Command, live: CommandContext) -> AcceptedCommand:
     """
     found, is_site = _resolve_endpoints(command, live), site_in(command.subjects[0]) is not None
     spoken = dict.fromkeys(endpoint.display_name for _, endpoint in found)
-    labels = command.subjects[0] if is_site else phrases.join_limited([*spoken])
+    labels = command.subjects[0] if is_site else explanations.join_limited([*spoken])
     where = f" in {to_qualified_name(command.lb)}" if command.lb else ""
     for balancer, endpoint in found:
         order = find_override(live.operator, balancer.lb.name, endpoint)
@@ -384,7 +387,7 @@ def _already_clear(command: Command, live: CommandContext) -> AcceptedCommand:
             only = f" --lb {live.settings.unambiguous_name(order.lb)}" if order.lb else ""
             raise CommandRefused(
                 f"no override to clear for {labels}{where}, but {order.endpoint} is "
-                f"{phrases.describe_override(order)}; to clear that, run dnslbctl{only} clear "
+                f"{explanations.describe_override(order)}; to clear that, run dnslbctl{only} clear "
                 f"{order.endpoint}"
             )
     sentence = f"no override to clear for {labels}{where}"
@@ -404,7 +407,7 @@ def _clear_site(site: str, command: Command, live: CommandContext) -> AcceptedCo
         for endpoint in balancer.lb.endpoints
         if endpoint.site == site and not names.isdisjoint((ANY_SCOPE, name))
     ]
-    where = "" if ANY_SCOPE in names else f" in {phrases.join_limited(sorted(names))}"
+    where = "" if ANY_SCOPE in names else f" in {explanations.join_limited(sorted(names))}"
     sentence = f"override cleared for site {site}{where}"
     return AcceptedCommand((ClearOverrides(keys),), sentence, *_affected_names_and_addresses(found))
 
@@ -431,7 +434,7 @@ def _sync(command: Command, live: CommandContext) -> AcceptedCommand:
     names = sorted(
         {name for subject in command.subjects for name in _resolve_names_and_zones(subject, live)}
     )
-    what, verb = phrases.join_limited(names), phrases.is_or_are(names)
+    what, verb = explanations.join_limited(names), explanations.is_or_are(names)
     if not names:
         names, what, verb = [*live.balancers, *live.zones], "all zones", "are"
     return AcceptedCommand(
@@ -483,7 +486,7 @@ def _resume(command: Command, live: CommandContext) -> AcceptedCommand:
             return AcceptedCommand((), f"{scope} is not paused")
     if not scopes:
         return AcceptedCommand((), "nothing is paused")
-    what = phrases.join_limited([s or "everything" for s in scopes])
+    what = explanations.join_limited([s or "everything" for s in scopes])
     where = "" if ANY_SCOPE in scopes else f" for {what}"
     sentence = f"DNS updates{where} resumed"
     left = {scope: pause for scope, pause in pauses.items() if scope not in scopes}
@@ -564,7 +567,7 @@ def _approve(command: Command, live: CommandContext, now: Now) -> AcceptedComman
     names += [_describe_held_change(h, is_approved=True) for h in others]
     return AcceptedCommand(
         tuple(changes),
-        f"approved: {phrases.join_limited(names)}",
+        f"approved: {explanations.join_limited(names)}",
         tuple(dict.fromkeys(h.lb for h in found)),
         tuple(dict.fromkeys(a for h in found for a in sorted(h.addresses))),
     )
@@ -575,14 +578,14 @@ def _describe_held_change(held: HeldChange, *, is_approved: bool = False) -> str
     if held.kind == "return":
         return f"the failback of {', '.join(held.addresses)} to {held.lb}"
     if is_approved and change.before and not change.after:
-        return f"the deletion of {change.key} ({phrases.join_limited(change.before)})"
+        return f"the deletion of {change.key} ({explanations.join_limited(change.before)})"
     return str(change.key)
 
 
 def _drop(command: Command, live: CommandContext, now: Now) -> AcceptedCommand:
     found = _resolve_held_changes(command, live)
     drops = tuple(Approval(h.id, command.by, now.wall, h.lb, h.kind) for h in found)
-    names = phrases.join_limited([_describe_held_change(h) for h in found])
+    names = explanations.join_limited([_describe_held_change(h) for h in found])
     return AcceptedCommand((RejectHeldChanges(drops),), f"rejected: {names}; DNS is unchanged")
 
 
@@ -595,7 +598,7 @@ def _release(command: Command, live: CommandContext, now: Now) -> AcceptedComman
         # A release can delete records, so require a name that identifies one provider.
         name, *others = live.resolve_names(name, owned) or [name]
         if others:
-            names = phrases.join_limited([name, *others])
+            names = explanations.join_limited([name, *others])
             raise CommandRefused(
                 f"{plain_name(name)} exists at several providers; specify one of {names}"
             )

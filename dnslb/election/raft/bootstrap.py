@@ -15,7 +15,7 @@ from contextlib import suppress
 
 import trio
 
-from dnslb.election.raft import message_text
+from dnslb.election.raft import alert_text
 from dnslb.election.raft.admin import MembershipChanges
 from dnslb.election.raft.handshake import Hello
 from dnslb.election.raft.lease import PROFILES, promise_s
@@ -135,21 +135,21 @@ class ClusterBootstrap:
 
     # --------------------------------------------------------------------------------- for people
 
-    def waiting_alert(self) -> message_text.AlertText | None:
+    def waiting_alert(self) -> alert_text.AlertText | None:
         """Return an alert about what the bootstrap is waiting for, or None."""
         member = self._node.member
         if member.configuration.cluster_id:
             names = [one.id for one in self._nonvoters()]
             is_founding = member.configuration.epoch == BOOTSTRAP_EPOCH
-            return message_text.bootstrap_incomplete_alert(names) if is_founding and names else None
+            return alert_text.bootstrap_incomplete_alert(names) if is_founding and names else None
         if self._elsewhere:
             there = min(self._elsewhere)
             since, cluster_id = self._elsewhere[there]
             if self._clock.now().mono < since + OTHER_CLUSTER_GRACE_S:
                 return None
-            return message_text.missed_bootstrap_alert(member.id, self._address, there, cluster_id)
+            return alert_text.missed_bootstrap_alert(member.id, self._address, there, cluster_id)
         return (
-            message_text.bootstrap_unreachable_alert(member.id, self._missing)
+            alert_text.bootstrap_unreachable_alert(member.id, self._missing)
             if self._missing
             else None
         )

@@ -11,7 +11,7 @@ from dnslb.election.raft.elector import RaftElector
 from dnslb.election.raft.node import RaftNode
 from dnslb.election.raft.sqlite_store import SqliteStore
 from dnslb.election.state_directory import StateDirectory
-from dnslb.election.store_watch import CHECK_EVERY_S, StateDirectoryMonitor
+from dnslb.election.state_directory_monitor import CHECK_EVERY_S, StateDirectoryMonitor
 from dnslb.errors import CommandRefused
 
 RESTART_ADVICE = (
@@ -21,7 +21,7 @@ RESTART_ADVICE = (
 
 
 class MemberFiles:
-    """Implements `dnslb.election.store_watch.StateFiles` for a Raft member's database.
+    """Implements `dnslb.election.state_directory_monitor.StateFiles` for a Raft member's database.
 
     Until the files are rewritten, the member keeps using the database that it has open. That is
     safe: a restart finds either that complete database or none, and an empty directory is never

@@ -30,12 +30,12 @@ from msgspec import Meta, Struct
 
 from dnslb.api import legacy_text
 from dnslb.api.legacy_text import ADDRESS_PLACEHOLDER, RefusalKind
-from dnslb.election.raft.log import RaftConfiguration, decode
-from dnslb.election.raft.message_text import (
+from dnslb.election.raft.alert_text import (
     OTHER_CLUSTER,
     add_voter_command,
     replace_member_commands,
 )
+from dnslb.election.raft.log import RaftConfiguration, decode
 from dnslb.errors import InvalidValue
 
 _encode = msgspec.msgpack.Encoder().encode

@@ -61,7 +61,7 @@ from dnslb.election.raft.status import ClusterStatus, MemberInfo, StoppedSibling
 from dnslb.election.raft.successors import RaftSuccessors
 from dnslb.election.raft.transport import Dial, VerifyPeer
 from dnslb.election.state_directory import StateDirectory
-from dnslb.election.store_watch import DirectoryGuardedElector, StateDirectoryMonitor
+from dnslb.election.state_directory_monitor import DirectoryGuardedElector, StateDirectoryMonitor
 from dnslb.errors import CommandRefused, InvalidValue, NoLeader, StoreError
 from dnslb.model.cluster import Backup, ClusterCommand, ClusterReply, ClusterView, MemberAnswers
 from dnslb.model.health import Report

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from dnslb.election.raft.message_text import AlertText
+from dnslb.election.raft.alert_text import AlertText
 from dnslb.election.raft.peers import Alert, LeaderAlerts, LeaderAlertsWithFacts, SharedFacts
 from dnslb.model.status import AlertFacts, StatusAlert
 

@@ -14,14 +14,14 @@ from itertools import combinations
 import trio
 
 from dnslb.election.interfaces import EventRecorder
-from dnslb.election.raft import message_text, shared_alerts
+from dnslb.election.raft import alert_text, shared_alerts
 from dnslb.election.raft.admin import MembershipChanges
+from dnslb.election.raft.alert_text import AlertText
 from dnslb.election.raft.bootstrap import ClusterBootstrap
 from dnslb.election.raft.forwarding import LeaderForwarding
 from dnslb.election.raft.handshake import ConnectionFailure
 from dnslb.election.raft.lease import WAN
 from dnslb.election.raft.log import RaftServer, majority
-from dnslb.election.raft.message_text import AlertText
 from dnslb.election.raft.node import RaftNode
 from dnslb.election.raft.peer_queries import ASK_EVERY_S, PeerPoller
 from dnslb.election.raft.peers import (
@@ -541,12 +541,12 @@ class ClusterStatus:
         self._add_failure_tolerance_alert(rows, now)
         if self._is_unsteady():
             lease_s = member.settings.timings.lease_s
-            rows[UNSTEADY, me.id] = message_text.unstable_lease_alert(
+            rows[UNSTEADY, me.id] = alert_text.unstable_lease_alert(
                 me.id, lease_s, is_wan=self._is_wan
             )
         self._terms.append(member.term)
         if (terms := len({*self._terms})) > TERMS_MAX:
-            rows[UNSTEADY, me.id] = message_text.frequent_elections_alert(
+            rows[UNSTEADY, me.id] = alert_text.frequent_elections_alert(
                 terms, TERMS_S, is_wan=self._is_wan
             )
         leader, theirs = self._leader_alerts
@@ -572,7 +572,7 @@ class ClusterStatus:
     @property
     def _command_to_add(self) -> str:
         """The command that adds this member to the cluster, or updates its address."""
-        return f"{message_text.add_voter_command(self._me.id, self._me.address)} 0"
+        return f"{alert_text.add_voter_command(self._me.id, self._me.address)} 0"
 
     @property
     def _facts_to_add(self) -> AlertFacts:
@@ -606,7 +606,7 @@ class ClusterStatus:
         # The leader cannot change its own address while there are other voters.
         is_alone = member.configuration.voters == {me.id}
         hands_over = member.role == "leader" and not is_alone
-        before = f"{message_text.RAFT} leadership_transfer; then " if hands_over else ""
+        before = f"{alert_text.RAFT} leadership_transfer; then " if hands_over else ""
         return f"{before}{self._command_to_add}"
 
     def _add_member_alerts(self, rows: _AlertRows, now: float) -> None:
@@ -641,7 +641,7 @@ class ClusterStatus:
             heard_at = member.heard_at(one.id) if member.role == "leader" else now
             since = max(self._leader_since, -math.inf if heard_at is None else heard_at)
             if not failure.spoken and now - since > SILENT_S:
-                rows[SILENT, one.id] = message_text.unreachable_member_alert(
+                rows[SILENT, one.id] = alert_text.unreachable_member_alert(
                     one.id,
                     one.address,
                     failure.network_error or "no response",
@@ -659,7 +659,7 @@ class ClusterStatus:
         for peer, (_, failure) in self._refusals.items():
             if (SILENT, peer) not in rows and peer not in self._node.transport.peers:
                 step, known = (
-                    failure.step or message_text.check_member_step(peer),
+                    failure.step or alert_text.check_member_step(peer),
                     member.configuration.find(peer),
                 )
                 lost = failure.spoken and known is not None
@@ -691,7 +691,7 @@ class ClusterStatus:
             self._reserve_missing_at = now
         elif now - self._reserve_missing_at > RESERVE_S:
             pairs = sorted(" and ".join(sorted(pair)) for pair in unreached)
-            rows[RESERVE, "cluster"] = message_text.no_failure_tolerance_alert(
+            rows[RESERVE, "cluster"] = alert_text.no_failure_tolerance_alert(
                 needed, len(voters), majority(len(voters)), pairs
             )
 
@@ -723,7 +723,7 @@ class ClusterStatus:
             elif failure.kind == "replaced":
                 replaced.append(one)
         needed = majority(len(voters))
-        row = message_text.no_leader_alert(
+        row = alert_text.no_leader_alert(
             self._me.id,
             len(reached),
             len(voters),
@@ -734,9 +734,9 @@ class ClusterStatus:
         )
         if is_left_behind:
             # The others may have formed a new cluster, so do not advise reviving this one.
-            return row._replace(step=message_text.OTHER_CLUSTER)
+            return row._replace(step=alert_text.OTHER_CLUSTER)
         if untrusted and len(reached) + len(untrusted) >= needed:
-            certificates = message_text.check_certificates_step(" and ".join(untrusted))
+            certificates = alert_text.check_certificates_step(" and ".join(untrusted))
             return row._replace(step=f"{certificates}; otherwise {row.step}")
         ours = self._node.member.configuration.find(self._me.id)
         if ours is None or ours.address == self._me.address:

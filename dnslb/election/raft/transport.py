@@ -18,6 +18,12 @@ from typing import Protocol
 import trio
 
 from dnslb.api import legacy_text
+from dnslb.election.raft.alert_text import (
+    check_certificates_step,
+    enable_local_tls_step,
+    enable_peer_tls_step,
+    issue_certificate_step,
+)
 from dnslb.election.raft.handshake import (
     BROKEN_STREAM,
     CLONE_CHECK_S,
@@ -40,12 +46,6 @@ from dnslb.election.raft.handshake import (
     read_frame,
     read_some,
     why_refused,
-)
-from dnslb.election.raft.message_text import (
-    check_certificates_step,
-    enable_local_tls_step,
-    enable_peer_tls_step,
-    issue_certificate_step,
 )
 from dnslb.election.raft.messages import (
     MESSAGE_BYTES_MAX,

@@ -9,7 +9,7 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.election.raft import message_text
+from dnslb.election.raft import alert_text
 from dnslb.errors import CommandRefused
 from tests.election.raft.daemons import RaftDaemon, raft_cluster
 
@@ -62,7 +62,7 @@ async def test_advice_for_a_member_restarted_with_an_empty_directory_works(
 def test_no_leader_advice_names_the_members_to_restart() -> None:
     def step(reached: int, voters: int, *missing: str) -> str:
         needed = voters // 2 + 1
-        return message_text.no_leader_alert(
+        return alert_text.no_leader_alert(
             "a", reached, voters, needed, dict.fromkeys(missing, "")
         ).step
 
@@ -74,21 +74,21 @@ def test_no_leader_advice_names_the_members_to_restart() -> None:
     assert "raft recover" not in step(2, 3, "c")
     assert step(2, 3, "c") == "fix the network between a and c, which may be the leader"
     assert "raft-profile" in step(3, 3)
-    lost = message_text.no_leader_alert("a", 1, 3, 2, {"b": "", "c": ""}, replaced=["b"]).step
+    lost = alert_text.no_leader_alert("a", 1, 3, 2, {"b": "", "c": ""}, replaced=["b"]).step
     assert lost.startswith("restart c,")
-    lost = message_text.no_leader_alert("a", 1, 2, 2, {"b": ""}, replaced=["b"]).step
+    lost = alert_text.no_leader_alert("a", 1, 2, 2, {"b": ""}, replaced=["b"]).step
     assert lost.startswith(
         "start b with its original state directory. Only if 1 voter is permanently"
     )
     four = dict.fromkeys("bcde", "")
-    lost = message_text.no_leader_alert("a", 1, 5, 3, four, replaced=["b", "c", "d"]).step
+    lost = alert_text.no_leader_alert("a", 1, 5, 3, four, replaced=["b", "c", "d"]).step
     assert lost.startswith("start 2 of b, c, d, e with their original state directories")
 
 
 def test_advice_starts_with_the_problem_detected_at_the_peer_address() -> None:
     """A proxy whose member is down ends connections just as a member without TLS does."""
-    found = message_text.enable_peer_tls_step("b", "b:1")
-    row = message_text.unreachable_member_alert(
+    found = alert_text.enable_peer_tls_step("b", "b:1")
+    row = alert_text.unreachable_member_alert(
         "b", "b:1", "x", "a", heard_by=(), copy_runs=False, known_step=found
     )
     assert row.step.startswith(f"{found}; otherwise start b, or fix")
@@ -160,8 +160,8 @@ async def test_advice_does_not_suggest_starting_a_member_that_others_can_reach(
 
 
 def test_advice_omits_the_wan_profile_if_it_is_already_set() -> None:
-    assert "raft-profile" not in message_text.no_leader_alert("a", 3, 3, 2, {}, is_wan=True).step
-    assert "raft-profile" not in message_text.unstable_lease_alert("a", 1.0, is_wan=True).step
+    assert "raft-profile" not in alert_text.no_leader_alert("a", 3, 3, 2, {}, is_wan=True).step
+    assert "raft-profile" not in alert_text.unstable_lease_alert("a", 1.0, is_wan=True).step
 
 
 async def test_no_leader_advice_warns_if_a_peer_belongs_to_another_cluster(
@@ -174,4 +174,4 @@ async def test_no_leader_advice_warns_if_a_peer_belongs_to_another_cluster(
         await made.open("b", bootstrap=True)
         await trio.sleep(10)
         assert "belongs to cluster" in a.rows["raft-no-leader", "a"]
-        assert a.steps["raft-no-leader", "a"] == message_text.OTHER_CLUSTER
+        assert a.steps["raft-no-leader", "a"] == alert_text.OTHER_CLUSTER

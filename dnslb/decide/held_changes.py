@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Literal, NamedTuple
 
-from dnslb.decide import phrases
+from dnslb.decide import explanations
 from dnslb.decide.record_diff import RRsetDifference, explain_difference
 from dnslb.decide.withdrawal_guard import HoldEpisode, failback_id, held_change_id
 from dnslb.model.instant import Now
@@ -87,7 +87,7 @@ def _build_held_change(
 def held_for_ownership(zone: str, d: RRsetDifference, kind: HeldChangeKind) -> HeldChange:
     """Build the held change for an unmanaged or externally changed RRset."""
     shown = [*(f"- {v}" for v in d.before), *(f"+ {v}" for v in d.wanted), f"ttl {d.ttl}"]
-    before, wanted = phrases.join_limited(d.before), phrases.join_limited(d.wanted)
+    before, wanted = explanations.join_limited(d.before), explanations.join_limited(d.wanted)
     if d.existing is not None and d.before == d.wanted:
         # Only the TTL differs.
         before, wanted = f"TTL {d.existing.ttl}", f"TTL {d.ttl}"
@@ -100,7 +100,7 @@ def held_for_ownership(zone: str, d: RRsetDifference, kind: HeldChangeKind) -> H
             f"{d.key} ({before}) is an existing record that dnslb does not manage yet; {would}"
         )
     else:
-        edited = phrases.describe_external_edit(d.before, d.wanted)
+        edited = explanations.describe_external_edit(d.before, d.wanted)
         sentence = f"{d.key} was changed outside dnslb{edited}; {would}"
     id_ = held_change_id(kind, zone, d.key, shown, 0)
     return _build_held_change(
@@ -125,7 +125,8 @@ def held_for_wildcard(
         )
     sentence = (
         f"{key.name} resolves through the wildcard {wildcard.owner} "
-        f"({', '.join(wildcard.rtypes)}); publishing {phrases.join_limited(wanted)} there {effect}"
+        f"({', '.join(wildcard.rtypes)}); publishing {explanations.join_limited(wanted)} there "
+        f"{effect}"
     )
     shown = [wildcard.owner, *wildcard.rtypes, *(f"+ {value}" for value in wanted)]
     id_ = held_change_id("wildcard", zone, RRsetKey(key.name, ""), shown, 0)
@@ -138,8 +139,8 @@ def held_for_withdrawal_limit(
     """Build the held change for the addresses in ``kept``, which exceed the withdrawal limit."""
     id_ = held_change_id("withdrawal", zone, d.key, kept, episode.number)
     sentence = (
-        f"withdrawing {phrases.join_limited(sorted(kept))} from {d.key} exceeds the withdrawal "
-        f"limit and needs approval; {explain_difference(d)}"
+        f"withdrawing {explanations.join_limited(sorted(kept))} from {d.key} exceeds the "
+        f"withdrawal limit and needs approval; {explain_difference(d)}"
     )
     before, after = kept.union(d.wanted), set(d.wanted) - kept
     since_wall = now.wall - (now.mono - episode.since_mono)
@@ -154,7 +155,7 @@ def held_for_failback(
     """Build the held change for a recovered address that awaits manual failback."""
     id_, key = failback_id(lb.name, address), RRsetKey(lb.name, rtype_of(address))
     before = existing.values if existing else ()
-    sentence = f"{lb.name}: {phrases.describe_pending_failback([address])}"
+    sentence = f"{lb.name}: {explanations.describe_pending_failback([address])}"
     return _build_held_change(
         "return", id_, zone, key, before, {*before, address}, lb.policy.ttl, (address,), sentence
     )
@@ -173,8 +174,8 @@ def held_for_configuration(
     key, ttl = parts[0][1].key, parts[0][1].ttl
     gone, new = sorted(flowing - wanted), sorted(wanted - flowing)
     shown = [*(f"- {value}" for value in gone), *(f"+ {value}" for value in new)]
-    would = [f"withdraw {phrases.join_limited(gone)}"] * bool(gone) + [
-        f"add {phrases.join_limited(new)}"
+    would = [f"withdraw {explanations.join_limited(gone)}"] * bool(gone) + [
+        f"add {explanations.join_limited(new)}"
     ] * bool(new)
     if any(part.ttl != whole.ttl for part, whole in parts):
         shown.append(f"ttl {ttl}")
