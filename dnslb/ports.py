@@ -11,7 +11,7 @@ from dnslb.model.cluster import ClusterCommand, ClusterReply, ClusterView
 from dnslb.model.health import Report
 from dnslb.model.instant import Now
 from dnslb.model.lease import FencingToken, Lease, Takeover
-from dnslb.model.loadbalancer import MonitorList
+from dnslb.model.monitor_list import MonitorList
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.model.records import (
     Capabilities,

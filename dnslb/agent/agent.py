@@ -22,7 +22,8 @@ import trio
 from dnslb.agent.upstream import MonitorListResponse, Upstream, UpstreamError
 from dnslb.errors import SourceError
 from dnslb.model.health import UNKNOWN, UP, Report
-from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.model.monitor import Monitor
+from dnslb.model.monitor_list import MonitorList
 from dnslb.model.reason import Reason
 from dnslb.net.clock import Backoff, Clock
 from dnslb.net.watchable import Watchable

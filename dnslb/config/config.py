@@ -51,7 +51,8 @@ from dnslb.config.octodns_guard_tables import OctodnsTable
 from dnslb.config.value_parsing import Secret
 from dnslb.model.decision_settings import DriftPolicy, GuardSettings, ProviderSettings, Settings
 from dnslb.model.fingerprint import digest_of
-from dnslb.model.loadbalancer import LoadBalancer, Monitor
+from dnslb.model.loadbalancer import LoadBalancer
+from dnslb.model.monitor import Monitor
 from dnslb.model.names import of_closest_zone, plain_name, provider_in
 from dnslb.model.records import Capabilities
 

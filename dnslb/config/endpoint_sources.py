@@ -9,13 +9,8 @@ from typing import Any
 from dnslb.config.errors import describe_found
 from dnslb.errors import InvalidValue
 from dnslb.model.exec_check import EXEC
-from dnslb.model.loadbalancer import (
-    ANY_ADDRESS,
-    HTTP_PROTOCOLS,
-    Endpoint,
-    EndpointSource,
-    Monitor,
-)
+from dnslb.model.loadbalancer import ANY_ADDRESS, Endpoint, EndpointSource
+from dnslb.model.monitor import HTTP_PROTOCOLS, Monitor
 from dnslb.model.names import to_name
 
 SOURCES_MAX = 20

@@ -29,7 +29,7 @@ from dnslb.config.value_parsing import (
 )
 from dnslb.errors import InvalidValue
 from dnslb.model.fingerprint import record
-from dnslb.model.loadbalancer import Monitor
+from dnslb.model.monitor import Monitor
 from dnslb.model.names import to_name
 from dnslb.model.normalize import read_address, read_url
 

@@ -20,7 +20,8 @@ from dnslb.config.table_keys import (
 )
 from dnslb.config.value_parsing import EXPECTED_DURATION, format_duration
 from dnslb.model.http_options import HttpOptions
-from dnslb.model.loadbalancer import Monitor, Policy
+from dnslb.model.loadbalancer import Policy
+from dnslb.model.monitor import Monitor
 
 _CHECK = Monitor("tcp", "192.0.2.1", 1)
 _DEFAULT_OBJECTS: dict[type, object] = {

@@ -17,7 +17,8 @@ from dnslb.config.legacy.yaml_nodes import FILE_BYTES_MAX, YamlFile, parse_yaml
 from dnslb.config.target_labels import GroupReader, Warn
 from dnslb.errors import InvalidValue
 from dnslb.model.discovery import Target
-from dnslb.model.loadbalancer import ADDRESSES_MAX, ANY_ADDRESS, Monitor
+from dnslb.model.loadbalancer import ADDRESSES_MAX, ANY_ADDRESS
+from dnslb.model.monitor import Monitor
 from dnslb.model.normalize import read_url
 from dnslb.net.file_access import decode_text, read_file
 

@@ -27,7 +27,8 @@ from dnslb.model.cluster import ClusterView
 from dnslb.model.exec_check import EXEC, NOT_RUN_BY_AGENTS
 from dnslb.model.health import UNKNOWN, Report
 from dnslb.model.instant import Now
-from dnslb.model.loadbalancer import Endpoint, Monitor
+from dnslb.model.loadbalancer import Endpoint
+from dnslb.model.monitor import Monitor
 from dnslb.model.normalize import normalize_selector
 from dnslb.model.operator_commands import Approval, Override, Pause
 from dnslb.model.status import (

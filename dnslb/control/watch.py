@@ -23,7 +23,7 @@ from dnslb.control.serializers import InstanceInfo, VoteLookup, status_message
 from dnslb.errors import CommandRefused, NoLeader, NotLeader
 from dnslb.model.cluster import ClusterView, MemberView
 from dnslb.model.instant import Now
-from dnslb.model.loadbalancer import MonitorList
+from dnslb.model.monitor_list import MonitorList
 from dnslb.model.status import AgentView, EndpointView, LoadBalancerView, LogEntry, Status
 from dnslb.net.clock import Clock
 from dnslb.ports import Cluster, Operations

@@ -33,7 +33,7 @@ from dnslb.errors import ConfigError, ProviderError
 from dnslb.journal.files import DIRECTORY
 from dnslb.journal.recorder import JournalRecorder
 from dnslb.metrics.families import Counters
-from dnslb.model.loadbalancer import Monitor
+from dnslb.model.monitor import Monitor
 from dnslb.model.names import plain_name
 from dnslb.model.records import ServedText, ServerSerial
 from dnslb.net.clock import Clock

@@ -16,7 +16,8 @@ from dnslb.decide.balancer import find_override
 from dnslb.metrics.families import CheckCounters, Counters
 from dnslb.model.decision_settings import Settings
 from dnslb.model.health import DOWN, UP, Report
-from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.model.monitor import Monitor
+from dnslb.model.monitor_list import MonitorList
 from dnslb.model.operator_commands import ANY_SCOPE, OperatorState
 from dnslb.net.clock import Clock
 from dnslb.net.watchable import Watchable

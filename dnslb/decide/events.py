@@ -15,7 +15,7 @@ from dnslb.model.decision_settings import Settings
 from dnslb.model.discovery import DiscoveredTargets
 from dnslb.model.health import Report
 from dnslb.model.lease import FencingToken, Lease
-from dnslb.model.loadbalancer import MonitorList
+from dnslb.model.monitor_list import MonitorList
 from dnslb.model.operator_commands import Command
 from dnslb.model.records import (
     ExpectedRRset,

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from dnslb.model.health import DOWN, UP, Report
-from dnslb.model.loadbalancer import Monitor
+from dnslb.model.monitor import Monitor
 
 
 class FirstFailures:

@@ -18,7 +18,8 @@ from dnslb.decide.first_failures import FirstFailures, first_failure
 from dnslb.model.decision_settings import Settings
 from dnslb.model.health import DOWN, UNKNOWN, UP, VOTE_WORDS, Report, Verdict
 from dnslb.model.instant import Now
-from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.model.monitor import Monitor
+from dnslb.model.monitor_list import MonitorList
 from dnslb.model.reason import Reason
 from dnslb.model.status import AgentView
 

@@ -59,7 +59,7 @@ from dnslb.model.decision_settings import Settings
 from dnslb.model.health import DOWN, UNKNOWN, UP, Report
 from dnslb.model.instant import Now
 from dnslb.model.lease import FencingToken, Lease
-from dnslb.model.loadbalancer import MonitorList
+from dnslb.model.monitor_list import MonitorList
 from dnslb.model.readiness import Blocker
 from dnslb.model.reason import Reason
 from dnslb.model.records import (

@@ -12,7 +12,7 @@ from dnslb.journal.failover_time import DetectionTime, estimate_detection_time
 from dnslb.journal.reconstruct import ReconstructedState
 from dnslb.journal.simulated_controller import SimulatedChange, Simulation, with_arrival_time
 from dnslb.model.health import DOWN, Report
-from dnslb.model.loadbalancer import Monitor
+from dnslb.model.monitor import Monitor
 from dnslb.model.normalize import normalize_selector
 from dnslb.model.reason import Reason
 from dnslb.model.sites import site_in

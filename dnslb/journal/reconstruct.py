@@ -42,7 +42,8 @@ from dnslb.model.decision_settings import Settings
 from dnslb.model.health import Report, Verdict
 from dnslb.model.instant import Now
 from dnslb.model.lease import Lease
-from dnslb.model.loadbalancer import LoadBalancer, MonitorList
+from dnslb.model.loadbalancer import LoadBalancer
+from dnslb.model.monitor_list import MonitorList
 from dnslb.model.records import Plan, RRsetKey, VerificationReport
 from dnslb.model.status import (
     AgentView,

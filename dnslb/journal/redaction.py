@@ -6,7 +6,9 @@ from dataclasses import replace
 
 from dnslb.model.decision_settings import Settings
 from dnslb.model.http_options import SourcedValue
-from dnslb.model.loadbalancer import AutoCheckSet, Endpoint, LoadBalancer, Monitor, MonitorList
+from dnslb.model.loadbalancer import AutoCheckSet, Endpoint, LoadBalancer
+from dnslb.model.monitor import Monitor
+from dnslb.model.monitor_list import MonitorList
 
 
 def redact_settings(settings: Settings) -> Settings:

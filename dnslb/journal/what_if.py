@@ -39,7 +39,7 @@ from dnslb.journal.simulated_controller import SimulatedChange, Simulation, with
 from dnslb.model.decision_settings import Settings
 from dnslb.model.health import UNKNOWN, Report
 from dnslb.model.lease import Lease
-from dnslb.model.loadbalancer import MonitorList
+from dnslb.model.monitor_list import MonitorList
 from dnslb.model.records import Plan
 from dnslb.model.status import ChangeView
 

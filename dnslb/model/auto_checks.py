@@ -16,14 +16,8 @@ from functools import lru_cache
 from typing import Any, NamedTuple
 
 from dnslb.model.http_options import EXPRESSION, HttpOptions
-from dnslb.model.loadbalancer import (
-    HTTP_PORTS,
-    AutoCheckSet,
-    Endpoint,
-    LoadBalancer,
-    Monitor,
-    Protocol,
-)
+from dnslb.model.loadbalancer import AutoCheckSet, Endpoint, LoadBalancer
+from dnslb.model.monitor import HTTP_PORTS, Monitor, Protocol
 from dnslb.model.reason import Reason, ReasonKind
 
 NOT_FOUND = 404

@@ -13,7 +13,9 @@ from dnslb.errors import InvalidValue
 from dnslb.model.auto_checks import AutoChecks, ExpansionCache, with_auto_checks
 from dnslb.model.discovery import DiscoveredTargets, with_discovered_endpoints
 from dnslb.model.fingerprint import record
-from dnslb.model.loadbalancer import LoadBalancer, Monitor, MonitorList
+from dnslb.model.loadbalancer import LoadBalancer
+from dnslb.model.monitor import Monitor
+from dnslb.model.monitor_list import MonitorList
 from dnslb.model.names import of_closest_zone, plain_name, provider_in, qualify_name
 from dnslb.model.records import Capabilities
 from dnslb.model.zone_holder import Naming, naming_for

@@ -14,13 +14,11 @@ from dnslb.model.exec_check import EXEC
 from dnslb.model.loadbalancer import (
     ADDRESSES_MAX,
     ANY_ADDRESS,
-    HTTP_PORTS,
-    HTTP_PROTOCOLS,
     Endpoint,
     EndpointSource,
     LoadBalancer,
-    Protocol,
 )
+from dnslb.model.monitor import HTTP_PORTS, HTTP_PROTOCOLS, Protocol
 
 
 class Target(NamedTuple):

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Literal, NamedTuple
 
 from dnslb.errors import InvalidValue
-from dnslb.model.loadbalancer import MonitorList
+from dnslb.model.monitor_list import MonitorList
 from dnslb.model.reason import Reason
 
 VerdictState = Literal["up", "down", "unknown"]

@@ -7,7 +7,8 @@ import re
 
 from dnslb.errors import InvalidValue
 from dnslb.model.exec_check import EXEC
-from dnslb.model.loadbalancer import HTTP_PORTS, PROTOCOLS, Endpoint, Monitor, to_address
+from dnslb.model.loadbalancer import Endpoint
+from dnslb.model.monitor import HTTP_PORTS, PROTOCOLS, Monitor, to_address
 from dnslb.model.sites import site_in, to_subject
 
 TCP_PORTS = {

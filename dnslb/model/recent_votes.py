@@ -12,7 +12,7 @@ from functools import cached_property
 from typing import Final, NamedTuple
 
 from dnslb.model.health import DOWN, UP
-from dnslb.model.loadbalancer import MonitorList
+from dnslb.model.monitor_list import MonitorList
 
 MINUTES: Final = 15
 NOBODY_KNEW: Final = "?"

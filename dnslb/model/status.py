@@ -16,7 +16,8 @@ from typing import Literal, NamedTuple
 from dnslb.model.health import Report, Verdict, VerdictState
 from dnslb.model.instant import Now
 from dnslb.model.lease import Lease
-from dnslb.model.loadbalancer import Endpoint, MonitorList
+from dnslb.model.loadbalancer import Endpoint
+from dnslb.model.monitor_list import MonitorList
 from dnslb.model.names import name_spellings, plain_name
 from dnslb.model.operator_commands import OperatorState, Override, Pause, covering_scopes
 from dnslb.model.readiness import Blocker

@@ -13,7 +13,8 @@ from trio.testing import wait_all_tasks_blocked
 from dnslb.agent.agent import HealthAgent, NotResolved, ResolvedUpstream, UpstreamSession
 from dnslb.agent.upstream import MonitorListResponse, Upstream, UpstreamError
 from dnslb.model.health import DOWN, UNKNOWN, UP, Report
-from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.model.monitor import Monitor
+from dnslb.model.monitor_list import MonitorList
 from dnslb.net.clock import FakeClock
 from dnslb.ports import Deliver, Watched
 from dnslb.sources.receiver.codec import WireMonitors

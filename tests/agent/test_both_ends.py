@@ -15,7 +15,8 @@ from dnslb.agent.agent import HealthAgent, Resolve, ResolvedUpstream, UpstreamSe
 from dnslb.agent.upstream import Upstream
 from dnslb.daemon.alerts import ActiveAlerts
 from dnslb.model.health import DOWN, UNKNOWN, UP, Report
-from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.model.monitor import Monitor
+from dnslb.model.monitor_list import MonitorList
 from dnslb.net.clock import Clock
 from dnslb.net.listeners import bound_port, open_tcp
 from dnslb.net.tls import client_context

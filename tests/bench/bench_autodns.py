@@ -20,7 +20,7 @@ from trio.testing import MockClock
 from dnslb.config.load import load_config
 from dnslb.daemon.instance import Instance
 from dnslb.model.health import DOWN, UP, Report
-from dnslb.model.loadbalancer import MonitorList
+from dnslb.model.monitor_list import MonitorList
 from dnslb.model.status import Status
 from dnslb.net.clock import FakeClock
 from dnslb.ports import Deliver, Watched

@@ -15,7 +15,8 @@ from itertools import count
 from pathlib import Path
 
 from dnslb.model.instant import Now
-from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.model.monitor import Monitor
+from dnslb.model.monitor_list import MonitorList
 from dnslb.model.reason import Reason
 from dnslb.sources.etcd.codec import KeyVersion
 from dnslb.sources.etcd.source import AgentKey, ReceivedValue

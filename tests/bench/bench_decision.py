@@ -19,7 +19,7 @@ import trio
 from dnslb.config.load import load_config
 from dnslb.daemon.instance import Instance
 from dnslb.model.health import DOWN, UP, Report
-from dnslb.model.loadbalancer import MonitorList
+from dnslb.model.monitor_list import MonitorList
 from dnslb.net.clock import Clock
 from dnslb.ports import Deliver, Watched
 

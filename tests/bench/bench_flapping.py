@@ -22,7 +22,9 @@ from dnslb.compat.reasons import decode_reason
 from dnslb.decide.damping import FlapDamper
 from dnslb.model.health import VOTE_WORDS
 from dnslb.model.instant import Now
-from dnslb.model.loadbalancer import Monitor, MonitorList, Policy
+from dnslb.model.loadbalancer import Policy
+from dnslb.model.monitor import Monitor
+from dnslb.model.monitor_list import MonitorList
 from dnslb.sources.prober.result import SUCCESS, CheckResult
 from dnslb.sources.prober.schedule import Schedule
 

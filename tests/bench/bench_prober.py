@@ -33,7 +33,8 @@ from typing import Literal, NamedTuple
 import trio
 
 from dnslb.model.health import Report
-from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.model.monitor import Monitor
+from dnslb.model.monitor_list import MonitorList
 from dnslb.net.resource_limits import raise_descriptor_limit
 from dnslb.net.watchable import Watchable
 from dnslb.sources.prober.check_runner import CheckRunner

@@ -34,7 +34,8 @@ from dnslb.decide.events import (
 )
 from dnslb.model.decision_settings import GuardSettings
 from dnslb.model.health import DOWN, UP, Report
-from dnslb.model.loadbalancer import Endpoint, Monitor
+from dnslb.model.loadbalancer import Endpoint
+from dnslb.model.monitor import Monitor
 from dnslb.model.records import Failure, RRset, RRsetKey, ZoneReading
 from tests.decide.world import World, balancer, settings
 

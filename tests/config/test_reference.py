@@ -17,7 +17,8 @@ from dnslb.config.reference import flag_tables, help_lines, loadbalancer_table, 
 from dnslb.config.table_keys import GUARD_KEYS, LB_KEYS
 from dnslb.config.toml import Document, FromFile
 from dnslb.model.decision_settings import GuardSettings
-from dnslb.model.loadbalancer import Endpoint, LoadBalancer, Monitor, Policy
+from dnslb.model.loadbalancer import Endpoint, LoadBalancer, Policy
+from dnslb.model.monitor import Monitor
 
 ROOT = Path(__file__).resolve().parents[2]
 REFERENCE = ROOT / "docs" / "reference" / "configuration.md"

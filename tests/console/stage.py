@@ -10,7 +10,8 @@ from dataclasses import replace
 from dnslb.control.serializers import InstanceInfo
 from dnslb.model.cluster import ClusterView, MemberView
 from dnslb.model.health import DOWN, UNKNOWN, UP
-from dnslb.model.loadbalancer import Endpoint, Monitor
+from dnslb.model.loadbalancer import Endpoint
+from dnslb.model.monitor import Monitor
 from dnslb.model.operator_commands import Approval, OperatorState, Override, Pause
 from dnslb.model.recent_votes import RecentVotes
 from dnslb.model.records import RRsetKey

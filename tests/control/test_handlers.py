@@ -18,7 +18,7 @@ from dnslb.control.serializers import RoundTripLookup
 from dnslb.errors import CommandRefused
 from dnslb.model.cluster import ClusterView
 from dnslb.model.instant import Now
-from dnslb.model.loadbalancer import Monitor
+from dnslb.model.monitor import Monitor
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.net.clock import Clock, FakeClock
 from dnslb.net.http.messages import Response, ServerRequest

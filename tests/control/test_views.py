@@ -11,7 +11,8 @@ from dnslb.control import serializers
 from dnslb.control.serializers import VoteLookup, endpoint_chunks, list_chunks, to_json
 from dnslb.model.cluster import ClusterView
 from dnslb.model.health import DOWN, UP
-from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.model.monitor import Monitor
+from dnslb.model.monitor_list import MonitorList
 from dnslb.model.operator_commands import Approval, OperatorState, Override, Pause
 from dnslb.model.status import Status
 from tests.doubles.operations import (

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dnslb.model.health import Report
 from dnslb.model.lease import FencingToken, Lease
-from dnslb.model.loadbalancer import MonitorList
+from dnslb.model.monitor_list import MonitorList
 from dnslb.model.records import Change, Plan, RRset, RRsetKey
 
 ZONE = "example.org"

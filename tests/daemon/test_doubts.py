@@ -13,7 +13,8 @@ from trio.testing import MockClock
 from dnslb.daemon.health_sources import DOUBTS_MAX, NewFailureDetector
 from dnslb.decide.votes import count_votes
 from dnslb.model.health import DOWN, UP, Report
-from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.model.monitor import Monitor
+from dnslb.model.monitor_list import MonitorList
 from dnslb.sources.prober.prober import Prober
 from dnslb.sources.prober.result import CheckResult
 from tests.reasons import decoded

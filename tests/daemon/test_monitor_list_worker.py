@@ -14,7 +14,8 @@ from dnslb.daemon.monitor_list_writer import CONTESTED, FAILED, SEND_S_MAX, Moni
 from dnslb.daemon.publish.zone_worker import MARGIN_S, WriteGate
 from dnslb.decide.events import PublishMonitorList
 from dnslb.errors import SourceError
-from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.model.monitor import Monitor
+from dnslb.model.monitor_list import MonitorList
 from dnslb.net.clock import FakeClock
 from tests.daemon.pieces import lease
 from tests.doubles.monitor_list import MemoryListStore

@@ -14,7 +14,8 @@ from dnslb.daemon import factory
 from dnslb.daemon.health_sources import HealthSources
 from dnslb.metrics.families import Counters
 from dnslb.model.decision_settings import Settings
-from dnslb.model.loadbalancer import Endpoint, LoadBalancer, Monitor
+from dnslb.model.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.monitor import Monitor
 from dnslb.model.operator_commands import OperatorState, Override
 from dnslb.net.clock import Clock
 from tests.config.loading import Loader

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from dnslb.daemon.coordinators.raft import VotingAgents
 from dnslb.model.health import Report
-from dnslb.model.loadbalancer import MonitorList
+from dnslb.model.monitor_list import MonitorList
 
 REPORT = Report("b", MonitorList(), b"", 0.0, 0.0)
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dnslb.model.loadbalancer import Monitor
+from dnslb.model.monitor import Monitor
 from tests.decide.world import World, balancer, endpoint, settings
 from tests.reasons import decoded
 

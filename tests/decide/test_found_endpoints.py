@@ -7,14 +7,8 @@ from dataclasses import replace
 from dnslb.control.why import why_message
 from dnslb.decide.events import EndpointsDiscovered, LeaseChanged, SettingsChanged, StateLoaded
 from dnslb.model.discovery import Target, with_discovered_endpoints
-from dnslb.model.loadbalancer import (
-    ANY_ADDRESS,
-    Endpoint,
-    EndpointSource,
-    LoadBalancer,
-    Monitor,
-    Policy,
-)
+from dnslb.model.loadbalancer import ANY_ADDRESS, Endpoint, EndpointSource, LoadBalancer, Policy
+from dnslb.model.monitor import Monitor
 from tests.decide.world import World, balancer, endpoint, settings
 
 WWW, PLACE = "www.example.org", "lb.provider.example"

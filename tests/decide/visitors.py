@@ -7,7 +7,8 @@ from collections.abc import Mapping
 from dnslb.decide.events import ReportArrived
 from dnslb.model.auto_checks import checks_before_detection, template_endpoint
 from dnslb.model.health import DOWN, UP, Report
-from dnslb.model.loadbalancer import LoadBalancer, Monitor, Policy
+from dnslb.model.loadbalancer import LoadBalancer, Policy
+from dnslb.model.monitor import Monitor
 from tests.decide.world import World
 from tests.reasons import decoded
 

@@ -45,7 +45,8 @@ from dnslb.model.decision_settings import ProviderSettings, Settings
 from dnslb.model.health import DOWN, UNKNOWN, UP, Report
 from dnslb.model.instant import Now
 from dnslb.model.lease import FencingToken, Lease, Takeover
-from dnslb.model.loadbalancer import Endpoint, LoadBalancer, Monitor, Policy
+from dnslb.model.loadbalancer import Endpoint, LoadBalancer, Policy
+from dnslb.model.monitor import Monitor
 from dnslb.model.names import longest_zone
 from dnslb.model.operator_commands import Command, CommandKind
 from dnslb.model.records import (

@@ -15,7 +15,9 @@ from dnslb.model.cluster import ClusterCommand, ClusterReply, ClusterView, Membe
 from dnslb.model.health import DOWN, UNKNOWN, UP, Report, Verdict, VerdictState
 from dnslb.model.instant import Now
 from dnslb.model.lease import FencingToken, Lease
-from dnslb.model.loadbalancer import Endpoint, LoadBalancer, Monitor, MonitorList
+from dnslb.model.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.monitor import Monitor
+from dnslb.model.monitor_list import MonitorList
 from dnslb.model.operator_commands import Command, CommandReply, OperatorState
 from dnslb.model.records import RRsetKey
 from dnslb.model.status import (

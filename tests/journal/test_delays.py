@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dnslb.journal.failover_time import estimate_detection_time, measure_update_time
-from dnslb.model.loadbalancer import Monitor
+from dnslb.model.monitor import Monitor
 from dnslb.model.records import RRsetKey
 from dnslb.model.status import ChangeView
 

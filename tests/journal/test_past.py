@@ -34,7 +34,8 @@ from dnslb.model.availability import AvailabilityStats
 from dnslb.model.cluster import MemberAnswers
 from dnslb.model.discovery import Target
 from dnslb.model.http_options import HttpOptions, SourcedValue
-from dnslb.model.loadbalancer import ANY_ADDRESS, Endpoint, EndpointSource, LoadBalancer, Monitor
+from dnslb.model.loadbalancer import ANY_ADDRESS, Endpoint, EndpointSource, LoadBalancer
+from dnslb.model.monitor import Monitor
 from dnslb.model.records import Failure, RRsetKey, ServerLag, VerificationReport
 from dnslb.model.status import LogEntry
 from dnslb.model.stored_state import OwnedRRset, StoredState

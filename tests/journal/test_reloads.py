@@ -14,7 +14,8 @@ from dnslb.journal.queries import JournalArchive
 from dnslb.journal.replay import replay
 from dnslb.journal.what_if import simulate_what_if
 from dnslb.model.discovery import Target
-from dnslb.model.loadbalancer import ANY_ADDRESS, Endpoint, EndpointSource, LoadBalancer, Monitor
+from dnslb.model.loadbalancer import ANY_ADDRESS, Endpoint, EndpointSource, LoadBalancer
+from dnslb.model.monitor import Monitor
 from tests.decide.world import World, balancer, settings
 from tests.journal.recorded import record
 

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from dnslb.model.health import DOWN, UNKNOWN, UP
-from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.model.monitor import Monitor
+from dnslb.model.monitor_list import MonitorList
 from dnslb.model.recent_votes import MINUTES, RecentVotes
 
 HOUR = 1_767_225_600.0  # a full one

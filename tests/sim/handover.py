@@ -17,7 +17,8 @@ from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.decide.events import WriteEnded, ZoneRead
 from dnslb.errors import CommandRefused, ProviderError, ProviderRefusal, ProviderTemporary
 from dnslb.model.decision_settings import ProviderSettings, Settings
-from dnslb.model.loadbalancer import Endpoint, LoadBalancer, Monitor
+from dnslb.model.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.monitor import Monitor
 from dnslb.model.records import (
     Capabilities,
     Failure,

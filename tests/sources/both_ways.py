@@ -6,7 +6,7 @@ from collections.abc import Collection
 
 import trio
 
-from dnslb.model.loadbalancer import Monitor
+from dnslb.model.monitor import Monitor
 from dnslb.sources.prober.check_runner import CheckRunner
 from dnslb.sources.prober.checks import http
 from dnslb.sources.prober.checks.http import TrustStore

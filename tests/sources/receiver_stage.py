@@ -15,7 +15,8 @@ import trio.testing
 
 from dnslb.daemon.alerts import ActiveAlerts
 from dnslb.model.health import Report
-from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.model.monitor import Monitor
+from dnslb.model.monitor_list import MonitorList
 from dnslb.net.clock import Clock
 from dnslb.net.http.server_connection import HttpLimits, RejectionReason
 from dnslb.net.tls import TlsFiles, client_context

@@ -6,7 +6,8 @@ import json
 
 from hypothesis import strategies as st
 
-from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.model.monitor import Monitor
+from dnslb.model.monitor_list import MonitorList
 from dnslb.sources.receiver.codec import MatchedVotes, WireMonitors
 
 HTTP = Monitor("http", "10.0.0.1", 80)

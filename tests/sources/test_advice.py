@@ -12,7 +12,8 @@ import trustme
 
 from dnslb.model.health import DOWN, Report
 from dnslb.model.http_options import HttpOptions, SourcedValue
-from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.model.monitor import Monitor
+from dnslb.model.monitor_list import MonitorList
 from dnslb.net.tls import TlsFiles
 from dnslb.net.watchable import Watchable
 from dnslb.sources.prober.checks import http, http_diagnosis

@@ -12,7 +12,7 @@ import trio
 from trio.testing import MockClock
 
 from dnslb.errors import LocalError
-from dnslb.model.loadbalancer import Monitor
+from dnslb.model.monitor import Monitor
 from dnslb.sources.prober.check_runner import CheckRunner
 from dnslb.sources.prober.checks.http import TrustStore
 from dnslb.sources.prober.checks.registry import CheckContext, check_once

@@ -11,7 +11,8 @@ import trio
 
 from dnslb.compat.reasons import decode_reason
 from dnslb.errors import InvalidValue
-from dnslb.model.loadbalancer import Endpoint, Monitor
+from dnslb.model.loadbalancer import Endpoint
+from dnslb.model.monitor import Monitor
 from dnslb.sources.prober.checks import exec as exec_check
 from dnslb.sources.prober.checks.http import TrustStore
 from dnslb.sources.prober.checks.registry import CheckContext, check_once

@@ -10,7 +10,7 @@ import trio
 from hypothesis import given, strategies as st
 
 from dnslb.compat.reasons import decode_reason
-from dnslb.model.loadbalancer import Monitor
+from dnslb.model.monitor import Monitor
 from dnslb.sources.prober.checks.http import first_target, server_name
 from dnslb.sources.prober.result import CheckResult
 from tests.reasons import outcome

@@ -9,7 +9,7 @@ import pytest
 import trio
 import trustme
 
-from dnslb.model.loadbalancer import Monitor
+from dnslb.model.monitor import Monitor
 from dnslb.net.tls import TlsFiles
 from dnslb.sources.prober.checks import http
 from dnslb.sources.prober.checks.http import TrustStore

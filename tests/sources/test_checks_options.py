@@ -9,7 +9,7 @@ import trustme
 
 from dnslb.model.auto_checks import NO_SITE, detection_checks, template_endpoint
 from dnslb.model.http_options import HttpOptions, SourcedValue
-from dnslb.model.loadbalancer import Monitor
+from dnslb.model.monitor import Monitor
 from dnslb.sources.prober.checks import http
 from dnslb.sources.prober.checks.http import TrustStore
 from tests.sources import both_ways, endpoints

@@ -11,7 +11,9 @@ import trio
 import trustme
 
 from dnslb.model.http_options import HttpOptions, Method
-from dnslb.model.loadbalancer import Endpoint, LoadBalancer, Monitor, MonitorList
+from dnslb.model.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.monitor import Monitor
+from dnslb.model.monitor_list import MonitorList
 from dnslb.net.tls import TlsFiles
 from dnslb.sources.prober.checks import http
 from dnslb.sources.prober.checks.http import TrustStore

@@ -9,7 +9,8 @@ import trio
 
 from dnslb.cli.check import endpoints as endpoint_trial
 from dnslb.compat.reasons import decode_reason
-from dnslb.model.loadbalancer import Endpoint, LoadBalancer, Monitor
+from dnslb.model.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.monitor import Monitor
 from dnslb.sources.prober.check_runner import CheckRunner
 from dnslb.sources.prober.checks.http import TrustStore
 from dnslb.sources.prober.checks.registry import CHECK_TYPES, CheckContext

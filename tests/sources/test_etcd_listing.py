@@ -6,7 +6,8 @@ import trio
 from trio.testing import MockClock
 
 from dnslb.daemon.alerts import ActiveAlerts
-from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.model.monitor import Monitor
+from dnslb.model.monitor_list import MonitorList
 from dnslb.net.clock import FakeClock
 from dnslb.sources.etcd.codec import KeyVersion
 from dnslb.sources.etcd.source import POSITION_SETTLES_S, EtcdMonitorList

@@ -13,7 +13,8 @@ from trio.testing import MockClock
 
 from dnslb.errors import SourceError
 from dnslb.model.health import DOWN, UNKNOWN, UP, Report
-from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.model.monitor import Monitor
+from dnslb.model.monitor_list import MonitorList
 from dnslb.net.clock import FakeClock
 from dnslb.sources.receiver.codec import WireMonitors
 from dnslb.sources.receiver.receiver import (

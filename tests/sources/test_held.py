@@ -23,7 +23,8 @@ import trio
 import trustme
 
 from dnslb.model.health import DOWN, UP, Report
-from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.model.monitor import Monitor
+from dnslb.model.monitor_list import MonitorList
 from dnslb.net.tls import TlsFiles
 from dnslb.net.watchable import Watchable
 from dnslb.sources.prober import graceful_close, idle_connections

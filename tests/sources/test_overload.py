@@ -15,7 +15,8 @@ import trustme
 from trio.testing import MockClock
 
 from dnslb.model.health import DOWN, UP, Report
-from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.model.monitor import Monitor
+from dnslb.model.monitor_list import MonitorList
 from dnslb.net.tls import TlsFiles
 from dnslb.net.watchable import Watchable
 from dnslb.sources.prober.checks.http import TrustStore

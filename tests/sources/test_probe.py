@@ -6,7 +6,7 @@ import pytest
 
 from dnslb.compat.reasons import decode_reason
 from dnslb.model.health import DOWN, UNKNOWN, UP
-from dnslb.model.loadbalancer import Monitor
+from dnslb.model.monitor import Monitor
 from dnslb.sources.prober.monitor_state import (
     APART_S,
     FOLLOW_UP_S,

@@ -15,7 +15,8 @@ from trio.testing import MockClock
 
 from dnslb.compat.reasons import decode_reason
 from dnslb.model.health import DOWN, UNKNOWN, UP, Report
-from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.model.monitor import Monitor
+from dnslb.model.monitor_list import MonitorList
 from dnslb.net.clock import FakeClock
 from dnslb.net.watchable import Watchable
 from dnslb.sources.prober.check_runner import CheckRunner

@@ -12,7 +12,8 @@ from trio.testing import MockClock
 
 from dnslb.errors import ConfigError
 from dnslb.model.health import DOWN, UNKNOWN, UP, Report
-from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.model.monitor import Monitor
+from dnslb.model.monitor_list import MonitorList
 from dnslb.net.clock import FakeClock
 from dnslb.net.watchable import Watchable
 from tests.doubles import replay

@@ -13,7 +13,8 @@ import pytest
 
 from dnslb.compat.reasons import decode_reason
 from dnslb.model.health import DOWN, UNKNOWN, UP
-from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.model.monitor import Monitor
+from dnslb.model.monitor_list import MonitorList
 from dnslb.sources.prober.monitor_state import (
     APART_S,
     EARLY_S,

@@ -19,7 +19,7 @@ from trio.testing import MockClock
 from dnslb.compat.reasons import decode_reason
 from dnslb.decide.events import DeadlineReached, LoopStalled, ReportArrived
 from dnslb.model.health import DOWN, LONG_STALL_S, STALL_S, Report
-from dnslb.model.loadbalancer import Monitor
+from dnslb.model.monitor import Monitor
 from dnslb.net.clock import FakeClock
 from dnslb.net.watchable import Watchable
 from dnslb.sources.prober.monitor_state import Probe

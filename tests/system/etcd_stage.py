@@ -14,7 +14,8 @@ from dnslb.config.value_parsing import Secret
 from dnslb.daemon.alerts import ActiveAlerts
 from dnslb.daemon.logs import file_of
 from dnslb.model.health import VOTE_WORDS, Report
-from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.model.monitor import Monitor
+from dnslb.model.monitor_list import MonitorList
 from dnslb.net.clock import Backoff, Clock
 from dnslb.net.tls import TlsFiles
 from dnslb.net.watchable import Watchable

@@ -10,7 +10,7 @@ import trio
 
 from dnslb.config.value_parsing import read_secret
 from dnslb.errors import SourceError
-from dnslb.model.loadbalancer import MonitorList
+from dnslb.model.monitor_list import MonitorList
 from tests.doubles.pki import Authority
 from tests.system.etcd import Etcd, StartEtcd, Store
 from tests.system.etcd_stage import AGENTS, LIST, A, B, Bench, bench, listing, quick

@@ -16,7 +16,9 @@ from dnslb.model.auto_checks import (
     detection_failure_advice,
     detection_result,
 )
-from dnslb.model.loadbalancer import Endpoint, LoadBalancer, Monitor, MonitorList
+from dnslb.model.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.monitor import Monitor
+from dnslb.model.monitor_list import MonitorList
 from dnslb.sources.prober.checks import http
 from dnslb.sources.prober.checks.regex_client import RegexSearcher
 from dnslb.sources.prober.checks.registry import CHECK_TYPES, CheckContext, check_once

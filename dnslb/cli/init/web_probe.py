@@ -21,7 +21,8 @@ from dnslb.model.auto_checks import (
     template_endpoint,
 )
 from dnslb.model.http_options import HttpOptions
-from dnslb.model.loadbalancer import Endpoint, Monitor
+from dnslb.model.loadbalancer import Endpoint
+from dnslb.model.monitor import Monitor
 from dnslb.model.reason import Reason
 from dnslb.sources.prober.checks.http import TrustStore, first_target, send_request, server_name
 from dnslb.sources.prober.checks.registry import CheckContext, check_once

@@ -21,7 +21,7 @@ from dnslb.config.flag_types import NAME, Flag, SensitiveValueError, ValueKind, 
 from dnslb.config.legacy.yaml_nodes import Node, YamlFile
 from dnslb.config.loadbalancers import EXPECTED_ENDPOINT
 from dnslb.errors import InvalidValue
-from dnslb.model.loadbalancer import Monitor
+from dnslb.model.monitor import Monitor
 from dnslb.model.names import MARKER_LABEL, to_name
 from dnslb.model.normalize import read_url
 

@@ -30,7 +30,8 @@ from dnslb.model.auto_checks import (
 )
 from dnslb.model.decision_settings import Settings
 from dnslb.model.instant import Now
-from dnslb.model.loadbalancer import HTTP_PROTOCOLS, LoadBalancer
+from dnslb.model.loadbalancer import LoadBalancer
+from dnslb.model.monitor import HTTP_PROTOCOLS
 from dnslb.model.reason import Reason
 from dnslb.model.stored_state import RecordAutoChecks
 

@@ -22,7 +22,7 @@ from dnslb.errors import InvalidValue
 from dnslb.model.bounded_text import bounded_message
 from dnslb.model.cluster import ClusterCommand, ClusterReply
 from dnslb.model.health import UNKNOWN, VOTE_WORDS, Report
-from dnslb.model.loadbalancer import MonitorList
+from dnslb.model.monitor_list import MonitorList
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.model.status import Severity
 from dnslb.net.clock import Clock

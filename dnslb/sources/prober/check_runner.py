@@ -18,7 +18,7 @@ from typing import Generic, TypeVar, assert_never
 import trio
 
 from dnslb.errors import LocalError
-from dnslb.model.loadbalancer import Monitor
+from dnslb.model.monitor import Monitor
 from dnslb.model.reason import Reason
 from dnslb.net.clock import mono_s
 from dnslb.sources.prober.checks import exec as exec_check, http, tcp

@@ -8,7 +8,7 @@ from __future__ import annotations
 import math
 
 from dnslb.model.health import DOWN, UNKNOWN, UP
-from dnslb.model.loadbalancer import Monitor
+from dnslb.model.monitor import Monitor
 from dnslb.model.reason import Reason
 from dnslb.sources.prober.checks.registry import CHECK_TYPES
 from dnslb.sources.prober.result import CheckResult, RunningCheck

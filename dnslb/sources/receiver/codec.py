@@ -25,7 +25,8 @@ from dnslb.model.bounded_text import MESSAGE_LENGTH_MAX, bounded_message
 from dnslb.model.exec_check import EXEC
 from dnslb.model.health import DOWN, UNKNOWN, UP
 from dnslb.model.http_options import HttpOptions, Method, SourcedValue
-from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.model.monitor import Monitor
+from dnslb.model.monitor_list import MonitorList
 from dnslb.model.reason import Reason
 
 MONITORS_TYPE = "application/vnd.dnslb.monitors+json"

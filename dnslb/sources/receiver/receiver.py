@@ -20,7 +20,8 @@ from dnslb.errors import SourceError
 from dnslb.model.bounded_text import bounded_message
 from dnslb.model.health import Report
 from dnslb.model.instant import Now
-from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.model.monitor import Monitor
+from dnslb.model.monitor_list import MonitorList
 from dnslb.model.status import Severity
 from dnslb.net.clock import Clock
 from dnslb.net.http.messages import HttpError, Response, ServerRequest

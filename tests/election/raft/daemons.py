@@ -23,7 +23,7 @@ from dnslb.errors import CommandRefused
 from dnslb.model.cluster import ClusterCommand, ClusterReply
 from dnslb.model.health import Report
 from dnslb.model.lease import FencingToken, Lease
-from dnslb.model.loadbalancer import MonitorList
+from dnslb.model.monitor_list import MonitorList
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.model.status import NO_FACTS, AlertFacts
 from dnslb.model.stored_state import StoredState

@@ -23,7 +23,8 @@ from dnslb.election.raft.peers import (
 )
 from dnslb.errors import InvalidValue
 from dnslb.model.health import DOWN, UNKNOWN, UP, Report
-from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.model.monitor import Monitor
+from dnslb.model.monitor_list import MonitorList
 from dnslb.net.clock import FakeClock
 from dnslb.net.watchable import Watchable
 from tests.election.raft.daemons import raft_cluster

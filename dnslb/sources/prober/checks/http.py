@@ -23,7 +23,7 @@ from dnslb.errors import ConfigError, InvalidValue
 from dnslb.model.auto_checks import HAS_SITE, NO_SITE
 from dnslb.model.bounded_text import bounded_message
 from dnslb.model.http_options import Method
-from dnslb.model.loadbalancer import DEFAULT_PATH, Monitor, to_address
+from dnslb.model.monitor import DEFAULT_PATH, Monitor, to_address
 from dnslb.model.names import to_name
 from dnslb.model.reason import Reason
 from dnslb.net.clock import OLDEST_WALL, wall_s

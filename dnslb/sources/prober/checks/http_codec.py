@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from dnslb import __version__
 from dnslb.model.http_options import HttpOptions, Method
-from dnslb.model.loadbalancer import Monitor
+from dnslb.model.monitor import Monitor
 from dnslb.model.reason import Reason
 from dnslb.sources.prober.result import CheckFailed, CheckResult, failed
 

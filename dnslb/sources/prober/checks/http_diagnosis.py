@@ -15,7 +15,7 @@ import trio
 
 from dnslb.errors import InvalidValue
 from dnslb.model.http_options import HttpOptions
-from dnslb.model.loadbalancer import DEFAULT_PATH, Monitor, to_address
+from dnslb.model.monitor import DEFAULT_PATH, Monitor, to_address
 from dnslb.model.reason import Reason
 from dnslb.sources.prober.checks import http
 from dnslb.sources.prober.checks.http import TrustStore

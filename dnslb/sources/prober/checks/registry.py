@@ -13,7 +13,7 @@ from typing import Literal, NamedTuple, assert_never
 
 import trio
 
-from dnslb.model.loadbalancer import PROTOCOLS, Monitor, Protocol
+from dnslb.model.monitor import PROTOCOLS, Monitor, Protocol
 from dnslb.model.reason import Reason
 from dnslb.sources.prober.checks import exec as exec_check, http, http_diagnosis, tcp
 from dnslb.sources.prober.checks.http import CheckServices, RequestTarget, TrustStore

@@ -13,7 +13,7 @@ import struct
 
 import trio
 
-from dnslb.model.loadbalancer import Monitor
+from dnslb.model.monitor import Monitor
 from dnslb.sources.prober.result import (
     SUCCESS,
     CheckFailed,

@@ -1,0 +1,233 @@
+"""The definition of one health check (a monitor), validated on construction."""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+from dataclasses import dataclass
+from functools import cached_property, lru_cache
+from typing import Literal, get_args
+
+from dnslb.errors import InvalidValue
+from dnslb.model.exec_check import EXEC, arguments_of, split_exec_url
+from dnslb.model.fingerprint import digest_of, record
+from dnslb.model.http_options import HttpOptions
+
+Protocol = Literal["tcp", "http", "https", "exec", "none"]
+
+PROTOCOLS: tuple[Protocol, ...] = get_args(Protocol)
+_GO_AGENT_PROTOCOLS = frozenset({"tcp", "http", "https", "none"})
+HTTP_PORTS = {"http": 80, "https": 443}
+HTTP_PROTOCOLS = frozenset(HTTP_PORTS)
+DEFAULT_PATH = "/healthz"
+_URL = re.compile(
+    r"(?P<protocol>[a-z]+)://(?P<host>\[[^\]]*\]|[^/:\[\]]+):(?P<port>\d+)(?P<path>/.*)?"
+)
+_MAYBE_LOGIN = (
+    'an endpoint is protocol://address:port; user = "NAME" and password = "file:PATH" are keys of '
+    'the table [lb."..."] beside endpoints; what was found has an @, and is not repeated, since it '
+    "may hold a password"
+)
+_PATH = re.compile(r"/[\x21-\x7e]*")
+_HEADER_VALUE = re.compile(r"[\x21-\x7e]{1,255}")
+
+
+@lru_cache(maxsize=65_536)
+def to_address(text: str) -> str:
+    """Return ``text`` as a canonical IPv4 or IPv6 address, or raise `InvalidValue`."""
+    try:
+        address = ipaddress.ip_address(text)
+    except ValueError as e:
+        raise InvalidValue(f"{text!r} is not an IPv4 or IPv6 address") from e
+    if isinstance(address, ipaddress.IPv6Address) and address.scope_id is not None:
+        raise InvalidValue(f"{text!r} has a scope, which DNS cannot publish")
+    return str(address)
+
+
+@lru_cache(maxsize=64)
+def _are_status_ranges(codes: tuple[int, ...]) -> bool:
+    pairs = zip(codes[::2], codes[1::2], strict=False)
+    return bool(codes) and len(codes) % 2 == 0 and all(100 <= a <= b <= 599 for a, b in pairs)
+
+
+@dataclass(frozen=True)
+class Monitor:
+    """The definition of one health check: its target, its schedule and its pass criteria."""
+
+    protocol: Protocol
+    host: str
+    port: int
+    """The TCP port; may be 0 (none) for ``exec``."""
+    path: str = ""
+    """The request path for HTTP checks; the command line for ``exec``."""
+    interval_s: float = 1.0
+    timeout_s: float = 1.0
+    host_header: str | None = None
+    """The Host header and TLS server name of HTTP checks; None uses the address."""
+    expect: tuple[int, ...] = (200, 299)
+    """The healthy status codes, as inclusive ranges: (low, high, low, high, ...)."""
+    rise: int = 2
+    """The number of consecutive successes after which an agent votes up."""
+    fall: int = 2
+    """The number of consecutive failures after which an agent votes down."""
+    hold: bool | None = None
+    """Whether to keep an idle connection open between checks; None selects the protocol's default.
+    """
+    http: HttpOptions | None = None
+    """Further HTTP options; None if they all have their defaults."""
+    dead_codes: tuple[int, ...] = ()
+    """The exit codes of an ``exec`` check that count as a failure, in addition to `CRITICAL`."""
+
+    def __post_init__(self) -> None:
+        if self.protocol not in PROTOCOLS:
+            raise InvalidValue(f"protocol {self.protocol!r} is none of {', '.join(PROTOCOLS)}")
+        if to_address(self.host) != self.host:
+            raise InvalidValue(f"{self.host!r} is not in canonical form")
+        if self.protocol == EXEC:
+            arguments_of(self.path, self.host, self.port)
+        if not (0 if self.protocol == EXEC else 1) <= self.port <= 65535:
+            raise InvalidValue(f"port {self.port} is not between 1 and 65535")
+        if self.path and self.protocol not in (*HTTP_PROTOCOLS, EXEC):
+            raise InvalidValue(f"{self.protocol} checks take no path")
+        if (
+            self.path
+            and self.protocol != EXEC
+            and (not _PATH.fullmatch(self.path) or len(self.path) > 1024)
+        ):
+            raise InvalidValue(f"path {self.path[:80]!r} has characters that no request may carry")
+        if not 0.1 <= self.interval_s <= 3600:
+            raise InvalidValue(f"interval {self.interval_s:g} is not between 0.1 and 3600 seconds")
+        if not 0.01 <= self.timeout_s <= 60:
+            raise InvalidValue(f"timeout {self.timeout_s:g} is not between 0.01 and 60 seconds")
+        if self.host_header is not None and not _HEADER_VALUE.fullmatch(self.host_header):
+            raise InvalidValue(f"host-header {self.host_header[:80]!r} is not a host name")
+        if not _are_status_ranges(self.expect):
+            raise InvalidValue(f"expect {list(self.expect)} is not a range of HTTP status codes")
+        for key, count in (("rise", self.rise), ("fall", self.fall)):
+            if not 1 <= count <= 100:
+                raise InvalidValue(f"{key} {count} is not between 1 and 100")
+        if self.hold is None:
+            object.__setattr__(self, "hold", self.holds_by_default)
+        if self.http is not None:
+            if self.protocol not in HTTP_PROTOCOLS:
+                raise InvalidValue(f"{self.protocol} checks take no HTTP options")
+            if self.http == HttpOptions():
+                object.__setattr__(self, "http", None)
+        if self.dead_codes and self.protocol != EXEC:
+            raise InvalidValue(f"{self.protocol} checks take no exit codes")
+        if self.dead_codes and not all(1 <= code <= 255 for code in self.dead_codes):
+            raise InvalidValue(f"dead-codes {list(self.dead_codes)} are not between 1 and 255")
+
+    def __hash__(self) -> int:
+        """Hash only the fields that usually differ; hashing all takes three times as long."""
+        return hash((self.host, self.port, self.path, self.host_header, self.http))
+
+    def fingerprint(self) -> str:
+        """Return the text that cluster digests hash; see `dnslb.model.fingerprint`."""
+        fields: dict[str, object] = {
+            "protocol": self.protocol,
+            "host": self.host,
+            "port": self.port,
+            "path": self.path,
+            "interval_s": self.interval_s,
+            "timeout_s": self.timeout_s,
+            "host_header": self.host_header,
+            "expect": self.expect,
+            "rise": self.rise,
+            "fall": self.fall,
+        }
+        # ``hold`` is left out: releases that have it do not hash it.
+        if self.http is not None:
+            fields["http"] = self.http
+        if self.dead_codes:
+            fields["dead_codes"] = self.dead_codes
+        return record("Monitor", fields)
+
+    @classmethod
+    def from_url(cls, url: str, *, may_run: bool = False, **options: object) -> Monitor:
+        """Parse ``protocol://address:port[/path]`` into a monitor, or raise `InvalidValue`.
+
+        ``may_run`` allows ``exec://`` URLs. Never set it for a URL received over the network.
+        """
+        try:
+            if not url.startswith(f"{EXEC}:"):
+                return cls._from_url(url, options)
+            if not may_run:
+                raise InvalidValue("only the configuration of a machine can name commands to run")
+            host, port, command = split_exec_url(url)
+            return cls(EXEC, to_address(host), port, command, **options)  # type: ignore[arg-type]
+        except InvalidValue:
+            if "@" in url:
+                raise InvalidValue(_MAYBE_LOGIN) from None  # the cause may quote a password
+            raise
+
+    @classmethod
+    def _from_url(cls, url: str, options: dict[str, object]) -> Monitor:
+        match = _URL.fullmatch(url)
+        if match is None:
+            raise InvalidValue(
+                f"{url!r} is not an endpoint: expected protocol://address:port, such as "
+                "tcp://192.0.2.1:443 or http://[2001:db8::1]:80/ready"
+            )
+        protocol, host = match["protocol"], match["host"]
+        if protocol not in PROTOCOLS:
+            raise InvalidValue(
+                f"{url!r}: {protocol!r} is none of {', '.join(PROTOCOLS)}; "
+                "tcp checks whether the port takes connections"
+            )
+        if host.startswith("["):
+            host = host[1:-1]
+        return cls(
+            protocol=PROTOCOLS[PROTOCOLS.index(protocol)],  # share one string object
+            host=to_address(host),
+            port=int(match["port"][:6]),
+            path=match["path"] or "",
+            **options,  # type: ignore[arg-type]
+        )
+
+    @property
+    def holds_by_default(self) -> bool:
+        return self.protocol in HTTP_PROTOCOLS
+
+    @property
+    def host_port(self) -> str:
+        """The target as ``192.0.2.1:80`` or ``[2001:db8::1]:80``."""
+        host = f"[{self.host}]" if ":" in self.host else self.host
+        return f"{host}:{self.port}" if self.port else host
+
+    @property
+    def arguments(self) -> tuple[str, ...]:
+        """The argument vector of an ``exec`` check, starting with the program."""
+        return arguments_of(self.path, self.host, self.port)
+
+    @cached_property
+    def url(self) -> str:
+        """The monitor's URL, by which it is shown to operators."""
+        return f"{self.protocol}://{self.host_port}{self.path}"
+
+    @cached_property
+    def id(self) -> str:
+        """The monitor's id in the agent protocol: twelve hex digits of a hash of all fields."""
+        first = (self.url, self.interval_s, self.timeout_s, self.host_header, self.expect)
+        # Hash newer fields only if they are set, so that ids match those of older releases.
+        held = () if self.hold == self.holds_by_default else (self.hold,)
+        http = () if self.http is None else (self.http,)
+        dead = (self.dead_codes,) if self.dead_codes else ()
+        return digest_of((*first, self.rise, self.fall, *held, *http, *dead), 6).hex()
+
+    @property
+    def is_go_compatible(self) -> bool:
+        """Whether the Go healthagent can parse this monitor and would run the same check."""
+        return (
+            ":" not in self.host
+            and self.protocol in _GO_AGENT_PROTOCOLS
+            and self.path in ("", DEFAULT_PATH)
+            and self.host_header is None
+            and self.expect == (200, 299)
+            and self.http is None
+        )
+
+    @property
+    def plain_url(self) -> str:
+        """The URL in the form that the Go healthagent expects: ``protocol://ipv4:port``."""
+        return f"{self.protocol}://{self.host_port}"

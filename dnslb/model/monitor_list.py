@@ -1,0 +1,121 @@
+"""The ordered list of all monitors, which the votes in an agent's report refer to."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from functools import cached_property
+
+from dnslb.model.loadbalancer import LoadBalancer
+from dnslb.model.monitor import HTTP_PROTOCOLS, Monitor
+from dnslb.model.names import plain_name
+
+_NEIGHBOURS_MAX = 20
+
+
+class _NamesByAddress:
+    """Index of the names published at each address, to which a check may follow redirects.
+
+    A browser that is redirected to such a name stays on the same server. Every check carries its
+    own list, so for an address with many names only the usual redirect targets are returned: the
+    ``www`` name and the parent domain.
+    """
+
+    def __init__(self, loadbalancers: Iterable[LoadBalancer]) -> None:
+        self._names: dict[str, dict[str, None]] = {}
+        visited = {one.address for lb in loadbalancers for one in lb.visits.servers}
+        for lb in loadbalancers if visited else ():
+            for address in visited.intersection(lb.addresses):
+                self._names.setdefault(address, {})[plain_name(lb.name)] = None
+
+    def of(self, name: str, address: str) -> dict[str, None]:
+        names = self._names.get(address, {})
+        if len(names) <= _NEIGHBOURS_MAX:
+            return names
+        usual = (name, f"www.{name}", name.partition(".")[2])
+        return {one: None for one in usual if one in names}
+
+
+@dataclass(frozen=True)
+class MonitorList:
+    """The deduplicated monitors of a configuration."""
+
+    monitors: tuple[Monitor, ...] = ()
+    slots: tuple[int, ...] = ()
+    """One index into ``monitors`` per endpoint, as the Go programs list them
+    (`health-protocol.md`).
+    """
+    names: tuple[tuple[str, ...], ...] = ()
+    """For each monitor, its published names and addresses, to which it may follow redirects.
+
+    Optional.
+    """
+
+    @classmethod
+    def of(
+        cls, loadbalancers: Iterable[LoadBalancer], anchors: Iterable[Monitor] = ()
+    ) -> MonitorList:
+        """Build the list for ``loadbalancers``, followed by any ``anchors`` not already in it."""
+        loadbalancers = tuple(loadbalancers)
+        index: dict[Monitor, int] = {}
+        slots: list[int] = []
+        names: list[dict[str, None]] = []
+        for lb in loadbalancers:
+            for endpoint in lb.endpoints:
+                slot = index.setdefault(endpoint.monitor, len(index))
+                slots.append(slot)
+                if slot == len(names):
+                    names.append({})
+                if endpoint.monitor.protocol in HTTP_PROTOCOLS:
+                    names[slot][plain_name(lb.name)] = None
+                    if endpoint.address != endpoint.monitor.host:
+                        names[slot][endpoint.address] = None
+        neighbours = _NamesByAddress(loadbalancers)
+        for lb in loadbalancers:
+            for asked in lb.visits.asked:
+                if (slot := index.setdefault(asked.monitor, len(index))) == len(names):
+                    slots.append(slot)
+                    names.append({})
+            for one in (*lb.visits.checks, *lb.visits.asked):
+                if one.monitor.protocol in HTTP_PROTOCOLS:
+                    names[index[one.monitor]].update(
+                        neighbours.of(plain_name(lb.name), one.address)
+                    )
+        for anchor in anchors:
+            if anchor not in index:
+                slots.append(len(index))
+                names.append({})
+                index[anchor] = len(index)
+        return cls(tuple(index), tuple(slots), tuple(map(tuple, names)))
+
+    @classmethod
+    def union(cls, lists: Iterable[MonitorList]) -> MonitorList:
+        """Merge several lists into one, keeping the order and dropping duplicates."""
+        names: dict[Monitor, dict[str, None]] = {}
+        for one in lists:
+            for i, monitor in enumerate(one.monitors):
+                names.setdefault(monitor, {}).update(dict.fromkeys(one.names_of(i)))
+        return cls(tuple(names), tuple(range(len(names))), tuple(map(tuple, names.values())))
+
+    def names_of(self, index: int) -> tuple[str, ...]:
+        """Return the known published names and addresses of the monitor at ``index``."""
+        return self.names[index] if self.names else ()
+
+    @cached_property
+    def index_by_id(self) -> dict[str, int]:
+        return {monitor.id: i for i, monitor in enumerate(self.monitors)}
+
+    @cached_property
+    def index_of(self) -> dict[Monitor, int]:
+        return {monitor: i for i, monitor in enumerate(self.monitors)}
+
+    @cached_property
+    def by_host_port(self) -> dict[tuple[str, int], list[Monitor]]:
+        """The monitors grouped by (address, port)."""
+        found: dict[tuple[str, int], list[Monitor]] = {}
+        for monitor in self.monitors:
+            found.setdefault((monitor.host, monitor.port), []).append(monitor)
+        return found
+
+    def __len__(self) -> int:
+        return len(self.monitors)
