@@ -29,11 +29,20 @@ PROVIDERS = {
 }
 
 
+RENAMED = {
+    "prints_of": "load_balancer_digests",
+    "parts_of": "digest_parts",
+    "held_id": "held_change_id",
+}
+"""Today's names of functions that the releases know by another name."""
+
+
 def find(name: str, *modules: str) -> Any:
     """Return a function or class from the first module that has it; releases moved them."""
     for module in modules:
-        with contextlib.suppress(ModuleNotFoundError, AttributeError):
-            return getattr(importlib.import_module(f"dnslb.{module}"), name)
+        for candidate in (RENAMED.get(name, name), name):
+            with contextlib.suppress(ModuleNotFoundError, AttributeError):
+                return getattr(importlib.import_module(f"dnslb.{module}"), candidate)
     raise LookupError(name)
 
 
