@@ -1,0 +1,121 @@
+"""Recognizes HTTP responses that did not come from the application behind a web server. No I/O.
+
+A check that is answered by a cache, a static file or the proxy itself stays healthy when the
+application fails. Only positive evidence counts: nginx's cache shows no sign by default, and the
+``Server`` header alone proves nothing. Header names are in lower case throughout.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from datetime import UTC
+from email.utils import parsedate_to_datetime
+from typing import Literal
+
+Origin = Literal["cache", "file", "proxy"]
+
+_CACHE_STATUS = re.compile(r"x-.*cache.*|(cf-)?cache-status")
+_APPLICATION_CACHES = ("x-drupal-", "x-nextjs-", "x-symfony-", "x-rack-")
+"""The header prefixes of caches that run inside the application, so that a hit does reach it."""
+# EXPIRED and REVALIDATED did reach the application, but show that the cache stores this page.
+_STORED = re.compile(r"(?<![a-z-])(hit|stale|updating|expired|revalidated)(?![a-z])", re.IGNORECASE)
+_STALE = re.compile(r"(?<![a-z=-])stale(?![a-z-])|\bhit;.*\bttl=-", re.IGNORECASE)
+_SECONDS = re.compile(r"0*[1-9][0-9]*")
+_ETAG = re.compile(r'(?:W/)?"([0-9a-z-]{1,64}?)(?:-(?:gzip|br|zstd))?"')
+_STOCK_PAGE = re.compile(
+    rb"<hr><center>(nginx|openresty)[^<]*</center>"
+    rb"|<address>Apache[^<]* Server at "
+    # Apache without its signature
+    rb'|\A<!DOCTYPE HTML PUBLIC "-//(IETF//DTD HTML 2\.0|W3C//DTD HTML 4\.01)//EN"[^>]*>\n'
+    rb"<html><head>\n<title>[3-5][0-9][0-9] "
+    # HAProxy, including its monitor-uri
+    rb"|\A<html><body><h1>[2-5][0-9][0-9] [^<]*</h1>\n"
+)
+STOCK_PAGE_BYTES_MAX = 1024
+"""How much of a body `origin_of` looks at. Stock error pages are shorter."""
+
+
+def origin_of(status: int, headers: Mapping[str, str], body: bytes) -> Origin | None:
+    """Return what evidently produced a response, or None if it may have been the application.
+
+    ``body`` is the start of the decompressed body, and may be empty if it was not read.
+    """
+    if _is_cached(headers):
+        return "cache"
+    if 200 <= status < 300 and _is_file(headers):
+        return "file"
+    if _STOCK_PAGE.search(body[:STOCK_PAGE_BYTES_MAX]) or _is_caddy_default(status, headers):
+        return "proxy"
+    return None
+
+
+def is_stale(headers: Mapping[str, str]) -> bool:
+    """Return whether a cache says that it served an expired copy of the page.
+
+    ``Age`` is no evidence of this, because a cache may keep a page longer than it tells clients to.
+    """
+    return any(map(_STALE.search, _cache_statuses(headers)))
+
+
+def passed_through_cache(headers: Mapping[str, str]) -> bool:
+    """Return whether a cache handled the request, even if it forwarded it this time."""
+    return "age" in headers or "x-varnish" in headers or any(_cache_statuses(headers))
+
+
+def _cache_statuses(headers: Mapping[str, str]) -> Iterator[str]:
+    for name, value in headers.items():
+        is_status = _CACHE_STATUS.fullmatch(name) and not name.endswith(("control", "key", "tags"))
+        if is_status and not name.startswith(_APPLICATION_CACHES):
+            yield value
+
+
+def _is_cached(headers: Mapping[str, str]) -> bool:
+    return (
+        # Varnish sends "Age: 0" with everything that it forwards.
+        _SECONDS.fullmatch(headers.get("age", "")) is not None
+        # On a hit, Varnish adds the id of the request that filled the cache.
+        or len(headers.get("x-varnish", "").partition(",")[0].split()) == 2
+        or any(map(_STORED.search, _cache_statuses(headers)))
+    )
+
+
+def _is_file(headers: Mapping[str, str]) -> bool:
+    """Return whether the ETag is one that a web server derives from a file's modification time.
+
+    Express uses milliseconds and is left out on purpose: it serves files from the application.
+    """
+    etag = _ETAG.fullmatch(headers.get("etag", ""))
+    if etag is None or (modified := _unix_time(headers.get("last-modified", ""))) is None:
+        return False
+    tag = etag[1]
+    if re.fullmatch(r"[0-9a-f]+(-[0-9a-f]+){1,2}", tag):
+        numbers = [int(part, 16) for part in tag.split("-")]
+        # nginx: seconds, then the size. Apache: the size, then microseconds.
+        if numbers[0] == modified or numbers[-1] // 10**6 == modified:
+            return True
+    # Caddy: seconds or nanoseconds in base 36, directly followed by the size.
+    digits = tag.partition("-")[0]
+    return any(
+        len(digits) >= length and int(digits[:length], 36) // per_second == modified
+        for length, per_second in ((6, 1), (12, 10**9))
+    )
+
+
+def _unix_time(date: str) -> int | None:
+    try:
+        parsed = parsedate_to_datetime(date)
+        return int(parsed.replace(tzinfo=parsed.tzinfo or UTC).timestamp())
+    except (ValueError, OverflowError):
+        return None
+
+
+def _is_caddy_default(status: int, headers: Mapping[str, str]) -> bool:
+    """Return whether this is the empty 200 that Caddy sends if no handler matches a request."""
+    return (
+        status == 200
+        and headers.get("server") == "Caddy"
+        and headers.get("content-length") == "0"
+        and "content-type" not in headers
+        and "via" not in headers
+    )

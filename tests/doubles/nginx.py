@@ -1,0 +1,53 @@
+"""Runs Debian's nginx on loopback, as a single process with a configuration of the test's own."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+import socket
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.patience import looks
+
+_TEMPORARY = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
+
+
+def free_ports(count: int) -> list[int]:
+    """Return distinct TCP ports that are unused on 127.0.0.1."""
+    with contextlib.ExitStack() as stack:
+        socks = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
+        return [sock.getsockname()[1] for sock in socks]
+
+
+@contextlib.contextmanager
+def nginx(directory: Path, http: str) -> Iterator[subprocess.Popen[bytes]]:
+    """Run nginx with ``http`` as the content of its http block, and wait until it listens.
+
+    Relative paths refer to ``directory``, which also gets access.log and error.log. Skips the test
+    if nginx is not installed.
+    """
+    program = shutil.which("nginx", path=f"{os.environ['PATH']}:/usr/sbin")
+    if program is None:
+        pytest.skip("nginx is not installed")
+    config, pid, log = (directory / name for name in ("nginx.conf", "nginx.pid", "error.log"))
+    temporary = " ".join(f"{kind}_temp_path {kind}_temp;" for kind in _TEMPORARY)
+    config.write_text(
+        f"daemon off; master_process off; pid {pid}; error_log {log}; events {{}}\n"
+        f"http {{ access_log access.log; {temporary}\n{http}\n}}\n"
+    )
+    pid.unlink(missing_ok=True)
+    with subprocess.Popen([program, "-p", directory, "-e", log, "-c", config]) as process:
+        try:
+            for _ in looks():
+                assert process.poll() is None, log.read_text()
+                if pid.exists():  # written after the listening sockets are open
+                    break
+            assert pid.exists(), "nginx did not start"
+            yield process
+        finally:
+            process.kill()
