@@ -84,12 +84,12 @@ class UpstreamSession:
             return failure
         if self.announced is None:
             return None
-        told = "reported on" if self.posts else "not yet reported on"
+        told = "reporting on" if self.posts else "no report sent yet for"
         return f"{self.name}: {told} {len(self.announced.monitors)} monitors"
 
     async def sync(self) -> bool:
         """Fetch the monitor list and return whether it changed. Raises `UpstreamError`."""
-        with self._logging_failures("the list"):
+        with self._logging_failures("fetching the monitor list"):
             return await self._sync()
 
     async def _sync(self) -> bool:
@@ -105,7 +105,7 @@ class UpstreamSession:
             else:
                 announced = await trio.to_thread.run_sync(read)
         except SourceError as error:
-            sentence = f"{self.name}: the list cannot be read: {error}"
+            sentence = f"{self.name}: the monitor list cannot be read: {error}"
             raise UpstreamError(sentence, reached=True) from error
         self._answer = answer
         self._posted = None
@@ -114,7 +114,9 @@ class UpstreamSession:
             announced = replace(announced, monitors=self.announced.monitors)
         self.announced = announced
         form = "rich" if announced.rich else "plain"
-        log.info("%s announces %d monitors (%s list)", self.name, len(announced.monitors), form)
+        log.info(
+            "%s: received %d monitors to check (%s list)", self.name, len(announced.monitors), form
+        )
         for problem in announced.problems[:PROBLEMS_NAMED_MAX]:
             log.warning("%s: %s", self.name, problem)
         if (more := len(announced.problems) - PROBLEMS_NAMED_MAX) > 0:
@@ -171,7 +173,9 @@ class UpstreamSession:
             await self.upstream.post(body, rich=announced.rich)
         self._posted = view
         self.posts += 1
-        log.debug("%s took %d statuses, %d changed", self.name, len(view.votes), len(changed))
+        log.debug(
+            "%s accepted %d check results, %d changed", self.name, len(view.votes), len(changed)
+        )
 
     @contextlib.contextmanager
     def _logging_failures(self, what: str) -> Iterator[None]:
@@ -236,7 +240,7 @@ async def addresses_of(host: str) -> tuple[str, ...]:
     except OSError as error:
         raise NotResolved((error.strerror or str(error)).lower()) from error
     except UnicodeError as error:
-        raise NotResolved("it is no host name") from error
+        raise NotResolved("not a valid host name") from error
     return tuple(dict.fromkeys(str(place[0]) for *_, place in found))
 
 
@@ -352,7 +356,9 @@ class ResolvedUpstream:
     def _note_failure(self, error: NotResolved) -> None:
         known = len(self._links)
         stays = (
-            f"reporting to the {known} addresses known before" if known else "no reports are sent"
+            f"reporting to the {known} previously resolved addresses"
+            if known
+            else "no reports are sent"
         )
         sentence = f"{self.url}: the host name cannot be resolved: {error}; {stays} meanwhile"
         if sentence != self._failure:
@@ -361,7 +367,7 @@ class ResolvedUpstream:
 
     def _note_answer(self) -> None:
         if self._failure is not None:
-            log.info("%s: the host name is resolved again", self.url)
+            log.info("%s: the host name resolves again", self.url)
         self._failure = None
 
 
@@ -426,7 +432,7 @@ class HealthAgent:
         """Return the status of all upstreams in one line."""
         stand = [link.status_line() for link in self._links]
         stand += [line for fan in self._fans for line in fan.status_lines()]
-        return "; ".join(line for line in stand if line) or "no upstream has answered yet"
+        return "; ".join(line for line in stand if line) or "no upstream has responded yet"
 
     async def _deliver(self, report: Report) -> None:
         self._newest.set(report)
@@ -455,7 +461,7 @@ class HealthAgent:
             posts = link.posts
             back_at = await self._serve_until_better(link, links[:at])
             if back_at is not None:
-                log.info("%s is back: returning to it", links[back_at].name)
+                log.info("%s has recovered; switching back to it", links[back_at].name)
                 at, failures = back_at, 0
                 continue
             failures = failures + 1 if link.posts == posts else 1

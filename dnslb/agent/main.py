@@ -62,8 +62,8 @@ def run(argv: Sequence[str]) -> int:
         log.warning("--key: %s", world_readable_warning(options.tls.key))
     if options.keep_alive_s >= REPORT_MAX_AGE_S:
         log.warning(
-            "-keep-alive %g: reports older than %g s count for nothing, so this agent's vote will "
-            "lapse whenever nothing changes; expected less",
+            "--keep-alive %g is too long: reports expire after %g s, so this agent's votes "
+            "will be ignored whenever nothing changes; set a lower value",
             options.keep_alive_s,
             REPORT_MAX_AGE_S,
         )
@@ -106,7 +106,7 @@ async def _run(options: Options, context: ReloadingContext) -> None:
             await notifier.ready_with_retry(agent.status_line())
             nursery.start_soon(notifier.run, agent.status_line)
             async for number in signals:
-                log.info("agent %s stops: %s", options.name, signal.Signals(number).name)
+                log.info("agent %s is stopping: %s", options.name, signal.Signals(number).name)
                 notifier.stopping("stopping")
                 nursery.cancel_scope.cancel()
                 break
@@ -124,7 +124,7 @@ async def _serve_metrics(
     server = HttpServer(
         make_agent_handler(counters, wall_s()),
         limits=LIMITS,
-        on_error=lambda error: log.error("a request could not be answered", exc_info=error),
+        on_error=lambda error: log.error("internal error while handling a request", exc_info=error),
     )
     async with contextlib.AsyncExitStack() as stack:
         listeners = await open_tcp(port, host)
@@ -145,7 +145,7 @@ class _LateChecks:
         if sentence is not None and not self._are_late:
             log.warning("%s: give this agent more CPU time, or set a longer interval", sentence)
         elif sentence is None and self._are_late:
-            log.info("health checks are in time again")
+            log.info("health checks are on schedule again")
         self._are_late = sentence is not None
 
 

@@ -39,8 +39,8 @@ def _upstream(text: str) -> str:
     """Validate an upstream URL, and return it with "/" as the default path."""
     if "@" in text:
         raise SensitiveValueError(
-            f"{_EXPECTED} without a user; what was found has an @, and is not repeated, since it "
-            "may hold a password"
+            f"{_EXPECTED} without credentials; the value is not shown, because it contains an "
+            "@ and may include a password"
         )
     if not text.isascii() or not text.isprintable() or " " in text:
         raise InvalidValue(_EXPECTED)
@@ -48,7 +48,7 @@ def _upstream(text: str) -> str:
     if not url.hostname or url.port == 0:
         raise InvalidValue(_EXPECTED)
     if url.scheme == "http":
-        raise InvalidValue(f"{_EXPECTED}, since over plain HTTP nobody proves who they are")
+        raise InvalidValue(f"{_EXPECTED} (agents require mutual TLS)")
     if url.scheme != "https":
         raise InvalidValue(_EXPECTED)
     if url.query or url.fragment:
@@ -90,46 +90,49 @@ class Options:
         "upstream",
         repeated(UPSTREAM),
         (),
-        "https://host[:port] of a healthd or dnslb; repeat it for several",
+        "https://host[:port] of dnslb or a healthd to report to; repeatable",
     )
     mode: Flag[Literal["first", "all"]] = Flag(
         "upstream-mode",
         choice("first", "all").with_placeholder("MODE"),
         "first",
-        "first: one at a time, in order, moving on when one fails (default)\n"
-        "all: each of them, and each address of its host, independently",
+        "first: use upstreams in order, failing over to the next (default)\nall: report to "
+        "every upstream, at every address of its host",
     )
     name: Flag[str] = Flag(
-        "name", AGENT, "", "how this agent is called, as in its certificate (default: host name)"
+        "name", AGENT, "", "agent name; must match its certificate (default: host name)"
     )
     ca: Flag[Path | None] = Flag("ca", FILE, None, "the CA that signed the upstreams' certificates")
     crt: Flag[Path | None] = Flag("crt", FILE, None, "this agent's certificate")
-    key: Flag[Path | None] = Flag("key", FILE, None, "its key")
+    key: Flag[Path | None] = Flag("key", FILE, None, "private key for --crt")
     interval_s: Flag[float] = Flag(
         "interval",
         _seconds(0.1, 3600),
         1.0,
-        "seconds between checks, where the upstream names none (default 1)",
+        "seconds between checks, unless the upstream sets it (default 1)",
     )
     sync_interval_s: Flag[float] = Flag(
         "sync-interval",
         _seconds(1, 86400),
         30.0,
-        "seconds between fetches of the list (default 30)",
+        "seconds between fetches of the monitor list (default 30)",
     )
     keep_alive_s: Flag[float] = Flag(
         "keep-alive",
         _seconds(1, 86400),
         30.0,
-        "seconds of silence after which the same is posted again (default 30)",
+        "seconds after which an unchanged report is resent (default 30)",
     )
     metrics: Flag[tuple[str, int] | None] = Flag(
-        "metrics", PLACE, None, "answer /metrics, /healthz and /readyz there (default: nowhere)"
+        "metrics",
+        PLACE,
+        None,
+        "serve /metrics, /healthz and /readyz on this address (default: off)",
     )
     json_logging: Flag[bool] = Flag(
-        "json-logging", SWITCH, False, "one JSON object per line instead of text"
+        "json-logging", SWITCH, False, "log one JSON object per line instead of text"
     )
-    debug: Flag[bool] = Flag("debug", SWITCH, False, "log every post")
+    debug: Flag[bool] = Flag("debug", SWITCH, False, "log every report sent")
 
     @property
     def tls(self) -> TlsFiles:
@@ -172,15 +175,15 @@ def read_options(arguments: Sequence[str], host_name: str, findings: ProblemColl
     given.setdefault(Options.name.name, RawValue((host_name,), FromFlag(Options.name.name)))
     upstreams = given.get(Options.upstreams.name)
     if upstreams is None and reports_missing:
-        findings.error("", "no upstream is given: expected -upstream https://host[:port]")
+        findings.error("", "missing upstream: expected --upstream https://host[:port]")
     elif upstreams is not None and (count := len(set(upstreams.raw))) > UPSTREAMS_MAX:
-        findings.error("", f"{count} upstreams are given: expected at most {UPSTREAMS_MAX}")
+        findings.error("", f"too many upstreams: got {count}, expected at most {UPSTREAMS_MAX}")
     values = SettingValues()
     for name, one in given.items():
         if name in FLAGS and (one.raw[-1] or name not in MAY_BE_EMPTY):
             read_value(FLAGS[name], one, values, {}, findings)
     for flag, what in _FILES:
         if reports_missing and not values.is_given(flag):
-            findings.error("", f"no {what} is given: expected -{flag.name} FILE")
+            findings.error("", f"missing {what}: expected --{flag.name} FILE")
     urls = values[Options.upstreams]
     return values.make(Options, upstreams=tuple(dict.fromkeys(urls)))

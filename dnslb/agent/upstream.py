@@ -156,7 +156,7 @@ class Upstream:
             )
         except ResponseTooLarge as failure:
             self._timeouts = 0
-            sentence = f"{self.name}: the answer is larger than {ANSWER_BYTES_MAX} bytes"
+            sentence = f"{self.name}: the response is larger than {ANSWER_BYTES_MAX} bytes"
             raise UpstreamError(sentence, reached=True) from failure
         except HttpFailure as failure:
             self._timeouts += isinstance(failure, ResponseTimeout)
@@ -170,7 +170,7 @@ class Upstream:
             return
         said = bounded_message(answer.body[:1000].decode("utf-8", "replace")).rstrip(".")
         what = {
-            403: f"refuses agent {self._agent!r} (403)",
+            403: f"rejected agent {self._agent!r} (403)",
             429: "rate limit exceeded (429)",
         }.get(answer.status, f"returned HTTP {answer.status}")
         sentence = f"{self.name}: {what}" + (f": {said}" if said else "")

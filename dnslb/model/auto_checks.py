@@ -96,7 +96,7 @@ class DetectionResult(NamedTuple):
         text = f"{self.protocol} {self.status}"
         if self.status in UNKNOWN_HERE:
             return f"{text} (unknown host name)"
-        return f"{text} to {self.leads_to}" if self.leads_to else text
+        return f"{text} (redirect to {self.leads_to})" if self.leads_to else text
 
 
 class AutoCheck(NamedTuple):
@@ -282,8 +282,8 @@ def describe_check(name: str, way: AutoCheck) -> str:
             f"{name} uses a TCP check on port {way.port} only: its HTTP responses cannot be "
             "evaluated"
         )
-    also = f", and {way.status} is healthy" if way.status != 200 else ""
-    also += f", and so is a redirect to {way.leads_to}" if way.leads_to else ""
+    also = f"; status {way.status} counts as healthy" if way.status != 200 else ""
+    also += f"; a redirect to {way.leads_to} counts as healthy" if way.leads_to else ""
     return f"{name} uses the auto-detected check {way.protocol}://{name}/{also}"
 
 
@@ -440,20 +440,23 @@ def detection_failure_advice(seen: Iterable[DetectionResult]) -> str:
     seen = tuple(seen)
     kinds = {one.problem.kind for one in seen if one.problem is not None}
     if any(one.status in UNKNOWN_HERE for one in seen):
-        return "add the name to the configuration of the servers, or set host-header"
+        return "add this host name to the web servers' configuration, or set host-header"
     if any(one.status >= 500 for one in seen):
         return "check the servers' logs: they return an HTTP error"
     if "certificate-name" in kinds:
-        return "give the servers a certificate for this name, or set server-name to the name in it"
+        return (
+            "install a certificate for this name on the servers, or set server-name to a name in "
+            "their certificate"
+        )
     if "certificate-expired" in kinds:
-        return "renew the certificate of the servers"
+        return "renew the servers' certificate"
     if "certificate" in kinds:
-        return 'name the CA of the servers: ca = "/path/to/ca.pem"'
+        return 'configure the CA that signed their certificate: ca = "/path/to/ca.pem"'
     if any(one.is_unverifiable_response for one in seen):
         return "no action is needed if a TCP check of the port is sufficient"
     host = seen[0].host if seen else "192.0.2.1"
     host = f"[{host}]" if ":" in host else host
-    wall = "if a firewall blocks the agents, open it; " if "timeout" in kinds else ""
+    wall = "make sure that no firewall blocks the agents; " if "timeout" in kinds else ""
     return (
         f"{wall}if this is not a website, specify the check: smtp://{host}, ssh://{host} or "
         f"tcp://{host}:PORT"

@@ -45,7 +45,7 @@ def find_config_warnings(
         if place in names and published:
             yield ConfigWarning(
                 "circular-check",
-                f"the check of {published[0]} for {lb.name} asks {place}, which dnslb publishes "
-                "itself: any server that is in DNS may answer",
-                f"write the server's own address instead of {place} in monitor",
+                f"the health check of {published[0]} for {lb.name} connects to {place}, which "
+                "dnslb itself publishes, so it may reach a different server",
+                f"set monitor to the server's own address instead of {place}",
             )

@@ -40,9 +40,9 @@ class GuardSettings:
 
     def __post_init__(self) -> None:
         if not 0 <= self.max_withdraw_total <= 1:
-            raise InvalidValue("max-withdraw-total is not between 0% and 100%")
+            raise InvalidValue("max-withdraw-total must be between 0% and 100%")
         if not 1 <= self.window_s <= 86400:
-            raise InvalidValue("window is not between 1 and 86400 seconds")
+            raise InvalidValue("window must be between 1 and 86400 seconds")
 
     def fingerprint(self) -> str:
         """Return the text that cluster digests hash; see `dnslb.model.fingerprint`."""
@@ -130,7 +130,9 @@ class Settings:
         if len(self.agents) > AGENTS_MAX:
             raise InvalidValue(f"more than {AGENTS_MAX} agents are configured")
         if self.drift not in DRIFT_POLICIES:
-            raise InvalidValue(f"drift {self.drift!r} is none of {', '.join(DRIFT_POLICIES)}")
+            raise InvalidValue(
+                f"invalid drift {self.drift!r}: expected one of {', '.join(DRIFT_POLICIES)}"
+            )
 
     def with_discovered(self, found: DiscoveredTargets, ways: AutoChecks) -> Settings:
         """Return these settings with discovered endpoints and auto-detected checks added."""

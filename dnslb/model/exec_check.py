@@ -13,11 +13,11 @@ OK, WARNING, CRITICAL = 0, 1, 2
 
 Any other code means that the plugin could not run its check.
 """
-NOT_RUN_BY_AGENTS = "health agents run no commands; dnslb itself does"
+NOT_RUN_BY_AGENTS = "remote agents do not run exec checks; only dnslb itself does"
 COMMAND_LENGTH_MAX = 1024
 EXPECTED_COMMAND = (
-    "exec://192.0.2.1:25/usr/lib/nagios/plugins/check_smtp -H {host} -p {port}, "
-    "where the port may be left out"
+    "exec://192.0.2.1:25/usr/lib/nagios/plugins/check_smtp -H {host} -p {port} (the port is "
+    "optional)"
 )
 _URL = re.compile(r"exec://(\[[^\]]*\]|[^/:\[\]]+)(?::(\d{1,5}))?(/.+)")
 
@@ -36,14 +36,15 @@ def arguments_of(command: str, host: str, port: int) -> tuple[str, ...]:
     """
     if len(command) > COMMAND_LENGTH_MAX or not command.isprintable():
         raise InvalidValue(
-            f"a command has at most {COMMAND_LENGTH_MAX} characters, all of them printable"
+            f"the command must be at most {COMMAND_LENGTH_MAX} characters long, all of them "
+            "printable"
         )
     if "{port}" in command and not port:
         raise InvalidValue(f"{{port}} is used, but no port is given: expected {EXPECTED_COMMAND}")
     try:
         arguments = shlex.split(command)
     except ValueError as error:
-        raise InvalidValue(f"the command {command!r} cannot be split: {error}") from error
+        raise InvalidValue(f"cannot parse the command {command!r}: {error}") from error
     return tuple(
         argument.replace("{host}", host).replace("{port}", str(port)) for argument in arguments
     )

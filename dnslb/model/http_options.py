@@ -19,10 +19,10 @@ _HEADER_NAME = re.compile(r"[A-Za-z0-9!#$%&'*+^_`|~-]{1,100}")
 """An RFC 9110 header name, but without dots, which would create a nested table in TOML."""
 _HEADER_VALUE = re.compile(r"[\x20-\x7e]{0,4096}")
 _OURS = {
-    "host": "it is set by host-header",
+    "host": "use host-header instead",
     **dict.fromkeys(
         ("connection", "content-length", "transfer-encoding", "upgrade", "te", "trailer"),
-        "dnslb sets it itself",
+        "dnslb sets it automatically",
     ),
 }
 
@@ -58,9 +58,11 @@ class HttpOptions:
 
     def __post_init__(self) -> None:
         if self.method not in METHODS:
-            raise InvalidValue(f"method {self.method!r} is none of {', '.join(METHODS)}")
+            raise InvalidValue(
+                f"invalid method {self.method!r}: expected one of {', '.join(METHODS)}"
+            )
         if len(self.headers) > HEADERS_MAX:
-            raise InvalidValue(f"more than {HEADERS_MAX} headers")
+            raise InvalidValue(f"too many headers: the limit is {HEADERS_MAX}")
         names = [name.lower() for name, _ in self.headers]
         if len(set(names)) < len(names):
             raise InvalidValue("a header is listed twice")
@@ -70,7 +72,10 @@ class HttpOptions:
             if (why := _OURS.get(name.lower())) is not None:
                 raise InvalidValue(f"the header {name} cannot be set here: {why}")
             if not _HEADER_VALUE.fullmatch(value.value):
-                raise InvalidValue(f"the value of the header {name} has characters it may not have")
+                raise InvalidValue(
+                    f"the value of the header {name} must be printable ASCII, at most 4096 "
+                    "characters"
+                )
         if len(self.body) > BODY_LENGTH_MAX:
             raise InvalidValue(f"body has more than {BODY_LENGTH_MAX} characters")
         if self.body and self.method == "HEAD":

@@ -26,4 +26,6 @@ def long_ttl(name: str, policy: Policy, ttl: int, provider_ttl_min: int) -> Conf
         return None
     setting = f"ttl = {max(Policy().ttl, provider_ttl_min)}"
     step = f"set {setting} for this name, or at the top of the configuration file for all names"
-    return ConfigWarning(LONG_TTL, f"{effect}; {setting} in the configuration file lowers it", step)
+    return ConfigWarning(
+        LONG_TTL, f"{effect}; to lower it, set {setting} in the configuration file", step
+    )

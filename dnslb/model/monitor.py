@@ -24,9 +24,9 @@ _URL = re.compile(
     r"(?P<protocol>[a-z]+)://(?P<host>\[[^\]]*\]|[^/:\[\]]+):(?P<port>\d+)(?P<path>/.*)?"
 )
 _MAYBE_LOGIN = (
-    'an endpoint is protocol://address:port; user = "NAME" and password = "file:PATH" are keys of '
-    'the table [lb."..."] beside endpoints; what was found has an @, and is not repeated, since it '
-    "may hold a password"
+    "invalid endpoint (not shown, because it contains an @ and may include a password): "
+    'expected protocol://address:port; for a login, set user = "NAME" and password = '
+    '"file:PATH" in the [lb."..."] table'
 )
 _PATH = re.compile(r"/[\x21-\x7e]*")
 _HEADER_VALUE = re.compile(r"[\x21-\x7e]{1,255}")
@@ -40,7 +40,7 @@ def to_address(text: str) -> str:
     except ValueError as e:
         raise InvalidValue(f"{text!r} is not an IPv4 or IPv6 address") from e
     if isinstance(address, ipaddress.IPv6Address) and address.scope_id is not None:
-        raise InvalidValue(f"{text!r} has a scope, which DNS cannot publish")
+        raise InvalidValue(f"{text!r} has an IPv6 scope id, which cannot be published in DNS")
     return str(address)
 
 
@@ -80,7 +80,9 @@ class Monitor:
 
     def __post_init__(self) -> None:
         if self.protocol not in PROTOCOLS:
-            raise InvalidValue(f"protocol {self.protocol!r} is none of {', '.join(PROTOCOLS)}")
+            raise InvalidValue(
+                f"unknown protocol {self.protocol!r}: expected one of {', '.join(PROTOCOLS)}"
+            )
         if to_address(self.host) != self.host:
             raise InvalidValue(f"{self.host!r} is not in canonical form")
         if self.protocol == EXEC:
@@ -88,13 +90,16 @@ class Monitor:
         if not (0 if self.protocol == EXEC else 1) <= self.port <= 65535:
             raise InvalidValue(f"port {self.port} is not between 1 and 65535")
         if self.path and self.protocol not in (*HTTP_PROTOCOLS, EXEC):
-            raise InvalidValue(f"{self.protocol} checks take no path")
+            raise InvalidValue(f"{self.protocol} checks do not support a path")
         if (
             self.path
             and self.protocol != EXEC
             and (not _PATH.fullmatch(self.path) or len(self.path) > 1024)
         ):
-            raise InvalidValue(f"path {self.path[:80]!r} has characters that no request may carry")
+            raise InvalidValue(
+                f"invalid path {self.path[:80]!r}: expected at most 1024 printable ASCII "
+                "characters, starting with / and without spaces"
+            )
         if not 0.1 <= self.interval_s <= 3600:
             raise InvalidValue(f"interval {self.interval_s:g} is not between 0.1 and 3600 seconds")
         if not 0.01 <= self.timeout_s <= 60:
@@ -110,11 +115,11 @@ class Monitor:
             object.__setattr__(self, "hold", self.holds_by_default)
         if self.http is not None:
             if self.protocol not in HTTP_PROTOCOLS:
-                raise InvalidValue(f"{self.protocol} checks take no HTTP options")
+                raise InvalidValue(f"{self.protocol} checks do not support HTTP options")
             if self.http == HttpOptions():
                 object.__setattr__(self, "http", None)
         if self.dead_codes and self.protocol != EXEC:
-            raise InvalidValue(f"{self.protocol} checks take no exit codes")
+            raise InvalidValue(f"{self.protocol} checks do not support exit codes")
         if self.dead_codes and not all(1 <= code <= 255 for code in self.dead_codes):
             raise InvalidValue(f"dead-codes {list(self.dead_codes)} are not between 1 and 255")
 
@@ -153,7 +158,7 @@ class Monitor:
             if not url.startswith(f"{EXEC}:"):
                 return cls._from_url(url, options)
             if not may_run:
-                raise InvalidValue("only the configuration of a machine can name commands to run")
+                raise InvalidValue("exec checks are allowed only in the local configuration")
             host, port, command = split_exec_url(url)
             return cls(EXEC, to_address(host), port, command, **options)  # type: ignore[arg-type]
         except InvalidValue:
@@ -166,14 +171,14 @@ class Monitor:
         match = _URL.fullmatch(url)
         if match is None:
             raise InvalidValue(
-                f"{url!r} is not an endpoint: expected protocol://address:port, such as "
+                f"invalid endpoint {url!r}: expected protocol://address:port, such as "
                 "tcp://192.0.2.1:443 or http://[2001:db8::1]:80/ready"
             )
         protocol, host = match["protocol"], match["host"]
         if protocol not in PROTOCOLS:
             raise InvalidValue(
-                f"{url!r}: {protocol!r} is none of {', '.join(PROTOCOLS)}; "
-                "tcp checks whether the port takes connections"
+                f"invalid endpoint {url!r}: unknown protocol {protocol!r}; expected one of "
+                f"{', '.join(PROTOCOLS)} (tcp works for any TCP service)"
             )
         if host.startswith("["):
             host = host[1:-1]

@@ -32,17 +32,19 @@ def to_name(text: str) -> str:
         name = _to_ascii(name)
     name = name.removesuffix(".").lower()
     if not name:
-        raise InvalidValue("a DNS name was expected, this is empty")
+        raise InvalidValue("expected a DNS name, got an empty string")
     if len(name) > 253:
-        raise InvalidValue(f"{text!r} is no DNS name: longer than 253 characters")
+        raise InvalidValue(f"{text!r} is not a valid DNS name: longer than 253 characters")
     labels = name.split(".")
     for i, label in enumerate(labels):
         if i == 0 and label == "*" and len(labels) > 1:
             continue
         if len(label) > 63:
-            raise InvalidValue(f"{text!r} is no DNS name: {label!r} is longer than 63 characters")
+            raise InvalidValue(
+                f"{text!r} is not a valid DNS name: label {label!r} is longer than 63 characters"
+            )
         if not _LABEL.fullmatch(label):
-            raise InvalidValue(f"{text!r} is no DNS name: {label!r} is no valid label")
+            raise InvalidValue(f"{text!r} is not a valid DNS name: invalid label {label!r}")
     return name
 
 
@@ -59,7 +61,8 @@ def _to_ascii(text: str) -> str:
         return ".".join(label if label.isascii() else _to_a_label(label) for label in labels)
     except (idna.IDNAError, UnicodeError) as e:
         raise InvalidValue(
-            f"{text!r} is no DNS name: {e}; if the domain exists, write it as DNS has it (xn--...)"
+            f"{text!r} is not a valid DNS name: {e}; if the domain exists, use its Punycode "
+            "form (xn--...)"
         ) from e
 
 

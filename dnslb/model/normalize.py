@@ -89,7 +89,7 @@ def normalize_selector(text: str) -> str:
 
 def _read_site(text: str) -> str:
     if (site := site_in(text)) is None:
-        raise InvalidValue("this is no site")
+        raise InvalidValue("not a site selector")
     return to_subject(site)
 
 

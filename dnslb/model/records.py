@@ -175,25 +175,33 @@ class Plan:
         """
         keys = [change.key for change in self.changes]
         if len(set(keys)) != len(keys):
-            raise PlanRefused(f"the plan for {self.zone} names an RRset twice")
+            raise PlanRefused(f"the plan for {self.zone} lists an RRset twice")
         for change in self.changes:
             self._check_change(change, owned)
 
     def _check_change(self, change: Change, owned: Collection[str]) -> None:
         key = change.key
         if key.name not in owned:
-            raise PlanRefused(f"the plan for {self.zone} touches {key}, which is not ours")
+            raise PlanRefused(
+                f"the plan for {self.zone} changes {key}, which dnslb does not manage"
+            )
         if not is_within(key.name, self.zone):
-            raise PlanRefused(f"the plan for {self.zone} touches {key}, which lies outside it")
+            raise PlanRefused(f"the plan for {self.zone} changes {key}, which is outside the zone")
         if key.rtype not in ("A", "AAAA"):
-            raise PlanRefused(f"the plan for {self.zone} touches {key}, which holds no addresses")
+            raise PlanRefused(
+                f"the plan for {self.zone} changes {key}, which is not an A or AAAA record"
+            )
         if change.before == change.after and not change.renews:
             raise PlanRefused(f"the plan for {self.zone} changes nothing at {key}")
         if change.after is None:
             if not change.empties_because:
-                raise PlanRefused(f"the plan for {self.zone} would empty {key} without a reason")
+                raise PlanRefused(
+                    f"the plan for {self.zone} would delete all records of {key} without a reason"
+                )
         elif not change.after.values or any(rtype_of(v) != key.rtype for v in change.after.values):
-            raise PlanRefused(f"the plan for {self.zone} has values that do not fit {key}")
+            raise PlanRefused(
+                f"the plan for {self.zone} has missing or invalid addresses for {key}"
+            )
 
 
 FailureKind = Literal["temporary", "refused", "conflict", "unknown", "unmarked", "fenced", "gated"]
@@ -430,4 +438,6 @@ class Capabilities:
 
     def __post_init__(self) -> None:
         if self.fenced and not self.marked:
-            raise InvalidValue("a provider that compares the fencing token keeps a marker")
+            raise InvalidValue(
+                "a provider that supports fencing must also keep an ownership marker"
+            )

@@ -17,8 +17,8 @@ def to_site(text: str) -> str:
     site = text.strip().lower()
     if not _SITE.fullmatch(site):
         raise InvalidValue(
-            "a site is a name such as fra or eu-west-1a, of at most 63 letters, digits, dots, "
-            "hyphens and underscores"
+            "invalid site name: expected at most 63 letters, digits, dots, hyphens and "
+            "underscores, such as fra or eu-west-1a"
         )
     return site
 

@@ -65,7 +65,7 @@ async def test_reports_are_posted_to_every_address(start: Start, autojump_clock:
     assert replicas.at(A).said == replicas.at(B).said == ["U", "D"]
     assert stage.source.lists[-1].monitors == (ONE,)
     assert stage.agent.described() == (
-        f"https://lb/ at {A}: reported on 1 monitors; https://lb/ at {B}: reported on 1 monitors"
+        f"https://lb/ at {A}: reporting on 1 monitors; https://lb/ at {B}: reporting on 1 monitors"
     )
 
 
@@ -142,7 +142,7 @@ async def test_a_failing_resolver_keeps_the_last_addresses(
     assert replicas.at(A).said[-1] == replicas.at(B).said[-1] == "U"
     sentence = (
         "https://lb/: the host name cannot be resolved: name or service not known; "
-        "reporting to the 2 addresses known before meanwhile"
+        "reporting to the 2 previously resolved addresses meanwhile"
     )
     assert warnings(caplog) == [sentence]
     assert stage.agent.described().startswith(sentence)

@@ -38,9 +38,9 @@ def test_invalid_flags_and_missing_files_are_reported_together(
     said = capsys.readouterr()
     assert said.out == ""
     assert said.err.splitlines() == [
-        "dnslb agent: no upstream is given: expected -upstream https://host[:port]",
+        "dnslb agent: missing upstream: expected --upstream https://host[:port]",
         "dnslb agent: --interval: expected 0.1 to 3600 seconds, found '0'",
-        "dnslb agent: no CA is given: expected -ca FILE",
+        "dnslb agent: missing CA: expected --ca FILE",
         f"dnslb agent: {missing} cannot be read: No such file or directory",
     ]
 
@@ -94,10 +94,10 @@ async def test_signal_stops_agent_with_exit_code_0(
     assert [line["level"] for line in lines] == ["info"] * len(lines)
     assert lines[0]["msg"] == f"dnslb {__version__} starting as an agent"
     assert lines[1]["msg"] == "agent fra-1 started"
-    assert lines[-1]["msg"] == f"agent fra-1 stops: {number.name}"
+    assert lines[-1]["msg"] == f"agent fra-1 is stopping: {number.name}"
     with supervisor:
         told = [supervisor.recv(1000) for _ in range(2)]
-        assert told[0] == b"READY=1\nSTATUS=no upstream has answered yet"
+        assert told[0] == b"READY=1\nSTATUS=no upstream has responded yet"
         while not told[-1].startswith(b"STOPPING=1"):
             told.append(supervisor.recv(1000))
     nursery.cancel_scope.cancel()
@@ -126,7 +126,7 @@ async def test_unreachable_upstream_is_logged_once_and_agent_keeps_running(tmp_p
     first, *lines = (text + await read(process.stderr)).decode().splitlines()
     assert first.endswith(f"info dnslb {__version__} starting as an agent")
     assert "warning --key: secret file is world-readable:" in lines[0]
-    assert "-keep-alive 60: reports older than 45 s count for nothing" in lines[1]
+    assert "--keep-alive 60 is too long: reports expire after 45 s" in lines[1]
     assert lines[2].endswith(f"info metrics are at {url}")
     assert lines[3].endswith("info agent fra-1 started")
     assert lines[4].endswith("warning https://127.0.0.1:1/: connection refused")

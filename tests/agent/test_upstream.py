@@ -194,12 +194,12 @@ async def test_a_fresh_connection_that_is_closed_is_a_failure(
         (b"HTTP/1.1 302 Found\r\nLocation: /\r\nContent-Length: 0\r\n\r\n", "returned HTTP 302"),
         (
             b"HTTP/1.1 403 No\r\nContent-Length: 6\r\n\r\nno\x1b[1m",
-            "refuses agent 'fra-1' (403): no [1m",
+            "rejected agent 'fra-1' (403): no [1m",
         ),
         (b"HTTP/1.1 429 Slow\r\nContent-Length: 0\r\n\r\n", "rate limit exceeded (429)"),
         (
             b"HTTP/1.1 200 OK\r\n\r\n" + b" " * (ANSWER_BYTES_MAX + 1),
-            f"the answer is larger than {ANSWER_BYTES_MAX} bytes",
+            f"the response is larger than {ANSWER_BYTES_MAX} bytes",
         ),
     ],
 )

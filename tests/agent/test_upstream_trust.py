@@ -89,7 +89,7 @@ async def test_agent_name_that_does_not_match_certificate_is_reported(
 ) -> None:
     files = authorities.authority.issue(common_name="ams-1")
     sentence, reached = await fails(authorities.upstream(healthd.url, files))
-    assert sentence == "refuses agent 'fra-1' (403): agent name and certificate do not match"
+    assert sentence == "rejected agent 'fra-1' (403): agent name and certificate do not match"
     assert reached
     await authorities.aclose()
 

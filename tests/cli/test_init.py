@@ -41,7 +41,7 @@ PLACE = ZoneLocation("example.org", "named on this machine", (NameServer("127.0.
         (["www"], "add its domain, as in www.example.org"),
         (["192.0.2.1"], "192.0.2.1 is an IP address: give the DNS name that points to it"),
         (["2001:db8::1"], "is an IP address: give the DNS name that points to it"),
-        (["www.exa mple.org"], "'exa mple' is no valid label"),
+        (["www.exa mple.org"], "invalid label 'exa mple'"),
         (["www.example.org:http"], "expected a port from 1 to 65535"),
         (["www.example.org:0"], "expected a port from 1 to 65535"),
         (["www.example.org", "-port", "80"], "--port is not a provider flag"),

@@ -42,9 +42,9 @@ def test_example_in_the_health_check_guide_loads(loader: Loader) -> None:
         ('"exec://192.0.2.1/bin/x {port}"', "{port} is used, but no port is given: expected exec:"),
         (
             '"exec://192.0.2.1/bin/x \'a"',
-            'the command "/bin/x \'a" cannot be split: No closing quotation',
+            'cannot parse the command "/bin/x \'a": No closing quotation',
         ),
-        ('"exec://192.0.2.1/bin/x \\u0007 y"', "a command has at most 1024 characters"),
+        ('"exec://192.0.2.1/bin/x \\u0007 y"', "the command must be at most 1024 characters"),
     ],
 )
 def test_invalid_exec_endpoint_gives_one_error(

@@ -53,7 +53,7 @@ def test_example_in_the_health_check_guide_loads(loader: Loader) -> None:
         ('headers = { "A B" = "x" }', ".headers: 'A B' is not a valid header name"),
         (
             'headers = { Host = "x" }',
-            ".headers: the header Host cannot be set here: it is set by host-header",
+            ".headers: the header Host cannot be set here: use host-header instead",
         ),
         (
             'headers = { authorization = "Bearer 1234" }',
@@ -68,7 +68,7 @@ def test_example_in_the_health_check_guide_loads(loader: Loader) -> None:
         ),
         (
             'headers = { A = "x\\ny" }',
-            ".headers: the value of the header A has characters it may not have",
+            ".headers: the value of the header A must be printable ASCII, at most 4096 characters",
         ),
         (
             'body = "regex:(?P<a"',

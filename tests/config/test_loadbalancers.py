@@ -127,7 +127,7 @@ def test_host_names_files_and_srv_records_become_discovery_sources(loader: Loade
         ('"web.json"', "expected the absolute path of a file"),
         ("[]", "found an empty list"),
         ('["/a", "/a"]', "a discovery source is listed twice"),
-        ('"srv://a..b"', "is no DNS name"),
+        ('"srv://a..b"', "is not a valid DNS name"),
         ("7", "found 7"),
     ],
 )
@@ -141,7 +141,7 @@ def test_invalid_endpoints_from_gives_one_error(
 
 def test_name_cannot_be_its_own_endpoint(loader: Loader) -> None:
     (problem,) = loader.problems(f'{LB}endpoints = ["https://www.example.org"]')
-    assert "www.example.org cannot be an endpoint of itself" in problem
+    assert "www.example.org cannot be its own endpoint" in problem
 
 
 @pytest.mark.parametrize(
@@ -265,7 +265,7 @@ def test_http_options_are_not_applied_to_tcp_checks(loader: Loader) -> None:
         ("max-withdraw = 0.5", "max-withdraw: expected a percentage from 0% to 100%"),
         ("interval = 0", "interval: expected a duration from 100ms to 1h, found 0"),
         ("rise = 0", "rise: expected a whole number from 1 to 100, found 0"),
-        ('site = "a b"', "site: a site is a name such as fra"),
+        ('site = "a b"', "site: invalid site name"),
         ("riese = 2", "riese: unknown load balancer key; did you mean rise?"),
     ],
 )
@@ -303,17 +303,20 @@ def test_min_published_is_a_number_or_a_share(loader: Loader) -> None:
 @pytest.mark.parametrize(
     ("item", "told"),
     [
-        ('""', "'' is not an endpoint: expected protocol://address:port"),
-        ('"192.0.2.1:80"', "'192.0.2.1:80' is not an endpoint: expected"),
+        ('""', "invalid endpoint '': expected protocol://address:port"),
+        ('"192.0.2.1:80"', "invalid endpoint '192.0.2.1:80': expected"),
         (
             '"gopher://192.0.2.1:70"',
-            "'gopher://192.0.2.1:70': 'gopher' is none of tcp, http, https, exec, none",
+            (
+                "invalid endpoint 'gopher://192.0.2.1:70': unknown protocol 'gopher'; "
+                "expected one of tcp, http, https, exec, none"
+            ),
         ),
         ('"http://example.300:80"', "'example.300' is not an IPv4 or IPv6 address"),
-        ('"http://a..example:80"', "'a..example' is no DNS name: '' is no valid label"),
+        ('"http://a..example:80"', "'a..example' is not a valid DNS name: invalid label ''"),
         ('"http://192.0.2.1:0"', "port 0 is not between 1 and 65535"),
-        ('"tcp://192.0.2.1:80/x"', "tcp checks take no path"),
-        ('"http://192.0.2.1:80/a b"', "path '/a b' has characters that no request may carry"),
+        ('"tcp://192.0.2.1:80/x"', "tcp checks do not support a path"),
+        ('"http://192.0.2.1:80/a b"', "invalid path '/a b': expected at most 1024 printable ASCII"),
         (f'"http://192.0.2.1:80/{"x" * 4000}"', "an endpoint URL must not exceed 2048 characters"),
         ('"tcp://192.0.2.1"', "'tcp://192.0.2.1' has no port: write tcp://192.0.2.1:PORT"),
         ("5", 'expected an endpoint such as "192.0.2.1" or "tcp://192.0.2.1:443", or a table'),
@@ -324,7 +327,7 @@ def test_min_published_is_a_number_or_a_share(loader: Loader) -> None:
         ('{ monitor = "tcp://192.0.2.1:1", priority = -1 }', "priority -1 is not between 0 and"),
         ('{ monitor = "tcp://192.0.2.1:1", priority = true }', "expected priority to be a whole"),
         ('{ monitor = "tcp://192.0.2.1:1", site = 1 }', "expected site to be a site name"),
-        ('{ monitor = "tcp://192.0.2.1:1", site = "" }', "a site is a name such as fra"),
+        ('{ monitor = "tcp://192.0.2.1:1", site = "" }', "invalid site name"),
         ('{ monitor = "tcp://192.0.2.1:1", prio = 1 }', "unknown endpoint key 'prio'; did you"),
         ('"tcp://192.0.2.9:1"', "tcp://192.0.2.9:1 is listed twice"),
     ],
@@ -345,8 +348,11 @@ def test_invalid_endpoint_gives_one_error_with_its_index(
         (LB + "endpoints = []", "dnslb.toml:2: lb."),
         (LB + 'endpoints = "tcp://192.0.2.1:80"', "dnslb.toml:2: lb."),
         ('[lb]\n"x.example" = []', 'dnslb.toml:2: lb."x.example": expected a list of endpoints'),
-        ('[lb]\n"a b" = ["tcp://192.0.2.1:1"]', "dnslb.toml:2: lb.\"a b\": 'a b' is no DNS name"),
-        ('[lb]\n"" = ["tcp://192.0.2.1:1"]', 'dnslb.toml:2: lb."": a DNS name was expected'),
+        (
+            '[lb]\n"a b" = ["tcp://192.0.2.1:1"]',
+            "dnslb.toml:2: lb.\"a b\": 'a b' is not a valid DNS name",
+        ),
+        ('[lb]\n"" = ["tcp://192.0.2.1:1"]', 'dnslb.toml:2: lb."": expected a DNS name'),
         (f'[lb]\n{"x" * 2000} = ["tcp://192.0.2.1:1"]', "dnslb.toml:2: lb.xxx"),
         ('[lb]\n"_dnslb.example" = ["tcp://192.0.2.1:1"]', 'dnslb.toml:2: lb."_dnslb.example": _d'),
         (LB + ONE + "when-all-down = 'fallback'", 'dnslb.toml:1: lb."www.example.org": when-all-d'),
@@ -537,7 +543,9 @@ def test_likely_unintended_endpoints_give_warnings_with_a_fix(loader: Loader) ->
     warnings = loader.warnings(www + api + follows)
     found = sorted(line for line in warnings if line.startswith("lb."))
     assert len(found) == 2
-    assert found[0].startswith('lb."api.example.org": the check of 192.0.2.1 for api.example.org')
+    assert found[0].startswith(
+        'lb."api.example.org": the health check of 192.0.2.1 for api.example.org'
+    )
     assert "instead of www.example.org" in found[0]
     assert found[1].startswith('lb."www.example.org": www.example.org is published with 127.0.0.1')
     assert 'address = "192.0.2.1"' in found[1]

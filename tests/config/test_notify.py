@@ -59,7 +59,7 @@ def test_header_error_does_not_show_its_value(loader: Loader) -> None:
             "the Authorization header must not be written in plain text; use env:NAME",
         ),
         ('{ "X Y" = "s3cret" }', "'X Y' is not a valid header name"),
-        ('{ Authorization = "env:TOKEN" }', "has characters it may not have"),
+        ('{ Authorization = "env:TOKEN" }', "must be printable ASCII"),
     ):
         problems = loader.problems(table + value, environ={"TOKEN": "s3cret\x01"})
         assert any("notify.webhook-headers: " in one and sentence in one for one in problems)

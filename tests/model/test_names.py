@@ -45,9 +45,9 @@ def test_non_ascii_names_are_encoded_with_idna_2008(text: str, name: str) -> Non
         ("_straße.example", "not allowed"),
         ("-ß.example", "hyphen"),
         ("ß" * 60 + ".example", "too long"),
-        ("ß..example", "'' is no valid label"),
-        ("a b.ß", "'a b' is no valid label"),
-        ("。", "this is empty"),
+        ("ß..example", "invalid label ''"),
+        ("a b.ß", "invalid label 'a b'"),
+        ("。", "got an empty string"),
     ],
 )
 def test_name_without_unambiguous_dns_form_is_rejected(text: str, why: str) -> None:

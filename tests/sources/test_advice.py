@@ -139,11 +139,13 @@ async def test_advice_for_401_suggests_credentials_or_expected_status() -> None:
     async with endpoints.serving(serve) as port:
         monitor = Monitor("http", "127.0.0.1", port)
         said = await explained(monitor)
-        assert said.endswith("; it wants a login: set user and password, or let expect include 401")
+        assert said.endswith(
+            "; authentication is required: set user and password, or add 401 to expect"
+        )
         assert (await http.check(replace(monitor, expect=(200, 299, 401, 401)))).healthy
         options = HttpOptions(headers=(("Authorization", SourcedValue("env:TOKEN", "1234")),))
         said = await explained(replace(monitor, http=options))
-        assert said.endswith("; it refuses the configured login")
+        assert said.endswith("; the server rejects the configured user and password")
 
 
 async def test_previously_healthy_server_gets_only_one_diagnostic_request() -> None:

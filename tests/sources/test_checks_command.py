@@ -41,8 +41,8 @@ def monitor(text: str) -> Monitor:
         (0, True, "success"),
         (1, True, "exit 1 (warning)"),
         (2, False, "STATE - 192.0.2.1 25 a"),
-        (3, None, "not checked: {} ended with code 3: STATE - 192.0.2.1 25 a"),
-        (77, None, "not checked: {} ended with code 77: STATE - 192.0.2.1 25 a"),
+        (3, None, "not checked: {} exited with code 3: STATE - 192.0.2.1 25 a"),
+        (77, None, "not checked: {} exited with code 77: STATE - 192.0.2.1 25 a"),
     ],
 )
 async def test_exit_code_determines_health_and_message(
@@ -106,11 +106,11 @@ def test_exec_url_yields_label_id_and_expanded_arguments() -> None:
 def test_exec_checks_are_never_sent_or_accepted_over_network() -> None:
     """Safety rule 4.13."""
     url = "exec://192.0.2.1/bin/true"
-    with pytest.raises(InvalidValue, match="only the configuration of a machine"):
+    with pytest.raises(InvalidValue, match="exec checks are allowed only in the local"):
         Monitor.from_url(url)
     announced = read_monitors(b'[{"id":"a","url":"%s"}]' % url.encode(), rich=True)
     assert not announced.monitors.monitors
-    assert "only the configuration of a machine" in announced.problems[0]
+    assert "exec checks are allowed only in the local" in announced.problems[0]
     assert not read_monitors(b'["%s"]' % url.encode(), rich=False).monitors.monitors
     told = wire(monitor(url), HTTP)
     assert b"exec" not in told.rich_body + told.legacy_body

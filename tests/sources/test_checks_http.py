@@ -150,7 +150,7 @@ async def test_what_is_not_http_is_a_failed_check(answer: bytes) -> None:
 )
 async def test_oversized_response_head_fails_check(endless: bytes) -> None:
     result = await answered(endless)
-    assert outcome(result) == (False, "the answer's head is longer than 307200 bytes")
+    assert outcome(result) == (False, "the response headers exceed 307200 bytes")
 
 
 @pytest.mark.parametrize(
@@ -163,7 +163,7 @@ async def test_oversized_response_head_fails_check(endless: bytes) -> None:
     ],
 )
 async def test_disconnect_before_complete_status_line_fails_check(begun: bytes) -> None:
-    assert outcome(await broken_off(begun)) == (False, "hung up before answering")
+    assert outcome(await broken_off(begun)) == (False, "connection closed without a response")
 
 
 async def broken_off(begun: bytes) -> CheckResult:
@@ -192,7 +192,7 @@ async def test_connection_reset_fails_check() -> None:
 
     async with endpoints.serving(serve) as port:
         result = await both_ways.check(Monitor("http", "127.0.0.1", port))
-    assert outcome(result) == (False, "hung up before answering")
+    assert outcome(result) == (False, "connection closed without a response")
 
 
 async def test_closed_port_fails_with_connection_refused() -> None:

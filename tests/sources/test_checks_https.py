@@ -139,7 +139,7 @@ async def test_disconnect_before_response_fails_check(
             await stream.receive_some(4096)
 
     result = await checked(trust, certificate, serve=leave)
-    assert outcome(result) == (False, "hung up before answering")
+    assert outcome(result) == (False, "connection closed without a response")
 
 
 async def test_host_header_invalid_as_server_name_yields_unknown(trust: TrustStore) -> None:

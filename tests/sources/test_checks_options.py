@@ -68,7 +68,9 @@ async def test_expected_text_must_appear_in_first_64_kib(
         monitor = Monitor("http", "127.0.0.1", port, http=HttpOptions(body="all ok"))
         result = await both_ways.check(monitor)
     assert result.healthy is is_healthy
-    assert result.message == ("success" if is_healthy else "the answer lacks 'all ok'")
+    assert result.message == (
+        "success" if is_healthy else "the response body does not contain 'all ok'"
+    )
 
 
 async def test_body_delimited_by_connection_close_is_matched() -> None:

@@ -190,7 +190,7 @@ async def test_a_redirect_elsewhere_is_not_followed(location: str, shown: str) -
     assert not result.healthy
     assert result.message == (
         f"status code is `301`: redirect to {shown}, which is not this endpoint; "
-        "to take it for healthy, set expect = [200, 399]"
+        "to accept redirects as healthy, set expect = [200, 399]"
     )
 
 
@@ -198,7 +198,7 @@ async def test_a_redirect_elsewhere_is_not_followed(location: str, shown: str) -
 async def test_unparsable_location_fails_check(location: str) -> None:
     async with open_site({"/healthz": location}) as site:
         result = await checked(site)
-    assert outcome(result) == (False, "status code is `301`: its Location cannot be read")
+    assert outcome(result) == (False, "status code is `301`: invalid Location header")
 
 
 async def test_redirect_limit_matches_go_http_client() -> None:

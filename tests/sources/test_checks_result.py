@@ -46,7 +46,7 @@ def test_local_resource_shortage_yields_unknown(code: int) -> None:
         (errno.EHOSTUNREACH, "no route to host"),
         (errno.ENETUNREACH, "network is unreachable"),
         # ICMPv6 "administratively prohibited" arrives as EACCES.
-        (errno.EACCES, "refused by a firewall on the way"),
+        (errno.EACCES, "rejected by a firewall on the network path"),
     ],
 )
 def test_no_route_is_down_if_remote_and_unknown_if_local(code: int, message: str) -> None:

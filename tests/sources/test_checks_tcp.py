@@ -99,7 +99,7 @@ async def test_a_cancelled_check_closes_its_socket() -> None:
 async def test_file_descriptor_exhaustion_yields_unknown() -> None:
     with no_descriptor_left():
         result = await tcp.check_tcp(Monitor("tcp", LOOPBACK, 80))
-    assert outcome(result) == (None, "not checked: this process has no file descriptor left")
+    assert outcome(result) == (None, "not checked: this process has too many open files")
 
 
 async def test_local_routing_error_yields_unknown() -> None:

@@ -295,7 +295,7 @@ async def test_monitor_list_above_etcd_size_limit_is_not_sent(
     one.connect(EtcdV2(as_http(http), NOBODY), URL)
     assert await one.prepare(OURS) is not None
     monkeypatch.setattr(source, "LIST_BYTES_MAX", 10)
-    with pytest.raises(SourceError, match="longer than the 10 bytes that etcd takes"):
+    with pytest.raises(SourceError, match="exceeds etcd's size limit of 10 bytes"):
         await one.prepare(OURS)
 
 

@@ -156,7 +156,9 @@ def test_unsupported_entry_does_not_affect_other_entries() -> None:
     announced = read_monitors(b'["grpc://10.0.0.9:1","tcp://10.0.0.2:443"]', rich=False)
     assert announced.entries == (None, 0)
     (problem,) = announced.problems
-    assert problem.startswith("monitor 1 is not checked: 'grpc://10.0.0.9:1': 'grpc' is none of")
+    assert problem.startswith(
+        "monitor 1 is not checked: invalid endpoint 'grpc://10.0.0.9:1': unknown protocol 'grpc'"
+    )
     body = write_statuses(announced, bytes([UP]), {})
     assert json.loads(body)[0] == BLANK
     body = b'[{"id":"a","url":"tcp://10.0.0.2:443","rise":0},{"id":"b","url":"tcp://10.0.0.2:443"}]'

@@ -48,7 +48,7 @@ async def test_agent_cannot_report_under_another_name(
     assert stage.reports == []
     assert stage.receiver.counters["refused_wrong_name"] == 2
     (alert,) = stage.alerts._rows.values()
-    said = "calls itself agent fra-1, but its certificate is for ams-1.example.org"
+    said = "identifies as agent fra-1, but its certificate is for ams-1.example.org"
     assert said in alert.sentence
     assert caplog.records == [], "the alert is logged instead"
 
@@ -64,7 +64,7 @@ async def test_rejected_agent_raises_alert_with_reason(
     async with stage.client(wrong, "fra-1") as client:
         await client.post("", json=[])
     assert rows() == {
-        "fra-1": "a process at 127.0.0.1 calls itself agent fra-1, but its certificate is for "
+        "fra-1": "a process at 127.0.0.1 identifies as agent fra-1, but its certificate is for "
         "ams-1.example.org, so its reports are refused"
     }
     async with stage.client() as client:
@@ -73,7 +73,7 @@ async def test_rejected_agent_raises_alert_with_reason(
     stranger = stage.authority.issue(common_name="waw-1")
     async with stage.client(stranger, "waw-1") as client:
         await client.post("", json=[])
-    assert "which `agents` does not name" in rows()["waw-1"]
+    assert "which is not listed in `agents`" in rows()["waw-1"]
     monkeypatch.setattr(refusals, "TOLD_S", 0.0)
     ends_at = time.monotonic() + PATIENCE_S
     while rows():
@@ -103,7 +103,7 @@ async def test_unconfigured_agent_is_rejected(stage: Stage, name: str) -> None:
             assert answer.status_code == 403
             assert answer.text == f"Agent {name} is not configured here.\n"
         (alert,) = stage.alerts._rows.values()
-        assert f"reports as agent {name}, which `agents` does not name" in alert.sentence
+        assert f"reports as agent {name}, which is not listed in `agents`" in alert.sentence
         stage.agents = stage.agents | {name}
         assert (await client.post("", json=[status(HTTP, False)])).status_code == 200
         stage.agents = stage.agents - {name}
@@ -128,12 +128,12 @@ async def test_certificate_from_dnslb_ca_needs_agent_role_to_vote(
         async with stage.client(TlsFiles(trusted, other.cert, other.key), "fra-1") as client:
             for answer in (await client.get(""), await client.post("", json=[])):
                 assert answer.status_code == 403
-                assert answer.text == "The certificate is not that of an agent.\n"
+                assert answer.text == "The certificate does not have the agent role.\n"
         assert stage.reports == []
         assert stage.receiver.counters["refused_wrong_role"] == 2
         (alert,) = stage.alerts._rows.values()
         assert f"the certificate of 'fra-1' has role {role}, not agent" in alert.sentence
-        assert alert.next == "issue one for the agent (dnslb pki issue fra-1 -role agent)"
+        assert alert.next == "issue an agent certificate (dnslb pki issue fra-1 --role agent)"
         files = TlsFiles(trusted, agent.cert, agent.key)
         async with stage.client(files, "ams-1.example.org") as client:
             assert (await client.post("", json=[])).status_code == 200

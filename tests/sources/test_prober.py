@@ -334,7 +334,7 @@ async def test_local_error_yields_unknown_instead_of_down(autojump_clock: MockCl
     scene = Scene(tcp(1), tcp(2))
     async with scene.probed():
         await trio.sleep(5)
-        trouble = not_checked("this process has no file descriptor left")
+        trouble = not_checked("this process has too many open files")
         scene.answers = dict.fromkeys((tcp(1), tcp(2)), trouble)
         await trio.sleep(20)
         assert scene.last.votes == bytes([UNKNOWN, UNKNOWN])

@@ -86,7 +86,7 @@ def test_recorded_votes_are_mapped_to_monitor_list_positions() -> None:
         (line(votes=[]), '"votes" is not an object with a text for each monitor'),
         (line(votes={WEB.url: 1}), "in \"votes\", what stands for 'http://192.0.2.1:80' is not"),
         (line(votes={WEB.url: "UP"}), f"the vote for {WEB.url} is none of unknown, up, down"),
-        (line(votes={"www": "up"}), "'www' is not an endpoint: expected protocol://address:port"),
+        (line(votes={"www": "up"}), "invalid endpoint 'www': expected protocol://address:port"),
         (
             line(votes={"tcp://[2001:db8::1]:25": "up", "tcp://[2001:DB8::1]:25": "up"}),
             f'"votes" names {MAIL.url} twice',

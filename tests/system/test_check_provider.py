@@ -201,7 +201,7 @@ def test_a_canary_is_written_measured_and_removed(check: Check, held: str | None
         (f"_dnslb.{ZONE}", "is a wildcard or reserved"),
         (f"*.{ZONE}", "is a wildcard or reserved"),
         ("canary.example.com", "the provider has no zone for canary.example.com"),
-        ("a..b", "is no DNS name"),
+        ("a..b", "is not a valid DNS name"),
     ],
 )
 def test_canary_name_that_may_be_in_use_is_refused(check: Check, name: str, told: str) -> None:

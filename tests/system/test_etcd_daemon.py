@@ -150,7 +150,7 @@ def test_etcd_outage_raises_an_alert_and_leaves_dns_unchanged(installed: Install
     installed.wait_list()
     server.wipe()
     row = stage.wait_row("etcd")
-    assert "DNS stays as it is" in row["sentence"]
+    assert "DNS is left unchanged" in row["sentence"]
     assert row["since"]
     installed.stays("1", "2")
     server.start()

@@ -147,7 +147,7 @@ async def test_v2_without_a_gateway_is_enough(etcd: StartEtcd) -> None:
 async def test_etcd_without_v2_or_v3_gateway_raises_an_alert(etcd: StartEtcd) -> None:
     server = etcd(v2=False, gateway=False)
     async with bench(server.url) as b:
-        await b.wait(lambda: "there is no JSON gateway of v3" in b.rows.get("etcd", ""))
+        await b.wait(lambda: "the v3 JSON gateway is not available" in b.rows.get("etcd", ""))
         assert not await differs(b)
 
 
@@ -161,7 +161,7 @@ async def test_v3_is_used_only_when_no_endpoint_serves_v2(etcd: StartEtcd) -> No
         assert b.source.api == "v2"
         await trio.to_thread.run_sync(having.stop)
         await b.wait(lambda: "etcd" in b.rows)
-        assert "serves no v2 API, and whether others do cannot be told" in b.rows["etcd"]
+        assert "the other etcd endpoints could not be checked" in b.rows["etcd"]
         assert b.votes("ams") == "up up"
 
 
@@ -197,10 +197,10 @@ async def test_wrong_password_raises_an_alert_without_showing_it(
     server = etcd(v2=api == "v2")
     _lock(server, api)
     async with bench(server.url, user=user, password="geheim-2") as b:
-        await b.wait(lambda: "etcd refuses: 40" in b.rows.get("etcd", ""))
+        await b.wait(lambda: "etcd rejected the request: 40" in b.rows.get("etcd", ""))
         assert "geheim" not in caplog.text + str(b.rows)
         (row,) = b.alerts._rows.values()
-        step = "etcd wants a login" if user is None else "compare user, password and rights"
+        step = "etcd requires authentication" if user is None else "check the etcd user, password"
         assert row.next.startswith(step)
 
 
@@ -212,7 +212,7 @@ async def test_permission_denied_alert_names_the_missing_permission(etcd: StartE
         await b.wait_row("etcd")
         (row,) = b.alerts._rows.values()
         assert row.sentence.endswith("permission denied (key monitors)")
-        assert row.next.startswith("let etcd's user dnslb read the key of each agent")
+        assert row.next.startswith("grant the etcd user dnslb read access to each agent's key")
         server.v3("auth/role/add", name="few")
         kinds = {"monitors": "READWRITE", **dict.fromkeys(AGENTS, "READ")}
         for key, kind in kinds.items():

@@ -137,7 +137,7 @@ def test_invalid_marker_can_be_reset_but_not_adopted(verbs: Verbs) -> None:
         (["adopt", ZONE, "other"], "expected one zone, found 'other'"),
         (["adopt", ZONE, "--all"], "expected a zone or --all, found both"),
         (["adopt", "--all"], "no load balancer is configured"),
-        (["adopt", "a..b"], "'a..b' is no DNS name"),
+        (["adopt", "a..b"], "'a..b' is not a valid DNS name"),
         (
             ["adopt", "www.example.org"],
             "is not a zone at the provider: that name is in the zone example.org",

@@ -143,9 +143,9 @@ then it cannot be told apart from a hung server.
 """
 RELOADS_S_MAX = 3.0
 """The upper limit of that grace period (`RELOADS`), unless the timeout itself is longer."""
-NO_ANSWER_YET = Reason("other", "no answer yet")
+NO_ANSWER_YET = Reason("other", "no response yet")
 NOT_CHECKED_YET = Reason("other", "not checked yet")
-NOT_CHECKED_LATELY = Reason("other", "not checked for too long")
+NOT_CHECKED_LATELY = Reason("other", "the last check result is stale")
 
 
 class Probe:

@@ -59,7 +59,7 @@ class CheckFailed(Exception):
 
 
 SUCCESS = CheckResult(True, Reason("other", "success"))
-AGAIN = CheckResult(None, Reason("other", "to be made again"))
+AGAIN = CheckResult(None, Reason("other", "the check will be retried"))
 """The result of a check to retry, because an idle connection may have caused its failure."""
 NOTHING_ASKED = CheckResult(True, Reason("other", "unknown"))
 """The result for protocol ``none``, with the message that the Go healthagent uses."""
@@ -72,7 +72,7 @@ _WORDS = {
     errno.EHOSTUNREACH: "no route to host",
     errno.EHOSTDOWN: "host is down",
     errno.ENETUNREACH: "network is unreachable",
-    errno.EACCES: "refused by a firewall on the way",
+    errno.EACCES: "rejected by a firewall on the network path",
 }
 _REMOTE = {
     errno.ECONNREFUSED: CheckResult(False, REFUSED),
@@ -80,20 +80,20 @@ _REMOTE = {
     **{code: CheckResult(False, Reason("other", text)) for code, text in _WORDS.items()},
 }
 _LOCAL_WORDS = {
-    errno.EMFILE: "this process has no file descriptor left",
-    errno.ENFILE: "this machine has no file descriptor left",
-    errno.ENOBUFS: "this machine has no network buffer left",
-    errno.ENOMEM: "this machine has no memory left",
-    errno.EADDRNOTAVAIL: "this machine has no local port or address left",
-    errno.EADDRINUSE: "this machine has no local port or address left",
-    errno.EAGAIN: "this machine has no local port or address left",
+    errno.EMFILE: "this process has too many open files",
+    errno.ENFILE: "this machine has too many open files",
+    errno.ENOBUFS: "this machine is out of network buffer space",
+    errno.ENOMEM: "this machine is out of memory",
+    errno.EADDRNOTAVAIL: "this machine has no free port or source address",
+    errno.EADDRINUSE: "this machine has no free port or source address",
+    errno.EAGAIN: "this machine has no free port or source address",
     errno.ENETDOWN: "this machine's network is down",
-    errno.ENETUNREACH: "this machine has no route to it",
-    errno.EHOSTUNREACH: "this machine has no route to it",
-    errno.EINVAL: "this machine's routes forbid it",
-    errno.EACCES: "this machine's firewall or routes forbid it",
-    errno.EPERM: "this machine's firewall forbids it",
-    errno.EAFNOSUPPORT: "this machine does not speak that kind of address",
+    errno.ENETUNREACH: "this machine has no route to the endpoint",
+    errno.EHOSTUNREACH: "this machine has no route to the endpoint",
+    errno.EINVAL: "blocked by this machine's routing table",
+    errno.EACCES: "blocked by this machine's firewall or routing table",
+    errno.EPERM: "blocked by this machine's firewall",
+    errno.EAFNOSUPPORT: "this machine does not support the address family (IPv4 or IPv6)",
 }
 # The only errors from `connect` itself that can come from the remote side. All others are local:
 # connect(2) reports local routing, firewall and port exhaustion errors immediately, whereas errors

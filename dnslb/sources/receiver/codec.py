@@ -59,7 +59,7 @@ YEAR_10000 = 253_402_300_800
 """The Unix time that no certificate's expiry can exceed (RFC 5280 4.1.2.5)."""
 
 CONTRADICTION = Reason("other", "this agent's statuses contradict each other")
-UNPRINTABLE = Reason("other", "(message left out)")
+UNPRINTABLE = Reason("other", "(message omitted)")
 # Sanitizing a message is slow, so only this many per report are sanitized; the rest are dropped.
 CLEANED_MAX = 200
 
@@ -380,7 +380,7 @@ def _from_wire_http(wire: WireHttp, entry: int, cas: dict[int, str]) -> HttpOpti
     """
     ca = cas.get(wire.ca) if isinstance(wire.ca, int) else wire.ca
     if wire.ca is not None and ca is None:
-        raise InvalidValue(f"entry {wire.ca}, whose CA it has, has none")
+        raise InvalidValue(f"it refers to the CA of entry {wire.ca}, which has no CA")
     if ca is not None:
         cas[entry] = ca
     return HttpOptions(
@@ -579,7 +579,7 @@ def _decoded(decode: Callable[[bytes], Decoded], body: bytes, noun: str) -> Deco
     except RecursionError as error:
         raise SourceError(f"the list of {noun} entries is nested too deep") from error
     except UnicodeDecodeError as error:
-        raise SourceError(f"byte {error.start} of a text is no UTF-8") from error
+        raise SourceError(f"invalid UTF-8 at byte {error.start} of a string") from error
     except msgspec.DecodeError as error:
         match = _MESSAGE.fullmatch(str(error))
         assert match is not None

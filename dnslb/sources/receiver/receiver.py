@@ -199,7 +199,7 @@ class AgentPosts:
             self._counts["coalesced"] += 1
         if turn.waiting >= WAITING_MAX:
             raise PostRateExceeded(
-                f"more than {POSTS_PER_S:g} posts a second: the newest is kept, come back later"
+                f"more than {POSTS_PER_S:g} reports per second: the newest is kept; retry later"
             )
         turn.waiting += 1
         await turn.done.wait()
@@ -427,9 +427,10 @@ class HealthdReceiver:
             self._alert_refused(
                 name,
                 request.peer,
-                f"calls itself agent {shown}, but its certificate is for {bounded_message(called)}",
-                "its -name has to be a name in its certificate: change one of them there (dnslb "
-                f"pki issue {shown} -role agent)",
+                f"identifies as agent {shown}, but its certificate is for "
+                f"{bounded_message(called)}",
+                "set the agent's --name to a name in its certificate, or issue a new "
+                f"certificate (dnslb pki issue {shown} --role agent)",
             )
             raise self._refusal(
                 "wrong_name", 403, f"The certificate is not for agent {_ascii(shown)}."
@@ -438,17 +439,17 @@ class HealthdReceiver:
             self._alert_refused(
                 name,
                 request.peer,
-                f"calls itself agent {shown}: {bounded_message(why)}",
-                f"issue one for the agent (dnslb pki issue {shown} -role agent)",
+                f"identifies as agent {shown}: {bounded_message(why)}",
+                f"issue an agent certificate (dnslb pki issue {shown} --role agent)",
             )
-            raise self._refusal("wrong_role", 403, "The certificate is not that of an agent.")
+            raise self._refusal("wrong_role", 403, "The certificate does not have the agent role.")
         if name not in self._agents():
             self._posts_of.pop(name, None)
             self._alert_refused(
                 name,
                 request.peer,
-                f"reports as agent {shown}, which `agents` does not name",
-                "add it as an agent or stop it",
+                f"reports as agent {shown}, which is not listed in `agents`",
+                "add it to `agents` in the configuration, or stop that process",
             )
             raise self._refusal(
                 "not_configured", 403, f"Agent {_ascii(shown)} is not configured here."
@@ -466,7 +467,7 @@ class HealthdReceiver:
     def _list(self, request: ServerRequest, posts: AgentPosts) -> Response:
         if not posts.lists.take(self._clock.now().mono):
             retry = (("retry-after", "1"),)
-            raise self._refusal("too_fast", 429, "The list is asked for too often.", retry)
+            raise self._refusal("too_fast", 429, "Monitor list requests are too frequent.", retry)
         self._counts["lists"] += 1
         wire = self._wire
         if _accepts(request, MONITORS_TYPE):
@@ -494,7 +495,7 @@ class HealthdReceiver:
         except SourceError as error:
             self._warn(
                 ("malformed", posts.agent),
-                "agent %s: its post is malformed: %s",
+                "agent %s sent a malformed report: %s",
                 posts.agent,
                 error,
             )

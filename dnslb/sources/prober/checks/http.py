@@ -128,11 +128,13 @@ def redirect_target(
         scheme = parts.scheme or _scheme(place.secure)
         host, port = _host(parts), parts.port
     except ValueError as error:
-        raise RedirectRefused(Reason("status", ": its Location cannot be read")) from error
+        raise RedirectRefused(Reason("status", ": invalid Location header")) from error
     port = port or _PORTS.get(scheme, 0)
     authority = _authority(scheme, host, port)
     if scheme not in _PORTS or not _is_own(host, monitor, names):
-        advice = ", which is not this endpoint; to take it for healthy, set expect = [200, 399]"
+        advice = (
+            ", which is not this endpoint; to accept redirects as healthy, set expect = [200, 399]"
+        )
         leads_to = bounded_message(f"{scheme}://{authority}")
         raise RedirectRefused(Reason("external-redirect", advice, leads_to=leads_to))
     if (scheme, host, port) == _origin(monitor):
@@ -380,7 +382,7 @@ def evaluate_response(
         text = "" if monitor.http is None else monitor.http.text
         if text.encode() in answer.body:
             return _good(answer.status)
-        return _with_redirect(place, failed(f"the answer lacks {text!r}"))
+        return _with_redirect(place, failed(f"the response body does not contain {text!r}"))
     if answer.status == SWITCHING_PROTOCOLS:
         return NOT_HTTP  # we never request an upgrade
     if not answer.location:
@@ -545,7 +547,9 @@ def _broken(error: trio.BrokenResourceError) -> CheckResult:
             return HUNG_UP
         if isinstance(cause, ssl.SSLCertVerificationError):
             if cause.verify_code == _NOT_YET_VALID and wall_s() < OLDEST_WALL:
-                return not_checked("the clock of this machine is years behind")
+                return not_checked(
+                    "this machine's clock is years behind, so certificates cannot be verified"
+                )
             known = _CERTIFICATE_REASONS.get(cause.verify_code)
             return CheckResult(False, known or Reason("certificate", describe_verify_error(cause)))
         if isinstance(cause, ssl.SSLError):

@@ -23,7 +23,7 @@ BODY_BYTES_MAX = 32 * 1024
 SEARCHED_BYTES_MAX = 64 * 1024
 """How many bytes of the body are searched for the expected text or regular expression."""
 SWITCHING_PROTOCOLS = 101
-HUNG_UP = failed("hung up before answering")
+HUNG_UP = failed("connection closed without a response")
 NOT_HTTP = CheckResult(False, Reason("not-http"))
 
 _REDIRECTS = frozenset({301, 302, 303, 307, 308})
@@ -41,7 +41,7 @@ _STATUS_LINE = re.compile(
 )
 _PREFIX = b"HTTP/"
 _CHUNK_SIZE = re.compile(rb"[0-9A-Fa-f]{1,8}")
-_TOO_LONG = failed(f"the answer's head is longer than {HEAD_BYTES_MAX} bytes")
+_TOO_LONG = failed(f"the response headers exceed {HEAD_BYTES_MAX} bytes")
 
 
 class CheckResponse(NamedTuple):

@@ -47,9 +47,9 @@ async def explain(
         words = await _body_excerpt(monitor, trust)
     told = f"{asked}, response body: {words}" if words else asked
     if why == _NO_LOGIN and _has_login(monitor):
-        told += "; it refuses the configured login"
+        told += "; the server rejects the configured user and password"
     elif why == _NO_LOGIN and not has_lived:
-        told += "; it wants a login: set user and password, or let expect include 401"
+        told += "; authentication is required: set user and password, or add 401 to expect"
     return told
 
 

@@ -63,7 +63,9 @@ class RegexSearcher:
                 _COMMAND, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True
             )
         except OSError as error:
-            raise CheckFailed(not_checked(f"no process starts: {error.strerror}")) from error
+            raise CheckFailed(
+                not_checked(f"cannot start the regular expression helper process: {error.strerror}")
+            ) from error
         try:
             task_status.started(process)
             await process.wait()
