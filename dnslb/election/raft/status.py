@@ -345,6 +345,8 @@ class ClusterStatus:
         self._leader_since = clock.now().mono
         self._reserve_missing_at = clock.now().mono
         self._shown: dict[str, set[str]] = {}
+        # The `SILENT` alerts that were shown last, by member.
+        self._unreachable: dict[str, AlertText] = {}
         # The digest of this member's dnslb configuration; a reload may change it.
         self.digest = ""
 
@@ -553,6 +555,8 @@ class ClusterStatus:
         if member.role != "leader" and leader == member.leader:
             for key, row in theirs.items():
                 rows.setdefault(key, row)
+        if (REMOVED, me.id) not in rows:
+            self._keep_unresolved_member_alerts(rows, now)
         ours = member.configuration.find(me.id)
         if ours is not None and ours.address != me.address and objection is None:
             rows[ADDRESS, me.id] = AlertText(
@@ -568,6 +572,24 @@ class ClusterStatus:
             self._shown[kind] = current
         for (kind, subject), (severity, sentence, step, facts) in rows.items():
             alerts.put(severity, kind, subject, sentence, step, facts)
+
+    def _keep_unresolved_member_alerts(self, rows: _AlertRows, now: float) -> None:
+        """Keep the alerts about unreachable members while no leader can confirm or resolve them.
+
+        Only a leader raises them, and a new one only after `SILENT_S`. Dropping them in between
+        would report a member that is still down as recovered.
+        """
+        member = self._node.member
+        if member.leader is None or now - self._leader_since <= SILENT_S + 2 * UPDATE_INTERVAL_S:
+            responsive = {*self.liveness.responsive_peers(), member.leader}
+            for peer, alert in self._unreachable.items():
+                if peer not in responsive and member.configuration.find(peer) is not None:
+                    rows.setdefault((SILENT, peer), alert)
+        self._unreachable = {
+            peer: alert
+            for (kind, peer), alert in rows.items()
+            if kind == SILENT and peer != self._me.id
+        }
 
     @property
     def _command_to_add(self) -> str:

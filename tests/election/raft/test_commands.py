@@ -13,6 +13,7 @@ from dnslb.election.raft import admin
 from dnslb.election.raft.admin import ARGUMENTS, LEADER_COMMANDS, MUTATING_COMMANDS
 from dnslb.errors import CommandRefused
 from dnslb.model.cluster import ClusterReply
+from dnslb.model.status import StatusAlert
 from tests.election.raft.daemons import RaftDaemon, raft_cluster
 
 Clock = trio.testing.MockClock
@@ -306,3 +307,24 @@ async def test_a_member_that_is_alone_records_its_new_address(
         await made.open("b")
         await a.raft("add_voter", "b", "b:1", "0")
         assert "transfer the leadership" in await refused(a, "add_voter", "a", "elsewhere:1", "0")
+
+
+@pytest.mark.parametrize("lost", ["a", "b"])
+async def test_alert_about_a_down_member_lasts_through_quorum_loss_until_it_recovers(
+    autojump_clock: Clock, tmp_path: Path, lost: str
+) -> None:
+    async with raft_cluster(tmp_path, "b", "c") as (made, a):
+        survivor = made.daemons["b" if lost == "a" else "a"]
+        await made.shut(made.daemons["c"])
+        await trio.sleep(13)
+        # The daemon passes the leader's alerts on to the followers.
+        text = a.rows["raft-silent", "c"]
+        a.member.status.alerts = [StatusAlert.new("warning", "raft-silent", "c", text, "")]
+        await trio.sleep(2)
+        await made.shut(made.daemons[lost])
+        for _ in range(30):
+            assert ("raft-silent", "c") in survivor.rows
+            await trio.sleep(0.5)
+        await made.open("c")
+        await trio.sleep(8)
+        assert ("raft-silent", "c") not in survivor.rows
