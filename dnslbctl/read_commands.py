@@ -97,7 +97,7 @@ def endpoints(session: CommandSession) -> CommandOutput:
     )
     unfiltered = reply.value
     if keys or states or sites:
-        from dnslbctl.selection import filter_endpoints, sort_endpoints  # noqa: PLC0415 - few calls need it
+        from dnslbctl.selection import filter_endpoints, sort_endpoints  # noqa: PLC0415
 
         reply.value = sort_endpoints(filter_endpoints(reply.value, states, sites), keys)
         if not reply.value and (states or sites):
@@ -210,7 +210,7 @@ def _query_by_partial_name(session: CommandSession, ask: Callable[[str], Reply])
     except (Denied, Elsewhere):
         raise
     except Refused as refused:
-        from dnslbctl.name_matching import resolve_partial_name  # noqa: PLC0415 - only for a partial name
+        from dnslbctl.name_matching import resolve_partial_name  # noqa: PLC0415
 
         names = [endpoint["lb"] for endpoint in session.get("/endpoints").value]
         if (name := resolve_partial_name(text, names)) == text:

@@ -222,7 +222,7 @@ def unservable_names(config: Config) -> Iterator[tuple[str, str]]:
     if config.file is None:
         return
     from dnslb.providers.zonefile.disk import ZoneFileLocator  # noqa: PLC0415 - lazy: start-up
-    from dnslb.providers.zonefile.edit import unloadable_rrset_errors  # noqa: PLC0415 - lazy: start-up
+    from dnslb.providers.zonefile.edit import unloadable_rrset_errors  # noqa: PLC0415
 
     files = ZoneFileLocator(config.file.directory, dict(config.file.zones))
     for lb in config.loadbalancers:
@@ -292,7 +292,7 @@ def _bind(bind: BindConfig, owner_id: str, clock: Clock) -> ProviderBundle:
 
 def _autodns(config: Config, autodns: AutodnsConfig, clock: Clock, beside: bool) -> ProviderBundle:
     from dnslb.providers.autodns.provider import AutoDnsProvider  # noqa: PLC0415 - lazy: start-up
-    from dnslb.providers.autodns.rate_limit import AutoDnsRateLimiter  # noqa: PLC0415 - lazy: start-up
+    from dnslb.providers.autodns.rate_limit import AutoDnsRateLimiter  # noqa: PLC0415
 
     provider = AutoDnsProvider(
         autodns.url,

@@ -125,6 +125,9 @@ class PaneLayout(CommandActions):
         self._bars = {name: StyledText(self.ink, name=name, classes="bar") for name in bars}
         self._summary = StyledText(self.ink, name="summary")
         self._summary.border_title = "Summary"
+        self._panes = self._create_panes()
+
+    def _create_panes(self) -> dict[str, Pane]:
         row_of: dict[str, Callable[[Any], Any]] = {
             "now": self.rows.alert_cells,
             "endpoints": self.rows.endpoint,
@@ -132,7 +135,7 @@ class PaneLayout(CommandActions):
             "changes": self.rows.change,
             "events": self.rows.event,
         }
-        self._panes = {
+        return {
             pane: Pane(
                 pane,
                 f"{i} {pane.capitalize()}",
@@ -142,7 +145,7 @@ class PaneLayout(CommandActions):
                     self.ink,
                     is_worst=_is_endpoint if pane == "endpoints" else None,
                     marked=self.marks[pane].keys if pane in self.marks else (),
-                    clock=clock,
+                    clock=self._clock,
                     name=pane,
                 ),
                 self.ink,

@@ -73,7 +73,7 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
 
 def _check_endpoints(config: Config) -> EndpointCheckSummary:
     from dnslb.cli.async_runner import run_async  # noqa: PLC0415 - as above
-    from dnslb.cli.check.endpoints import check_endpoints_once  # noqa: PLC0415 - lazy: start-up cost
+    from dnslb.cli.check.endpoints import check_endpoints_once  # noqa: PLC0415
 
     return run_async(partial(check_endpoints_once, config.loadbalancers))
 

@@ -128,7 +128,7 @@ async def _make_call(url: Secret) -> Call:
     """Create the heartbeat sender in a thread, because its imports would block the event loop."""
 
     def make() -> Call:
-        from dnslb.daemon.notify.delivery import WebhookClient  # noqa: PLC0415 - lazy: most need none
+        from dnslb.daemon.notify.delivery import WebhookClient  # noqa: PLC0415
 
         return partial(WebhookClient(url.reveal()).ask, "GET")
 

@@ -141,7 +141,7 @@ class NodeCluster:
         hello = await leader.node.transport.probe(one, f"{one}:1")
         suffrages = ("nonvoter", "voter") if voter else ("nonvoter",)
         for suffrage in suffrages:
-            entry = RaftServer(one, f"{one}:1", suffrage, hello.incarnation)  # type: ignore[arg-type]
+            entry = RaftServer(one, f"{one}:1", suffrage, hello.incarnation)
             finished = await leader.node.propose_configuration(
                 leader.member.configuration.with_member(entry)
             )
