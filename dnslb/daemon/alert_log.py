@@ -101,7 +101,7 @@ def _log_resolved(alert: StatusAlert, about: Mapping[str, str]) -> None:
     fields = _fields(alert, "resolved", about)
     if alert.kind == "not-published" and alert.subject != MORE:
         fields |= _event_fields(alert, about) | {"event": "caught-up"}
-    subject = "those not listed by name" if alert.subject == MORE else alert.subject
+    subject = "the remaining alerts of this kind" if alert.subject == MORE else alert.subject
     log.info("alert resolved: %s (%s)", alert.kind, subject, extra={"fields": fields})
 
 
@@ -109,7 +109,8 @@ def _log_backlog(backlog: Backlog) -> None:
     kind, severity, alerts = backlog
     log.log(
         _LEVELS[severity],
-        "alerts delayed: %d more of kind %s follow at %g per second, unless they resolve first",
+        "alerts delayed by the log rate limit: %d more of kind %s will be logged at %g per second, "
+        "unless they resolve first",
         *(alerts, kind, LINES_PER_S),
         extra={"fields": {"kind": kind, "severity": severity, "delayed": alerts}},
     )

@@ -145,7 +145,7 @@ class Discovery:
             known = self.in_force.get(place, ())
             if is_unstored:
                 text = f"the endpoints newly discovered from {place} could not be stored"
-                self._raise_alert(place, text, len(known), "see why: dnslbctl events")
+                self._raise_alert(place, text, len(known), "run dnslbctl events to see the cause")
             else:
                 self._report_problems(place, problems, len(known))
             if targets or problems:
@@ -184,7 +184,9 @@ class Discovery:
         others = self._index().count - len(self.in_force.get(place, ()))
         for count, most in ((here, ADDRESSES_MAX), (here + others, ENDPOINTS_MAX)):
             if count > most:
-                return (), [f"with {place} there are {count} endpoints, more than {most}"]
+                return (), [
+                    f"{place} would bring the total to {count} endpoints, above the limit of {most}"
+                ]
         targets = (row.target._replace(host=host) for row, some in hosts.items() for host in some)
         return tuple(dict.fromkeys(targets)), problems
 
@@ -265,7 +267,7 @@ class Discovery:
             return
         first = max(warnings, key=lambda one: one.is_ignored)
         more = f" (and {plural(len(warnings) - 1, 'more warning')})" if warnings[1:] else ""
-        step = "correct the file, which is in use as it is; dnslb check lists its warnings"
+        step = "fix the file (it is in use despite the warnings); dnslb check lists them all"
         severity: Severity = "warning" if first.is_ignored else "info"
         self._alerts.put(severity, ALERT, place, first.text + more, step)
 

@@ -196,7 +196,7 @@ class Mailbox:
         if isinstance(event, ReportArrived):
             self._put_report(event)
         elif len(self._waiting) - self._reporters >= self._events_max:
-            raise MailboxFull(f"{self._events_max} events wait for the controller")
+            raise MailboxFull(f"the controller's event queue is full ({self._events_max} events)")
         else:
             self._waiting[next(self._numbers)] = event
         self._filled.set()

@@ -98,7 +98,9 @@ class Listeners:
             listeners = await open_tcp(0, config.listen)
             where = join_address(config.listen, bound_port(listeners[0]))
             log.warning(
-                "port %d is taken; /metrics is at http://%s/metrics instead", config.port, where
+                "port %d is in use; serving metrics at http://%s/metrics instead",
+                config.port,
+                where,
             )
             return listeners
 
@@ -255,11 +257,11 @@ class RaftListener:
         self.open_files()
         if config.tls is None and config.insecure:
             log.warning(
-                "-raft-insecure: anybody who reaches %s can speak as a member and decide what is "
-                "in DNS; dnslb pki makes certificates",
+                "--raft-insecure: anyone who can reach %s can impersonate a member and "
+                "control DNS; create certificates with dnslb pki",
                 config.bind
                 if config.bind.host
-                else f"port {config.bind.port} of any address of this machine",
+                else f"port {config.bind.port} on any address of this machine",
             )
         self._listeners = await open_tcp(config.bind.port, config.bind.host)
 
@@ -289,7 +291,10 @@ class RaftListener:
         Raises `TlsError` if they would.
         """
         host = self._config.address.host
-        step = f"dnslb pki issue {self._instance_id} -role member -host {host} makes the right one"
+        step = (
+            f"issue a valid certificate with: dnslb pki issue {self._instance_id} --role member "
+            f"--host {host}"
+        )
         try:
             own = read_own_certificate(files, host)
         except RefusedByPeers as error:

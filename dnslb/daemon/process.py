@@ -45,7 +45,7 @@ def run_process(config: Config, load: Load) -> int:
     configuration's warnings.
     """
     if not config.loadbalancers and not config.provider_configs:
-        log.warning("there is nothing to publish: neither -lb nor -provider was given")
+        log.warning("there is nothing to publish: neither --lb nor --provider is set")
     raise_descriptor_limit()
     return_freed_memory()
     try:
@@ -77,10 +77,10 @@ def _fatal_message(error: BaseException, config: Config) -> str:
     given = [flag.name for flag in others if config.by_flag.get(flag.name) != flag.default]
     if config.port_given and config.port:  # otherwise a free port is chosen automatically
         given.append(Config.port.name)
-    *names, last = [f"-{name}" for name in (Config.instance_id.name, place.name, *given)]
+    *names, last = [f"--{name}" for name in (Config.instance_id.name, place.name, *given)]
     return (
-        f"{str(error).removesuffix('.')}. If two instances are to run on this machine, each needs "
-        f"its own {', '.join(names)} and {last}."
+        f"{str(error).removesuffix('.')}. To run two instances on this machine, give each a "
+        f"different {', '.join(names)} and {last}."
     )
 
 
@@ -136,10 +136,10 @@ async def _handle_signals(
                 continue
             name = signal.Signals(number).name
             if stopping:
-                log.warning("%s again: exiting immediately", name)
+                log.warning("received %s again: exiting immediately", name)
                 os._exit(1)
             stopping = True
-            log.info("%s: stopping", name)
+            log.info("received %s: stopping", name)
             notifier.stopping("stopping")
             instance.stop()
 

@@ -104,7 +104,7 @@ def supervisor_status(instance: Instance) -> str:
 
 def summarize_status(status: Status) -> str:
     """Summarize a status in one line: leadership, load balancer health and the worst alert."""
-    writes = "may not write" if status.lease is None else "may write"
+    writes = "DNS writes disabled (no lease)" if status.lease is None else "DNS writes enabled"
     lbs = status.loadbalancers.values()
     healthy = sum(lb.state == "healthy" for lb in lbs)
     text = "dry run" if status.dry_run else writes
@@ -208,7 +208,7 @@ async def reload(instance: Instance, load: Callable[[], Config]) -> CommandReply
     except DnslbError as error:
         log.error("%s", error)  # noqa: TRY400 - a configuration error needs no traceback
         sentence = f"reload rejected, the previous configuration is still active: {error}"
-        _report_rejected(instance, sentence, "correct it, then reload again")
+        _report_rejected(instance, sentence, "fix the error, then reload again")
         return CommandReply(False, (sentence,))
     instance.alerts.clear(CONFIG_REFUSED)
     instance.alerts.clear(RESTART)

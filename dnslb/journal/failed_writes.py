@@ -83,7 +83,7 @@ class FailedWrites:
         keys = {None, *(change.key for change in plan.changes)}
         for _, key, began_wall, ended_wall in self._of.get(plan.zone, ()):
             if key in keys and began_wall <= wall < ended_wall:
-                failure = Failure("refused" if key else "unknown", "DNS could not be written")
+                failure = Failure("refused" if key else "unknown", "the DNS update failed")
                 return SimulatedWriteOutcome(
                     failure, None if key else self._pop_unanswered(plan.zone, wall)
                 )

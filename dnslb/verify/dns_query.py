@@ -55,12 +55,12 @@ class Records:
     def __str__(self) -> str:
         """Describe the answer, worded to follow the server's name in a message."""
         if self.alias is not None:
-            return f"answers a CNAME to {self.alias}"
+            return f"returns a CNAME to {self.alias}"
         if not self.values:
-            return "answers with no records"
+            return "returns no records"
         shown = ", ".join(sorted(self.values)[:_SHOWN_MAX])
         more = len(self.values) - _SHOWN_MAX
-        return f"answers {shown}{f' and {more} more' if more > 0 else ''} (TTL {self.ttl})"
+        return f"returns {shown}{f' and {more} more' if more > 0 else ''} (TTL {self.ttl})"
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,7 +117,7 @@ def to_serial(asked: Question, response: DnsResponse) -> int | QueryFailure:
     found = response.find(asked.name, SOA)
     if found is None:
         return QueryFailure(
-            "answers without the SOA of this zone, so it does not serve it", not_serving=True
+            "returns no SOA record for this zone, so it does not serve it", not_serving=True
         )
     # An SOA record ends with five 32-bit numbers, the first of which is the serial.
     return int.from_bytes(found.rdatas[0][-20:-16], "big")
@@ -134,8 +134,8 @@ def _failure_in(response: DnsResponse) -> QueryFailure | None:
     if has_answer and response.flags & AUTHORITATIVE:
         return None
     rcode = dns.rcode.to_text(response.rcode)
-    why = "without authority, so it does not serve this zone" if has_answer else rcode
-    return QueryFailure(f"answers {why}", rcode=rcode, not_serving=True)
+    why = "a non-authoritative response, so it does not serve this zone" if has_answer else rcode
+    return QueryFailure(f"returns {why}", rcode=rcode, not_serving=True)
 
 
 REFUSED_S = 300.0
@@ -278,7 +278,7 @@ class DnsQueryClient:
             except trio.TooSlowError:
                 if signed:
                     self._keys.unanswered(place, key)
-                return QueryFailure(f"does not answer within {limit_s:g} s")
+                return QueryFailure(f"does not respond within {limit_s:g} s")
             except (OSError, trio.BrokenResourceError) as e:
                 return _no_answer(e)
 
@@ -293,8 +293,8 @@ class DnsQueryClient:
             reply = await _exchange(server, asked, key, limit_s)
         except (NotSigned, TsigRejected) as e:
             if server.has_key:
-                refuses = isinstance(e, TsigRejected) and f"refuses the key ({e.code})"
-                why = refuses or "answers without the signature of the key"
+                refuses = isinstance(e, TsigRejected) and f"rejects the TSIG key ({e.code})"
+                why = refuses or "returns a response that is not signed with the TSIG key"
                 return QueryFailure(why, rcode=NO_KEY, not_serving=not refuses)
             self._keys.refused(place, key)
         else:
@@ -333,7 +333,7 @@ async def _exchange(
         except (OSError, trio.BrokenResourceError) as e:
             why = f" ({_no_answer(e)})"
     return QueryFailure(
-        f"sends a truncated response and does not answer over TCP{why}", rcode=NO_TCP
+        f"sends a truncated response and does not respond over TCP{why}", rcode=NO_TCP
     )
 
 
@@ -349,4 +349,4 @@ def _no_answer(error: BaseException) -> QueryFailure:
     why = os.strerror(number).lower()
     if number in _NO_WAY:
         return QueryFailure(f"cannot be reached from here: {why}", unreachable=True)
-    return QueryFailure(f"does not answer: {why}")
+    return QueryFailure(f"does not respond: {why}")

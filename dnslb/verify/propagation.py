@@ -131,7 +131,7 @@ class ServerWatch:
         self._was_read = was_read
         self._serves = serves
         self._misses: dict[RRsetKey, Mismatch] = {}
-        self._last_miss = Mismatch("was not asked yet")
+        self._last_miss = Mismatch("has not been queried yet")
         self._other_view = False
         self._serials: SerialComparison | None = None
         self._is_older = False
@@ -274,7 +274,7 @@ class ServerWatch:
             other = await self._exchange.ask(self.server, Question("invalid", "A"), limit_s)
             if isinstance(other, QueryFailure) and other.rcode == answer.rcode:
                 return QueryFailure(
-                    "answers SERVFAIL to all questions", unreachable=True, not_serving=True
+                    "returns SERVFAIL for all queries", unreachable=True, not_serving=True
                 )
         return answer
 

@@ -138,7 +138,7 @@ class ServerFinder:
                 left_out.append(f"{host} has no address")
             for address in addresses:
                 if _is_example(address):
-                    left_out.append(f"{host} has {address}, {_FOR_EXAMPLES}")
+                    left_out.append(f"{host} resolves to {address}, {_FOR_EXAMPLES}")
                 else:
                     server = NameServer(address, self._port, host, guessed=True)
                     servers.setdefault(address, server)
@@ -193,7 +193,7 @@ class ServerFinder:
                 left_out.append(f"{host} has no address")
             for address in addresses:
                 if not self._named and _is_example(address):
-                    left_out.append(f"{host} has {address}, {_FOR_EXAMPLES}")
+                    left_out.append(f"{host} resolves to {address}, {_FOR_EXAMPLES}")
                     continue
                 place = address, port
                 servers.setdefault(place, NameServer(address, port, name, place in has_key))
@@ -259,7 +259,7 @@ async def resolve_name_servers(zone: str) -> tuple[str, ...]:
             return await SystemResolver().find_name_servers(zone)
     except trio.TooSlowError as e:
         raise NameServersUnknown(
-            f"the name servers of {zone} cannot be looked up: no answer in time"
+            f"the name servers of {zone} cannot be looked up: the query timed out"
         ) from e
     except LookupFailed as e:
         raise NameServersUnknown(f"the name servers of {zone} {e}") from e
@@ -318,7 +318,7 @@ class ServedSerials:
         serial = response if isinstance(response, QueryFailure) else to_serial(asked, response)
         if isinstance(serial, QueryFailure):
             return ServerSerial(str(server), server.address, None, serial.sentence, speaks)
-        return ServerSerial(str(server), server.address, serial, f"answers serial {serial}")
+        return ServerSerial(str(server), server.address, serial, f"returns serial {serial}")
 
 
 class SplitViewDetector:

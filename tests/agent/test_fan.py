@@ -64,7 +64,7 @@ async def test_reports_are_posted_to_every_address(start: Start, autojump_clock:
     assert set(replicas.opened) == {A, B}
     assert replicas.at(A).said == replicas.at(B).said == ["U", "D"]
     assert stage.source.lists[-1].monitors == (ONE,)
-    assert stage.agent.described() == (
+    assert stage.agent.status_line() == (
         f"https://lb/ at {A}: reporting on 1 monitors; https://lb/ at {B}: reporting on 1 monitors"
     )
 
@@ -145,10 +145,10 @@ async def test_a_failing_resolver_keeps_the_last_addresses(
         "reporting to the 2 previously resolved addresses meanwhile"
     )
     assert warnings(caplog) == [sentence]
-    assert stage.agent.described().startswith(sentence)
+    assert stage.agent.status_line().startswith(sentence)
     replicas.resolver.failing = None
     await trio.sleep(RESOLVE_S + 1)
-    assert "resolved" not in stage.agent.described()
+    assert "resolved" not in stage.agent.status_line()
 
 
 async def test_unresolvable_name_is_retried_until_it_resolves(
@@ -157,7 +157,7 @@ async def test_unresolvable_name_is_retried_until_it_resolves(
     replicas = Replicas(A)
     replicas.resolver.failing = "name or service not known"
     stage = await start(fans=[replicas.fan])
-    assert stage.agent.described().endswith("not known; no reports are sent meanwhile")
+    assert stage.agent.status_line().endswith("not known; no reports are sent meanwhile")
     await trio.sleep(60)
     gaps = gaps_of(replicas.resolver.asked_at)
     assert gaps[0] == pytest.approx(0.5)
@@ -202,7 +202,7 @@ async def test_each_address_has_a_back_off_of_its_own(
     assert gaps[0] == pytest.approx(0.5)
     assert gaps[-1] == pytest.approx(10)
     assert replicas.at(B).said == ["U"] * 4, "posts and keep-alives, as if A were well"
-    assert f"https://lb/ at {A}: connection refused" not in stage.agent.described()
+    assert f"https://lb/ at {A}: connection refused" not in stage.agent.status_line()
 
 
 async def test_the_number_of_addresses_is_bounded(
@@ -219,7 +219,7 @@ async def test_the_number_of_addresses_is_bounded(
     assert warnings(caplog) == [
         "https://lb/: not reporting to 3 more addresses: the limit is 16 per host name"
     ]
-    assert stage.agent.described().endswith(warnings(caplog)[0])
+    assert stage.agent.status_line().endswith(warnings(caplog)[0])
     # Who leaves makes room.
     replicas.resolver.addresses = tuple(many[1:])
     await trio.sleep(ABSENCES_MAX * RESOLVE_S + 1)

@@ -172,7 +172,7 @@ def test_add_creates_a_host_file_and_renew_changes_only_certificates(
     ("words", "told"),
     [
         ("new -cfg dnslb.toml", "no host was given"),
-        ("new a=127.0.0.1", "-cfg F is needed"),
+        ("new a=127.0.0.1", "--config FILE is required"),
         ("new a=127.0.0.1 a=127.0.0.2 -cfg dnslb.toml", "a is given twice"),
         ("new a=127.0.0.1 b=127.0.0.1 -cfg dnslb.toml", "a and b have the same address"),
         ("new a=127.0.0.1 -agent a -cfg dnslb.toml", "a is given as a member and as an agent"),

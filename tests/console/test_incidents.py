@@ -109,7 +109,7 @@ def test_lost_quorum_is_shown_with_repair_steps(live: Live, watch: Watch) -> Non
 def test_dns_server_outage_is_shown_with_repair_steps(live: Live, watch: Watch) -> None:
     live.named.stop()
     live.servers.close("127.0.4.4")
-    watch.sees("CRITICAL", "nothing can be changed in DNS now")
+    watch.sees("CRITICAL", "DNS updates are not possible")
     watch.press("x", ": start BIND", "> systemctl start named")
 
 

@@ -74,7 +74,7 @@ def test_held_changes_of_outage_are_found_with_older_daemon() -> None:
 
 def test_one_form_approves_all_held_changes_of_an_outage(daemon: Daemon) -> None:
     daemon.shown.show(STATUS)
-    daemon.shown.answer = CommandReply(True, ("6 addresses left DNS",))
+    daemon.shown.answer = CommandReply(True, ("6 addresses withdrawn from DNS",))
 
     async def hand(hands: Hands) -> None:
         await hands.until_shown("26 of 40")
@@ -82,7 +82,7 @@ def test_one_form_approves_all_held_changes_of_an_outage(daemon: Daemon) -> None
         await hands.until_shown(WORDS, "img A  -192.0.1.1 -192.0.1.2")
         await hands.write("y")
         await hands.press("enter", "enter")
-        await hands.until_shown("6 addresses left DNS")
+        await hands.until_shown("6 addresses withdrawn from DNS")
 
     drive(daemon.path, hand, size=(80, 40))
     assert [replace(c, by="") for c, _ in daemon.shown.commands] == [Command("approve", IDS, "")]

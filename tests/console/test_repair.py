@@ -33,7 +33,7 @@ LEADERLESS = replace(
     members=tuple(replace(m, reached=m.is_self) for m in RAFT.members[:3]),
 )
 SILENT = row("critical", "server-silent", "the DNS server")._replace(
-    sentence="nothing can be changed in DNS now: The server 192.0.2.53:5353 gave no answer"
+    sentence="DNS updates are not possible: The server 192.0.2.53:5353 gave no answer"
 )
 
 

@@ -44,7 +44,7 @@ def test_sync_waits_for_result_newer_than_the_command() -> None:
 
 def test_sync_of_one_zone_reports_only_that_zone() -> None:
     read = replace(OTHER, last_read_wall=WALL + 1)
-    compared = "zone example.net was read and compared"
+    compared = "zone example.net was re-read and compared with the desired state"
     assert settled(OLD, read, command=sync("example.net"))
     assert told(OLD, read, command=sync("example.net")) == (compared,)
     assert told(OLD, read) == (compared, "zone example.org: it refused")
@@ -89,14 +89,14 @@ def test_release_with_delete_explains_why_records_remain() -> None:
     def why(**more: object) -> str:
         status = picture(released=(name,), **more)
         (said,) = describe_result({}, status, delete, answer)
-        assert is_settled(status, delete, answer, WALL) == ("under way" not in said)
+        assert is_settled(status, delete, answer, WALL) == ("in progress" not in said)
         return said
 
     about = row("warning", "drift", f"{name} A")
-    assert "the change is under way" in why(zones={OLD.name: well})
+    assert "the change is in progress" in why(zones={OLD.name: well})
     assert "zone example.org: it refused" in why(zones={OLD.name: OLD})
     assert about.sentence in why(zones={OLD.name: well}, attention=(about,))
-    assert "no zone is known" in why(zones={OTHER.name: OTHER})
+    assert "zone has not been found" in why(zones={OTHER.name: OTHER})
 
 
 def test_site_drain_reports_number_of_withdrawn_addresses() -> None:
@@ -110,7 +110,7 @@ def test_site_drain_reports_number_of_withdrawn_addresses() -> None:
         RespondToCommand(1, True, "", names, (A,)),
     )
     said = describe_result(dict.fromkeys(names, (A,)), picture(done, waits), drain, answer)
-    assert said[0] == "1 address left DNS"
+    assert said[0] == "1 address withdrawn from DNS"
     assert said[1].startswith(f"DNS is not updated yet for {names[1]}: ")
 
 
@@ -137,4 +137,4 @@ def test_unconfirmed_write_keeps_command_unsettled() -> None:
         status = picture(www, zones={"example.org": zone})
         assert is_settled(status, clear, answer, WALL) is is_known
         (said,) = describe_result(before, status, clear, answer)
-        assert ("stays in DNS" in said) is is_known
+        assert ("is still in DNS" in said) is is_known

@@ -184,8 +184,8 @@ async def test_a_webhook_gets_a_signed_message() -> None:
 @pytest.mark.parametrize(
     ("answer", "sentence"),
     [
-        ((404, "no_service"), "answered 404 no_service"),
-        ((302, ""), "answered 302"),
+        ((404, "no_service"), "returned HTTP 404 no_service"),
+        ((302, ""), "returned HTTP 302"),
     ],
 )
 async def test_rejected_delivery_reports_reason_without_secrets(
@@ -199,12 +199,15 @@ async def test_rejected_delivery_reports_reason_without_secrets(
 @pytest.mark.parametrize(
     ("answer", "sentence"),
     [
-        (b"\xff\xfe\r\n\r\n", "gave no valid answer: illegal status line"),
-        (b"HTTP/1.1 200 OK\r\nContent-Length: x\r\n\r\n", "gave no valid answer: bad Content-"),
-        (b"HTTP/1.1 500 x\r\nContent-Length: 9\r\n\r\nno", "answered 500 no"),
+        (b"\xff\xfe\r\n\r\n", "sent no valid response: illegal status line"),
+        (b"HTTP/1.1 200 OK\r\nContent-Length: x\r\n\r\n", "sent no valid response: bad Content-"),
+        (b"HTTP/1.1 500 x\r\nContent-Length: 9\r\n\r\nno", "returned HTTP 500 no"),
         (
             b"",
-            "gave no valid answer: the server closed the connection before completing its response",
+            (
+                "sent no valid response: "
+                "the server closed the connection before completing its response"
+            ),
         ),
     ],
 )
@@ -288,7 +291,7 @@ async def test_unresponsive_webhook_times_out(monkeypatch: pytest.MonkeyPatch) -
     with served(Received(lambda body: (200, str(release.wait(100))))) as url:
         error = await deliver(NotifyConfig(webhook=Secret(url)), FIRING)
         release.set()
-    assert error == "the webhook at 127.0.0.1 did not answer within 0.2 s"
+    assert error == "the webhook at 127.0.0.1 did not respond within 0.2 s"
 
 
 async def test_webhook_with_untrusted_certificate_gets_no_message(

@@ -94,15 +94,15 @@ async def test_heartbeat_is_sent_every_minute_only_by_working_leader(
 
 async def test_failed_heartbeat_is_retried_and_raises_alert(autojump_clock: MockClock) -> None:
     async with running() as place:
-        place.refused = DeliveryFailure("answered 404 not found")
+        place.refused = DeliveryFailure("returned HTTP 404 not found")
         calls = await place.count(EVERY_S)
         assert 3 <= calls <= 5
         (row,) = place.rows
-        assert row.endswith("the heartbeat at a.example.org answered 404 not found")
+        assert row.endswith("the heartbeat at a.example.org returned HTTP 404 not found")
         place.refused = None
         await trio.sleep(EVERY_S + 1)
         assert place.rows == []
-        place.refused = DeliveryFailure("answered 429", 300.0)
+        place.refused = DeliveryFailure("returned HTTP 429", 300.0)
         await trio.sleep(EVERY_S + 1)
         assert await place.count(299 - EVERY_S) == 0
         assert place.rows

@@ -107,7 +107,7 @@ async def test_new_epoch_flag_raises_epoch_before_taking_newer_marker(
     held = FencingToken("owner", epoch, term, "n0")
     marker, memory = Marker(held), Memory(*(["z"] if known else []))
     fence = EpochCheckingFence(marker, memory, new_epoch=True)
-    with pytest.raises(ProviderTemporary, match=f"of epoch {epoch}, this cluster's is 100"):
+    with pytest.raises(ProviderTemporary, match=f"epoch {epoch}, but this cluster has epoch 100"):
         await fence.take("z", OURS)
     assert (marker.held, memory.outbids, memory.zones) == (held, [epoch], {"z"})
     newer = FencingToken("owner", epoch + 1, 4, "n1")

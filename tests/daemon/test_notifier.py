@@ -158,7 +158,7 @@ async def test_failing_receiver_raises_alert_until_delivery_succeeds(
 
 async def test_retry_after_delays_next_delivery(autojump_clock: MockClock) -> None:
     async with running(Store(), Store()) as member:
-        member.error, member.retry_after_s = "answered 429", 200.0
+        member.error, member.retry_after_s = "returned HTTP 429", 200.0
         member.begin(DOWN)
         await trio.sleep(2 * CALM_S)
         member.error = None

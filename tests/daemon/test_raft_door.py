@@ -218,7 +218,7 @@ async def test_without_tls_api_is_local_and_read_only(caplog: pytest.LogCaptureF
 async def test_insecure_mode_logs_warning(caplog: pytest.LogCaptureFixture) -> None:
     async with serving(config(insecure=True)):
         pass
-    assert "-raft-insecure: anybody who reaches 127.0.0.1:0 can speak as a member" in caplog.text
+    assert "--raft-insecure: anyone who can reach 127.0.0.1:0 can impersonate" in caplog.text
 
 
 async def test_insecure_warning_mentions_binding_to_all_addresses(
@@ -228,7 +228,7 @@ async def test_insecure_warning_mentions_binding_to_all_addresses(
     with patch("dnslb.daemon.listeners.open_tcp", return_value=[]) as opened:
         await door_of(named).open()
     opened.assert_awaited_once_with(0, "")
-    assert "anybody who reaches port 0 of any address of this machine can speak" in caplog.text
+    assert "anyone who can reach port 0 on any address of this machine can" in caplog.text
 
 
 async def test_missing_certificate_or_port_in_use_fails_startup(pki: Path, tmp_path: Path) -> None:
@@ -264,7 +264,7 @@ async def test_certificate_that_peers_would_reject_fails_startup(
     words = str(refused.value).partition("dnslb pki issue ")[2].split()
     for ending in ("crt", "key"):
         (pki / f"{words[0]}.{ending}").unlink(missing_ok=True)
-    assert words[1:4] == ["-role", "member", "-host"]
+    assert words[1:4] == ["--role", "member", "--host"]
     CertificateAuthority(pki, wall_s()).issue_to_files(
         CertificateRequest(words[0], "member", (words[4],))
     )

@@ -21,8 +21,10 @@ CALM = picture(lb("a.example.org", ep("tcp://192.0.2.1:80")), attention=())
 
 
 def test_status_line_shows_write_authority_and_health_counts() -> None:
-    assert summarize_status(CALM) == "may write; 1 load balancer, 1 healthy"
-    assert summarize_status(replace(CALM, lease=None)).startswith("may not write; ")
+    assert summarize_status(CALM) == "DNS writes enabled; 1 load balancer, 1 healthy"
+    assert summarize_status(replace(CALM, lease=None)).startswith(
+        "DNS writes disabled (no lease); "
+    )
     assert summarize_status(replace(CALM, dry_run=True)).startswith("dry run; ")
 
 

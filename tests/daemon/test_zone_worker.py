@@ -237,7 +237,9 @@ async def test_plan_outdated_by_previous_write_is_not_sent(
         await trio.sleep(20)
         assert b.provider.calls == ["prepare example.org", "send example.org"]
         assert isinstance(b.results[0], WriteReceipt)
-        assert b.results[1] == Failure("gated", "planned before the write that has just ended")
+        assert b.results[1] == Failure(
+            "gated", "the plan is outdated: another write has finished since it was made"
+        )
 
 
 async def test_plan_unaffected_by_previous_write_is_sent(

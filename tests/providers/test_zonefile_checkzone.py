@@ -246,7 +246,7 @@ async def test_file_unreadable_by_named_raises_alert(
 def servers(serial: int | None) -> Ask:
     async def ask(zone: str) -> list[ServerSerial]:
         await trio.lowlevel.checkpoint()
-        return [ServerSerial("ns1", "127.0.0.1", serial, f"answers serial {serial}", True)]
+        return [ServerSerial("ns1", "127.0.0.1", serial, f"returns serial {serial}", True)]
 
     return ask
 

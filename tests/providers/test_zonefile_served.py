@@ -33,7 +33,7 @@ www 60 A 192.0.2.1
 
 
 def says(address: str, serial: int | None, *, speaks: bool = True) -> ServerSerial:
-    sentence = f"answers serial {serial}" if serial else "answers SERVFAIL"
+    sentence = f"returns serial {serial}" if serial else "returns SERVFAIL"
     return ServerSerial(address, address, serial, sentence, speaks)
 
 
@@ -81,9 +81,9 @@ async def test_loaded_or_inconclusive_serial_is_not_a_rejection(
 @pytest.mark.parametrize(
     ("answers", "expected"),
     [
-        ([[says(HERE, 7)]], "127.0.0.1 answers serial 7 instead of 8"),
-        ([[says(HERE, 30)]], "127.0.0.1 answers serial 30 instead of 8"),
-        ([[says(HERE, 7)], [says(HERE, None)]], "127.0.0.1 answers SERVFAIL instead of 8"),
+        ([[says(HERE, 7)]], "127.0.0.1 returns serial 7 instead of 8"),
+        ([[says(HERE, 30)]], "127.0.0.1 returns serial 30 instead of 8"),
+        ([[says(HERE, 7)], [says(HERE, None)]], "127.0.0.1 returns SERVFAIL instead of 8"),
     ],
 )
 async def test_server_that_does_not_load_the_new_serial_is_reported(
@@ -138,7 +138,7 @@ async def test_rejected_zone_rolls_back_new_names_and_ttls_but_not_failovers(
     assert found is not None
     assert found.sentence.endswith(
         "after the change to new.example.org, ttl.example.org, so dnslb rolls that change back: "
-        "127.0.0.1 answers serial 7 instead of 8."
+        "127.0.0.1 returns serial 7 instead of 8."
     )
     expected = TEXT.replace("192.0.2.1\n", "192.0.2.9\n").replace(" 7 ", " 9 ")
     assert file.read_text() == expected + "ttl\t60\tIN\tA\t192.0.2.4\n"
@@ -190,7 +190,7 @@ async def test_file_not_loaded_by_the_server_raises_alert_whoever_changed_it(
         assert (kind, subject) == ("old-zone-served", ZONE)
         severity, sentence = board.rows[kind, subject]
         assert severity == "critical"
-        assert "127.0.0.1 answers serial 7, but /zones/example.org has serial 8" in sentence
+        assert "127.0.0.1 returns serial 7, but /zones/example.org has serial 8" in sentence
         servers.answers = [[says(HERE, 8), says(ELSEWHERE, 7)]]
         await trio.sleep(40)
         assert board.rows == {}

@@ -67,7 +67,7 @@ def test_overrides_survive_a_restart(stage: Stage, number: int) -> None:
     stage.wait_answer("1", "2")
     drained = stage.ctl("drain", "192.0.2.2", "--reason", "new disk")
     assert drained.returncode == 0, drained.stderr
-    assert "192.0.2.2 left DNS" in drained.stdout
+    assert "192.0.2.2 was withdrawn from DNS" in drained.stdout
     assert stage.ctl("pause", "--reason", "audit").returncode == 0
     before = stage.zone.read_bytes()
     stage.stop(number)
@@ -165,8 +165,8 @@ def test_second_instance_error_lists_all_conflicting_settings(stage: Stage) -> N
         second = daemons.run("-cfg", str(stage.config), *more)
         assert second.returncode == 1
         assert "Traceback" not in second.stderr
-        needs = second.stderr.partition("each needs its own ")[2]
-        for name in ("-instance-id", "-state-dir", "-control-socket"):
+        needs = second.stderr.partition("give each a different ")[2]
+        for name in ("--instance-id", "--state-dir", "--control-socket"):
             assert name in needs
     assert stage.ctl("status").returncode == 0
 
@@ -181,7 +181,7 @@ def test_explicit_port_in_use_is_listed_as_a_conflicting_setting(
             stack.enter_context(socket.create_server(("127.0.0.1", 8080)))
         done = daemons.run("-cfg", str(stage.config), "-port", "8080")
     assert done.returncode == 1
-    assert "-port" in done.stderr.partition("each needs its own ")[2]
+    assert "--port" in done.stderr.partition("give each a different ")[2]
 
 
 def test_manual_edit_of_managed_record_is_reverted_and_foreign_one_is_kept(stage: Stage) -> None:

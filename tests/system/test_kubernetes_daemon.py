@@ -94,7 +94,7 @@ def tell_what_is_so(scene: Scene) -> None:
         {"id": holder, "address": ""},
         scene.token().term,
     )
-    assert "is its only agent" in fleet.row(follower, "decides-alone")
+    assert "relies only on its own health checks" in fleet.row(follower, "decides-alone")
     assert fleet.server.lease()["holderIdentity"] == f"{holder}_{scene.token().nonce}"
     port = fleet.status(holder)["port"]
     fleet.wait(lambda: 0 < (metric(port, "dnslb_lease_remaining_seconds") or 0) <= DEADLINE_S)

@@ -144,7 +144,7 @@ def another_members_certificate(cluster: Cluster, right: dict[str, Path]) -> Non
     assert process is not None
     assert process.wait(timeout=PATIENCE_S) == 1
     cluster["m3"].process = None
-    assert "dnslb pki issue m3 -role member" in cluster["m3"].log
+    assert "dnslb pki issue m3 --role member" in cluster["m3"].log
 
 
 def without_certificate(cluster: Cluster) -> None:

@@ -114,7 +114,7 @@ def test_change_that_named_refuses_is_rolled_back(stage: Stage, named: StartName
     stage.wait(lambda: rows(stage, "not-loaded") == ["critical"])
     row = stage.wait_row("not-loaded")
     assert "the change to www.example.org" in row["sentence"]
-    assert "answers serial 7 instead of 8" in row["sentence"]
+    assert "returns serial 7 instead of 8" in row["sentence"]
     stage.wait(lambda: stage.zone.read_text() == before.replace(" 7 ", " 9 "))
     assert stage.stop() == 0
     server.stop()

@@ -26,7 +26,7 @@ from tests.verify.test_answer import response
 ZONE = "example.org"
 NS1, NS2, NS3 = (NameServer(f"192.0.2.{i}", 53, f"ns{i}.example.org") for i in (1, 2, 3))
 OLD, NEW = ("192.0.2.101",), ("192.0.2.102",)
-DOWN = QueryFailure("does not answer within 1 s")
+DOWN = QueryFailure("does not respond within 1 s")
 NO_ROUTE = QueryFailure("cannot be reached from here: network is unreachable", unreachable=True)
 
 

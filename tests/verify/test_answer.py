@@ -46,13 +46,13 @@ def test_nxdomain_and_nodata_yield_empty_records(rcode: str) -> None:
 
 @pytest.mark.parametrize("rcode", ["SERVFAIL", "REFUSED", "NOTIMP", "FORMERR"])
 def test_error_rcode_is_a_query_failure(rcode: str) -> None:
-    assert answered(rcode=rcode) == QueryFailure(f"answers {rcode}")
+    assert answered(rcode=rcode) == QueryFailure(f"returns {rcode}")
 
 
 def test_non_authoritative_response_is_a_query_failure() -> None:
     found = answered(f"{NAME}. 60 IN A 192.0.2.1", aa=False)
     assert isinstance(found, QueryFailure)
-    assert "without authority" in found.sentence
+    assert "non-authoritative" in found.sentence
     assert isinstance(answered(rcode="NXDOMAIN", aa=False), QueryFailure)
 
 
@@ -61,7 +61,7 @@ def test_cname_is_reported_as_alias() -> None:
         f"{NAME}. 60 IN CNAME other.example.net.", "other.example.net. 60 IN A 1.2.3.4"
     )
     assert found == Records((), 60, alias="other.example.net")
-    assert str(found) == "answers a CNAME to other.example.net"
+    assert str(found) == "returns a CNAME to other.example.net"
 
 
 def test_records_of_other_names_and_types_are_ignored() -> None:
@@ -81,7 +81,7 @@ def test_ns_targets_are_extracted_from_response() -> None:
 
 
 def test_records_are_formatted_as_short_summary() -> None:
-    assert str(Records(("192.0.2.2", "192.0.2.1"), 60)) == "answers 192.0.2.1, 192.0.2.2 (TTL 60)"
+    assert str(Records(("192.0.2.2", "192.0.2.1"), 60)) == "returns 192.0.2.1, 192.0.2.2 (TTL 60)"
     many = tuple(f"192.0.2.{i}" for i in range(1, 9))
     assert str(Records(many, 60)).endswith("192.0.2.4 and 4 more (TTL 60)")
-    assert str(Records()) == "answers with no records"
+    assert str(Records()) == "returns no records"

@@ -92,7 +92,7 @@ async def test_signed_response_is_accepted_only_with_valid_signature(nursery: tr
 
     assert await answer(signed) == RECORDS
     # The upper bits of this one stand behind the answer section.
-    assert await answer(partial(signed, rcode=dns.rcode.BADVERS)) == QueryFailure("answers BADVERS")
+    assert await answer(partial(signed, rcode=dns.rcode.BADVERS)) == QueryFailure("returns BADVERS")
     for forged in (changed, partial(signed, key=OTHER_KEY)):
         assert isinstance(await answer(forged), QueryFailure)
 
@@ -118,7 +118,7 @@ async def test_mismatched_tcp_response_is_rejected(nursery: trio.Nursery) -> Non
     )
 
 
-NO_TCP = "sends a truncated response and does not answer over TCP"
+NO_TCP = "sends a truncated response and does not respond over TCP"
 
 
 async def test_closed_tcp_connection_is_a_query_failure(nursery: trio.Nursery) -> None:
@@ -132,7 +132,7 @@ async def test_query_without_response_times_out(
 ) -> None:
     replies = (lambda wire: [good(wire, "QR AA TC", "")]) if by_tcp else (lambda _: [])
     server = await Hostile(replies, hangs=True).start(nursery)
-    said = NO_TCP if by_tcp else "does not answer within 0.05 s"
+    said = NO_TCP if by_tcp else "does not respond within 0.05 s"
     assert await ask(server, 1.0 if by_tcp else 0.05) == QueryFailure(said)
 
 
@@ -141,7 +141,7 @@ async def test_a_closed_port_is_noticed_at_once(nursery: trio.Nursery) -> None:
         await socket.bind(("127.0.0.1", 0))
         port = socket.getsockname()[1]
     assert await ask(NameServer("127.0.0.1", port)) == QueryFailure(
-        "does not answer: connection refused"
+        "does not respond: connection refused"
     )
 
 

@@ -39,7 +39,7 @@ class World(Records):
     ) -> DnsResponse | QueryFailure:
         await trio.lowlevel.checkpoint()
         if server.address == "10.0.0.1":
-            return QueryFailure("does not answer")
+            return QueryFailure("does not respond")
         return response(asked, *([f"{WWW}. 60 IN HTTPS {self.hints}"] if self.hints else []))
 
 

@@ -113,7 +113,7 @@ async def test_a_secondary_lags_until_it_transfers(
     put(primary, "192.0.2.2")
     watching.expect("192.0.2.2")
     await watching.until(lambda: told_as(second) in watching.lagging)
-    assert watching.lagging == {told_as(second): "answers 192.0.2.1 (TTL 60) for www.example.org A"}
+    assert watching.lagging == {told_as(second): "returns 192.0.2.1 (TTL 60) for www.example.org A"}
     assert watching.seen == [KEY]
     second.rndc("retransfer", ZONE)
     await watching.until(lambda: watching.seen == [KEY, KEY])
@@ -131,8 +131,8 @@ async def test_a_server_that_is_down_or_refuses_gives_no_answer(
     watching.expect("192.0.2.1")
     await watching.until(lambda: len(watching.lagging) == 2)
     assert watching.lagging == {
-        told_as(down): "does not answer: connection refused",
-        told_as(elsewhere): "answers REFUSED",
+        told_as(down): "does not respond: connection refused",
+        told_as(elsewhere): "returns REFUSED",
     }
     assert all(lag.silent for lag in watching.told[-1].lagging)
     down.start()
@@ -185,7 +185,7 @@ async def test_a_name_that_is_delegated_away_is_not_answered_with_authority(
     watching = Watching(nursery, at(primary))
     watching.expect("192.0.2.1", name="www.sub.example.org")
     await watching.until(lambda: bool(watching.lagging))
-    assert "without authority" in watching.lagging[told_as(primary)]
+    assert "non-authoritative" in watching.lagging[told_as(primary)]
 
 
 async def test_an_answer_too_long_for_udp_comes_by_tcp(

@@ -83,7 +83,7 @@ async def test_zone_delegated_elsewhere_alerts_until_delegation_is_fixed(
 ) -> None:
     await trio.sleep(FIRST_S + 1)
     told = (
-        f"{ZONE} is delegated to ns1.elsewhere.test, which answers {OLD[0]} (TTL 60) for {key()}: "
+        f"{ZONE} is delegated to ns1.elsewhere.test, which returns {OLD[0]} (TTL 60) for {key()}: "
         "clients do not get the records that dnslb writes"
     )
     assert world.board.rows == {(DELEGATED, ZONE): ("warning", told)}

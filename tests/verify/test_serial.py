@@ -25,9 +25,9 @@ async def test_serial_or_failure_is_reported_for_each_server(named: StartNamed) 
     found = await asked(server.address, other.address, closed).ask(ZONE)
     assert [one.serial for one in found] == [2, None, None]
     assert [one.sentence for one in found] == [
-        "answers serial 2",
-        "answers REFUSED",
-        "does not answer: connection refused",
+        "returns serial 2",
+        "returns REFUSED",
+        "does not respond: connection refused",
     ]
     assert found[0].server == f"127.0.0.1:{server.port}"
 
@@ -36,7 +36,7 @@ async def test_parent_zone_soa_is_not_used_as_serial(named: StartNamed) -> None:
     server = named(NamedZone(ZONE))
     (found,) = await asked(server.address).ask(f"inner.{ZONE}")
     assert found.serial is None
-    assert "without the SOA of this zone" in found.sentence
+    assert "no SOA record for this zone" in found.sentence
 
 
 async def test_serial_lookup_without_name_servers_raises_error() -> None:

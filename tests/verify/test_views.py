@@ -71,7 +71,7 @@ async def test_zone_missing_from_key_view_is_not_queried_in_another_view(
 ) -> None:
     server = serve_views(named(), outer=(BY_KEY, None), inner=(BY_ADDRESS, INNER))
     exchange = exchange_with()
-    assert await ask(exchange, server._replace(has_key=True)) == QueryFailure("answers REFUSED")
+    assert await ask(exchange, server._replace(has_key=True)) == QueryFailure("returns REFUSED")
     # A secondary may use the key for transfers alone.
     assert await ask(exchange, server) == Records((INNER,), 60)
 
@@ -81,11 +81,11 @@ async def test_server_that_rejects_key_is_queried_unsigned(named: StartNamed) ->
     exchange = exchange_with(OTHERS)
     assert await ask(exchange, server) == Records((STATIC,), 60)
     own = server._replace(has_key=True)
-    assert await ask(exchange, own) == QueryFailure("refuses the key (BADKEY)")
+    assert await ask(exchange, own) == QueryFailure("rejects the TSIG key (BADKEY)")
     wrong = exchange_with(TsigKey(KEY.name, KEY.algorithm, b"some other secret"))
     assert await ask(wrong, server) == Records((STATIC,), 60)
     refused = await ask(wrong, own)
-    assert refused == QueryFailure("refuses the key (BADSIG)")
+    assert refused == QueryFailure("rejects the TSIG key (BADSIG)")
     assert isinstance(refused, QueryFailure)
     lag = ServerLag("ns1", True, str(refused), (WWW,), 1, 0.0, True, rcode=refused.rcode)
     assert "could not be verified there" in describe_lag(lag)
@@ -119,7 +119,7 @@ async def test_unsigned_response_is_accepted_except_from_primary(
     exchange = exchange_with()
     assert await ask(exchange, server) == Records((OUTER,), 60)
     found = await ask(exchange, server._replace(has_key=True))
-    assert found == QueryFailure("answers without the signature of the key")
+    assert found == QueryFailure("returns a response that is not signed with the TSIG key")
 
 
 async def test_a_server_that_refuses_the_key_is_not_asked_twice_each_time(
@@ -138,7 +138,7 @@ async def test_server_that_drops_signed_queries_is_queried_unsigned(
     server = await Hostile(lambda wire: [] if is_signed(wire) else [plain(wire)]).start(nursery)
     exchange = exchange_with()
     first = await exchange.ask(server, Question(WWW, "A"), 0.05)
-    assert first == QueryFailure("does not answer within 0.05 s")
+    assert first == QueryFailure("does not respond within 0.05 s")
     assert await ask(exchange, server) == Records((OUTER,), 60)
 
 
@@ -160,7 +160,7 @@ async def test_response_with_forged_signature_is_ignored(nursery: trio.Nursery) 
 
     server = await Hostile(forged).start(nursery)
     found = await exchange_with().ask(server._replace(has_key=True), Question(WWW, "A"), 0.1)
-    assert found == QueryFailure("does not answer within 0.1 s")
+    assert found == QueryFailure("does not respond within 0.1 s")
 
 
 # ------------------------------------------------------------------------- what the watch tells
@@ -186,4 +186,4 @@ async def test_different_view_is_distinguished_from_lagging_server(
         lambda: any(lag.overdue for told in watching.told[-1:] for lag in told.lagging)
     )
     (lag,) = watching.told[-1].lagging
-    assert (lag.sentence, lag.other_view) == (f"answers {second} (TTL 60) for {WWW} A", other_view)
+    assert (lag.sentence, lag.other_view) == (f"returns {second} (TTL 60) for {WWW} A", other_view)

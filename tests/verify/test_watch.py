@@ -35,7 +35,7 @@ async def test_one_lagging_server_prevents_confirmation(
     assert stage.seen == []
     (lag,) = stage.lagging
     assert (lag.server, lag.silent, lag.overdue) == ("ns2.example.org (192.0.2.2)", False, False)
-    assert lag.sentence == "answers 192.0.2.101 (TTL 60) for www.example.org A"
+    assert lag.sentence == "returns 192.0.2.101 (TTL 60) for www.example.org A"
     assert (lag.names, lag.count) == (("www.example.org A",), 1)
     assert stage.servers.asked[NS1] == stage.servers.asked[NS3] == 1
 
@@ -117,7 +117,7 @@ async def test_no_response_is_distinguished_from_stale_response(
     (lag,) = stage.lagging
     assert (lag.silent, lag.sentence) == (
         False,
-        "answers 192.0.2.101 (TTL 60) for www.example.org A",
+        "returns 192.0.2.101 (TTL 60) for www.example.org A",
     )
 
 
@@ -142,7 +142,7 @@ async def test_a_cname_to_the_same_addresses_is_not_what_was_applied(
     stage.expect()
     await trio.sleep(5)
     assert stage.seen == []
-    assert stage.lagging[0].sentence.startswith("answers a CNAME to elsewhere.example.net")
+    assert stage.lagging[0].sentence.startswith("returns a CNAME to elsewhere.example.net")
 
 
 # --------------------------------------------------------------------------- newer plans, absence

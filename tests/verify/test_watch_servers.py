@@ -161,7 +161,7 @@ async def test_guessed_server_is_skipped_if_it_refuses_but_not_if_it_fails(
     start_stage: StartStage, autojump_clock: MockClock, rcode: str, is_asked: bool
 ) -> None:
     stage = start_stage(GUESSED)
-    stage.servers.always[GUESSED] = QueryFailure(f"answers {rcode}", rcode=rcode)
+    stage.servers.always[GUESSED] = QueryFailure(f"returns {rcode}", rcode=rcode)
     stage.servers.fails_for_all = False
     stage.expect()
     await trio.sleep(2)
@@ -170,7 +170,7 @@ async def test_guessed_server_is_skipped_if_it_refuses_but_not_if_it_fails(
     if is_asked:
         stage.servers.fails_for_all = True  # a resolver without a network
         await trio.sleep(5)
-        assert stage.told[-1].unverified == f"{GUESSED} answers SERVFAIL to all questions"
+        assert stage.told[-1].unverified == f"{GUESSED} returns SERVFAIL for all queries"
 
 
 @pytest.mark.parametrize(

@@ -32,7 +32,7 @@ CANARY: Flag[str | None] = Flag(
     "canary", TEXT.with_placeholder("NAME"), None, "a test record to write"
 )
 JSON: Flag[bool] = Flag("json", SWITCH, False, "for programs")
-USAGE = "dnslb check provider -cfg F [--canary NAME] [--json] [flags of the daemon]"
+USAGE = "dnslb check provider --config FILE [--canary NAME] [--json] [daemon flags]"
 LOOK_S_MAX = 1800.0
 """The time limit per provider.
 

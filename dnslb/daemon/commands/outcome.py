@@ -79,7 +79,7 @@ def describe_result(
         gone = [name for name in answer.lbs if name not in status.released]
         waiting = [name for name in answer.lbs if name in status.released]
         return (
-            *(f"the records of {name} are gone" for name in gone),
+            *(f"the records of {name} were deleted" for name in gone),
             *(
                 f"the records of {name} are not deleted yet: "
                 f"{_why_not_deleted(status, name) or _UNDER_WAY}"
@@ -98,7 +98,7 @@ def describe_result(
 
 # ---------------------------------------------------------------------------------- addresses
 
-_UNDER_WAY = "the change is under way"
+_UNDER_WAY = "the change is in progress"
 _OVERRIDING = ("drain", "force-up", "force-down", "clear")
 
 
@@ -107,18 +107,18 @@ def _describe_address(before: Published, status: Status, name: str, address: str
     if view is None or not any(e.endpoint.address == address for e in view.endpoints):
         return None
     if view.published is None:
-        return f"what is published at {name} is not known yet{_because(status, name)}"
+        return f"the current DNS records of {name} are not known yet{_because(status, name)}"
     was, wanted = address in (before.get(name) or ()), address in view.desired
     if has_unconfirmed_write(status, view) and wanted == (address in view.published):
         return f"the DNS state of {address} at {name} is unconfirmed{_because(status, name)}"
     if address in view.published:
         if not wanted:
             return f"{address} is still published at {name}{_because(status, name)}"
-        return f"{address} {'stays in' if was else 'entered'} DNS at {name}"
+        return f"{address} {'is still' if was else 'is now'} in DNS for {name}"
     if wanted:
         return f"{address} is not yet published at {name}{_because(status, name)}"
     if was:
-        return f"{address} left DNS at {name}"
+        return f"{address} was withdrawn from DNS for {name}"
     return f"{address} is not published at {name}: {_reason(view, address)}"
 
 
@@ -140,11 +140,11 @@ def _describe_site(before: Published, status: Status, answer: RespondToCommand) 
         left, entered = left + len(was - now), entered + len(now - was)
         if why := _why_out_of_sync(status, name):
             open_.setdefault(why, []).append(name)
-    for count, verb in ((left, "left"), (entered, "entered")):
+    for count, verb in ((left, "withdrawn from"), (entered, "added to")):
         if count:
             yield f"{count} address{'' if count == 1 else 'es'} {verb} DNS"
     if not (left or entered or open_):
-        yield "nothing had to change in DNS"
+        yield "no DNS change was needed"
     for why, names in open_.items():
         yield f"DNS is not updated yet for {join_limited(names)}: {why}"
 
@@ -180,7 +180,7 @@ def _why_out_of_sync(status: Status, name: str) -> str | None:
     if status.gate is not None:
         return status.gate
     if view.zone is None:
-        return "no zone is known for it"
+        return "its zone has not been found"
     return _why_left_alone(status, name) or _UNDER_WAY
 
 
@@ -207,7 +207,7 @@ def _why_not_deleted(status: Status, name: str) -> str | None:
         return why
     zone = status.zones.get(longest_zone(name, status.zones) or "")
     if zone is None:
-        return "no zone is known for them"
+        return "their zone has not been found"
     if zone.error is not None:
         return f"zone {zone.name}: {zone.error}"
     return _why_paused(status, zone.name, name)
@@ -281,12 +281,12 @@ def _zones_of(status: Status, subject: str) -> list[str]:
 def _describe_zone(zone: ZoneView) -> str:
     if zone.error is not None:
         return f"zone {zone.name}: {zone.error}"
-    return f"zone {zone.name} was read and compared"
+    return f"zone {zone.name} was re-read and compared with the desired state"
 
 
 def _describe_resumed(status: Status) -> Iterable[str]:
     """Yield a line for each DNS change that will be written now that the pause has ended."""
     for change in status.changes:
         if change.state in ("pending", "applying"):
-            after = ", ".join(change.after) or "nothing"
-            yield f"{change.key} will be {after}: {change.reason}"
+            after = ", ".join(change.after) or "no addresses"
+            yield f"{change.key} will be set to {after}: {change.reason}"

@@ -20,7 +20,7 @@ from dnslb.model.operator_commands import Command, Override
 from dnslb.model.records import RRsetKey
 from dnslb.model.status import ChangeView, LoadBalancerView, Status
 
-_LONGER_FOR = "give a longer --for"
+_LONGER_FOR = "use a longer --for"
 
 
 def why_blocked(status: Status, command: Command, answer: RespondToCommand) -> str | None:
@@ -37,9 +37,9 @@ def why_blocked(status: Status, command: Command, answer: RespondToCommand) -> s
             return f"the drain of {address} at {view.name} was cleared by another command"
         is_in, is_wanted = address in (view.published or ()), address in view.desired
         if command.kind == "drain" and is_in and is_wanted and _is_known(view, address):
-            return f"{address} still serves {view.name}: {view.sentence}"
+            return f"{address} is still published for {view.name}: {view.sentence}"
         if is_in != is_wanted and (why := _why_stopped(status, view, address)) is not None:
-            return f"DNS stays as it is at {view.name}: {why}"
+            return f"DNS cannot be updated for {view.name}: {why}"
     return None
 
 
@@ -162,12 +162,12 @@ def why_too_late(
     unseen = next(_verification_gaps(status, answer), None)
     gone = "no name server returns the address any more"
     if unseen is not None:
-        gone = f"{unseen}; the address has left the zone"
+        gone = f"{unseen}; the address was removed from the zone"
     until = explanations.format_time(done_wall)
     late = f"{gone}, but resolvers may cache it until {until}"
     if is_over:
         return f"{late}, after the drain expires: {_LONGER_FOR}"
-    return f"{late}: wait until then, or give a longer --timeout"
+    return f"{late}: wait until then, or use a longer --timeout"
 
 
 def describe_propagation(

@@ -122,8 +122,8 @@ class KubernetesCoordinator(Coordinator):
                 "info",
                 "decides-alone",
                 config.instance_id,
-                "this replica is its only agent: it treats endpoints that it cannot reach as "
-                "down, whatever other replicas see",
+                "this replica relies only on its own health checks: it treats endpoints that "
+                "it cannot reach as down, even if other replicas reach them",
                 "give all replicas the same reports: use --etcd, or agents that post to each "
                 "replica (docs/install/kubernetes.md)",
             )
@@ -152,7 +152,8 @@ class KubernetesCoordinator(Coordinator):
         leader, place = self._cluster.leader_name(), self._place
         if leader and leader != place.instance_id:
             raise CommandRefused(
-                f"{leader} holds the Lease {place.subject}, and only it can do that: kubectl exec "
-                f"-n {place.namespace} {leader} -- dnslbctl ...; nothing was changed"
+                f"this command must run on the leader, {leader}, which holds the Lease "
+                f"{place.subject}: kubectl exec -n {place.namespace} {leader} -- dnslbctl ...; "
+                "nothing was changed"
             )
         return await self._daemon.perform(command, timeout_s)

@@ -21,7 +21,9 @@ from dnslb.model.cluster import ClusterCommand, ClusterReply, ClusterView, Membe
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.net.clock import Clock
 
-_RESTART_ADVICE = "first note what dnslbctl overrides shows, and repeat those commands afterwards"
+_RESTART_ADVICE = (
+    "first save the output of dnslbctl overrides, and reapply those overrides afterwards"
+)
 
 
 class SingletonCoordinator(Coordinator):
@@ -91,7 +93,7 @@ class _OneMember:
     async def execute(self, command: ClusterCommand) -> ClusterReply:
         await trio.lowlevel.checkpoint()
         raise CommandRefused(
-            f"{command.name} needs -election raft; this instance runs with -election "
+            f"{command.name} requires --election raft; this instance runs with --election "
             f"{self._election}, so there are no members to administer"
         )
 

@@ -67,7 +67,7 @@ class WebhookClient:
         try:
             answer = await self._answer(method, headers, content)
         except ResponseTimeout:
-            return DeliveryFailure(f"did not answer within {ANSWER_S_MAX:g} s")
+            return DeliveryFailure(f"did not respond within {ANSWER_S_MAX:g} s")
         except ConfigError as error:
             return DeliveryFailure(f"cannot be reached: {error}")
         except HttpFailure as failure:
@@ -77,7 +77,7 @@ class WebhookClient:
         said = answer.body[:_ANSWER_SHOWN_MAX].decode(errors="replace")
         said = "".join(c if c.isprintable() else " " for c in said)
         retry_after_s = _retry_after_s(answer.headers.get("retry-after", ""), wall)
-        return DeliveryFailure(f"answered {answer.status} {said}".rstrip(), retry_after_s)
+        return DeliveryFailure(f"returned HTTP {answer.status} {said}".rstrip(), retry_after_s)
 
     async def _answer(
         self, method: str, headers: Mapping[str, str], content: bytes
@@ -96,7 +96,7 @@ class WebhookClient:
 
     def _sentence(self, failure: HttpFailure) -> str:
         if failure.sent:
-            return f"gave no valid answer: {failure}"
+            return f"sent no valid response: {failure}"
         proxy = proxy_for(self._url)
         way = f" through proxy {proxy.rpartition('@')[2]}" if proxy else ""
         return f"cannot be reached{way}: {failure}"

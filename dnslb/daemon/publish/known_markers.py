@@ -101,7 +101,8 @@ class EpochCheckingFence:
         except StoreError as error:
             why = f"--raft-new-epoch cannot raise the epoch yet: {error}"
         raise ProviderTemporary(
-            f"The marker of {zone} is of epoch {held.epoch}, this cluster's is {token.epoch}: {why}"
+            f"The ownership marker of {zone} has epoch {held.epoch}, but this cluster has "
+            f"epoch {token.epoch}: {why}"
         )
 
     def _check(self, zone: str, held: FencingToken | None, token: FencingToken) -> None:

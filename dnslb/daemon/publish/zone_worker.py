@@ -113,7 +113,10 @@ class WriteGate:
         """
         lease = self._lease
         if lease is not None and lease.term != plan.term:
-            return self.closed or f"not sent: it was planned under term {plan.term}, which is over"
+            return (
+                self.closed
+                or f"not sent: it was planned in leadership term {plan.term}, which has ended"
+            )
         return self.refuses_token(token) or self._paused(plan)
 
     def refuses_token(self, token: FencingToken | None) -> str | None:
@@ -128,7 +131,7 @@ class WriteGate:
         if lease is None:
             return "not sent: this instance does not hold the lease"
         if token is not None and lease.token != token:
-            return f"not sent: it was planned under term {token.term}, which is over"
+            return f"not sent: it was planned in leadership term {token.term}, which has ended"
         if lease.token == self._barred:
             return "not sent: the leadership is being handed over"
         if not lease.is_valid_at(self._clock.now().boot + self._margin_s):
@@ -372,7 +375,7 @@ class ZoneWorker:
         after = {change.key: change.after for change in written.changes}
         waiting = (change for job in self._jobs if isinstance(job, Plan) for change in job.changes)
         if any(change.before != after.get(change.key, change.before) for change in waiting):
-            self._clear_slot("planned before the write that has just ended")
+            self._clear_slot("the plan is outdated: another write has finished since it was made")
 
     async def run(self) -> None:
         """Run the zone's queued jobs until cancelled."""
@@ -402,7 +405,9 @@ class ZoneWorker:
             if isinstance(result, WriteReceipt):
                 self._drop_outdated(job)
             elif result.kind == "refused":
-                self._clear_slot("planned before a change was refused")
+                self._clear_slot(
+                    "the plan is outdated: a change has been refused since it was made"
+                )
         elif isinstance(job, ReadZone):
             await self._read(job)
         elif isinstance(job, ReadMarker):
@@ -525,7 +530,7 @@ class ZoneWorker:
         try:
             refusal = self._refuses(plan, token)
             if took_s > PREPARE_S_MAX and any(isinstance(job, Plan) for job in self._jobs):
-                refusal = refusal or "not sent: a newer plan was made while it waited for its turn"
+                refusal = refusal or "not sent: replaced by a newer plan while it was queued"
             if refusal is not None:
                 return Failure("gated", refusal, jitter=context.jitter())
             receipt = None
@@ -665,8 +670,8 @@ class StatusZoneNews:
             self._tells = False
             return
         self._tells = True
-        where = f"at provider {self._provider}" if self._provider else "in DNS"
-        sentence = f"nothing can be changed {where} now: {error}"
+        where = f" at provider {self._provider}" if self._provider else ""
+        sentence = f"DNS updates{where} are not possible: {error}"
         step = "start that server or restore the network path to it; dnslb resumes automatically"
         facts = AlertFacts(server=error.silent_server)
         self._alerts.put("critical", SERVER_SILENT, DNS_SERVER, sentence, step, facts)

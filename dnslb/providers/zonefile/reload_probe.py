@@ -247,13 +247,13 @@ class ReloadProbe:
         zone = min(unknown)
         zones = f"{zone} and {len(unknown) - 1} more zones" if len(unknown) > 1 else zone
         why, step = self._why_unknown(unknown[zone])
-        sentence = f"it is not known whether name servers load changes to {zones}: {why}"
+        sentence = f"cannot confirm that name servers reload {zones} after a change: {why}"
         alerts.put("info", RELOAD_UNTESTED, "zone files", sentence, step)
 
     def _why_unknown(self, test: _Test) -> tuple[str, str]:
         if test.lacks_server:
             why = "no file-reload-command is set, and no server was found that serves the file"
-            return why, "name the server that reads the file in verify-servers"
+            return why, "set verify-servers to the name server that reads the file"
         if test.stage is _Stage.WRITTEN:
             why = "the test record is not served yet"
             return why, f"wait; a server has {self.load_s_max:g} s to load the file"
@@ -282,9 +282,9 @@ def _caveat(command: ReloadCommand | None, *, is_tested: bool) -> Caveat:
     test = "test it with 'dnslb check provider --canary NAME'; a running dnslb tests it at startup"
     if not is_tested:
         test = "with verify-servers off, a running dnslb does not test it either"
-    unknown = f"whether a name server loads a changed file was not tested: {test}"
+    unknown = f"zone reloading was not tested: {test}"
     if command is None:
-        text = "no file-reload-command is set, which BIND, Knot, NSD and gdnsd 3 need"
+        text = "no file-reload-command is set; BIND, Knot, NSD and gdnsd 3 need one to load changes"
         return Caveat(f"{text}; {unknown}", is_warning=True)
     if shutil.which(command.program) is None:
         where = "" if os.sep in command.program else " in the PATH of this shell"
