@@ -442,9 +442,12 @@ class Config:
         """
         sources = [(lb.name, lb.sources) for lb in self.loadbalancers if lb.sources]
         visited = [(lb.name, lb.visits.servers) for lb in self.loadbalancers if lb.visits.servers]
+        options = [
+            (lb.name, lb.visits.options_path) for lb in self.loadbalancers if lb.visits.options_path
+        ]
         anchors = [self.anchors] if self.anchors else []
         shared = (self.loadbalancers, self.agents, self.guard, *sources, *visited, *anchors)
-        return digest_of(shared, 8).hex()
+        return digest_of((*shared, *options), 8).hex()
 
     @property
     def guesses_name_servers(self) -> bool:

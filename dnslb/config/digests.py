@@ -19,6 +19,8 @@ def digest_parts(config: Config) -> dict[str, dict[str, str]]:
             checks.setdefault(endpoint.address, []).append(endpoint.fingerprint())
         for server in lb.visits.servers:
             checks[server.address].append(server.fingerprint())
+            if lb.visits.options_path:
+                checks[server.address].append(lb.visits.options_path)
         for source in lb.sources:
             checks.setdefault(source.place, []).append(source.fingerprint())
         parts[lb.name] = {address: _digest(found) for address, found in checks.items()}

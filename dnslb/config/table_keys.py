@@ -6,6 +6,7 @@ field names and the defaults of that class.
 
 from __future__ import annotations
 
+import re
 import shlex
 from collections.abc import Iterable, Mapping
 from typing import Any
@@ -54,6 +55,14 @@ def _command(text: str) -> tuple[str, ...]:
     return arguments
 
 
+def _request_path(text: str) -> str:
+    # Excludes "#", since a request has no fragment.
+    if not re.fullmatch(r"/[\x21\x22\x24-\x7e]{0,1023}", text):
+        raise ValueError
+    return text
+
+
+REQUEST_PATH: ValueKind[str] = ValueKind("PATH", "a URL path such as /health", _request_path)
 ZONES: ValueKind[tuple[str, ...]] = list_of(ValueKind("ZONE,...", "a zone name", _zone))
 SITE: ValueKind[str] = ValueKind("SITE", "a site name such as fra or eu-west-1a", to_site)
 
@@ -96,6 +105,27 @@ class CheckKeys:
         "keep an idle connection open between checks, to detect immediately when the server "
         "process exits",
         "`true`; `false` for `tcp`",
+    )
+
+
+class AutoCheckKeys:
+    """Keys that apply only to auto-detected checks."""
+
+    path = Flag[Any](
+        "path",
+        REQUEST_PATH,
+        None,
+        "the path that an auto-detected check requests, to [reach the application]"
+        "(../guides/health-checks.md#checking-the-application)",
+        '`"/"`',
+    )
+    options_path = Flag[Any](
+        "options-path",
+        REQUEST_PATH,
+        None,
+        "a path to which an auto-detected check also sends an OPTIONS request, which no cache "
+        "answers; any status code below 500, and 501, is healthy",
+        "none",
     )
 
 
@@ -351,7 +381,9 @@ def flags_by_key(*tables: type) -> dict[str, Flag[Any]]:
     return {flag.key: flag for table in tables for flag in flags_of(table)}
 
 
-LB_KEYS = flags_by_key(CheckKeys, HttpCheckKeys, RequestKeys, CommandKeys, PolicyKeys, EndpointKeys)
+LB_KEYS = flags_by_key(
+    CheckKeys, AutoCheckKeys, HttpCheckKeys, RequestKeys, CommandKeys, PolicyKeys, EndpointKeys
+)
 FROM = "endpoints-from"
 KEYS = ("endpoints", FROM, *LB_KEYS)
 """All valid keys of a load balancer table."""

@@ -25,7 +25,7 @@ from dnslb.decide.desired import (
 from dnslb.decide.sites import count_by_site
 from dnslb.decide.votes import VoteCount
 from dnslb.decide.withdrawal_guard import RETURN_S, OutageTracker, failback_id, is_approved
-from dnslb.model.auto_checks import client_url
+from dnslb.model.auto_checks import client_url, is_options_check
 from dnslb.model.health import DOWN, UNKNOWN, UP, VOTE_WORDS, VerdictState
 from dnslb.model.instant import Now
 from dnslb.model.loadbalancer import (
@@ -771,6 +771,8 @@ class Balancer:
                     text = f"the address is healthy at another priority; {text}"
                 elif verdict.state == "up" and one.standby_priority is not None:
                     text = f"standby (priority {one.standby_priority}); {text}"
+                request = endpoints[position].monitor
+                request = request if is_options_check(request) else endpoint.monitor
                 views.append(
                     EndpointView(
                         endpoint,
@@ -783,7 +785,7 @@ class Balancer:
                         text,
                         index,
                         one.settles_wall,
-                        client_url(endpoint.monitor) if plain and endpoint in plain else "",
+                        client_url(request) if plain and endpoint in plain else "",
                         tuple([indexes[p] for p in row if p != position]) if len(row) > 1 else (),
                     )
                 )

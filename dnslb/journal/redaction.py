@@ -33,6 +33,7 @@ def _loadbalancer(lb: LoadBalancer) -> LoadBalancer:
         _endpoints(lb.visits.checks),
         _endpoints(lb.visits.asked),
         lb.visits.unseen,
+        lb.visits.options_path,
     )
     return replace(
         lb,

@@ -40,6 +40,11 @@ PAGE = (200, 299, 401, 401, 429, 429)
 
 403 and 404 then mean that the page is gone. 401 (login required) and 429 (rate limited) do not.
 """
+ANY_RESPONSE = (200, 499, 501, 501)
+"""Status code ranges that count as healthy for ``options-path``.
+
+A proxy reports a failed application with 502, 503 or 504. 501 only means that OPTIONS is unknown.
+"""
 FIRST_PAGE = r"<title>\s*(Welcome to nginx!|Apache2 \w+ Default Page|Caddy works!)"
 """Matches the default page of a fresh nginx, Apache or Caddy installation on Debian."""
 HAS_SITE = rf"\A(?!(?s:.{{0,999}}){FIRST_PAGE})"
@@ -125,14 +130,14 @@ AutoChecks = Mapping[str, StoredAutoCheck]
 """The auto-detection results by load balancer name."""
 
 
-def template_endpoint(name: str, address: str, **options: Any) -> Endpoint:
+def template_endpoint(name: str, address: str, path: str = "/", **options: Any) -> Endpoint:
     """Return the template endpoint for a server of ``name`` whose check is auto-detected.
 
     ``options`` holds the explicitly configured `Monitor` fields.
     """
     host = f"www{name[1:]}" if name.startswith("*.") else name
     usual = {"interval_s": PAGE_S, "timeout_s": PAGE_S, "expect": LIVING, "host_header": host}
-    return Endpoint(Monitor("https", address, 443, "/", **{**usual, **options}), address)
+    return Endpoint(Monitor("https", address, 443, path, **{**usual, **options}), address)
 
 
 def detection_checks(servers: Iterable[Endpoint]) -> tuple[Endpoint, ...]:
@@ -173,6 +178,27 @@ def _page_monitor(
     )
 
 
+def options_endpoint(server: Endpoint, protocol: Protocol, path: str) -> Endpoint:
+    """Return the check for ``options-path``, which reaches the application behind a cache."""
+    page = server.monitor
+    monitor = replace(
+        page,
+        protocol=protocol,
+        port=HTTP_PORTS[protocol],
+        path=path,
+        expect=ANY_RESPONSE,
+        hold=False,  # the page check already keeps an idle connection
+        http=replace(page.http or HttpOptions(), method="OPTIONS", body=""),
+    )
+    return replace(server, monitor=monitor)
+
+
+def is_options_check(monitor: Monitor) -> bool:
+    """Return whether ``monitor`` was made by `options_endpoint`."""
+    is_options = monitor.http is not None and monitor.http.method == "OPTIONS"
+    return is_options and monitor.expect == ANY_RESPONSE and not monitor.hold
+
+
 def _port_endpoint(server: Endpoint, port: int) -> Endpoint:
     """Return the TCP check of a server's port.
 
@@ -197,7 +223,7 @@ def client_url(monitor: Monitor) -> str:
 
 def is_page_check(monitor: Monitor) -> bool:
     """Return whether ``monitor`` is an auto-detected page check."""
-    return monitor.expect[-len(PAGE) :] in (PAGE, LIVING)
+    return monitor.expect[-len(PAGE) :] in (PAGE, LIVING) or is_options_check(monitor)
 
 
 def detection_result(asked: Endpoint, failure: Reason | None) -> DetectionResult:
@@ -210,7 +236,8 @@ def detection_result(asked: Endpoint, failure: Reason | None) -> DetectionResult
     # Agents of 0.2.0 report a default page as an ordinary "no-match" failure.
     if failure.kind == "default-page" or (looks_for_site and failure.kind == "no-match"):
         return seen._replace(status=NOT_FOUND, problem=NO_SITE)
-    if not failure.status:
+    # A site may lack a front page, but a configured path must exist.
+    if not failure.status or asked.monitor.path != "/":
         return seen._replace(problem=failure)
     return seen._replace(status=failure.status, leads_to=failure.leads_to)
 
@@ -258,7 +285,7 @@ def healthy_results(protocol: Protocol, seen: Iterable[DetectionResult]) -> list
     return good if 2 * len(good) >= len(living) else living
 
 
-def endpoints_of(server: Endpoint, way: AutoCheck) -> tuple[Endpoint, ...]:
+def endpoints_of(server: Endpoint, way: AutoCheck, options_path: str = "") -> tuple[Endpoint, ...]:
     """Return the endpoints that implement ``way`` for one server: a page check and a TCP check.
 
     The TCP check runs every second, so it detects most failures first.
@@ -266,16 +293,19 @@ def endpoints_of(server: Endpoint, way: AutoCheck) -> tuple[Endpoint, ...]:
     port = _port_endpoint(server, way.port)
     if way.protocol == "tcp":
         return (port,)
+    if server.monitor.path != "/":
+        way = AutoCheck(way.protocol, way.port)  # the rest may have been detected for "/"
     expect: tuple[int, ...] = PAGE if way.status == 200 else LIVING
     if way.leads_to:
         expect = (*_ELSEWHERE, *expect)
     # Servers that had only a default page during detection are also stored as NOT_FOUND.
     has_site = way.status != NOT_FOUND
     page = _page_monitor(server.monitor, way.protocol, expect, has_site=has_site)
-    return replace(server, monitor=page), port
+    options = (options_endpoint(server, way.protocol, options_path),) if options_path else ()
+    return replace(server, monitor=page), port, *options
 
 
-def describe_check(name: str, way: AutoCheck) -> str:
+def describe_check(name: str, way: AutoCheck, path: str = "/") -> str:
     """Return the event log message that describes the auto-detected check of ``name``."""
     if way.protocol == "tcp":
         return (
@@ -284,13 +314,13 @@ def describe_check(name: str, way: AutoCheck) -> str:
         )
     also = f"; status {way.status} counts as healthy" if way.status != 200 else ""
     also += f"; a redirect to {way.leads_to} counts as healthy" if way.leads_to else ""
-    return f"{name} uses the auto-detected check {way.protocol}://{name}/{also}"
+    return f"{name} uses the auto-detected check {way.protocol}://{name}{path}{also}"
 
 
 _NO_VISITS = AutoCheckSet()
 
 
-def checks_before_detection(servers: Sequence[Endpoint]) -> AutoCheckSet:
+def checks_before_detection(servers: Sequence[Endpoint], options_path: str = "") -> AutoCheckSet:
     """Return the checks to run for a name whose auto-detection has not finished.
 
     The TCP checks are already included, so that agents, which fetch the monitor list only
@@ -299,7 +329,8 @@ def checks_before_detection(servers: Sequence[Endpoint]) -> AutoCheckSet:
     if not servers:
         return _NO_VISITS
     unseen = frozenset(server.address for server in servers)
-    return AutoCheckSet(tuple(servers), detection_checks(servers), _ports(servers, _WAYS), unseen)
+    ports = _ports(servers, _WAYS)
+    return AutoCheckSet(tuple(servers), detection_checks(servers), ports, unseen, options_path)
 
 
 def _ports(servers: Iterable[Endpoint], ways: Iterable[Protocol]) -> tuple[Endpoint, ...]:
@@ -332,6 +363,8 @@ def with_auto_checks(
     names = Counter(server.address for lb in lbs for server in lb.visits.servers)
     if not names:
         return lbs
+    # options-path doubles a name's requests, so it counts twice.
+    names.update(one.address for lb in lbs if lb.visits.options_path for one in lb.visits.servers)
     return tuple(
         _expand_cached(lb, ways.get(lb.name), names, made) if lb.visits.servers else lb
         for lb in lbs
@@ -359,7 +392,8 @@ def _expand(
         replace(server, monitor=replace(server.monitor, interval_s=interval_s))
         for server, interval_s in zip(configured, intervals_s, strict=True)
     ]
-    visits = checks_before_detection(servers)
+    options_path = lb.visits.options_path
+    visits = checks_before_detection(servers, options_path)
     if known is not None and known.way.protocol in (
         "tcp",
         *_detection_protocols(configured[0].monitor),
@@ -367,12 +401,15 @@ def _expand(
         stronger = _STRENGTH[_STRENGTH.index(known.way.protocol) + 1 :]
         visits = AutoCheckSet(
             visits.servers,
-            tuple(one for server in servers for one in endpoints_of(server, known.way)),
+            tuple(
+                one for server in servers for one in endpoints_of(server, known.way, options_path)
+            ),
             (
                 *(one for one in visits.checks if one.monitor.protocol in stronger),
                 *_ports(servers, stronger),
             ),
             visits.unseen.difference(known.lived),
+            options_path,
         )
     checks: dict[str, list[Endpoint]] = {}
     for one in visits.checks:
@@ -439,9 +476,10 @@ def detection_failure_advice(seen: Iterable[DetectionResult]) -> str:
     """Return advice for the operator when auto-detection has failed with these results."""
     seen = tuple(seen)
     kinds = {one.problem.kind for one in seen if one.problem is not None}
-    if any(one.status in UNKNOWN_HERE for one in seen):
+    statuses = {one.status or (one.problem.status if one.problem else 0) for one in seen}
+    if statuses & UNKNOWN_HERE:
         return "add this host name to the web servers' configuration, or set host-header"
-    if any(one.status >= 500 for one in seen):
+    if any(status >= 500 for status in statuses):
         return "check the servers' logs: they return an HTTP error"
     if "certificate-name" in kinds:
         return (
@@ -452,6 +490,8 @@ def detection_failure_advice(seen: Iterable[DetectionResult]) -> str:
         return "renew the servers' certificate"
     if "certificate" in kinds:
         return 'configure the CA that signed their certificate: ca = "/path/to/ca.pem"'
+    if any(one.problem and one.problem.status for one in seen):
+        return "correct path, or set expect to the status code of a healthy server"
     if any(one.is_unverifiable_response for one in seen):
         return "no action is needed if a TCP check of the port is sufficient"
     host = seen[0].host if seen else "192.0.2.1"

@@ -9,7 +9,7 @@ import pytest
 from dnslb.config import loadbalancers
 from dnslb.config.errors import ConfigProblems, describe_found
 from dnslb.config.load import load_config
-from dnslb.config.table_keys import LB_KEYS, CheckKeys, HttpCheckKeys, RequestKeys
+from dnslb.config.table_keys import LB_KEYS, AutoCheckKeys, CheckKeys, HttpCheckKeys, RequestKeys
 from dnslb.errors import InvalidValue
 from dnslb.model.auto_checks import checks_before_detection, detection_checks, template_endpoint
 from dnslb.model.discovery import Target, with_discovered_endpoints
@@ -459,7 +459,7 @@ SAMPLES_S = [0.0, 0.009, 0.01, 0.099, 0.1, *map(float, SAMPLES)]
     sorted(
         key
         for key, option in LB_KEYS.items()
-        if option.owner is not RequestKeys
+        if option.owner not in (RequestKeys, AutoCheckKeys)
         and key not in ("dead-codes", "expect", "fallback", "hold", "host-header", "site")
     ),
 )

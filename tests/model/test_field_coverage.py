@@ -85,7 +85,6 @@ EXEMPT: dict[str, dict[str, str]] = {
         "Monitor.protocol": "part of the endpoint's URL",
         "Monitor.host": "part of the endpoint's URL",
         "Monitor.port": "part of the endpoint's URL",
-        "Monitor.path": "part of the endpoint's URL",
         "Monitor.http": "each field of HttpOptions has its own key",
         "Policy.returns_at_once": "derived: up-after is not set",
         "Policy.keeps_ttl": "derived: ttl is not set",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import socket
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
@@ -15,10 +16,14 @@ from dnslb.model.auto_checks import (
     detection_checks,
     detection_failure_advice,
     detection_result,
+    is_options_check,
+    options_endpoint,
+    template_endpoint,
 )
 from dnslb.model.loadbalancer import Endpoint, LoadBalancer
-from dnslb.model.monitor import Monitor
+from dnslb.model.monitor import DEFAULT_PATH, HTTP_PORTS, Monitor, Protocol
 from dnslb.model.monitor_list import MonitorList
+from dnslb.model.names import plain_name
 from dnslb.sources.prober.checks import http
 from dnslb.sources.prober.checks.regex_client import RegexSearcher
 from dnslb.sources.prober.checks.registry import CHECK_TYPES, CheckContext, check_once
@@ -68,7 +73,10 @@ def _attempts(loadbalancers: Iterable[LoadBalancer]) -> Iterator[_Attempt]:
         for one in lb.as_written:
             monitor = one.monitor
             if one in servers:
-                yield _Attempt(lb.name, one.address, detection_checks([one]), is_visit=True)
+                checks = detection_checks([one])
+                if path := lb.visits.options_path:
+                    checks += tuple(options_endpoint(one, c.monitor.protocol, path) for c in checks)
+                yield _Attempt(lb.name, one.address, checks, is_visit=True)
             elif monitor not in known and _is_network_check(monitor):
                 known.add(monitor)
                 yield _Attempt(lb.name, monitor.url, (one,))
@@ -116,7 +124,8 @@ async def check_endpoints_once(loadbalancers: Sequence[LoadBalancer]) -> Endpoin
     limit = trio.CapacityLimiter(AT_ONCE_MAX)
 
     async def attempt(monitor: Monitor, keeper: _NoConnectionReuse) -> None:
-        names = listed.names_of(listed.index_of[monitor])
+        # An OPTIONS check is listed only after detection, and follows no redirect.
+        names = () if is_options_check(monitor) else listed.names_of(listed.index_of[monitor])
         async with limit:
             results[monitor] = await check_once(monitor, CheckContext(trust, names, keeper))
 
@@ -149,19 +158,47 @@ def _collect_failures(
         if one.is_visit:
             visits.setdefault(one.name, []).append(one)
         elif not (result := results[one.checks[0].monitor]).healthy:
-            yield EndpointFailure(one.name, one.endpoint, result.message), 1
+            advice = _server_name_advice(one.name, one.checks[0].monitor, result)
+            yield EndpointFailure(one.name, one.endpoint, result.message + advice), 1
     for name, servers in visits.items():
         seen = {
             server.endpoint: [
-                detection_result(check, results[check.monitor].failure) for check in server.checks
+                detection_result(check, results[check.monitor].failure)
+                for check in server.checks
+                if not is_options_check(check.monitor)
             ]
             for server in servers
         }
-        yield from _auto_detection_failures(name, seen)
+        failed_options = {
+            (
+                server.endpoint,
+                monitor.protocol,
+            ): f"OPTIONS {monitor.path}: {results[monitor].message}"
+            for server in servers
+            for monitor in (check.monitor for check in server.checks)
+            if is_options_check(monitor) and not results[monitor].healthy
+        }
+        yield from _auto_detection_failures(name, seen, failed_options)
+
+
+def _server_name_advice(name: str, monitor: Monitor, result: CheckResult) -> str:
+    """Return advice for an https check that verified the certificate against an IP address."""
+    if result.failure is None or result.failure.kind != "certificate-name":
+        return ""
+    if result.failure.redirected_to or http.server_name(monitor) != monitor.host:
+        return ""
+    host = template_endpoint(plain_name(name), monitor.host).monitor.host_header
+    advice = f'set host-header = "{host}"'
+    if monitor.port != HTTP_PORTS["https"]:
+        return f"; {advice}"
+    path = json.dumps(monitor.path or DEFAULT_PATH)
+    return f'; write the endpoint as "{monitor.host}" and set path = {path}, or {advice}'
 
 
 def _auto_detection_failures(
-    name: str, seen: dict[str, list[DetectionResult]]
+    name: str,
+    seen: dict[str, list[DetectionResult]],
+    failed_options: dict[tuple[str, Protocol], str],
 ) -> Iterator[tuple[EndpointFailure, int]]:
     every = [one for some in seen.values() for one in some]
     way = detect_check(every)
@@ -179,3 +216,7 @@ def _auto_detection_failures(
         for one in answers:
             if one.protocol == way.protocol and not one.is_working:
                 yield EndpointFailure(name, address, str(one)), 1
+                break
+        else:
+            if failure := failed_options.get((address, way.protocol)):
+                yield EndpointFailure(name, address, failure), 1

@@ -48,11 +48,16 @@ def load_balancer_digests(lb: LoadBalancer) -> bytes:
     listed = _configured_endpoints(lb)
     for endpoint in listed:
         checks.setdefault(endpoint.address, []).append(endpoint.monitor.id)
+    options = (lb.visits.options_path,) if lb.visits.options_path else ()
+    for server in lb.visits.servers:
+        checks[server.address] += options
     priorities = {**dict.fromkeys(lb.policy.fallback, _FALLBACK), **_priorities(listed)}
     parts = {_digest(address, sorted(ids)) for address, ids in checks.items()}
     parts |= {_digest(address, priority) for address, priority in priorities.items()}
     sources = (_digest(lb.sources),) if lb.sources else ()
-    whole = _digest(lb.policy, sorted(endpoint.fingerprint() for endpoint in listed), *sources)
+    whole = _digest(
+        lb.policy, sorted(endpoint.fingerprint() for endpoint in listed), *sources, *options
+    )
     return whole + b"".join(sorted(parts.union(sources)))
 
 

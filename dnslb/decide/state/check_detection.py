@@ -24,6 +24,7 @@ from dnslb.model.auto_checks import (
     detection_failure_advice,
     detection_result,
     healthy_results,
+    is_options_check,
     is_weaker,
     majority_result,
     works_for_majority,
@@ -66,6 +67,8 @@ class CheckDetector:
         # The load balancers whose detection is incomplete.
         self._open: dict[str, LoadBalancer] = {}
         self._configured: frozenset[str] = frozenset()
+        # The path that the page check of each configured name requests.
+        self._paths: dict[str, str] = {}
         self._quorum = 1
         # Detected checks that are not stored yet.
         self._news: dict[str, StoredAutoCheck] = {}
@@ -81,7 +84,8 @@ class CheckDetector:
     def configure(self, settings: Settings) -> None:
         """Use new settings, which must already include the stored checks."""
         lbs = [lb for lb in settings.loadbalancers if lb.visits.servers]
-        self._configured = frozenset(lb.name for lb in lbs)
+        self._paths = {lb.name: lb.visits.servers[0].monitor.path for lb in lbs}
+        self._configured = frozenset(self._paths)
         self._open = {
             lb.name: lb
             for lb in lbs
@@ -180,7 +184,7 @@ class CheckDetector:
         """Return each server's HTTP responses, or [] until a quorum has checked them all."""
         found = []
         for one in (*lb.visits.checks, *lb.visits.asked):
-            if one.monitor.protocol in HTTP_PROTOCOLS:
+            if one.monitor.protocol in HTTP_PROTOCOLS and not is_options_check(one.monitor):
                 failures = details.failures(details.monitors.index_of[one.monitor])
                 seen = majority_result(
                     [detection_result(one, why) for why in failures], self._quorum
@@ -246,7 +250,7 @@ class CheckDetector:
         self._ticket, self._refusal = None, ""
         changes, self._proposed = self._proposed, {}
         return {
-            name: describe_check(name, known.way)
+            name: describe_check(name, known.way, self._paths.get(name, "/"))
             for name, known in changes.items()
             if known is not None
             and (name not in self.in_force or self.in_force[name].way != known.way)
@@ -305,7 +309,11 @@ def _changed_response_problem(
 
     The new response may be intentional, so the operator is asked to accept it.
     """
-    pages = [one for one in lb.visits.checks if one.monitor.protocol == way.protocol]
+    pages = [
+        one
+        for one in lb.visits.checks
+        if one.monitor.protocol == way.protocol and not is_options_check(one.monitor)
+    ]
     why = [details.why_down(details.monitors.index_of[one.monitor]) for one in pages]
     seen = list(map(detection_result, pages, why))
     if not all(why) or not all(one.is_working for one in seen):

@@ -1,0 +1,71 @@
+"""The keys ``path`` and ``options-path``: what they make agents request, and what they keep."""
+
+from __future__ import annotations
+
+import pytest
+
+from dnslb.config.digests import digest_parts
+from dnslb.decide.state.active_config import load_balancer_digests
+from dnslb.model.auto_checks import PAGE, AutoCheck, StoredAutoCheck, with_auto_checks
+from dnslb.model.monitor import Monitor
+from tests.config.loading import Loader
+
+WWW = "www.example.org"
+LB = f'[lb."{WWW}"]\nendpoints = ["192.0.2.1"]\n'
+
+
+def monitors(loader: Loader, keys: str, way: AutoCheck) -> list[Monitor]:
+    lbs = loader.load(LB + keys).loadbalancers
+    (lb,) = with_auto_checks(lbs, {WWW: StoredAutoCheck(way)}, {})
+    return [one.monitor for one in lb.endpoints]
+
+
+def test_path_keeps_the_published_name_and_the_interval(loader: Loader) -> None:
+    page, port = monitors(loader, 'path = "/health?full=1"', AutoCheck("https", 443))
+    assert page.url == "https://192.0.2.1:443/health?full=1"
+    assert (page.host_header, page.interval_s, port.url) == (WWW, 10, "tcp://192.0.2.1:443")
+
+
+def test_path_does_not_inherit_what_was_accepted_for_the_front_page(loader: Loader) -> None:
+    way = AutoCheck("https", 443, 404, "https://login.example.org")
+    assert monitors(loader, 'path = "/health"', way)[0].expect == PAGE
+
+
+def test_options_request_has_the_headers_but_not_the_body_of_the_page_check(loader: Loader) -> None:
+    keys = 'options-path = "/api/x"\nbody = "Shop"\nheaders = { X-Probe = "1" }'
+    page, _, options = monitors(loader, keys, AutoCheck("https", 443))
+    assert page.http is not None
+    assert options.http is not None
+    assert (page.path, page.http.method, page.http.body) == ("/", "GET", "Shop")
+    assert (options.path, options.http.method, options.http.body) == ("/api/x", "OPTIONS", "")
+    assert (options.host_header, options.interval_s) == (WWW, 10)
+    assert options.http.headers == page.http.headers
+
+
+def test_configuration_without_the_keys_keeps_the_ids_and_digest_of_0_3_0(loader: Loader) -> None:
+    config = loader.load(LB)
+    assert [one.monitor.id for one in config.loadbalancers[0].endpoints] == [
+        "4773ead54363",
+        "8119e72ce7ed",
+    ]
+    assert config.digest == "40a297e11c3a358f"
+
+
+def test_each_key_changes_the_digests_that_members_compare(loader: Loader) -> None:
+    variants = ("", 'path = "/a"', 'options-path = "/a"', 'options-path = "/b"')
+    configs = [loader.load(LB + keys) for keys in variants]
+    assert len({one.digest for one in configs}) == len(variants)
+    assert len({digest_parts(one)[WWW]["192.0.2.1"] for one in configs}) == len(variants)
+    assert len({load_balancer_digests(one.loadbalancers[0]) for one in configs}) == len(variants)
+
+
+@pytest.mark.parametrize("key", ["path", "options-path"])
+@pytest.mark.parametrize("path", ["health", "", "/a b", "/a#b", "/ä", "/" + "a" * 1024])
+def test_invalid_path_is_one_error_at_its_key(loader: Loader, key: str, path: str) -> None:
+    (problem,) = loader.problems(f'{LB}{key} = "{path}"')
+    assert f".{key}: expected a URL path such as /health" in problem
+
+
+def test_path_without_a_bare_address_is_a_warning(loader: Loader) -> None:
+    toml = f'[lb."{WWW}"]\nendpoints = ["http://192.0.2.1"]\npath = "/health"'
+    assert any("no effect without an auto-detected check" in one for one in loader.warnings(toml))
