@@ -1,7 +1,7 @@
-"""The providers' side of the readiness check: trial withdrawals that are planned but never sent.
+"""Helps providers check in advance that a failover would work, without writing anything.
 
-A provider passes these changes through the code that prepares its real writes, and returns what
-that code refuses as `ZoneReading.blockers`. No I/O.
+A provider passes simulated address withdrawals ("trial withdrawals") through the code that prepares
+its real writes, and returns what that code refuses as `ZoneReading.blockers`. No I/O.
 """
 
 from __future__ import annotations
@@ -18,7 +18,9 @@ _STAND_INS = {
     "A": ("192.0.2.254", "192.0.2.253"),
     "AAAA": ("2001:db8::fffe", "2001:db8::fffd"),
 }
-"""Documentation addresses (RFC 5737, RFC 3849) that stand in for a standby in trial changes."""
+"""Documentation addresses (RFC 5737, RFC 3849) that act as the new address in a
+simulated failover.
+"""
 _REASON = "readiness check"
 
 

@@ -115,7 +115,7 @@ class ZoneSnapshot:
             return
         if rtype in _ADDRESSES:
             self._add_address(key, record)
-        elif rtype in _ALIASES or "/" in rtype:  # such as octoDNS's Route53Provider/ALIAS
+        elif rtype in _ALIASES or "/" in rtype:  # A slash marks a vendor type, as in Route53/ALIAS.
             self.cnames[name] = record.value.removesuffix(".") if rtype == "CNAME" else record.value
             if rtype != "CNAME":
                 self.refused[name] = Blocker(
@@ -193,7 +193,11 @@ class ZoneSnapshot:
                 raise WriteBlocked(why, f"Nothing was written to {self.zone}: {why}.")
 
     def trial_withdrawals(self, names: Collection[str]) -> list[Change]:
-        """Return a trial withdrawal for each RRset at ``names``, skipping names with a CNAME."""
+        """Return a simulated address withdrawal for each RRset at ``names``, to test that failover
+        works.
+
+        Names with a CNAME are skipped.
+        """
         return [
             trial_withdrawal(rrset)
             for key, rrset in self.rrsets.items()
@@ -205,7 +209,7 @@ class ZoneSnapshot:
         unready = self.contents.unready
         found = {} if unready is None else block_names(names, unready)
         for name, blocker in self.refused.items():
-            if name in names:  # Even if the name has no addresses to withdraw yet.
+            if name in names:  # Report it even if it has no addresses to withdraw yet.
                 found |= block_names([name], blocker)
         trials = self.trial_withdrawals(names)
         return found | refused_changes(trials, lambda change: self.edits([change]))

@@ -20,7 +20,8 @@ from dnslb.providers.autodns.http import CONTEXT_HEADER, SESSION_HEADER, AutoDns
 from dnslb.providers.autodns.rate_limit import RequestPriority
 from dnslb.providers.autodns.responses import AutoDnsResponse
 
-log = logging.getLogger("dnslb.providers.autodns.account")  # JSON logs show this name
+# The logger name differs from the module path because it is visible in JSON logs.
+log = logging.getLogger("dnslb.providers.autodns.account")
 
 WARN_DAYS, CRITICAL_DAYS = 30, 7
 _DAY_S = 86_400.0
@@ -80,7 +81,8 @@ async def fetch_password_expiry(http: AutoDnsHttp) -> PasswordExpiry:
             try:
                 await connection.request(end, RequestPriority.ROUTINE)
             except ProviderError as error:
-                # The session expires by itself after ten minutes.
+                # A failed logout is only logged, because the session expires by itself after ten
+                # minutes.
                 log.info(
                     "could not log out of AutoDNS after checking the password expiry: %s", error
                 )

@@ -135,7 +135,10 @@ measured time.
 GATHER_S = 4.0
 """How long a batch waits for more zones to be read before it is sent."""
 PASS_S_MAX = 0.05
-"""How long a batch waits for its zones to pass the write gate; less than the gate's margin."""
+"""How long a batch waits for all its zones to pass the final lease check (the write gate).
+
+It must be shorter than the safety margin that this check leaves before the lease expires.
+"""
 
 
 @dataclass(eq=False)
@@ -356,7 +359,9 @@ class BulkRequest:
         self.refusal: str | None = None
 
     def stop_waiting_for(self, member: QueuedZoneWrite) -> None:
-        """Stop waiting for ``member``, because it is either ready to be sent or was abandoned."""
+        """Stop waiting for one zone's queued write, because it is ready to be sent or was
+        abandoned.
+        """
         self._awaited.discard(member)
         if not self._awaited:
             self._all_here.set()
@@ -364,7 +369,8 @@ class BulkRequest:
                 self.ended.set()
 
     async def send(self, member: QueuedZoneWrite) -> None:
-        """Send ``member``'s change as part of the batch; raise its error unless it was accepted.
+        """Send one zone's queued write as part of the batch; raise its error unless it was
+        accepted.
 
         The first caller sends the request for all zones, and the others wait for the response.
         """
@@ -414,7 +420,8 @@ class BulkRequest:
         except CredentialsRejected as error:
             return self._error_for_all_zones(error)
         except (ProviderRefusal, ProviderConflict, ZoneMissing) as error:
-            # The response does not confirm for any zone that it was left unchanged.
+            # A refused bulk request may still have changed some zones, so report all outcomes as
+            # unknown.
             self.refusal = str(error)
             return self._error_for_all_zones(
                 OutcomeUnknown(f"{error} The zones will be read again.")

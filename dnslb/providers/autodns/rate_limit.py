@@ -24,10 +24,10 @@ LAPSE_S = 2.0
 class RequestPriority(Enum):
     """The priority of a request, as seconds added to its arrival time; lower values go first."""
 
-    FINISH = -7200.0  # the write and the read-back of a change in progress
-    UNREAD = -3600.0  # the first read after acquiring a marker, which writes must wait for
-    CHANGE = 0.0  # the first request of a change
-    ROUTINE = 10.0  # periodic reads, zone searches and the password check
+    FINISH = -7200.0  # Writing a change that has already started, and reading it back.
+    UNREAD = -3600.0  # The first read after acquiring a zone's marker; writes wait for it.
+    CHANGE = 0.0  # The first request of a new DNS change.
+    ROUTINE = 10.0  # Periodic reads, zone searches and the password check.
 
 
 class Permit:

@@ -27,7 +27,9 @@ SETTLED_S = 5.0
 """The minimum age of a zone's modification timestamp before it is used to detect changes."""
 _AT_NAME = frozenset({"CNAME", "ALIAS", "PROCEED", "PROCEED_MUC", "A", "AAAA"})
 _BELOW_NAME = frozenset({"NS", "DNAME"})
-"""Record types in a zone's free text that block writes at their name, and below their name."""
+"""Record types that keep dnslb from writing if they appear in a zone's raw zone file lines ("free
+text"). One set blocks the record's own name, the other the names below it.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,7 +94,8 @@ def _parse_listed_zone(item: object) -> ListedZone:
     try:
         zone = to_name(origin)
     except InvalidValue:
-        # For example 0/25.2.0.192.in-addr.arpa (RFC 2317), which cannot contain a managed name.
+        # Keep a zone name that dnslb cannot normalize, such as 0/25.2.0.192.in-addr.arpa (RFC
+        # 2317), as it is. Such a zone cannot contain a managed name.
         zone = origin
     return ListedZone(zone, name_server, _text(listed.get("updated")))
 
@@ -196,7 +199,8 @@ class _ZoneParser:
     """Parses the records, main address and free text of one AutoDNS zone object."""
 
     def __init__(self, zone: str, names: Collection[str], whole: Raw) -> None:
-        # Names that are blocked because the main address or free text defines them.
+        # The names that dnslb must not write, because the zone's "main" address setting or its raw
+        # zone file lines define them.
         self.refused: dict[str, Blocker] = {}
         self.owners: set[tuple[str, str]] = set()
         """The name and type of every record that was read."""

@@ -20,16 +20,17 @@ from dnslb.providers.autodns.zone import metadata_of
 from dnslb.providers.service import PendingEdits, PlanWrite, ServiceSession, ZoneSession, ZoneWrite
 from dnslb.providers.service_zone import ZoneSnapshot
 
-log = logging.getLogger("dnslb.providers.autodns.readings")  # JSON logs show this name
+# The logger name differs from the module path because it is visible in JSON logs.
+log = logging.getLogger("dnslb.providers.autodns.readings")
 
 _ONE_CALL = Cost(1)
 LIST_EVERY_S = 60.0
 WHOLE_S_MAX = 3600.0
 """Each zone is read in full at least this often, even if the zone list shows no change."""
 COMPARED_S_MAX = 900.0
-"""The maximum age of the last zone list for routine reads to be served from the cache.
+"""Routine reads are served from the cache only if the zone list was fetched within this time.
 
-Zones that the list shows as modified are read again in the background.
+The list shows which zones were modified; those are read again in the background.
 """
 
 
@@ -189,10 +190,11 @@ class ZoneCache:
             except ProviderError as error:
                 why = str(error)
             if writes != self._writes.get(zone, 0):
-                return  # written in the meantime; that write gets its own read-back
+                return  # dnslb wrote the zone meanwhile, and will read it back again.
             log.warning("reading %s again: %s", zone, why)
             news.report_changed((zone,))
-        # A zone outside news.zones() is dropped: another instance may be the writer and reads it.
+        # Remove the zone from the queues even if it was not read because this instance no longer
+        # manages it. Whichever instance now writes the zone reads it itself.
         if self._unconfirmed.get(zone) is write:
             self._unconfirmed.pop(zone, None)
         self._doubted.pop(zone, None)
@@ -204,9 +206,7 @@ def _comparable_state(view: ZoneSnapshot) -> tuple[object, ...]:
 
 
 class CachingZoneSession(ZoneSession):
-    """A `ZoneSession` that stores its reads in the `ZoneCache` cache and invalidates it
-    on writes.
-    """
+    """A `ZoneSession` that stores its reads in the `ZoneCache`, and invalidates them on writes."""
 
     def __init__(
         self,

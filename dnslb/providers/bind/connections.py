@@ -63,7 +63,7 @@ IDLE_S_MAX = 20.0
 ASSUME_ALIVE_S = 2.5
 """How long after a response a connection is assumed to be alive without testing it.
 
-This is longer than the polling interval of `ZoneWatch`.
+This is longer than the polling interval of `SoaPoller`.
 """
 
 Connect = Callable[[str, int], Awaitable[Stream]]
@@ -212,7 +212,9 @@ class DnsServerClient:
     def raise_if_switched(
         self, server: PrimaryServer, error: type[ProviderError] = ProviderTemporary
     ) -> None:
-        """Raise ``error`` if the link has been switched away from ``server``."""
+        """Raise ``error`` if a configuration reload has switched this client away from
+        ``server``.
+        """
         now = self.server
         if now is server:
             return
@@ -398,7 +400,11 @@ class ConnectionCheckout:
     async def query_all_with_hint(
         self, writes: Sequence[Write], glance: Write
     ) -> tuple[list[DnsResponse], bytes]:
-        """Pipeline the queries ``writes``, plus ``glance``, whose response is not verified."""
+        """Pipeline several queries plus one extra query, ``glance``, and return the responses.
+
+        The signatures of all responses are verified, except for the extra one, which is returned
+        raw.
+        """
 
         async def exchange(connection: DnsConnection) -> tuple[list[DnsResponse], bytes]:
             pairs = await self._exchange_all(connection, [*writes, glance])

@@ -81,8 +81,8 @@ class Rfc2136Fence:
         names = how.names if self._watch and len(how.names) <= NAMES_ALONG_MAX else ()
         listed = await self._take_fast_path(zone, token, how, names)
         if listed is None and names:
-            # Retry without the names: a wildcard or lagging signed zone can fail their
-            # prerequisites.
+            # Retry for the marker alone. The checks on the managed names can fail harmlessly,
+            # because of a wildcard or a signed zone that lags behind.
             listed = await self._take_fast_path(zone, token, how, ())
         if listed is not None:
             return listed

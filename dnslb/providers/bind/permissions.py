@@ -116,7 +116,7 @@ async def check_permission(
     if marked and (error := await _probe_marker(link, zone, [marker_name(zone)])) is not None:
         try:
             await check_permission(link, zone, names, marked=False)
-        except ProviderRefusal:  # the denial is not limited to the marker
+        except ProviderRefusal:  # Address updates are refused too, not only the marker.
             error = await _probe_marker(link, zone, []) or error
         raise error
     for at in range(0, len(names), NAMES_MAX):

@@ -298,7 +298,11 @@ class Rfc2136Provider:
         )
 
     async def caveat(self, zone: str) -> Caveat | None:
-        """Return what `rehearse` cannot show about ``zone``. Raises `ProviderError`."""
+        """Return what a permission check cannot test in ``zone``: whether the server can sign
+        changes.
+
+        Raises `ProviderError`.
+        """
         return await signing_caveat(self._link, zone, marked=self._fence is not None)
 
     async def watch(self, news: ZoneChangeListener) -> None:
@@ -388,8 +392,8 @@ class PreparedUpdate:
             try:
                 answer = await self._checkout.send_update(request)
                 if self._unrehearsed is not None and answer.rcode != dns.rcode.NOERROR:
-                    # Nothing was changed. A dry run shows whether the whole zone or only these
-                    # records were refused.
+                    # The server rejected the update and changed nothing. A dry run shows whether it
+                    # refuses all updates to the zone or only these records.
                     await self._dry_run(self._checkout, self._unrehearsed)
                 await self._raise_for_rcode(answer.rcode, rehearsed=True)
             except FenceLost:
@@ -537,7 +541,7 @@ class PreparedUpdate:
         try:
             await check_permission(self._link, self._plan.zone, sorted(names), marked=False)
         except ProviderError:
-            return  # the key lacks permission for one of the names
+            return  # The cause is a missing permission, not the underscore.
         raise invalid_hostname_error(self._link.server, self._plan.zone, odd)
 
     async def _raise_conflict(self, rcode: dns.rcode.Rcode) -> NoReturn:

@@ -245,7 +245,8 @@ def update_error(
             "why the zone is not loaded."
         )
     if rcode == dns.rcode.SERVFAIL:
-        # A refusal, because one name may be the cause and the zone's other names must not wait.
+        # Report a refusal rather than a temporary error: a single name may be the cause, and the
+        # zone's other names must not wait for it.
         return ProviderRefusal(
             f"The server {server} failed to apply an update of {zone} (SERVFAIL). Check its log "
             "for missing DNSSEC keys ('no active private keys'), a full disk, a journal (.jnl) "

@@ -30,7 +30,10 @@ log = logging.getLogger(__name__)
 
 
 async def signing_caveat(link: DnsServerClient, zone: str, *, marked: bool) -> Caveat | None:
-    """Return what is untested in a signed zone, or None if unsigned. Raises `ProviderError`."""
+    """Return a warning that signing was not tested if the zone uses DNSSEC, or else None.
+
+    Raises `ProviderError`.
+    """
     response = await link.query(partial(query, zone, "SOA", edns=True, dnssec=True))
     if response.find(zone, RRSIG) is None:
         return None
@@ -63,7 +66,7 @@ class ServedMarkers:
         self._written[zone] = _Written(rdata, self._clock.now().mono + SIGN_S_MAX)
 
     def forget(self) -> None:
-        """Drop all results, since the zones are on another server now."""
+        """Drop all pending checks and results, because dnslb has switched to another server."""
         self._written.clear()
         self._unserved.clear()
 
@@ -105,7 +108,8 @@ class ServedMarkers:
             is_open = served is None or written.rdata not in served.rdatas
             if is_open and self._clock.now().mono < written.deadline_mono:
                 continue
-            # If the zone does not have the marker either, another writer has replaced it.
+            # A marker that is not served indicates a signing problem only if it is still stored in
+            # the zone. Otherwise another writer has replaced it.
             accepted = Prerequisite(marker_name(zone), "TXT", (written.rdata,))
             is_open = is_open and bool(await self._reader.prerequisites_hold(zone, [accepted]))
             if self._written.get(zone) is not written:

@@ -137,8 +137,9 @@ class WatchedZone:
         ours = 0 <= ahead <= now - self.updates
         self.updates = self.updates + ahead if ours else before
         if before == self.updates_before:
-            # All our updates should show in the serial by now. Count them as seen, so that a
-            # missing increment cannot hide an external one later.
+            # dnslb has completed no update since the previous poll, so the serial should include
+            # all of them. Count them as seen, so that an update that did not raise the serial
+            # cannot hide an external change later.
             self.updates = max(self.updates, before)
         self.serial, self.updates_before = serial, before
         return ours

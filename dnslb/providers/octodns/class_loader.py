@@ -189,7 +189,9 @@ def _install_command(package: str) -> str:
 
 
 GUESSED_LENGTH_MIN = 4
-"""The minimum length of a setting that is treated as a possible secret; shorter ones are like "us".
+"""The minimum length of a setting's value for it to be redacted as a possible secret.
+
+Shorter values, such as the region "us", are left visible.
 """
 _SHOWN = re.compile(
     r"(.*_)?(host|hostname|server|directory|path|file|extension|region|endpoint|port|backend"

@@ -64,7 +64,8 @@ class ZonePlanner:
             _check_change(changes.get(edit.key), edit)
         if not changes:
             return None
-        # `existing` includes any external changes since our read, so they are preserved.
+        # Start from the zone as the provider class has just read it, so that external changes since
+        # our own read are preserved.
         desired = whole.existing.copy()
         desired.apply(list(changes.values()))
         plan = self._checked_plan(whole.existing, desired, changes.values())
@@ -175,7 +176,7 @@ def _check_change(change: Any | None, edit: RRsetEdit) -> None:
     before = tuple(sorted({record.value for record in edit.present}))
     if change is None:
         if edit.values and before == edit.values:
-            return  # only the TTL differs, and the provider may override TTLs
+            return  # Only the TTL differs, which the provider is allowed to override.
         raise WriteBlocked(
             Blocker(
                 f"octoDNS omits {edit.key} from its plan: the provider class does not support "

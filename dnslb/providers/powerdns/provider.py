@@ -31,7 +31,8 @@ from dnslb.providers.powerdns.readiness import check_zone, find_in_variants
 from dnslb.providers.service import ServiceProvider
 from dnslb.providers.service_zone import RRsetEdit, ServiceRecord, ZoneContents
 
-log = logging.getLogger("dnslb.providers.powerdns")  # JSON logs show this name
+# The logger name differs from the module path because it is visible in JSON logs.
+log = logging.getLogger("dnslb.providers.powerdns")
 
 SETTINGS_AGE_S_MAX = 5.0
 """How long the server's configuration is cached, so that reads of many zones share one request."""
@@ -45,11 +46,10 @@ PowerDNS resolves the zone's name servers before it responds, and continues even
 class PowerDnsService:
     """Implements `dnslb.providers.service.DnsService` for PowerDNS.
 
-    Requests share no state, so this class is also its own `Session`.
-
-    ``url`` is the address of PowerDNS's web server. ``key`` returns the API key, and ``key_file``
-    is its source, if that is a file. ``dump`` receives each request and response as redacted text.
-    Raises `ConfigError` for an invalid URL.
+    Requests share no state, so this class is also its own `ServiceSession`. ``url`` is the address
+    of PowerDNS's web server. ``key`` returns the API key, and ``key_file`` is its source, if that
+    is a file. ``dump`` receives each request and response as redacted text. Raises `ConfigError`
+    for an invalid URL.
     """
 
     name = "PowerDNS"
@@ -97,7 +97,8 @@ class PowerDnsService:
         try:
             reading = await reader.read(names)
         except ProviderRefusal:
-            await self._id_of(zone, 0.0)  # raises a clearer error if the zone was deleted
+            # This lookup raises a clearer error if the zone was deleted.
+            await self._id_of(zone, 0.0)
             raise
         unready = await check_zone(self._api, reading.zone, SETTINGS_AGE_S_MAX)
         records = [
@@ -121,7 +122,9 @@ class PowerDnsService:
     async def try_edits(
         self, zone: str, contents: ZoneContents, edits: Sequence[RRsetEdit]
     ) -> Mapping[RRsetKey, Blocker]:
-        """Return the RRsets that a zone variant overrides, so that its view cannot fail over."""
+        """Return the RRsets that cannot fail over for some clients, because a PowerDNS view serves
+        them from a variant of the zone that dnslb does not write.
+        """
         return await find_in_variants(self._api, zone, [edit.key for edit in edits])
 
     async def prepare_edits(

@@ -104,7 +104,8 @@ class PowerDnsZoneReader:
             reading = await self._read_by_name(names, shows_disabled=True)
             if not reading.wildcards:
                 return reading
-            # Read the whole zone to see whether a name exists only as a parent of other names.
+            # A wildcard does not answer for a name that has other names below it, and only the
+            # whole zone shows those.
             return await unless_malformed(self._read_whole_zone(names)) or reading
         whole = await unless_malformed(self._read_whole_zone(names))
         return whole or await self._read_by_name(names, shows_disabled=shows_disabled)
@@ -131,8 +132,8 @@ class PowerDnsZoneReader:
         if not shows_disabled:
             found[marker] = await self._add_disabled_records(marker, zone.rrsets)
             if (blocker := self._refused.get(marker)) is not None:
-                # The backend may be unable to search, which a name without enabled records would
-                # hide.
+                # Fail the whole read if the marker cannot be read completely. The backend may not
+                # support searching, and then a name with only disabled records would look empty.
                 raise ProviderTemporary(f"PowerDNS cannot return {self._zone}: {blocker}.")
         rrsets = tuple(one for at_name in found.values() for one in at_name)
         return self._build_reading(msgspec.structs.replace(zone, rrsets=rrsets), names)

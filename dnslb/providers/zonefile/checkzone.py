@@ -33,14 +33,15 @@ from dnslb.providers.zonefile.versions import Zones
 
 AT_ONCE_MAX = 2
 TIMEOUT_S = 10.0
-# Matches the location prefix of an error line. For $GENERATE it has a memory address, which varies.
+# Matches the location prefix of a BIND error line, so that it can be removed. For $GENERATE the
+# prefix contains a memory address, which differs between runs.
 _PLACE = re.compile(r"^(?:dns_\w+: |zone \S+: |\$GENERATE: )?(?:buffer-\w+:\d+: )?(?::(\d+): )?")
 _NO_REASON = re.compile(
     r"loading from master file|not loaded due to errors|loaded serial|OK$"
-    # These are warnings, which do not stop a zone from loading.
+    # The remaining patterns match warnings, which do not stop a zone from loading.
     r"|.*(?:/(?:MX|SRV) '| GLUE |SPF)"
 )
-# Matches errors that check-names, check-integrity or the max-* record limits can be set to allow.
+# Matches errors that named.conf can turn off: check-names, check-integrity and the max-* limits.
 _BY_SETTING = re.compile(
     r".*(?:\((?:check-names|max-records-per-type|max-types-per-name)\)|has no address records)"
 )
@@ -59,7 +60,9 @@ class ZoneError(NamedTuple):
 
     @property
     def depends_on_settings(self) -> bool:
-        """Whether other server software, or another setting, would load the zone anyway."""
+        """Whether the zone may load despite this error, with non-default BIND options or with
+        gdnsd.
+        """
         return any(pattern.match(self.reason) for pattern in (_BY_SETTING, _GDNSD))
 
     def __str__(self) -> str:
@@ -369,9 +372,11 @@ class BrokenFileMonitor:
         # New zones are queued here, because other threads cannot read the event loop's clock.
         self._new: dict[str, int | None] = {}
         self._due_mono: dict[str, float] = {}
-        # By zone: the serial that a server would have if it had not loaded the faulty file.
+        # By zone: the serial before the last external edit. A server that still returns it has not
+        # loaded the edited file.
         self._serial_before: dict[str, int | None] = {}
-        # By zone: the newest serial that does not prove that the file found at startup was loaded.
+        # By zone: the serial that servers may have loaded before the file found at startup got its
+        # errors. Serving it does not prove that they accept the file.
         self._first_serial: dict[str, int | None] = {}
         self._rows: dict[str, _AlertText] = {}
         self._shown: set[str] = set()
@@ -436,7 +441,7 @@ class BrokenFileMonitor:
         for zone, file in files.items():
             errors = found.get(zone)
             if errors is not None and now.get(zone) != file:
-                continue  # The file changed during the check.
+                continue  # The file changed during the check, so the result is outdated.
             if errors and not await self._are_accepted(zone, file.serial, errors):
                 self._rows[zone] = self._alert_for(zone, file.path, errors)
             elif errors is not None:

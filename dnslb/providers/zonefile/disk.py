@@ -95,7 +95,8 @@ def signature_of(path: Path) -> tuple[int, ...] | None:
 
 
 def _usual_names(zone: str) -> tuple[str, ...]:
-    # Skip the db forms for single labels: Debian's db.local holds the zone localhost, not local.
+    # Do not try db.ZONE or ZONE.db for a single-label zone: Debian's db.local holds the zone
+    # "localhost", not "local".
     others = (f"db.{zone}", f"{zone}.db") if "." in zone else ()
     return (f"{zone}.zone", *others)
 

@@ -367,7 +367,9 @@ class _LineEdits:
                     owner = entry.owner
                 ttl = ttl if entry.stated_ttl is None else entry.stated_ttl
             touched = i in self.instead or i in self.after
-            # In a block of unmanaged text after one of our records, the first record has an owner.
+            # Stop at the first unedited entry that inherits neither its owner name nor a changed
+            # TTL. A block of unmanaged text that follows one of our records always starts with an
+            # explicit owner.
             states_owner = entries[i].kind != "gap" and not entries[i].inherits_owner
             knows_ttl = i > self._ttl_from or entries[i].stated_ttl is not None
             knows_ttl = knows_ttl or entries[i].borrowed_ttl == ttl
@@ -476,9 +478,9 @@ _NOTED = re.compile(f"^{_NOTE.format(f'({CHECK_NAMES}|{_MAX_RECORDS})')}", re.MU
 def disabled_server_limits(text: str, changes: Collection[Change] = ()) -> frozenset[str]:
     """Return the default limits of `named` that this zone's server evidently does not enforce.
 
-    The evidence is a record in ``text`` that exceeds the limit, a comment left by
-    `with_limit_comments`, or one of ``changes`` that restores such a record after an external
-    deletion.
+    The limits are ``check-names`` and ``max-records-per-type``. The evidence is a record in
+    ``text`` that exceeds the limit, a comment left by `with_limit_comments`, or one of ``changes``
+    that restores such a record after an external deletion.
     """
     lifted = set(_NOTED.findall(text))
     back = (c.key.name for c in changes if c.cause == "drift" and c.before is None)
@@ -500,10 +502,10 @@ def limits_no_longer_exceeded(plan: Plan) -> frozenset[str]:
 
 
 def with_limit_comments(revised: ZoneText, plan: Plan) -> ZoneText:
-    """Append a comment to the file if ``plan`` removes the last evidence of a lifted limit.
+    """Append a comment to the file if ``plan`` removes the last records that exceed a BIND limit.
 
-    The comment records that the server accepts such records, so that a withdrawn address can be
-    published again.
+    Those records showed that the server does not enforce the limit. The comment preserves that
+    fact, so that a withdrawn address can be published again.
     """
     gone = limits_no_longer_exceeded(plan)
     if gone:
@@ -593,7 +595,7 @@ def unloadable_rrset_errors(files: disk.ZoneFileLocator, lb: LoadBalancer) -> It
             continue
         after = RRset(RRsetKey(lb.name, rtype), lb.policy.ttl, values)
         before, text, place = None, "", "the zone file"
-        # If the file is unreadable, there is no evidence that a limit has been lifted.
+        # If the file is unreadable, assume that the server enforces BIND's default limits.
         with contextlib.suppress(ProviderError):
             zone, place = _read_records(files, lb.name)
             before, text = (

@@ -126,7 +126,10 @@ class _CachedFile:
 
 
 class _ReadinessResult(NamedTuple):
-    """A cached readiness result: the blockers at ``names`` in the text with this ``digest``."""
+    """The cached result of checking which RRsets at ``names`` could not fail over.
+
+    It is valid for the file content with the hash ``digest``.
+    """
 
     digest: str
     names: frozenset[str]
@@ -193,14 +196,15 @@ class ZoneFileProvider:
         self._ignored = StaleSerialMonitor(
             self._zones, self._blocking_serial, self._path, self._clock
         )
-        # By zone: the risky changes that servers have loaded since the last external edit.
+        # By zone: the changes that a server might have rejected (new or deleted RRsets, new TTLs)
+        # but has loaded since the last external edit.
         self._proven: dict[str, frozenset[RiskyChange]] = {}
         self._to_review: dict[str, PreparedZoneFile] = {}
         self._swept: set[Path] = set()
         self._replacing: set[str] = set()
         self._unreadable: set[str] = set()
-        # Zones whose modified file was loaded only by a zone lookup; the watch must still report
-        # them.
+        # The zones whose externally modified file was cached while looking up a name's zone. The
+        # controller has not seen the change yet, so the file watcher must still report it.
         self._unread: set[str] = set()
         # Reading is CPU-bound, so few threads are used, leaving time for the event loop. Writing
         # waits for the disk, which syncs many files as fast as one; but hundreds of threads would
@@ -257,7 +261,11 @@ class ZoneFileProvider:
         return f"dnslb has permission to replace {self._path(zone)}"
 
     async def caveat(self, zone: str) -> Caveat:
-        """Return what is unknown about the reload of a zone that was read; see `ReloadProbe`."""
+        """Return a warning about what is untested: whether name servers reload the zone after a
+        write.
+
+        The zone must have been read first. See `ReloadProbe`.
+        """
         return await self._probe.caveat(zone)
 
     async def prepare(self, plan: Plan, token: FencingToken) -> PreparedZoneFile:
@@ -300,7 +308,7 @@ class ZoneFileProvider:
             raise ProviderConflict(f"{path} has changed since it was read; reading it again")
         newest = self._versions.newest_serial(zone)
         raised = apply_plan(known.text, replace(plan, changes=()), path, newest)
-        # The servers accept this TTL, since the file has it already.
+        # Reuse a TTL that is already in the file, because the servers are known to accept it.
         ttl = min(rrset.ttl for rrset in present.values())
         return self._parse(known.snapshot, with_marker(raised, marker, ttl), zone, raised.names)
 

@@ -122,7 +122,7 @@ class ReloadQueue:
         self.set_command(command)
 
     def set_command(self, command: ReloadCommand | None) -> None:
-        """Switch to ``command``. `catch_up` then runs it for zones that the old one loaded."""
+        """Switch to another reload command. `catch_up` then runs it once for each zone."""
         self.command = command
         self._turns = trio.Semaphore(
             1 if command is None or command.reloads_all_zones else AT_ONCE_MAX
@@ -276,7 +276,7 @@ def _is_gone(file: Path) -> bool:
     except FileNotFoundError:
         return True
     except OSError:
-        pass  # The reload command may have access that we lack.
+        pass  # An inaccessible file may still be readable for the reload command.
     return False
 
 

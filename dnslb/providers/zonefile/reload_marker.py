@@ -39,7 +39,9 @@ def marker_owner(zone: str) -> str:
 
 
 def can_hold_marker(text: ZoneText) -> bool:
-    """Return whether name servers would load and serve the record in this zone."""
+    """Return whether name servers would load and serve a reload marker (a TXT record)
+    in this zone.
+    """
     owner = marker_owner(text.zone)
     return len(owner) <= _NAME_LENGTH_MAX and delegation_above(text, owner) is None
 
@@ -51,7 +53,7 @@ def marker_in(text: ZoneText) -> ReloadMarker | None:
     try:
         return found and ReloadMarker(found[1], datetime.fromisoformat(found[2]).timestamp())
     except ValueError:
-        return None  # Somebody has edited the date; the next test replaces it.
+        return None  # The date was edited; the next reload test writes a new marker.
 
 
 def with_marker(text: ZoneText, marker: ReloadMarker, ttl: int) -> str:

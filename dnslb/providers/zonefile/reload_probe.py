@@ -1,13 +1,14 @@
-"""Finds out before the first failure whether name servers load the zone files that dnslb changes.
+"""Tests, before a failover depends on it, that name servers load the zone files that dnslb writes.
 
-Each zone is tested once per lease, and again with another reload command:
+The test writes a TXT record, the reload marker, and waits for a server to return it. Each zone is
+tested once per lease, and again when the reload command changes:
 
     UNTESTED --a server has the zone--> WANTED --marker written--> WRITTEN --served--> PASSED
 
-In WANTED, readings ask the controller for a test write, so the lease, pauses and dry runs apply as
-to any write. A marker that no server serves in time blocks all names of the zone. If it is served
-later, that may have been a manual reload, so the test is repeated, and only passing it ends the
-blocker.
+In WANTED, each read of the zone asks the controller for a test write, so the lease, pauses and dry
+runs apply as to any write. If no server returns the marker in time, all names of the zone are
+reported as unable to fail over. If it appears later, that may be due to a manual reload, so the
+report is cleared only once a new test passes.
 """
 
 from __future__ import annotations
@@ -76,10 +77,11 @@ class _Test:
 
 
 class ReloadProbe:
-    """Tests the reload of each zone of the lease holder, and reports what is known without a test.
+    """Tests that name servers reload each managed zone, by writing a TXT record and querying for
+    it.
 
-    ``ask`` is None if no server may be queried. ``file_of`` returns None for a zone that was not
-    read yet or cannot hold the marker. In a dry run, no test write is requested.
+    ``ask`` queries the servers, and is None if none may be queried. ``file_of`` returns None for a
+    zone that was not read yet or cannot hold the record. In a dry run, no test write is requested.
     """
 
     def __init__(
@@ -125,7 +127,7 @@ class ReloadProbe:
             test.deadline_mono = test.due_mono + self.load_s_max
 
     async def caveat(self, zone: str) -> Caveat:
-        """Return what cannot be established without a write.
+        """Return a warning that the zone's reload cannot be verified without writing to its file.
 
         Raises `WriteBlocked` if the servers do not serve the marker of an earlier test.
         """
@@ -137,7 +139,9 @@ class ReloadProbe:
         return _caveat(self.command, is_tested=self._ask is not None)
 
     def follow(self, news: ZoneChangeListener) -> None:
-        """Take the zones to test from ``news``, and announce results there."""
+        """Set the listener that lists the zones to test, and is notified when a test result
+        changes.
+        """
         self._news = news
 
     async def run(self, alerts: Alerts) -> None:
@@ -184,7 +188,8 @@ class ReloadProbe:
         if test.lacks_server:
             test.due_mono = mono + RESTART_S
         elif file.marker is not None and self._is_overdue(file.marker, servers):
-            # An earlier process already ran this test, and a restart must not hide its failure.
+            # The file has a marker from an earlier dnslb process that the servers never loaded.
+            # Resume that test, so that a restart does not hide its failure.
             test.stage, test.marker, test.deadline_mono = _Stage.WRITTEN, file.marker, mono
             self._judge(zone, test, file, servers)
         else:
@@ -264,12 +269,14 @@ class ReloadProbe:
 
 
 def _is_served(marker: ReloadMarker, servers: Collection[ServedText]) -> bool:
-    """Return whether any server has the marker. Those that lag are the verifier's concern."""
+    """Return whether at least one server returns the marker; lagging servers are reported
+    elsewhere.
+    """
     return any(marker.text in server.texts for server in servers)
 
 
 def _serves_file(server: ServedText, file: ProbedFile) -> bool:
-    """Return whether a server has this zone, and not another one of the same name, as a view."""
+    """Return whether a server serves this file, and not a zone of the same name in another view."""
     if not server.is_guessed or file.marker is not None:
         return True
     if file.serials is None:

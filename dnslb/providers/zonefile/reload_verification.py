@@ -233,7 +233,7 @@ class LoadedSerialMonitor:
         async with limiter:
             answers = await self._ask(zone)
         if self._due.get(zone) != due:
-            return  # The file changed during the query.
+            return  # The file changed during the query, so the result is outdated.
         late = next((one for one in answers if one.speaks and is_local_address(one.address)), None)
         if any(one.serial is not None and not is_newer(due.serial, one.serial) for one in answers):
             late = None

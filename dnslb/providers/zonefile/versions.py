@@ -86,9 +86,10 @@ class ZoneVersionStore:
         return known.serial if known.first is None else known.first, known.serial
 
     def unproven_serial(self, zone: str, serial: int, digest: str) -> int:
-        """Return a serial that servers may have from other content than this version's.
+        """Return a serial that does not prove that a server has loaded this version of the file.
 
-        That is ``serial`` itself, unless we saw it increase together with exactly this content.
+        Servers may have that serial from different content. The result is ``serial`` itself, unless
+        dnslb saw the serial increase together with exactly this content.
         """
         known = self._by_zone.get(zone)
         is_recorded = known is not None and (known.serial, known.digest) == (serial, digest)

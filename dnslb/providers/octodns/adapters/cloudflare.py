@@ -64,7 +64,7 @@ class CloudflareAdapter(Adapter):
                 self.metadata.get(name, RecordMetadata()).attributes, True
             )
         if edit.ttl != AUTO_TTL_S and not self._is_proxied(name):
-            # Otherwise octoDNS keeps the TTL "Auto" and ignores the configured one.
+            # Remove the "Auto" TTL flag, or octoDNS would keep it and ignore the configured TTL.
             data.get("octodns", {}).get("cloudflare", {}).pop("auto-ttl", None)
 
     def is_permanent_error(self, status: int, error: BaseException) -> bool:
