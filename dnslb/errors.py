@@ -7,7 +7,7 @@
     ├── CommandRefused              an operator command was rejected
     │   ├── NotLeader               send it to the leader instead
     │   └── NoLeader                retry after a leader is elected
-    ├── NotKept                     permanent: no history for the requested time
+    ├── HistoryUnavailable          permanent: no history for the requested time
     ├── LocalError                  temporary: local disk, sockets or permissions
     │   └── StoreError              a change of state was not persisted
     │       ├── StoreUncertain      it may have been persisted
@@ -16,13 +16,14 @@
     ├── KubernetesError             a Kubernetes API request failed
     │   ├── KubernetesConflict      the object changed or already exists: re-read
     │   ├── KubernetesRefusal       401, 403, no namespace, invalid object: operator must act
+    │   │   └── KubernetesAdmissionRefusal  403 from a quota, policy or webhook
     │   ├── KubernetesTemporary     unreachable, slow or 5xx: nothing was written, retry
     │   │   ├── KubernetesThrottled 429: retry after ``retry_after_s``
-    │   │   └── KubernetesUnknown   a write got no response: re-read first
-    │   └── KubernetesNonsense      the response cannot be parsed
+    │   │   └── KubernetesOutcomeUnknown  a write got no response: re-read first
+    │   └── KubernetesInvalidResponse  the response cannot be parsed
     └── ProviderError               a DNS provider request failed
         ├── ProviderTemporary       retry later
-        │   └── ServerSilent        a DNS server is unreachable or does not respond
+        │   └── ServerUnresponsive  a DNS server is unreachable or does not respond
         ├── ProviderRefusal         a retry cannot help until the operator acts
         ├── ProviderConflict        the zone changed since it was read: re-read and re-plan
         ├── OutcomeUnknown          a write got no response: re-read first

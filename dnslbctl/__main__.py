@@ -31,14 +31,16 @@ def _run_guarded(run: Callable[[list[str]], int], words: list[str]) -> int:
     streams.reopen_closed_streams()
     try:
         code = run(words)
-        sys.stdout.flush()  # a failed flush at exit would print a traceback
+        # Flush here, because a flush that fails at interpreter exit prints a traceback.
+        sys.stdout.flush()
         return code
     except KeyboardInterrupt:
         return INTERRUPTED
     except OSError as error:
         if error.filename is not None:
             raise
-        # Other I/O errors are translated where they occur, so this one is from standard output.
+        # Other I/O errors are handled where they occur, so an error that gets here is a failed
+        # write to standard output.
         streams.discard_output()
         if isinstance(error, BrokenPipeError):
             return PIPE_CLOSED  # the reader, such as `head`, closed the pipe

@@ -405,7 +405,8 @@ def _validate_arguments(verb: CommandSpec, arguments: list[str], given: dict[str
     for option in verb.options:
         if option.required and not given.get(option.name, "").strip():
             raise UsageError(f"{verb.name} requires {option.usage} ({option.text})", verb.name)
-        if option.value and given.get(option.name) == "":  # probably an unset shell variable
+        # An empty option value usually comes from an unset shell variable.
+        if option.value and given.get(option.name) == "":
             raise UsageError(
                 f"{option.name} requires a value: {option.name} {option.value}", verb.name
             )

@@ -132,7 +132,7 @@ class Client:
     stranger = "is not dnslb, or sent incomplete response headers"
     """The end of the error message "the daemon at PATH ..." if the server is not dnslb."""
     mute = "closed the connection without a response"
-    """The end of that error message if the server closes the connection without a response."""
+    """The end of the error message "the daemon at PATH ..." if the server sends no response."""
     host = ""
     """The host on which the daemon runs; "" means this machine."""
 
@@ -271,7 +271,9 @@ class Client:
         try:
             sock.sendall(head.encode("ascii") + body)
         except BrokenPipeError:
-            pass  # the daemon may already have sent an error response, which is more useful
+            # Ignore the broken pipe: the daemon may already have sent an error response that
+            # explains it.
+            pass
         except OSError as error:
             raise self.broken(error, self.timeout_s) from error
 
@@ -388,7 +390,7 @@ class RemoteClient(Client):
 
     def broken(self, error: OSError, limit_s: float) -> Unreached:
         # In TLS 1.3 the server verifies the client certificate after the request was sent, so a
-        # rejection shows up here. The request was not executed.
+        # rejected certificate looks like a broken connection. The request was not executed.
         why = self.credentials.explain_peer_alert(error) if self.credentials else ""
         if why:
             return Unreached(f"{_NOT_REACHED} at {self.path}: {why}")

@@ -38,7 +38,7 @@ def console(session: CommandSession) -> int:
     opening = SplashScreen(watched[0], session.terminal)
     try:
         from dnslbctl.console.launch import run  # noqa: PLC0415 - no verb may load Textual
-    except BaseException:  # including Ctrl-C
+    except BaseException:  # Restore the terminal after any failure of the import, including Ctrl-C.
         opening.restore_terminal()
         raise
     opening.end()
@@ -61,7 +61,8 @@ def run_read_command(session: CommandSession) -> int:
     except OSError:
         if view.exit_code is None:
             raise
-        streams.discard_output()  # the exit code is the result, even if the text cannot be written
+        # Ignore the write error, because this command's result is its exit code.
+        streams.discard_output()
     return view.exit_code or 0
 
 
@@ -124,7 +125,8 @@ def raft(session: CommandSession) -> int:
 
     words, is_sure = session.call.arguments, session.call.has("--yes")
     words = [*map(raft_usage.canonical_name, words[:1]), *words[1:]]
-    if words[-1:] in (["--yes"], ["-y"]) and words[0] != "apply_log":  # there it could be log data
+    # A trailing --yes is an option, except after apply_log, where it could be the log data.
+    if words[-1:] in (["--yes"], ["-y"]) and words[0] != "apply_log":
         words, is_sure = words[:-1], True
     command = " ".join(words[:-1])
     if words[-1:] in (["--help"], ["-h"]) and command in (*raft_usage.COMMANDS, "snapshot save"):

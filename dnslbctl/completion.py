@@ -181,7 +181,8 @@ def complete_words(words: Sequence[str], reach: Callable[[Mapping[str, str]], Ge
     if option is None:
         offered = _arguments(typed, word, get)
         return [FILES] if FILES in offered else _lines(offered, word)
-    if option.choices or option.completes == "sites":  # these accept a comma-separated list
+    # These options take a comma-separated list, so complete only its last item.
+    if option.choices or option.completes == "sites":
         front += word.removeprefix(front).rpartition(",")[0]
         front += "," if "," in word else ""
     found = dict.fromkeys(option.choices, "") or candidates_of_kind(option.completes, get)

@@ -255,7 +255,8 @@ def table(
     if titles and left < _FLEXIBLE_MIN:
         prose_widths = [display_width(row[fixed][0]) for row in laid if row[fixed][0]]
         if not prose_widths or max(*prose_widths, display_width(titles[-1][0])) > left:
-            titles[-1] = ("", "")  # that column is printed below each row, so omit its title
+            # Omit the title of the last column, because its text is printed below each row.
+            titles[-1] = ("", "")
     lines: list[str] = []
     for row in every:
         start = " " * indent
@@ -268,7 +269,7 @@ def table(
         if left >= _FLEXIBLE_MIN or display_width(text) <= left:
             prose = wrap(text, left) if terminal.width else [text]
             margin = " " * used
-        else:  # too little room beside the other columns, so print it below them
+        else:  # The last column does not fit beside the others, so print it below them.
             prose = ["", *wrap(text, max((terminal.width or 80) - indent - 4, 20))]
             margin = " " * (indent + 4)
         lines.append((start + terminal.paint(prose[0], tone)).rstrip())

@@ -72,9 +72,11 @@ def _reject_load_balancer_name(session: CommandSession, kind: str, subject: str)
 def _confirm_ambiguous(
     session: CommandSession, kind: str, matches: dict[str, list[messages.Endpoint]]
 ) -> None:
-    """List what each argument matches if that is more than one address of one name.
+    """List the matching endpoints of each ambiguous argument and, on a terminal, ask for
+    confirmation.
 
-    On a terminal the user must then confirm; a script acts on all matches. A site is exempt.
+    An argument is ambiguous if it matches several addresses or load balancers, and is not a site. A
+    script acts on all matches.
     """
     ambiguous = {
         subject: endpoints
@@ -113,7 +115,9 @@ def _send_each(session: CommandSession, kind: str, subjects: list[str]) -> None:
                 progress += [f"not attempted: {', '.join(skipped)}"] if skipped else []
                 error.args = (f"{subject}: {error}\n{'; '.join(progress)}",)
                 raise
-            if wait:  # its first sentence only acknowledges that the command was repeated
+            # With --wait the command was sent twice, so drop the sentence that acknowledges the
+            # repeat.
+            if wait:
                 del reply["sentences"][:1]
             sentences += reply["sentences"]
             if not session.json:

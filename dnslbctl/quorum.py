@@ -15,8 +15,11 @@ def is_unreachable(member: messages.Member) -> bool:
 
 
 def is_reachability_unknown(member: messages.Member) -> bool:
-    """Return whether it is unknown if a member is reachable; it then counts as neither."""
-    return not member["self"] and member.get("reached") is None  # older daemons omit it
+    """Return whether a member's reachability is unknown, so that it counts as neither
+    up nor down.
+    """
+    # Older daemons omit the `reached` field.
+    return not member["self"] and member.get("reached") is None
 
 
 def voters_of(members: Sequence[messages.Member]) -> list[messages.Member]:

@@ -180,7 +180,8 @@ def _why_endpoint(session: CommandSession) -> CommandOutput:
     names = sorted({endpoint["lb"] for endpoint in reply.value})
     if not names:
         host = text.partition("://")[2].partition("/")[0].partition(":")[0]
-        if host and not is_endpoint(host):  # a URL copied from a browser
+        # The argument is a URL with a host name, as copied from a browser, so explain that name.
+        if host and not is_endpoint(host):
             session.call.arguments[0] = host
             return why(session)
         raise Refused(f"no endpoint matches {text}; dnslbctl endpoints lists them")

@@ -70,11 +70,14 @@ def urgency_rank(
     if is_overridden:
         return 5
     if state == "down" and counts_as == "living" and is_settled:
-        return RANK_HEALTHY  # the same address is up at another priority
+        # The check is down but needs no attention, because the same address is up at another
+        # priority.
+        return RANK_HEALTHY
     if state == "down":
         return 0 if is_published else 1
     if state == "unknown":
-        return 2 if has_down_vote else 3  # without a quorum, one vote is the only evidence
+        # The agents have no majority, so a single down vote is the only sign of a failure.
+        return 2 if has_down_vote else 3
     if counts_as != "living":
         return 4
     is_expected = is_published or priority > 0  # a standby is expected to be out of DNS

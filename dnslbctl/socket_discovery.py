@@ -92,14 +92,14 @@ def find_sockets(directories: list[str], uid: int) -> list[str]:
             trusted = directory == "/run/dnslb" or os.stat(directory).st_uid in (0, uid)
             names = sorted(os.listdir(directory)) if trusted else []
         except OSError:
-            continue  # missing or unreadable
+            continue  # Skip a directory that is missing or unreadable.
         for name in names:
             path = f"{directory}/{name}"
             try:
                 if name.endswith(".sock") and stat.S_ISSOCK(os.stat(path).st_mode):
                     paths.append(path)
             except OSError:
-                continue  # removed since the directory was listed
+                continue  # The socket was removed after the directory was listed.
     return paths
 
 

@@ -25,10 +25,11 @@ class SplashScreen:
     def __init__(self, client: Client, terminal: Terminal) -> None:
         self._client = client
         self._terminal = terminal
-        self._lock = threading.RLock()  # reentrant, because signal handlers take it too
+        # The lock is reentrant, because signal handlers acquire it too.
+        self._lock = threading.RLock()
         self._has_ended = False
         self._is_painted = False
-        # until the console installs its own handlers
+        # Restore the terminal on these signals until the console installs its own handlers.
         for number in (signal.SIGTERM, signal.SIGHUP):
             signal.signal(number, lambda *_: self._leave())
         threading.Thread(target=self._paint, daemon=True).start()

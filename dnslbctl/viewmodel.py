@@ -412,8 +412,8 @@ def _levels(first: int, history: str, minute: int, count: int) -> str:
 def _share_up(found: list[tuple[str, int]], place: int) -> float | None:
     """Return the fraction of endpoints that were up in one minute, or None if unknown.
 
-    `filter_keys` pairs each history with its number of endpoints, and `place` is the minute's
-    index.
+    `found` pairs each health history with the number of endpoints that have it, and `place` is the
+    index of the minute.
     """
     known = [(levels[place], number) for levels, number in found if levels[place] != "?"]
     if not known:
@@ -424,7 +424,7 @@ def _share_up(found: list[tuple[str, int]], place: int) -> float | None:
 
 
 def _row_decoder(names: list[str]) -> Callable[[list[Any]], EndpointRow]:
-    """Return a function that converts a list of values with these field names to a `EndpointRow`.
+    """Return a function that converts a list of values with these field names to an `EndpointRow`.
 
     The daemon may send additional fields, in any order. Older daemons omit the newest fields.
     """

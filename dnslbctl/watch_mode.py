@@ -126,7 +126,8 @@ def without_ages(value: Any) -> Any:
             for key, one in value.items()
             if key not in _RUNNING
             and not key.endswith("_seconds")
-            # An endpoint's history (a string) shifts every minute; a name's is a list of decisions.
+            # Ignore an endpoint's `history` (a string), which shifts every minute. Keep a load
+            # balancer's, which is a list of decisions.
             and not (key == "history" and isinstance(one, str))
         }
     return [without_ages(one) for one in value] if isinstance(value, list) else value
@@ -186,7 +187,7 @@ class AlternateScreen:
             self._settings = termios.tcgetattr(self._input)
             changed = termios.tcgetattr(self._input)
             changed[3] &= ~(termios.ECHO | termios.ICANON)
-            # Ctrl-Z would leave the shell on the alternate screen
+            # Disable Ctrl-Z, which would leave the shell on the alternate screen.
             changed[6][termios.VSUSP] = b"\0"
             termios.tcsetattr(self._input, termios.TCSADRAIN, changed)
         streams.write(_ENTER)

@@ -245,13 +245,11 @@ async def addresses_of(host: str) -> tuple[str, ...]:
 
 
 class ResolvedUpstream:
-    """Maintains a `UpstreamSession` to every address of one upstream URL, for upstream mode "all".
+    """Maintains an `UpstreamSession` to every address of one upstream URL, for upstream mode "all".
 
     For example, a headless Kubernetes service has one address per replica. An address is dropped
-    only when lookups omit it: twice in a row if its link is failing, otherwise `ABSENCES_MAX`
-    times.
-
-    ``open_link`` creates the link for an address; this class closes it.
+    only when lookups omit it: twice in a row if its session is failing, otherwise `ABSENCES_MAX`
+    times. ``open_link`` creates the session for an address; this class closes it.
     """
 
     def __init__(
@@ -289,11 +287,13 @@ class ResolvedUpstream:
             yield self._left_out_sentence()
 
     def request_lookup(self) -> None:
-        """Request an early lookup after a link has failed, because its address may have changed."""
+        """Request an early DNS lookup after a session has failed, because its address may have
+        changed.
+        """
         self._asked.set()
 
     async def run(self, keep: Callable[[UpstreamSession], Awaitable[None]]) -> None:
-        """Resolve the host name periodically and run ``keep`` for each link, until cancelled."""
+        """Resolve the host name periodically and run ``keep`` for each session, until cancelled."""
         failures = 0
         async with trio.open_nursery() as nursery:
             while True:
@@ -326,7 +326,9 @@ class ResolvedUpstream:
             await link.upstream.aclose()
 
     def _follow(self, found: Sequence[str]) -> list[str]:
-        """Close the links of vanished addresses, open links to new ones, and return those."""
+        """Close the sessions of vanished addresses, open sessions to new ones, and return the new
+        ones.
+        """
         self._absences = {
             address: 0 if address in found else self._absences.get(address, 0) + 1
             for address in self._links
@@ -447,7 +449,8 @@ class HealthAgent:
             nursery.start_soon(self._listen, link)
             while True:
                 posts = link.posts
-                with contextlib.suppress(UpstreamError):  # already logged by the link
+                # The session has already logged the error.
+                with contextlib.suppress(UpstreamError):
                     await self._serve(link)
                 fan.request_lookup()
                 failures = failures + 1 if link.posts == posts else 1
@@ -557,7 +560,9 @@ class HealthAgent:
             link.post_at_mono = self._clock.now().mono + self._keep_alive_s
 
     def _update_monitors(self, link: UpstreamSession) -> None:
-        """Set the monitors to check: this link's list or, in mode "all", the union of all lists."""
+        """Set the monitors to check: this upstream's list or, in mode "all", the union of all
+        lists.
+        """
         engaged = [one for fan in self._fans for one in fan.links] or [link]
         lists = [one.announced.monitors for one in engaged if one.announced is not None]
         if [id(one) for one in lists] == [id(one) for one in self._engaged]:

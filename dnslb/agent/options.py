@@ -71,7 +71,8 @@ def _place(text: str) -> tuple[str, int]:
     try:
         return split_address(text)
     except ValueError as error:
-        raise SensitiveValueError(str(error)) from error  # the message already quotes the value
+        # The message already quotes the value; this error type keeps it from being quoted again.
+        raise SensitiveValueError(str(error)) from error
 
 
 UPSTREAM: ValueKind[str] = ValueKind("URL", "https://host[:port]", _upstream)

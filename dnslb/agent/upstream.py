@@ -37,7 +37,8 @@ MORE_S = (0.0, 3.0, 9.0)
 Without this, no request would ever succeed while either end is short of CPU.
 """
 ANSWER_BYTES_MAX = 8 * 1024 * 1024
-# Longer than the usual gap between two requests, shorter than common idle connection timeouts.
+# An idle connection stays open for longer than the usual gap between two requests, but not beyond
+# common server idle timeouts.
 KEPT_OPEN_S = 60.0
 
 

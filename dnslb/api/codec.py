@@ -17,7 +17,8 @@ BODY_BYTES_MAX = 64 * 1024 * 1024
 REQUEST_BYTES_MAX = 256 * 1024
 """The largest request body that the daemon accepts."""
 
-_DAYS_TO_1970 = 719_468  # counted from 1 March of year 0, the epoch of the calendar below
+# The days from 1 March of year 0, where `_to_date` starts counting, to the Unix epoch.
+_DAYS_TO_1970 = 719_468
 
 
 class Malformed(ValueError):

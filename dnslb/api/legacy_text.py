@@ -50,7 +50,10 @@ def _names_in(words: Iterable[str], names: Container[str]) -> list[str]:
 
 
 def not_serving(unasked: Iterable[str]) -> list[str]:
-    """Derive a zone's ``not_serving`` from its ``unasked``, for daemons up to 0.2.0."""
+    """Return the name servers that respond but do not serve the zone.
+
+    Daemons up to 0.2.0 report this only in the text of a zone's ``unasked`` entries.
+    """
     return [server for server in unasked if " answers " in server]
 
 
@@ -118,12 +121,17 @@ def change_in_event(message: str) -> tuple[str, ...]:
 # -------------------------------------------------------------------------------- Raft refusals
 
 ADDRESS_PLACEHOLDER = "HOST:PORT"
-"""Placeholder in a next step for an address that only the receiver of the refusal knows."""
+"""The placeholder, in the advice of a connection refusal, for an address that only the refused
+member knows.
+"""
 OTHER_CLUSTER_STEP = (
     "stop the one that is in the wrong cluster, move its directory away, and start it without "
     "-raft-bootstrap; dnslbctl status then shows how to add it to the other one"
 )
-"""The next step that identifies the refusal of a member of another cluster."""
+"""The advice in the message that refuses a member of another cluster.
+
+Receivers recognize that refusal by this text.
+"""
 _REPLACE = "dnslbctl raft remove_server"
 
 RefusalKind = Literal["other-cluster", "replaced", "other"]

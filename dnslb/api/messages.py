@@ -244,7 +244,7 @@ class Status(TypedDict):
     zones: list[Zone]
     pauses: list[Pause]
     gate: str | None
-    """Why the startup gate still blocks all writes, or null."""
+    """Why all DNS writes are still blocked after a start or leader change, or null."""
     released: list[str]
     sites: list[Site]
     dns: NotRequired[DnsState]
@@ -322,7 +322,8 @@ class Endpoint(TypedDict):
     if all voted down, 1 to 8 in between, and ? if there was no vote.
     """
     settles_at: str | None
-    """When ``counts_as`` will catch up with ``state`` if that stays the same; null if they agree.
+    """When the effective state (``counts_as``) will follow the voted ``state``, if the votes stay
+    the same; null if the two already agree.
     """
     asks: NotRequired[str]
     """The page that an auto-detected check requests. Present only for such checks."""

@@ -34,7 +34,9 @@ class Arguments:
         return self._values[option]
 
     def reject_unknown_flags(self) -> None:
-        """Raise `ConfigProblems` for the unknown flags that ``leaves_mistakes`` let through."""
+        """Raise `ConfigProblems` for the unknown flags that `parse_arguments` was told not to
+        report.
+        """
         if self._unknown:
             raise ConfigProblems(self._unknown)
 

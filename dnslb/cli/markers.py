@@ -135,7 +135,7 @@ async def collect_markers(
     Raises `DnslbError` if this is the only provider and it uses no markers.
     """
     if config.provider_name and publication.fence is None:
-        return  # Another provider may use markers.
+        return  # This provider uses no markers, which is not an error because another one may.
     fence = require_fence(config, publication)
     seen: set[str] = set()
     for name in names:

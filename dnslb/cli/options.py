@@ -26,10 +26,10 @@ _FILE, _DIRECTORY = PATH.with_placeholder("FILE"), PATH.with_placeholder("DIR")
 DEFAULT_PKI_DIRECTORY = Path("pki")
 
 CONFIG: Flag[Path | None] = Flag("cfg", _FILE, None, "the configuration file of the daemon")
-"""For the help only: commands leave this flag to `load_config`."""
+"""The --config flag, declared here only for the help pages; `load_config` parses it."""
 JSON: Flag[bool] = Flag("json", SWITCH, False, "print the result as JSON")
 
-# init, config convert
+# Options of `init` and `config convert`.
 OUTPUT: Flag[Path | None] = Flag(
     "o", _FILE, None, "write to FILE instead of standard output; never overwrites a configuration"
 )
@@ -46,7 +46,7 @@ CONVERT_OWNER_ID: Flag[str | None] = Flag(
     "owner id for the ownership marker (default: derived from the configured names)",
 )
 
-# check, plan, simulate, replay
+# Options of `check`, `plan`, `simulate` and `replay`.
 OFFLINE: Flag[bool] = Flag(
     "offline", SWITCH, False, "skip the health checks; send nothing over the network"
 )
@@ -83,7 +83,7 @@ JOURNAL: Flag[Path | None] = Flag(
 )
 EXACT: Flag[bool] = Flag("exact", SWITCH, False, "compare every decision, not only DNS changes")
 
-# demo
+# Options of `demo`.
 DURATION_S: Flag[float] = Flag(
     "duration",
     ValueKind("S", EXPECTED_DURATION, parse_duration),
@@ -93,7 +93,7 @@ DURATION_S: Flag[float] = Flag(
 PLAIN: Flag[bool] = Flag("plain", SWITCH, False, "no colours or line wrapping")
 CLUSTER: Flag[bool] = Flag("cluster", SWITCH, False, "show failures of the cluster's leader")
 
-# adopt, fence reset, raft recover
+# Options of `adopt`, `fence reset` and `raft recover`.
 ALL: Flag[bool] = Flag("all", SWITCH, False, "act on all configured zones instead of ZONE")
 FROM_OWNER: Flag[str | None] = Flag(
     "from",
@@ -112,9 +112,9 @@ FROM_SNAPSHOT: Flag[Path | None] = Flag(
     "from", _FILE, None, "restore a snapshot from 'dnslbctl raft snapshot save'"
 )
 DRY_RUN: Flag[bool] = Flag("dry-run", SWITCH, False, "show what would be done, and change nothing")
-"""For the help only, like `CONFIG`."""
+"""The --dry-run flag, declared here only for the help pages; `load_config` parses it."""
 
-# pki
+# Options of `pki`.
 ROLE: Flag[Role | None] = Flag(
     "role",
     choice(*ROLES).with_placeholder("ROLE"),
@@ -137,7 +137,7 @@ VALID_DAYS: Flag[int | None] = Flag(
     "days", integer(1, CA_DAYS), None, f"lifetime in days (default: {DAYS}; for a CA, {CA_DAYS})"
 )
 
-# cluster
+# Options of `cluster`.
 SHARED_CONFIG: Flag[Path | None] = Flag(
     "cfg",
     _FILE,

@@ -46,7 +46,7 @@ def decode_flaps(stored: StoredFlaps) -> Flaps:
 
 
 _HOLDER = "@"
-"""The key prefix of a `ZoneHolder` that is stored in ``places``.
+"""The key prefix under which a `ZoneHolder` is stored in a checkpoint's ``places`` mapping.
 
 Older releases read such a key as a zone without managed records.
 """

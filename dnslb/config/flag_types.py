@@ -404,9 +404,9 @@ Requirement = tuple[str, str]
 class Flag(Generic[T]):
     """The declaration of one setting, as a field of a configuration class.
 
-    It is a descriptor: ``Config.port`` is the flag, and ``config.port`` is its value. If the
-    settings of a class take effect only together with another setting, the class names that in
-    ``needs``.
+    It is a descriptor: ``Config.port`` is the flag, and ``config.port`` is its value. A class whose
+    settings apply only when another flag is set, such as ``--election raft``, names that flag in
+    its ``needs`` attribute.
     """
 
     name: str

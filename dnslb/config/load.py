@@ -97,7 +97,8 @@ def _previous_member_id(values: SettingValues, name: str, findings: ProblemColle
     if values[Config.election] != "raft" or directory is None or address is None:
         return None
     earlier = None
-    with contextlib.suppress(OSError):  # startup reports any problem with this directory
+    # Ignore errors, because the daemon reports an unusable Raft directory at startup.
+    with contextlib.suppress(OSError):
         if not call_with_timeout((directory / name).exists):
             from dnslb.election.raft.sibling_directories import previous_member_id  # noqa: PLC0415
 
@@ -222,8 +223,8 @@ def _healthd(v: SettingValues, raft: RaftConfig | None) -> HealthdConfig:
 def _raft(v: SettingValues) -> RaftConfig:
     address: Address = v[RaftConfig.address]
     if is_host_name(address.host) and not is_loopback(address.host):
-        # Listen on all interfaces: locally, the name may resolve to a non-local address or to
-        # loopback (Debian's /etc/hosts).
+        # Listen on all interfaces, because on this host the member's name may resolve to a
+        # non-local address or to loopback (Debian's /etc/hosts).
         address = Address("", address.port)
     return v.make(
         RaftConfig,

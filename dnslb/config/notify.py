@@ -158,7 +158,7 @@ def _read_headers(
     """Resolve and validate the webhook headers, or record an error and return None."""
     try:
         headers = read_headers(pairs, environ)
-        HttpOptions(headers=headers)  # rejects invalid headers
+        HttpOptions(headers=headers)  # The constructor raises `InvalidValue` for invalid headers.
     except InvalidValue as error:
         findings.error(origin.place(), str(error))
         return None

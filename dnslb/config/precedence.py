@@ -107,7 +107,8 @@ def _pop_misplaced_keys(document: Document) -> list[tuple[KeyPath, object]]:
 
 def _is_misplaced(path: KeyPath, key: str, value: object) -> bool:
     if path == ("octodns",):
-        return "-" in key and not key.startswith(OWN_PREFIX)  # no Python argument has a hyphen
+        # A key with a hyphen cannot be an argument of the octoDNS provider's Python class.
+        return "-" in key and not key.startswith(OWN_PREFIX)
     if path == ("guard",):
         return key not in GUARD_KEYS
     return not isinstance(value, dict) if path == ("lb",) else key not in KEYS

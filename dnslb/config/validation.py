@@ -40,7 +40,7 @@ from dnslb.net import file_access
 _CLOCK_DRIFT = 0.1  # the clock drift between members that safety.md assumes
 _RETRY_JITTER = 1.2  # as in client-go, a retry may take this multiple of its period
 _KEEP_ALIVE_S = 30.0  # a health agent sends a report at least this often
-_SOCKET_PATH_BYTES_MAX = 107  # unix(7)
+_SOCKET_PATH_BYTES_MAX = 107  # The longest path of a Unix socket; see unix(7).
 
 
 def validate_settings(
@@ -329,9 +329,11 @@ def _check_paths(
         try:
             why = attempt.result(wait_s)
         except OSError as error:
-            # This includes a parent directory without search permission.
+            # An OSError also results from a parent directory without search permission.
             if isinstance(error, TimeoutError):
-                wait_s = 0.0  # the other checks ran concurrently and have timed out too
+                # Do not wait for the other paths: their checks ran concurrently and have had the
+                # same time.
+                wait_s = 0.0
             why = f"{str(path)!r} cannot be read: {error.strerror}"
         if why is not None:
             findings.error(values.place(flag), why)

@@ -20,7 +20,8 @@ from dnslb.model.names import of_closest_zone, plain_name, provider_in, qualify_
 from dnslb.model.records import Capabilities
 from dnslb.model.zone_holder import Naming, naming_for
 
-if TYPE_CHECKING:  # keeps `dnslb check` from loading msgspec
+# Import these only for type checking, so that `dnslb check` does not load msgspec.
+if TYPE_CHECKING:
     from dnslb.model.stored_state import Member
 
 DriftPolicy = Literal["restore", "report", "hold"]
@@ -116,8 +117,8 @@ class Settings:
     unlisted: str = ""
     """This instance's name, if it is missing from ``agents`` and no other agent can report."""
     naming: Naming = field(default_factory=dict)
-    """The provider that owns the unqualified names of each zone; if empty, the zone's only
-    provider.
+    """For each zone, the provider whose names have no ``@provider`` suffix; if empty, the zone's
+    only provider.
     """
 
     def __post_init__(self) -> None:
@@ -206,7 +207,7 @@ class Settings:
 
     @cached_property
     def _holders(self) -> dict[str, ProviderSettings]:
-        """For each zone, the provider that owns its unqualified names."""
+        """For each zone, the provider whose names have no ``@provider`` suffix."""
         holders = {}
         for zone in {*self._providers_by_zone, *self.naming}:
             keepers = of_closest_zone(zone, self._providers_by_zone) or []

@@ -22,5 +22,6 @@ def classify_remainder(
     if not living & leaving:
         return "nothing" if desired and leaving >= {*desired} else "enough"
     if not (remain := len(living - leaving)):
-        return "nothing"  # even if ``least`` is 0
+        # Draining the last healthy address is rejected even if the configured minimum is 0.
+        return "nothing"
     return "few" if remain < least else "enough"

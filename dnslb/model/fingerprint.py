@@ -28,7 +28,9 @@ def fingerprint(value: object) -> str:
         return repr(value)
     if type(value) is tuple or type(value) is list:
         if _SCALARS.issuperset(map(type, value)):
-            return repr(value)  # the same text as below, several times faster
+            # For scalars, repr() gives the same text as the general code below, several times
+            # faster.
+            return repr(value)
         items = ", ".join(map(fingerprint, value))
         if type(value) is list:
             return f"[{items}]"

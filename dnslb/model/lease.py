@@ -40,7 +40,7 @@ class Takeover:
     over: str | None = None
     """The foreign owner id from which the operator has chosen to adopt the zone, if any."""
     runs: frozenset[str] | None = None
-    """See `Lease.runs`."""
+    """The nonces of a single instance's current and recent runs; see `Lease.runs`."""
     names: tuple[str, ...] = ()
     """The names that we manage in the zone. The marker lists as many as fit."""
 
@@ -80,7 +80,9 @@ class Lease:
     """Whether the previous holder stopped cleanly, and so has no write in flight (`safety.md` 2.4).
     """
     runs: frozenset[str] | None = None
-    """For a single instance, the nonces of this and recent runs on its state (`safety.md` 2.2)."""
+    """For a single instance, the marker nonces of the current and recent runs that used its state
+    directory (`safety.md` 2.2).
+    """
 
     @property
     def term(self) -> int:

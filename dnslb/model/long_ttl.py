@@ -6,15 +6,15 @@ from dnslb.model.config_warnings import ConfigWarning
 from dnslb.model.loadbalancer import Policy
 
 LONG_TTL = "long-ttl"
-"""The kind of the alert."""
+"""The kind of the alert about a long TTL."""
 TTL_S_MAX = 300
-"""A TTL up to this is not reported."""
+"""The longest TTL, in seconds, that raises no alert."""
 
 
 def long_ttl(name: str, policy: Policy, ttl: int, provider_ttl_min: int) -> ConfigWarning | None:
-    """Describe the long TTL of a name's address records, or return None if there is no surprise.
+    """Describe the long TTL of a name's address records, or return None if it needs no alert.
 
-    ``ttl`` is the TTL in DNS. One that a write is about to lower is not reported.
+    ``ttl`` is the TTL in DNS. A TTL that a write is about to lower is not reported.
     """
     if ttl <= TTL_S_MAX or (not policy.keeps_ttl and ttl <= policy.ttl):
         return None

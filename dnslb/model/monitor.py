@@ -141,7 +141,7 @@ class Monitor:
             "rise": self.rise,
             "fall": self.fall,
         }
-        # ``hold`` is left out: releases that have it do not hash it.
+        # The ``hold`` field is omitted, because the releases that have it do not hash it.
         if self.http is not None:
             fields["http"] = self.http
         if self.dead_codes:
@@ -163,7 +163,8 @@ class Monitor:
             return cls(EXEC, to_address(host), port, command, **options)  # type: ignore[arg-type]
         except InvalidValue:
             if "@" in url:
-                raise InvalidValue(_MAYBE_LOGIN) from None  # the cause may quote a password
+                # Drop the original exception, whose message may quote a password.
+                raise InvalidValue(_MAYBE_LOGIN) from None
             raise
 
     @classmethod
@@ -183,7 +184,8 @@ class Monitor:
         if host.startswith("["):
             host = host[1:-1]
         return cls(
-            protocol=PROTOCOLS[PROTOCOLS.index(protocol)],  # share one string object
+            # Use the constant, so that all monitors share one string object.
+            protocol=PROTOCOLS[PROTOCOLS.index(protocol)],
             host=to_address(host),
             port=int(match["port"][:6]),
             path=match["path"] or "",

@@ -246,9 +246,9 @@ class Failure:
     The worker draws it; the controller is deterministic.
     """
     refused_s_max: float | None = None
-    """See `Capabilities.refused_s_max`."""
+    """The longest delay before a rejected request is retried; see `Capabilities.refused_s_max`."""
     silent_server: str = ""
-    """See `ProviderError.silent_server`."""
+    """Host and port of the DNS server, if the cause is that it does not respond."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -344,7 +344,8 @@ class ServerLag:
     overdue: bool
     """Whether the lag exceeds `--verify-timeout`."""
     other_view: bool = False
-    """Whether it responds as the primary does to unsigned queries, which suggests a different view.
+    """Whether the server returns what the primary returns to unsigned queries, which suggests that
+    it serves a different view.
     """
     serials: SerialComparison | None = None
     """The server's serial compared with the newest one; None until they have been compared."""
@@ -386,7 +387,9 @@ class VerificationReport:
     `ANSWERED_MAX`.
     """
     silent: bool = False
-    """Whether no server gives a usable response, so that what clients receive is unknown."""
+    """Whether no name server gives a usable response, so that it is unknown what
+    clients receive.
+    """
     not_serving: tuple[str, ...] = ()
     """The entries of ``unasked`` whose servers respond, but do not serve the zone."""
 

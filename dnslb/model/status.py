@@ -210,7 +210,8 @@ class LoadBalancerView:
     draw: Callable[[], tuple[EndpointView, ...]] = field(repr=False)
     """Builds `endpoints` on first access. When thousands change at once, few are ever displayed."""
     families_lost: tuple[str, ...] = ()
-    """"IPv4" or "IPv6" if all addresses of that family are down and only the other one is in DNS.
+    """The address families ("IPv4" or "IPv6") that are entirely down, so that only the other family
+    is in DNS.
     """
     awaited: tuple[str, ...] = ()
     """New addresses whose health has been unknown for too long; removed ones stay in DNS meanwhile.
@@ -218,7 +219,7 @@ class LoadBalancerView:
     unserved: bool = False
     """Whether clients cannot resolve the records published here; ``sentence`` explains why."""
     dead: int = 0
-    """The number of endpoints that the addresses in ``deaths`` have."""
+    """The number of endpoints whose address is voted down."""
     sites: Mapping[str, SiteCounts] = field(default_factory=dict)
     sources: tuple[str, ...] = ()
     """The load balancer's discovery sources."""
@@ -286,11 +287,11 @@ class ZoneView:
     blocked: str | None
     """Why writes are currently blocked (back-off, pause or rejection); None if they are not."""
     lagging: tuple[ServerLag, ...] = ()
-    """See `VerificationReport.lagging`."""
+    """The name servers that do not yet return a change that the provider has accepted."""
     unasked: tuple[str, ...] = ()
-    """See `VerificationReport.unasked`."""
+    """The name servers that cannot be queried from this machine, each with the reason."""
     unverified: str | None = None
-    """See `VerificationReport.unverified`."""
+    """Why no name server can be queried; None if at least one can."""
     failed_wall: float | None = None
     refused: tuple[str, ...] = ()
     """The names that ``error`` affects; empty if it affects the whole zone."""
@@ -307,9 +308,9 @@ class ZoneView:
     unsure: frozenset[str] = frozenset()
     """The names with a write whose outcome is unknown, so that their records may still change."""
     proxied: frozenset[str] = frozenset()
-    """See `ZoneReading.proxied`."""
+    """The names behind the DNS service's proxy, whose records no DNS query can verify."""
     not_serving: tuple[str, ...] = ()
-    """See `VerificationReport.not_serving`."""
+    """The entries of ``unasked`` whose servers respond, but do not serve the zone."""
     blockers: Mapping[RRsetKey, Blocker] = field(default_factory=dict)
     """The RRsets that failed the last readiness check."""
 

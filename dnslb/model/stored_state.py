@@ -74,7 +74,9 @@ class HeldWithdrawals:
     """The withdrawals from one RRset that are held for approval."""
 
     episode: int
-    """The number of this hold. An episode ends when no withdrawal is held any more."""
+    """The sequence number of this period of held withdrawals, which ends when none is held any
+    more.
+    """
     age_s: float
     addresses: frozenset[str]
 
@@ -134,7 +136,7 @@ class Checkpoint:
     ways: AutoChecks = field(default_factory=dict)
     """The auto-detected checks, by load balancer name."""
     naming: Naming = field(default_factory=dict)
-    """The provider that owns the unqualified names of each zone."""
+    """For each zone, the provider whose names have no ``@provider`` suffix."""
 
 
 @dataclass(frozen=True, slots=True)

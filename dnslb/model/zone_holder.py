@@ -1,8 +1,9 @@
-"""Decides which provider owns a zone's unqualified names when several providers host the zone.
+"""Decides which provider's names have no ``@provider`` suffix when several providers host a zone.
 
 Stored state is keyed by name, so a name must never move from one provider to another while both are
-in use. A zone with one provider uses unqualified names. When more providers are added, the original
-one keeps those names, and the others permanently use ``name@provider``.
+in use. A zone with one provider uses unqualified names, that is, names without the suffix. When
+more providers are added, the original one keeps those names, and the others permanently use
+``name@provider``.
 """
 
 from __future__ import annotations
@@ -17,10 +18,10 @@ PLACE_OF_ALL = ""
 
 
 class ZoneHolder(NamedTuple):
-    """The provider that owns the unqualified names of a zone."""
+    """The provider whose names in a zone are stored and shown without an ``@provider`` suffix."""
 
     provider: str
-    """The provider's name; "" if no provider owns them."""
+    """The provider's name; "" if no provider owns the names without a suffix."""
     is_final: bool = False
     """Whether the assignment is permanent, because the zone has had several providers."""
 

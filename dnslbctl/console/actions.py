@@ -169,9 +169,9 @@ class CommandActions(App[None]):
         return about["subject"] if about is not None and about["kind"] in _SITE_ALERT_KINDS else ""
 
     def _endpoint_under_site_override(self, subject: str) -> tuple[Key, EndpointRow] | None:
-        """Return any one endpoint covered by the site override `subject` ("site:NAME").
+        """Return one endpoint that the site override `subject` ("site:NAME") covers.
 
-        Any one will do, because a form opened for it acts on the whole site.
+        It does not matter which, because a form opened for it acts on the whole site.
         """
         return next(
             (
@@ -241,7 +241,8 @@ class CommandActions(App[None]):
             self._notify_once(READ_ONLY)
             return
         self.picture.foretold.clear()
-        with suppress(TimeoutError):  # the open form requests the preview again
+        # A timeout is harmless, because the form requests the preview again once it is open.
+        with suppress(TimeoutError):
             await asyncio.wait_for(self.fetch_previews(form), PREVIEW_TIMEOUT_S)
         await self.push_screen(FormScreen(form, self.ink, self.evaluate_form, self.send, propose))
 
@@ -253,7 +254,7 @@ class CommandActions(App[None]):
         try:
             told = (await self.client.post("/preview", {"orders": orders})).value
         except Unreached:
-            return  # the banner already reports the lost connection
+            return  # Show no error, because the banner already reports the lost connection.
         except Failed:
             told = [UNKNOWN] * len(orders)
         self.picture.foretold.update(zip(map(preview_cache_key, orders), told, strict=True))
@@ -424,7 +425,8 @@ class CommandActions(App[None]):
         try:
             index = str((await self.client.post(membership.TARGET, asked)).value["values"]["index"])
         except Failed:
-            return None  # the field keeps its default of 0, which its hint explains
+            # Without a fetched index, the form's field keeps its default of 0 (no check).
+            return None
         return membership.PREVIOUS, index
 
     async def action_add_voter(self) -> None:

@@ -224,7 +224,8 @@ class Console(PaneLayout):
             rows.action_page(1)
         elif self.active == "endpoints" and isinstance(key, str):
             if key in self.rows.folded:
-                self.action_fold(False)  # expand it, or the marks would be invisible
+                # Expand the load balancer, so that its marked endpoints are visible.
+                self.action_fold(False)
             marks.toggle([one for one in self.endpoints_of(key) if marks.can(one)])
         elif key is not None and marks.can(key):
             marks.toggle([key])
@@ -388,7 +389,8 @@ class Console(PaneLayout):
         try:
             reply = await self.client.get("/endpoints" + query(lb=key[0], called=key[1]))
         except Failed:
-            return None  # the votes are already shown, only without their messages
+            # Ignore the error: the pane still shows the votes, only without the agents' messages.
+            return None
         row = self.picture.find(key)
         for one in reply.value:
             if row is not None and one["address"] == row.address:
@@ -436,11 +438,11 @@ class Console(PaneLayout):
             self._led_to[pane] = (row, need, about["since"])
 
     def _reset_cursor_if_resolved(self, pane: str) -> None:
-        """Move the cursor back to the most urgent row if the alert that led to its row has
+        """Move the cursor to the most urgent row if the alert that the user jumped from has
         resolved.
 
-        This happens only on entering the pane: while it is active, the next key may be meant for
-        the selected row.
+        This is called only when the user enters the pane. Moving the cursor in the active pane
+        could make the next key act on the wrong row.
         """
         row, need, since = self._led_to.pop(pane, (None, ("", ""), ""))
         rows = self._panes[pane].rows
@@ -492,10 +494,10 @@ class Console(PaneLayout):
 _ROW_ACTIONS = frozenset(
     {"drain", "force", "clear", "demote", "remove", "transfer", "mark", "mark_range"}
 )
-"""Actions that are refused if the selected row has just changed by itself.
+"""Actions that are refused if an update has just moved another row under the cursor.
 
-`x` is not among them: it only opens advice or a form, and is needed exactly when alerts change
-quickly.
+The `x` key is not among them: it only opens advice or a form, and is needed exactly when alerts
+change quickly.
 """
 _MAIN_SCREEN_ACTIONS = frozenset(
     {"key", "command_palette", "leave", "keep_filter", "next_pane", *_KEYS.values(), "pane", "fold"}

@@ -43,7 +43,9 @@ def alert_details(
 
 
 def _override_hints(rows: RowFormatter, row: messages.Attention) -> Iterator[Line]:
-    """Yield a hint for each down load balancer whose healthy endpoints are overridden."""
+    """Yield a hint for each load balancer in an outage whose healthy endpoints are withdrawn by an
+    override.
+    """
     if row["kind"] != OUTAGE or not rows.picture.status["loadbalancers"]["down"]:
         return
     for name, balancer in rows.picture.lbs.items():

@@ -39,7 +39,8 @@ class EscapeSequenceBuffer:
                     message = Key(_KEYS[text[-1]], None)
                 elif text in _BEGINNINGS or message.character == _BEGINNINGS[0]:
                     if text not in _BEGINNINGS:
-                        # the buffered key was a real esc; this one may start a sequence
+                        # The buffered key was a real escape key, so forward it. The new key may
+                        # start another sequence.
                         self._flush()
                     self._held.append(message)
                     self._start_timer()

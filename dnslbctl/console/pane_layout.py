@@ -38,7 +38,8 @@ from dnslbctl.viewmodel import ViewModel
 PAINT_S = 0.2
 """The minimum number of seconds between repaints caused by events."""
 WIDE, TALL, ROOMY = 130, 36, 30
-"""The minimum columns and lines for showing all panes, and the minimum lines for endpoint details.
+"""Terminal size thresholds: the columns (`WIDE`) and lines (`TALL`) needed to show all panes, and
+the lines (`ROOMY`) needed to show endpoint details.
 """
 CONTAINERS = {
     "left": ("now", "endpoints"),
@@ -110,7 +111,8 @@ class PaneLayout(CommandActions):
         self._sorts = {pane: next(iter(sorts)) for pane, sorts in row_selection.SORTS.items()}
         self._words: dict[str, str] = {}
         self._led_to: dict[str, tuple[Hashable, tuple[str, str], str]] = {}
-        """For each pane, the row that `enter` jumped to, and the key and start time of its alert.
+        """For each pane, the row that the user jumped to from an alert, with that alert's key and
+        start time.
         """
         self._zoomed = False
         self._votes: tuple[Hashable, details.Votes] | None = None
@@ -314,7 +316,8 @@ class PaneLayout(CommandActions):
                 pane.rows.repaint_changed()
             self._paint_subtitle(name)
         self._paint_details()
-        for screen in self.screen_stack[-1:]:  # the stack is empty during shutdown
+        # Use a slice, because the screen stack is empty during shutdown.
+        for screen in self.screen_stack[-1:]:
             if isinstance(screen, FormScreen):
                 screen.reevaluate()
                 if changed or not self.picture.foretold:
@@ -423,7 +426,8 @@ class PaneLayout(CommandActions):
         picture, rows = self.picture, self.rows
         detail = sanitize(headline(picture.status, picture.members).detail)
         status: list[Line] = []
-        if detail and not self._panes["now"].rows.keys:  # otherwise the alerts explain the status
+        # Explain the status only if no alerts are listed, since they would explain it.
+        if detail and not self._panes["now"].rows.keys:
             status = [[(f"{'status':12}", "dim"), (detail, "")]]
         return [*status, *client_impact_lines(picture, rows), *overview(picture, rows)]
 

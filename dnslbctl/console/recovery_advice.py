@@ -48,7 +48,8 @@ class RecoveryAdvisor:
     def _specific_steps(self, row: messages.Attention) -> Sequence[RecoveryStep]:
         match row["kind"]:
             case "raft-refused" if row["severity"] != "info":
-                return ()  # the member is running, and the alert already says what to fix
+                # Suggest no restart: the member is running, and the alert already says what to fix.
+                return ()
             case "raft-silent" | "raft-refused" | "raft-no-reserve" | "raft-no-leader":
                 return self._restart_members(row["subject"])
             case "agent-silent":

@@ -24,7 +24,10 @@ CHANGES = {**words.CHANGES, "applying": ("to", "key"), "applied": ("good", "ok")
 """The symbol and tone of each change state; the console highlights changes in progress."""
 DECIDE, CLEAR, RELEASE = "Review", "Clear", "Release"
 RESUME, SYNC, PROLONG = "Resume", "Sync", "Extend"
-"""Labels of what ``x`` does about an alert. Code compares them by these names only."""
+"""Labels for the action of the `x` key on an alert.
+
+Code must compare against these constants, not their text.
+"""
 REPAIR = "Troubleshoot"
 """The label of `x` for alerts that have no form, where it shows suggested shell commands."""
 ZONE_ERRORS = ("zone-error", "zone-errors")
@@ -100,7 +103,9 @@ class RowFormatter(RenderContext):
         if kind.startswith("endless-"):
             return CLEAR
         if kind in ZONE_ERRORS and "server" in row["about"]:
-            return REPAIR  # a sync would fail too
+            # Offer troubleshooting instead of a sync, which would fail while the DNS server does
+            # not respond.
+            return REPAIR
         if kind in _STEPS:
             return _STEPS[kind]
         if row["severity"] != "info" or "command" in row["about"]:
@@ -154,8 +159,8 @@ class RowFormatter(RenderContext):
             *self._votes(row),
             *self._history_cell(sparkline.parse_history(levels)),
             self.in_dns(lb, row),
-            # Hide the age under an override: it belongs to the health state, which may be much
-            # older.
+            # Hide the age if the endpoint has an override: it is the age of the health state, which
+            # may be much older than the override.
             (self.since(None if row.override else row.since), "dim"),
         )
 
@@ -289,7 +294,7 @@ def member_state(member: messages.Member) -> tuple[str, str, str]:
     """Return the symbol, label and tone of a member's connection state."""
     if member["self"]:
         return "good", "this member", "ok"
-    reached = member.get("reached")  # older daemons omit this field
+    reached = member.get("reached")  # Older daemons omit the `reached` field.
     if reached is None:
         return "unknown", "unknown", "dim"
     if not reached:

@@ -95,7 +95,8 @@ def _row(endpoint: messages.Endpoint, at: str, terminal: Terminal, minutes: int)
         ),
         summarize_votes(endpoint),
         "".join(trips),  # only the local agent has a round-trip time
-        # Omit the age of the health state: it would be mistaken for the age of the override.
+        # Under an override, omit the age of the health state, which would be mistaken for the age
+        # of the override.
         "-" if endpoint["override"] else since(endpoint["since"], at),
         *(
             (health_sparkline(sparkline.parse_history(endpoint["history"][-minutes:]), terminal),)

@@ -15,7 +15,10 @@ if TYPE_CHECKING:
 ACTION_REQUIRED = "ACTION REQUIRED"
 
 HEALTHY, DRY_RUN = "HEALTHY", "DRY RUN"
-"""Headlines that code compares, by these names only."""
+"""Headline labels that other code tests for.
+
+It must compare against these constants, not their text.
+"""
 
 
 class Headline(NamedTuple):
@@ -32,7 +35,8 @@ def headline(status: messages.Status, members: Sequence[messages.Member] = ()) -
     HEALTHY means that clients get correct answers and that the next failover will work.
     """
     found = _blocking_state(status) or _endpoint_state(status) or _dns_state(status)
-    # The alert about an unreachable voter only fires after some seconds.
+    # Check the voters directly, because the alert about an unreachable voter fires only after some
+    # seconds.
     lost = [member["id"] for member in voters_of(members) if is_unreachable(member)]
     if found.word == HEALTHY and lost:
         return Headline("DEGRADED", "warn", f"Unreachable voters: {', '.join(lost)}.")
@@ -73,7 +77,9 @@ def _count_alerts(status: messages.Status) -> str:
 
 
 def _endpoint_state(status: messages.Status) -> Headline | None:
-    """Return the headline unless load balancers are configured and all of them are healthy."""
+    """Return the headline for unhealthy, unknown or missing load balancers; None if all are
+    healthy.
+    """
     names, failed = status["loadbalancers"], status.get("dead_in_dns")
     if names["unknown"] and status["gate"]:
         return Headline("STARTING", "warn", "Waiting for the agents' health checks.")
@@ -83,7 +89,9 @@ def _endpoint_state(status: messages.Status) -> Headline | None:
     if names["healthy"] < names["total"]:
         affected = f"{names['total'] - names['healthy']:,} of {count(names['total'], 'name')}"
         return Headline("DEGRADED", "warn", f"Not all endpoints are up for {affected}.")
-    if failed and failed["addresses"]:  # such as one that was forced up
+    # A failing address can be in DNS while all names count as healthy, for example if it was forced
+    # up.
+    if failed and failed["addresses"]:
         return Headline("DEGRADED", "warn", "An address in DNS is failing its health check.")
     if not names["total"]:
         return Headline("IDLE", "aside", "No load balancers are configured.")
@@ -93,7 +101,7 @@ def _endpoint_state(status: messages.Status) -> Headline | None:
 def _dns_state(status: messages.Status) -> Headline:
     """Return the headline for when all names are healthy, which depends on what DNS returns."""
     word, tone = "UNVERIFIED", ""
-    match status.get("dns", "answered"):  # older daemons omit this field
+    match status.get("dns", "answered"):  # Older daemons omit the `dns` field.
         case "answered" | "unwritten" if status["gate"] and status["role"] == "leader":
             word, tone, dns = "STARTING", "warn", "failover begins once enough agents have reported"
         case "answered":

@@ -55,7 +55,7 @@ def members_page(members: Sequence[messages.Member], terminal: Terminal) -> list
 
 
 def _last_seen(member: messages.Member) -> Cell:
-    reached = member.get("reached", True)  # older daemons omit this field
+    reached = member.get("reached", True)  # Older daemons omit the `reached` field.
     # `reached` is None if there is no leader, or no contact since it was elected.
     age_s = member["last_contact_seconds"]
     heard = "unknown" if reached is None else "" if age_s is None else duration(age_s)

@@ -80,7 +80,7 @@ def client_impact_lines(picture: ViewModel, sight: RenderContext) -> list[Line]:
     unknown = picture.counts()["unknown"]
     dead = status.get("dead_in_dns")
     said, tone = "get no failed addresses", "ok"
-    if dead and dead["addresses"]:  # normally lasts only seconds
+    if dead and dead["addresses"]:  # A failed address normally stays in DNS for only a few seconds.
         said = f"currently get {count(dead['addresses'], 'failed address', 'failed addresses')}"
         tone = "warn"
     elif cached := still_cached(picture.changes, sight.now_s):

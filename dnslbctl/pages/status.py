@@ -283,7 +283,8 @@ def _zone(zone: messages.Zone, status: messages.Status) -> Cell:
         how = "not responding" if lag["silent"] else "lagging"
         text += f"; {lag['server']} {how} for {since(lag['since'], at)}"
     strangers = zone.get("not_serving")
-    if strangers is None:  # older daemons omit this field
+    # Older daemons omit `not_serving`, so derive it from the text of `unasked`.
+    if strangers is None:
         strangers = not_serving(zone["unasked"])
     text += "".join(f"; {one}" for one in strangers)
     overdue = any(lag["overdue"] for lag in zone["lagging"])

@@ -141,7 +141,7 @@ def _desired_cell(published: list[str] | None, desired: list[str]) -> Cell:
 def _dns_presence(endpoint: messages.Endpoint, answered: list[str] | None) -> str:
     """Describe how an endpoint appears in DNS, or return "" if it does not appear.
 
-    `answered` is the field of that name in `messages.Why`.
+    `answered` lists the addresses that the name servers return, if they differ from those written.
     """
     is_answered = endpoint["published"] if answered is None else endpoint["address"] in answered
     if endpoint["published"]:
@@ -199,7 +199,9 @@ def _endpoint(
         lines += [terminal.paint(line, "warn") for line in paragraph(said, terminal, 2)]
     opinions = {(vote["vote"], vote["message"]) for vote in endpoint["votes"].values()}
     if not in_past and len(opinions) == 1 and next(iter(opinions))[1] in endpoint["reason"]:
-        return lines  # the reason already includes the agents' common message
+        # Omit the table of votes: all agents report the same message, and the endpoint's reason
+        # already includes it.
+        return lines
     rows = []
     for agent, vote in endpoint["votes"].items():
         vote_mark, vote_tone = STATES[vote["vote"]]

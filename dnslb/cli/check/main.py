@@ -299,7 +299,8 @@ def _result_to_json(
 
 
 def _error_object(problem: Problem) -> dict[str, str]:
-    # Scripts match `place`, where a flag has one dash in every release.
+    # Write a flag in the `place` field with one dash, as all releases have, because scripts match
+    # on it.
     is_flag = problem.place.startswith("--")
     return {"place": problem.place[1:] if is_flag else problem.place, "sentence": problem.sentence}
 

@@ -46,11 +46,11 @@ _AGAIN = Backoff(first_s=0.5, max_s=10.0, jitter=0.0)
 
 
 class CanaryTest:
-    """One canary test against one provider.
+    """One test write of a temporary record (the canary) to one DNS provider.
 
-    `run` obtains a fencing token, creates the record, measures it, and always cleans up. Every
-    write sets `_stands`, which is cleared only once the record is known to be gone, so cleanup also
-    covers writes with an unknown outcome.
+    `run` obtains a fencing token, creates the record, measures how fast it propagates, and always
+    cleans up. After any write the record is assumed to exist until it is known to be gone, so
+    cleanup also covers writes with an unknown outcome.
     """
 
     def __init__(
@@ -352,7 +352,7 @@ class CanaryTest:
     # -------------------------------------------------------------------------------- cleaning
 
     async def _clean(self) -> None:
-        """Remove the test record and our marker, retrying until that succeeds or `_cleaning` is
+        """Remove the test record and any marker that the test created, retrying until done or
         cancelled.
         """
         attempt = 0

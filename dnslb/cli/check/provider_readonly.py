@@ -158,7 +158,10 @@ class ReadOnlyProviderCheck:
 
 
 async def look_at_caveat(publication: ProviderBundle, zone: str) -> ProviderFinding | None:
-    """Report what only a write can show about ``zone``, or what an earlier write has shown."""
+    """Return a finding about any failover precondition of ``zone`` that only a write can test.
+
+    The finding may instead report what an earlier write has shown.
+    """
     try:
         caveat = None if publication.caveat is None else await publication.caveat(zone)
     except ProviderError as error:

@@ -34,7 +34,7 @@ def find_startup_problems(config: Config) -> Iterator[Problem]:
 
 
 def _flag_of_file(error: DnslbError, config: Config) -> str | None:
-    """Return the flag that names the faulty file, which may not be the flag of the trial."""
+    """Return the flag whose value is the file that ``error`` is about, or None if there is none."""
     if not isinstance(error, ConfigError):
         return None
     for flag in FLAGS:

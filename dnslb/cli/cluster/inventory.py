@@ -64,7 +64,8 @@ class ClusterInventory(msgspec.Struct, frozen=True, kw_only=True):
 
     def may_bootstrap(self, name: str) -> bool:
         """Return whether a member with an empty directory may take part in the bootstrap."""
-        # Once others were added, a sole bootstrap member would start a second cluster by itself.
+        # A sole bootstrap member must not bootstrap again once other members were added, because it
+        # would start a second cluster by itself.
         return name in self.first and (len(self.first) > 1 or len(self.members) == 1)
 
     def with_new_addresses(self, members: Mapping[str, str], agents: Mapping[str, str]) -> Self:
@@ -92,8 +93,7 @@ class ClusterInventory(msgspec.Struct, frozen=True, kw_only=True):
         members, agents = others(self.members), others(self.agents)
         if not members:
             raise DnslbError("a cluster needs at least one member: add the new one first")
-        # Keep `voting` non-empty, since that is what marks a cluster whose members accept agents'
-        # reports.
+        # Keep `voting` non-empty, because members accept reports from agents only if it is.
         voting = tuple(one for one in self.voting if one not in names) or (*members, *agents)
         return msgspec.structs.replace(
             self,

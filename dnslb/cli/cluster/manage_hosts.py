@@ -271,8 +271,8 @@ class _HostFileBuilder:
         files[f"{SECRETS}/ca.crt"] = authority.certificate
         files[f"{SECRETS}/raft.crt"], files[f"{SECRETS}/raft.key"] = pair.cert, pair.key
         if self._hosts.voting:
-            # The agents' port gets its own copies, since a systemd drop-in may restrict the Raft
-            # files to one use.
+            # The listener for agents gets its own copies of the TLS files, since a systemd drop-in
+            # may restrict the Raft files to one use.
             for one, copy in HEALTHD_FILES.items():
                 files[f"{SECRETS}/{copy}"] = files[f"{SECRETS}/{one}"]
         files[SETTINGS] = override_settings(self._text, self._member_settings(name)).encode()

@@ -42,7 +42,9 @@ def trusts_cluster_ca(ca_file: Path, file: HostFile) -> bool:
 
 
 def uses_managed_certificate(settings: Settings, prefix: str, etc: Path) -> bool:
-    """Return whether ``PREFIX-crt`` and ``PREFIX-key`` both name the files that join installs."""
+    """Return whether the ``PREFIX-crt`` and ``PREFIX-key`` settings point to the files that
+    ``dnslb cluster join`` installs.
+    """
     return all(
         Path(str(settings.get(f"{prefix}-{end}"))).resolve()
         == (etc / SECRETS / f"{prefix}.{end}").resolve()
@@ -80,7 +82,8 @@ def plan_member_renewal(file: HostFile, etc: Path, text: str) -> InstallPlan:
     renewed = {f"{SECRETS}/raft.crt", f"{SECRETS}/raft.key"}
     if uses_managed_certificate(settings, "healthd", etc):
         ca_file = Path(str(settings.get("healthd-ca")))
-        # Renew the agents' port too, unless the operator has switched it to another CA.
+        # Also renew the certificate of the listener for agents, unless the operator has switched it
+        # to another CA.
         if not ca_file.exists() or trusts_cluster_ca(ca_file, file):
             renewed |= {f"{SECRETS}/healthd.crt", f"{SECRETS}/healthd.key"}
     # Do not restore a missing secret that the configuration no longer uses.

@@ -52,7 +52,9 @@ _LOOK_S = 0.02
 REMOVALS_MAX = 40
 _TOLD = frozenset({"applied", "held", "write-failed", "zone-error", "frozen"})
 _SEEN = frozenset({"verdict", "agent"})
-"""The event kinds to print: `_TOLD` from every member, `_SEEN` from the first only."""
+"""The kinds of log events that are printed for the first member only; those in `_TOLD` are printed
+for every member.
+"""
 USAGE = DEMO.usage
 
 
@@ -175,7 +177,8 @@ class _DemoObserver:
         async for entry in member.follow_log():
             fields = entry.get("fields")
             message = str(entry.get("msg"))
-            # No endpoint has a majority while a new agent has not reported yet.
+            # Skip "no majority" messages, which appear for every endpoint until a new agent has
+            # reported.
             if not isinstance(fields, dict) or NO_MAJORITY in message:
                 continue
             if (kind := fields.get("event")) in told:

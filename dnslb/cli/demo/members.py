@@ -201,7 +201,9 @@ def running_cluster(
         DemoMember(places, name, port, number)
         for number, (name, port) in enumerate(zip(AGENTS, ports, strict=True), 1)
     ]
-    gc.disable()  # until all members are forked, as the gc.freeze documentation advises
+    # Disable garbage collection until all members are forked, as the gc.freeze documentation
+    # advises.
+    gc.disable()
     for part in PRELOADED_MODULES:
         import_module(part)
     gc.freeze()

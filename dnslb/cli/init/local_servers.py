@@ -148,7 +148,8 @@ def _installation(
     # NSD has -t, too, but the paths in its configuration include the chroot.
     chroot = Path(options.get("-t") or "/") if program.name == "named" else NO_CHROOT
     if not chroot.is_absolute():
-        # The path is relative to the server's former working directory, so ask /proc for its root.
+        # A relative chroot path depends on the server's former working directory, so read its root
+        # directory from /proc instead.
         chroot = Path(os.path.realpath(process / "root"))
     for flag in program.flags:
         if flag in options:

@@ -480,7 +480,9 @@ class _Converter:
         """Append an explanation and the key's original YAML lines to ``out``, as comments."""
         end = max(key.end_line, node.end_line)
         lines = self.file.lines[key.line - 1 : end]
-        self._take_comments(end)  # discard these comments; the copied lines already contain them
+        # Discard the operator's comments on these lines, because the copied lines already contain
+        # them.
+        self._take_comments(end)
         out += ["", *_comment(*comments)]
         out += [f"#   {_printable(line)}".rstrip() for line in lines]
 

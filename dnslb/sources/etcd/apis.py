@@ -110,7 +110,8 @@ class EtcdV2:
         if not answer.body:
             raise SourceError(f"{url}: a long poll ended without an event")
         held = v2_reading(answer, key).held
-        # A change from before the poll began may already have been superseded.
+        # Return None for a change from before the poll began, which may already be superseded, so
+        # that the caller reads the key.
         return held if held.index > begun_index else None
 
     async def _get(self, url: str, key: str) -> ClientResponse:

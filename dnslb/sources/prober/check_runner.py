@@ -136,7 +136,8 @@ class CheckRunner(Generic[K]):
             return self._not_begun(visit, failure.result)
         try:
             self._epoll.register(sock.fileno(), _ONCE)
-        except OSError as error:  # out of memory or watches; see epoll_ctl(2)
+        # Registering fails if the kernel is out of memory or epoll watches; see epoll_ctl(2).
+        except OSError as error:
             sock.close()
             return self._not_begun(visit, failed_at_once(error.errno or 0))
         if sends_request:
@@ -249,7 +250,8 @@ class _TcpCheck(Generic[K]):
         """Return the result once the socket is writable, and close or keep the connection."""
         result, visit = tcp.finish(self.sock, self.port), self.visit
         if visit is None:
-            del self._all[self._fd]  # one-shot (`_ONCE`), so no need to unregister
+            # The socket was registered as one-shot (`_ONCE`), so it need not be unregistered.
+            del self._all[self._fd]
         else:
             self._leave()
         if not result.healthy:
@@ -374,7 +376,9 @@ class _HttpCheck(Generic[K]):
         except OSError:
             if not exchange.has_begun:
                 raise
-            return b""  # a server that closes without reading the whole request sends a reset
+            # Treat a reset as EOF: a server sends one if it closes without reading the whole
+            # request.
+            return b""
 
     def finish(
         self, held: IdleConnections[K], result: CheckResult
@@ -406,11 +410,13 @@ class _HttpCheck(Generic[K]):
 
     def _leave(self) -> None:
         del self._all[self._fd]
-        self._epoll.unregister(self._fd)  # see `_TcpCheck`
+        # Unregister explicitly, because a starting child process may hold a copy of the descriptor;
+        # see `_TcpCheck`.
+        self._epoll.unregister(self._fd)
 
 
 class _TaskCheck(Generic[K]):
-    """A check that runs as a trio task. Implements `Keeper`."""
+    """A check that runs as a trio task. Implements `CheckServices`."""
 
     __slots__ = (
         "_delayed_s",

@@ -46,7 +46,7 @@ class _DrainingConnection:
         except BlockingIOError:
             return False
         except OSError:
-            pass  # reset by the server
+            pass  # The server has reset the connection.
         return True
 
 
@@ -76,7 +76,8 @@ class GracefulCloser:
             return
         try:
             self._epoll.register(sock.fileno(), select.EPOLLIN)
-        except OSError:  # out of memory or watches; see epoll_ctl(2)
+        # Registering fails if the kernel is out of memory or epoll watches; see epoll_ctl(2).
+        except OSError:
             sock.close()
             return
         self._by_fd[sock.fileno()] = farewell

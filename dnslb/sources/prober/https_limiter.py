@@ -17,9 +17,14 @@ from dnslb.net.clock import mono_s
 AT_ONCE_MIN = 32
 AT_ONCE_MAX = 10_000
 GROWTH = 0.5
-"""The limit's increase per timely response. Faster growth would overshoot before one is late."""
+"""How much the concurrency limit grows with each timely response.
+
+Faster growth would overshoot before the first late response arrives.
+"""
 CAREFUL_GROWTH = 8.0
-"""The limit's increase per round trip, once it is above half of the last overloaded level."""
+"""How much the concurrency limit grows per round trip, once it exceeds half of the level at which
+the last overload occurred.
+"""
 LATE_MAX = 3.0
 LATE_SHARE = 0.125
 """The amount by which a timely response reduces the count of late ones.
@@ -106,7 +111,8 @@ class HandshakeLimiter:
             self._late = max(0.0, self._late - LATE_SHARE)
             is_known = self._at_once < self._known_good
             self._at_once += GROWTH if is_known else CAREFUL_GROWTH / self._at_once
-        elif request.began_at > self._halved_at:  # ignore requests from before the last halving
+        # Count a late request only if it began after the limit was last halved.
+        elif request.began_at > self._halved_at:
             self._late += 1
         if self._late >= LATE_MAX:
             self._halved_at, self._late = mono_s(), 0.0

@@ -33,7 +33,8 @@ from dnslb.sources.prober.graceful_close import GracefulCloser
 from dnslb.sources.prober.result import CheckFailed
 
 K = TypeVar("K")
-log = logging.getLogger("dnslb.sources.prober.held")  # JSON logs show this name
+# The logger's name differs from the module's, and must stay because JSON logs show it.
+log = logging.getLogger("dnslb.sources.prober.held")
 Place = tuple[str, int]
 """An address and a port."""
 
@@ -47,12 +48,14 @@ connections without sending data, which Apache does not count (TCP_DEFER_ACCEPT)
 DROPPED_MAX = 64 * 1024
 """The most data that is discarded from an idle connection, such as the rest of a response body."""
 PATIENCE_S = 0.25
-"""A check that takes longer than this, and twice as long as the last, closes the idle connection.
+"""If a check takes longer than this, and twice as long as the previous check, the idle connection
+to its server is closed.
 
 The server may be unable to respond because that connection occupies it.
 """
 TRIAL_S = 0.05
-"""Replaces `PATIENCE_S` until the server is known to have spare capacity; clients may be waiting.
+"""The shorter time limit that replaces `PATIENCE_S` until the server is known to have spare
+capacity, since clients may be waiting.
 """
 LOOK_S_MAX = 0.08
 """The longest normal gap between two polls while checks are running.
@@ -62,12 +65,14 @@ A longer gap means that our own event loop stalled, and that responses may be wa
 CLOSINGS_MAX = 2
 CLOSINGS_COUNTED_MAX = 13
 REFUSAL = 7
-"""The number of closings that a check failure caused by an idle connection counts as.
+"""The penalty for a check failure that an idle connection caused, counted in closed connections.
 
 It results in a back-off of about an hour, because clients may have been refused too, unnoticed.
 """
 SURVIVED = 0.9
-"""The factor by which the count of closings decays when a connection survives until replaced."""
+"""The factor by which a server's count of closed idle connections decays when one stays open until
+it is replaced.
+"""
 REST_S = 60.0
 REST_S_MAX = 86_400.0
 
@@ -162,7 +167,7 @@ class TrackedRequest(Generic[K]):
         self.is_delayed = self.is_trial = False
         # How long the request has waited for this process.
         self.delayed_s = 0.0
-        # A one-time extension of its patience, in case our event loop stalls.
+        # Extra time, granted once if our event loop stalls, before this request counts as slow.
         self.spare_s = spare_s
         # The extra connections that occupy the server's spare slots during a trial.
         self.taken: list[socket.socket] = []
@@ -252,7 +257,9 @@ class IdleConnections(Generic[K]):
             heapq.heappush(self._unanswered, (now + patience_s, next(self._numbers), visit))
             visit.is_trial = state.key is key
             if visit.is_trial and not state.shares and monitor.protocol == "http":
-                self._open_trial_connections(visit)  # not for TLS: Go servers would log each one
+                # Open trial connections only for plain HTTP, because Go's TLS servers would log
+                # each one.
+                self._open_trial_connections(visit)
         return visit
 
     def _open_trial_connections(self, visit: TrackedRequest[K]) -> None:
@@ -300,7 +307,8 @@ class IdleConnections(Generic[K]):
             self._release(state)
         try:
             self._epoll.register(sock.fileno(), _WATCHED)
-        except OSError:  # out of memory or watches; see epoll_ctl(2)
+        # Registering fails if the kernel is out of memory or epoll watches; see epoll_ctl(2).
+        except OSError:
             sock.close()
             return False
         self._by_fd[sock.fileno()] = state
@@ -322,7 +330,7 @@ class IdleConnections(Generic[K]):
         if visit.is_again and healthy is not None:
             state.again = None
         if healthy:
-            if state.failing:  # hashing a monitor is slow
+            if state.failing:  # Skip an empty set, because hashing a monitor is slow.
                 state.failing.discard(monitor)
             if visit.is_again:
                 self._back_off(state, REFUSAL)
@@ -339,7 +347,9 @@ class IdleConnections(Generic[K]):
                 if is_connected:
                     state.again = monitor
                     return True
-            state.closings = 0.0  # the closings were due to an outage, not a timeout policy
+            # The server is down, so an outage closed its idle connections, not an idle timeout.
+            # Reset their count.
+            state.closings = 0.0
         return False
 
     # ---------------------------------------------------------------------- while they are held
@@ -363,7 +373,7 @@ class IdleConnections(Generic[K]):
         except BlockingIOError:
             return None
         except OSError:
-            pass  # a reset also counts as closed
+            pass  # A reset also means that the server closed the connection.
         key = state.key
         self._count_closing(state)
         self._release(state)
@@ -390,7 +400,9 @@ class IdleConnections(Generic[K]):
                 heapq.heappush(self._unanswered, (again_at, next(self._numbers), visit))
                 continue
             self._give_way(visit.state)
-            if visit.state.shares:  # the server may just have been slow
+            # Count this towards a back-off. A server that has shown spare capacity may just have
+            # been slow, so one incident is not enough.
+            if visit.state.shares:
                 self._count_closing(visit.state)
 
     def _give_way(self, state: _ServerState[K]) -> None:

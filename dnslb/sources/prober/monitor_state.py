@@ -227,9 +227,9 @@ class Probe:
         self.round_trip_s: float | None = None
         # The HTTP status code of the last check if it succeeded; otherwise 0.
         self.status = 0
-        # The value of `Schedule.still_s` when the check started.
+        # The event loop's total stall time (`Schedule.still_s`) when the check started.
         self.still_s = 0.0
-        # The latest round in which one of its checks finished.
+        # The latest round (one check of every monitor) in which a check of this monitor finished.
         self.checked_round: float = 0
         self.deadline_at = NEVER
         # When the schedule must next handle this probe.

@@ -158,7 +158,7 @@ class MatchedVotes:
     strangers: int = 0
     """The number of statuses that match no monitor."""
     expiring: Mapping[int, float] = field(default_factory=dict)
-    """See `Report.expiring`."""
+    """By monitor index: the Unix time at which the certificate expires, if that is soon."""
 
 
 class WireMonitors:
@@ -584,7 +584,7 @@ def _decoded(decode: Callable[[bytes], Decoded], body: bytes, noun: str) -> Deco
         match = _MESSAGE.fullmatch(str(error))
         assert match is not None
         what = match["what"].replace("`", "")
-        if what[1:2].islower():  # keep acronyms in upper case
+        if what[1:2].islower():  # Lower-case the first letter, unless the first word is an acronym.
             what = what[0].lower() + what[1:]
         if match["index"] is not None:
             place = f"{noun} {int(match['index']) + 1}"

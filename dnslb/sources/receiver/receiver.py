@@ -239,13 +239,16 @@ class AgentPosts:
 log = logging.getLogger(__name__)
 
 LIMITS = HttpLimits(
-    # One byte above the limit, so that an oversized body gets the same response as from healthd.
+    # The HTTP server's limit is one byte above ours, so that an oversized body gets the same
+    # response as from healthd.
     body_bytes_max=BODY_BYTES_MAX + 1,
-    # Well above any keep-alive interval, so that a POST does not race with an idle close.
+    # The idle timeout is well above any keep-alive interval, so that a POST does not race with the
+    # closing of an idle connection.
     idle_s=300.0,
 )
 POSITION_SETTLES_S = 120.0
-"""How long a list must be unchanged before all agents are assumed to have it: four sync intervals.
+"""How long the monitor list must be unchanged before all agents are assumed to have fetched it:
+four of their sync intervals.
 """
 
 Agents = Callable[[], Collection[str]]

@@ -103,7 +103,10 @@ def _describe_tolerance(spare: int) -> str:
 
 
 def _parse_previous_index(values: Mapping[str, str]) -> tuple[str, str, Line]:
-    """Validate the previous-index field; return its text, an error or "", and an explanation."""
+    """Validate the form field with the Raft configuration index that the command expects.
+
+    Returns the field's text, an error message or "", and a line that explains the value.
+    """
     text = values[PREVIOUS]
     if not (text.isascii() and text.isdecimal() and len(text) <= INDEX_DIGITS_MAX):
         return text, "the previous index must be a whole number (0 skips the check)", text_line("")

@@ -38,7 +38,7 @@ UNKNOWN: messages.Preview = {
     "left_out": [],
     "insist": [],
 }
-"""The preview used for a daemon that does not support previews."""
+"""The placeholder preview that is shown if the daemon is too old to compute one."""
 
 
 def warning_line(text: str) -> Line:

@@ -239,7 +239,7 @@ class FormScreen(OverlayScreen):
         box, body, foot = (self.query_one(name) for name in (".form", "#body", "#foot"))
         body.styles.max_height = max(self.size.height - foot.outer_size.height - 2, 1)
         more = "PgUp/PgDn to scroll" if body.max_scroll_y else ""
-        # assigning always repaints, so skip it if unchanged
+        # Assigning the subtitle always causes a repaint, so assign it only if it has changed.
         if (box.border_subtitle or "") != more:
             box.border_subtitle = more
 
@@ -278,7 +278,7 @@ class FormScreen(OverlayScreen):
         self._show_status([[("waiting for the command to take effect", "key")]])
         self.query_one("#cancel", Button).label = "Hide"
         self.set_focus(self.query_one("#cancel"))
-        # Run this in the app's worker, so that it survives closing the screen.
+        # Send the command in a worker of the app, so that closing this screen does not cancel it.
         background.start(self.app, partial(self._send_and_report, self.judgement))
 
     def _enable(self, on: bool) -> None:
@@ -335,7 +335,8 @@ class FormScreen(OverlayScreen):
             for widget in self.query(selector):
                 widget.display = False
         self._show_status(lines[:_OUTCOMES_MAX])
-        if rest := lines[_OUTCOMES_MAX:]:  # the rest goes into the scrollable body
+        # Lines that do not fit in the footer go into the form's scrollable body.
+        if rest := lines[_OUTCOMES_MAX:]:
             self.query_one("#so", StyledText).show(rest)
             self.query_one("#so").display = True
         cancel = self.query_one("#cancel", Button)

@@ -36,7 +36,8 @@ class Page(OverlayScreen):
 
     def compose(self) -> ComposeResult:
         with VerticalScroll(classes="page") as box:
-            box.border_title = Content(self._title)  # a str would be parsed as markup
+            # Wrap the title in `Content`, because Textual parses a plain string as markup.
+            box.border_title = Content(self._title)
             box.border_subtitle = "esc closes"
             yield Static("loading...", id="text", markup=False)
 
@@ -53,7 +54,7 @@ class Page(OverlayScreen):
             text = await self._fetch(max(box.scrollable_content_region.width, 20))
         except Failed as error:
             text = Text(sanitize(str(error)))
-        # empty if the page was closed during the fetch
+        # The query finds no widget if the page was closed during the fetch.
         for shown in self.query("#text").results(Static):
             shown.update(text)
 

@@ -45,8 +45,8 @@ NAME_MAX = 40
 STILL_S = 3.0
 """Seconds for which the list keeps its order after the user moves the cursor."""
 JUMPED_S = 1.5
-"""Seconds after the selected row changes by itself during which a key is assumed to mean the old
-row.
+"""For this many seconds after an update moves another row under the cursor, a key press is assumed
+to be meant for the previous row.
 """
 _MEASURE = Console()
 """The console that Rich requires for wrapping; nothing is printed to it."""
@@ -98,8 +98,8 @@ class RowList(Widget, can_focus=True):
     returns monotonic seconds.
     """
 
-    # These have priority, as in `app._ordered_binding`: the cursor must move before a following
-    # command key is handled.
+    # These bindings have priority, so that the cursor moves before a following command key is
+    # handled (see `app._ordered_binding`).
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("up,k", "move(-1)", priority=True),
         Binding("down,j", "move(1)", priority=True),
@@ -132,7 +132,9 @@ class RowList(Widget, can_focus=True):
         self.wraps = False
         """Whether a long sentence continues on further lines instead of being cut."""
         self._lines: list[tuple[int, int]] = []
-        """For each visible line below the heading: its row's index, and its number in that row."""
+        """For each visible line below the heading: the index of its row, and its line number within
+        that row.
+        """
         self.row_of = row_of
         self._columns_of = columns_of
         self._ink = ink
@@ -191,10 +193,8 @@ class RowList(Widget, can_focus=True):
         return self._clock() - self._used_at < STILL_S
 
     def has_jumped(self) -> bool:
-        """Return whether the selected row changed by itself too recently for the user to have
-        noticed.
-
-        Each jump is reported only once.
+        """Return whether an update moved another row under the cursor too recently for the user to
+        have noticed. Each such jump is reported only once.
         """
         is_late = self._clock() - self._jumped_at < JUMPED_S
         self._jumped_at = -math.inf
@@ -438,7 +438,9 @@ class RowList(Widget, can_focus=True):
     def on_resize(self) -> None:
         self._room = self.size
         if not self._is_moved:
-            self._top = 0  # while hidden, the list may have scrolled its first heading out of view
+            # Scroll to the top, because the first heading may have scrolled out of view while the
+            # list was hidden.
+            self._top = 0
         self.lay_out()
         self.post_message(CursorMoved(self, self.key))
 
@@ -451,7 +453,7 @@ class RowList(Widget, can_focus=True):
     def _handle_focus_change(self, event: Event, told: Event, *, has_focus: bool) -> None:
         """Handle a focus change by repainting only the selected row, not the whole widget."""
         event.prevent_default()
-        # no rule in app.tcss depends on it, so no restyling is needed
+        # Set `has_focus` without restyling, because no rule in app.tcss depends on it.
         self.set_reactive(RowList.has_focus, has_focus)
         if self.parent is not None:
             self.parent.post_message(told)

@@ -52,7 +52,9 @@ class RegexSearcher:
             except _GONE:
                 pass  # the worker was killed during the search
             finally:
-                if not found:  # also on cancellation, when a reply is still outstanding
+                # Kill a worker that has not replied, also on cancellation, when its reply is still
+                # outstanding.
+                if not found:
                     process.kill()
                     self._process = None
             return found == b"\x01" if found else None

@@ -89,7 +89,7 @@ def _check_type(protocol: Protocol) -> CheckType:
                 run=_check_http,
                 runner="epoll-http",
                 diagnose=http_diagnosis.explain,
-                needs_trust=True,  # it may be redirected to https
+                needs_trust=True,  # An http check may be redirected to https.
                 is_costly=False,
             )
         case "https":

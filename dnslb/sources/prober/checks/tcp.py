@@ -22,7 +22,8 @@ from dnslb.sources.prober.result import (
     failed_later,
 )
 
-_RESET_ON_CLOSE = struct.pack("ii", 1, 0)  # struct linger, socket(7)
+# A `struct linger` with a zero timeout, which makes close() send a reset; see socket(7).
+_RESET_ON_CLOSE = struct.pack("ii", 1, 0)
 _END_ON_CLOSE = struct.pack("ii", 0, 0)
 _STREAM = socket.SOCK_STREAM | socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC
 # These errors mean that the connection was established and then reset; a refusal is ECONNREFUSED.
@@ -87,7 +88,9 @@ def close_gracefully(sock: socket.socket, *, leaves_port: bool = True) -> None:
     """
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _END_ON_CLOSE)
     if not leaves_port:
-        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_LINGER2, -1)  # tcp_rcv_state_process()
+        # A negative TCP_LINGER2 makes Linux drop the connection once the FIN is acknowledged; see
+        # tcp_rcv_state_process() in the kernel.
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_LINGER2, -1)
     sock.close()
 
 
