@@ -3,7 +3,7 @@
 These formats carry only text, and release 0.3.0 makes decisions by searching it. The phrases here
 are therefore a wire format: never reword them. Operators read the text of `dnslb.model.reason`.
 
-    message = ["redirected to " URL ": "] phrase detail
+    message = ["redirected to " URL ": "] phrase [[": "] cause] detail
 
 Any other text, such as an error of the Go agent, is the detail of the kind ``other``.
 """
@@ -15,7 +15,7 @@ from collections.abc import Mapping
 from functools import lru_cache
 
 from dnslb.model.bounded_text import bounded_message
-from dnslb.model.reason import Reason, ReasonKind
+from dnslb.model.reason import Cause, Reason, ReasonKind, join_cause
 
 _PHRASES: Mapping[ReasonKind, str] = {
     "refused": "connection refused",
@@ -31,10 +31,18 @@ _PHRASES: Mapping[ReasonKind, str] = {
     "other": "",  # last, because it matches any text
 }
 _KINDS = {phrase: kind for kind, phrase in _PHRASES.items()}
+# Older releases show these as part of the detail.
+_CAUSE_PHRASES: Mapping[Cause, str] = {
+    "client-certificate": "the server requires a client certificate",
+    "intermediate-certificate": "its intermediate certificate is missing, or its CA is unknown",
+    "proxy-protocol": "the server expects the PROXY protocol",
+}
+_CAUSES = {phrase: cause for cause, phrase in _CAUSE_PHRASES.items()}
 _MESSAGE = re.compile(
     r"(?:redirected to (?P<redirected_to>\S+): )?"
     r"(?:status code is `(?P<status>[1-9][0-9]{2})`(?:: it leads to (?P<leads_to>\w+://[^,\s]+))?"
     rf"|(?P<phrase>{'|'.join(map(re.escape, _KINDS))}))"
+    rf"(?:(?:: )?(?P<cause>{'|'.join(map(re.escape, _CAUSES))}))?"
 )
 
 
@@ -49,6 +57,8 @@ def encode_reason(reason: Reason) -> str:
             phrase += " "  # only a comma or a blank ends the URL
     else:
         phrase = _PHRASES[reason.kind]
+    if reason.cause is not None:
+        phrase = join_cause(phrase, _CAUSE_PHRASES[reason.cause])
     if reason.redirected_to:
         phrase = f"redirected to {reason.redirected_to}: {phrase}"
     return bounded_message(phrase + reason.detail)
@@ -60,8 +70,9 @@ def decode_reason(message: str) -> Reason:
     found = _MESSAGE.match(message)
     assert found is not None, "the phrase of the kind 'other' is empty"
     detail, redirected_to = message[found.end() :], found["redirected_to"] or ""
+    cause = _CAUSES.get(found["cause"])
     if found["status"] is None:
-        return Reason(_KINDS[found["phrase"]], detail, redirected_to=redirected_to)
+        return Reason(_KINDS[found["phrase"]], detail, redirected_to=redirected_to, cause=cause)
     leads_to = found["leads_to"] or ""
     kind: ReasonKind = "external-redirect" if leads_to else "status"
-    return Reason(kind, detail, int(found["status"]), leads_to, redirected_to)
+    return Reason(kind, detail, int(found["status"]), leads_to, redirected_to, cause)

@@ -44,6 +44,15 @@ _TEXTS: Mapping[ReasonKind, str] = {
     "not-checked": "not checked: ",
 }
 
+Cause = Literal["client-certificate", "intermediate-certificate", "proxy-protocol"]
+"""A known cause behind a failure. It selects advice, and never affects a result."""
+
+_CAUSE_TEXTS: Mapping[Cause, str] = {
+    "client-certificate": "the server requires a client certificate",
+    "intermediate-certificate": "its intermediate certificate is missing, or its CA is unknown",
+    "proxy-protocol": "the server expects the PROXY protocol",
+}
+
 
 class Reason(NamedTuple):
     """Why a health check failed, warned or was inconclusive. ``str()`` gives the display text."""
@@ -57,14 +66,22 @@ class Reason(NamedTuple):
     """The scheme and authority that an ``external-redirect`` points to."""
     redirected_to: str = ""
     """The URL of the request that failed, if the check followed a redirect to it."""
+    cause: Cause | None = None
 
     def __str__(self) -> str:
         return _render(self)
 
 
+def join_cause(text: str, cause: str) -> str:
+    """Append the text of a cause to that of a kind, which may be empty or end in a separator."""
+    return f"{text}{cause}" if text[-1:] in ("", " ") else f"{text}: {cause}"
+
+
 @lru_cache(4096)
 def _render(reason: Reason) -> str:
     text = _TEXTS[reason.kind].format(status=reason.status, leads_to=reason.leads_to)
+    if reason.cause is not None:
+        text = join_cause(text, _CAUSE_TEXTS[reason.cause])
     if reason.redirected_to:
         text = f"redirected to {reason.redirected_to}: {text}"
     return bounded_message(text + reason.detail)

@@ -14,6 +14,13 @@ from email.utils import parsedate_to_datetime
 from typing import Literal
 
 Origin = Literal["cache", "file", "proxy"]
+OriginSign = Literal[Origin, "stale", "none"]
+"""What one response shows: its `Origin`, a stale copy from a cache, or no sign of either."""
+SIGN_HEADERS = (
+    "age|etag|last-modified|x-varnish|x-[\\w-]*cache[\\w-]*|(?:cf-)?cache-status"
+    "|server|via|content-length|content-type"
+)
+"""A regular expression for the names of all headers that this module looks at."""
 
 _CACHE_STATUS = re.compile(r"x-.*cache.*|(cf-)?cache-status")
 _APPLICATION_CACHES = ("x-drupal-", "x-nextjs-", "x-symfony-", "x-rack-")
@@ -86,7 +93,7 @@ def _is_file(headers: Mapping[str, str]) -> bool:
     Express uses milliseconds and is left out on purpose: it serves files from the application.
     """
     etag = _ETAG.fullmatch(headers.get("etag", ""))
-    if etag is None or (modified := _unix_time(headers.get("last-modified", ""))) is None:
+    if etag is None or (modified := parse_http_date(headers.get("last-modified", ""))) is None:
         return False
     tag = etag[1]
     if re.fullmatch(r"[0-9a-f]+(-[0-9a-f]+){1,2}", tag):
@@ -102,7 +109,8 @@ def _is_file(headers: Mapping[str, str]) -> bool:
     )
 
 
-def _unix_time(date: str) -> int | None:
+def parse_http_date(date: str) -> int | None:
+    """Return the Unix time of a date in an HTTP header, or None if it is invalid."""
     try:
         parsed = parsedate_to_datetime(date)
         return int(parsed.replace(tzinfo=parsed.tzinfo or UTC).timestamp())

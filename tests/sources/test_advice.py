@@ -119,7 +119,7 @@ async def test_advice_suggests_tcp_check_for_non_http_server() -> None:
 @pytest.mark.parametrize(
     ("body", "words"),
     [
-        ("400 No required SSL certificate was sent", "400 No required SSL certificate was sent"),
+        ("400 Request Header Or Cookie Too Large", "400 Request Header Or Cookie Too Large"),
         ("<head><title>x</title></head>\n<h1>Bad  Request</h1><!-- a --> (4)", "Bad Request (4)"),
         ("word " * 40, ("word " * 16)[:79] + "…"),
         ('{"error": "cannot reach postgres://app:hunter2@db"}', ""),

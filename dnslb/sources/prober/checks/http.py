@@ -26,6 +26,7 @@ from dnslb.model.http_options import Method
 from dnslb.model.monitor import DEFAULT_PATH, Monitor, to_address
 from dnslb.model.names import to_name
 from dnslb.model.reason import Reason
+from dnslb.model.response_origin import OriginSign
 from dnslb.net.clock import OLDEST_WALL, wall_s
 from dnslb.net.tls import (
     TlsFiles,
@@ -43,6 +44,7 @@ from dnslb.sources.prober.checks.http_codec import (
     CheckExchange,
     CheckResponse,
 )
+from dnslb.sources.prober.checks.http_cookies import Cookie, cookie_header, store_cookies
 from dnslb.sources.prober.result import (
     SUCCESS,
     CheckFailed,
@@ -82,6 +84,8 @@ class RequestTarget(NamedTuple):
     redirected: bool = False
     method: Method | None = None
     """The request method; None uses the monitor's."""
+    cookies: tuple[Cookie, ...] = ()
+    """All cookies that the check's earlier responses have set."""
 
     def __str__(self) -> str:
         """Return the URL for display, without the query, which may differ on each request."""
@@ -282,7 +286,12 @@ REQUESTS_MAX = 10
 CHUNK = 4096
 _HUNG_UP_CODES = frozenset({errno.ECONNRESET, errno.EPIPE})
 _TOO_MANY = failed(f"stopped after {REQUESTS_MAX} redirects")
-_NOT_YET_VALID = 9  # x509_vfy.h
+_BAD_REQUEST = 400
+_NGINX_WANTS_CERTIFICATE = b"No required SSL certificate was sent"
+"""nginx completes the handshake without a client certificate, and says this in its error page."""
+_WANTS_CERTIFICATE = CheckResult(False, Reason("other", cause="client-certificate"))
+_NO_INTERMEDIATE = CheckResult(False, Reason("certificate", cause="intermediate-certificate"))
+_NOT_YET_VALID, _NO_LOCAL_ISSUER = 9, 20  # x509_vfy.h
 _CERTIFICATE_REASONS = {10: Reason("certificate-expired"), 62: Reason("certificate-name")}
 """Failure reasons by OpenSSL's X509_V_ERR_* code."""
 
@@ -345,7 +354,7 @@ async def check(
                         result if has_site else _with_redirect(place, CheckResult(False, NO_SITE))
                     )
                 assert keeper is not None, "a regular expression needs a process"
-                return _searched(await keeper.search(expression, answer.body))
+                return _searched(result, await keeper.search(expression, answer.body))
             else:
                 return result
         return _TOO_MANY
@@ -354,15 +363,16 @@ async def check(
 
 
 class HttpSuccess(CheckResult):
-    """A successful `CheckResult` that also carries the HTTP status code."""
+    """A successful `CheckResult` that also carries facts about the HTTP response."""
 
     status: int
+    origin_sign: OriginSign | None
 
 
 @cache
-def _good(status: int) -> HttpSuccess:
+def _good(status: int, origin_sign: OriginSign | None) -> HttpSuccess:
     answer = HttpSuccess(*SUCCESS)
-    answer.status = status
+    answer.status, answer.origin_sign = status, origin_sign
     return answer
 
 
@@ -381,19 +391,36 @@ def evaluate_response(
     if answer.is_expected:
         text = "" if monitor.http is None else monitor.http.text
         if text.encode() in answer.body:
-            return _good(answer.status)
+            return _good(answer.status, answer.origin_sign)
         return _with_redirect(place, failed(f"the response body does not contain {text!r}"))
     if answer.status == SWITCHING_PROTOCOLS:
         return NOT_HTTP  # we never request an upgrade
+    if answer.status == _BAD_REQUEST and _NGINX_WANTS_CERTIFICATE in answer.body_start:
+        reason = Reason("status", status=answer.status, cause="client-certificate")
+        return _with_redirect(place, CheckResult(False, reason))
     if not answer.location:
         return _with_redirect(place, _bad(answer.status))
     try:
         target = redirect_target(monitor, place, answer.location, names)
-        return target._replace(method=_method_after(monitor, place, answer.status))
+        lines = (value for name, value in answer.header_lines if name == "set-cookie")
+        return target._replace(
+            method=_method_after(monitor, place, answer.status),
+            cookies=store_cookies(place.cookies, lines, _cookie_host(place), place.target),
+        )
     except RedirectRefused as elsewhere:
         return _with_redirect(
             place, CheckResult(False, elsewhere.reason._replace(status=answer.status))
         )
+
+
+def _cookie_host(place: RequestTarget) -> str:
+    return _canonical(_split(place.authority)[0])
+
+
+def _cookies_for(place: RequestTarget) -> str:
+    if not place.cookies:
+        return ""
+    return cookie_header(place.cookies, _cookie_host(place), place.target, secure=place.secure)
 
 
 def _method_after(monitor: Monitor, place: RequestTarget, status: int) -> Method | None:
@@ -411,10 +438,10 @@ def expression_of(monitor: Monitor) -> str | None:
     return None if monitor.http is None else monitor.http.expression
 
 
-def _searched(found: bool | None) -> CheckResult:
+def _searched(success: CheckResult, found: bool | None) -> CheckResult:
     if found is None:
         return not_checked("the regular expression takes too long; write a simpler one")
-    return SUCCESS if found else CheckResult(False, Reason("no-match"))
+    return success if found else CheckResult(False, Reason("no-match"))
 
 
 def _with_redirect(place: RequestTarget, result: CheckResult) -> CheckResult:
@@ -440,7 +467,7 @@ async def send_request(
         plain = trio.SocketStream(trio.socket.from_stdlib_socket(sock))
         stream: _Stream = plain
         if context is not None:
-            encrypted = stream = await _handshake(place, plain, context, keeper)
+            encrypted = stream = await _handshake(place, plain, context, keeper, has_ca=bool(ca))
             trust.note_certificate(monitor, encrypted.getpeercert())
         exchange = CheckExchange(
             place.target,
@@ -449,6 +476,7 @@ async def send_request(
             is_wanted,
             is_open=monitor.protocol == "https" and not place.secure,
             method=place.method,
+            cookies=_cookies_for(place),
         )
         await stream.send_all(exchange.request)
         while (answer := exchange.receive(await _receive(stream, exchange))) is None:
@@ -522,6 +550,8 @@ async def _handshake(
     plain: trio.SocketStream,
     context: ssl.SSLContext,
     keeper: CheckServices | None,
+    *,
+    has_ca: bool,
 ) -> trio.SSLStream[Any]:
     if keeper is not None:
         await keeper.wait_for_server(place.port)
@@ -533,10 +563,32 @@ async def _handshake(
     except (ValueError, UnicodeError) as error:
         text = f"{place.host!r} cannot be a TLS server name"
         raise CheckFailed(not_checked(text)) from error
-    await encrypted.do_handshake()
+    try:
+        await encrypted.do_handshake()
+    except trio.BrokenResourceError as error:
+        has_no_issuer = getattr(error.__cause__, "verify_code", None) == _NO_LOCAL_ISSUER
+        if has_no_issuer and _lacks_intermediate(encrypted, has_ca=has_ca):
+            raise CheckFailed(_NO_INTERMEDIATE) from error
+        raise
     if isinstance(stream, _ThrottledStream):
         stream.stop_throttling()
     return encrypted
+
+
+def _lacks_intermediate(stream: trio.SSLStream[Any], *, has_ca: bool) -> bool:
+    """Return whether a server whose certificate has no trusted issuer probably omits its chain.
+
+    That is so if it sent only its own certificate, and either the CA is configured or the
+    certificate names a URL for its issuer, as those of public CAs do. Browsers download the issuer
+    from there, which hides the error.
+    """
+    try:
+        # Neither trio nor Python before 3.13 has a public way to get a rejected chain.
+        private: Any = stream
+        chain = private._ssl_object._sslobj.get_unverified_chain() or ()
+        return len(chain) == 1 and (has_ca or "caIssuers" in chain[0].get_info())
+    except AttributeError:
+        return False
 
 
 def _broken(error: trio.BrokenResourceError) -> CheckResult:
@@ -553,6 +605,8 @@ def _broken(error: trio.BrokenResourceError) -> CheckResult:
             known = _CERTIFICATE_REASONS.get(cause.verify_code)
             return CheckResult(False, known or Reason("certificate", describe_verify_error(cause)))
         if isinstance(cause, ssl.SSLError):
+            if getattr(cause, "reason", None) == "TLSV13_ALERT_CERTIFICATE_REQUIRED":
+                return _WANTS_CERTIFICATE
             return failed(describe_handshake_error(cause))
         if isinstance(cause, OSError):
             return result_of_connection_error(cause)

@@ -8,12 +8,21 @@ from __future__ import annotations
 import re
 from collections.abc import Generator
 from dataclasses import replace
+from functools import lru_cache
 from typing import NamedTuple
 
 from dnslb import __version__
 from dnslb.model.http_options import HttpOptions, Method
 from dnslb.model.monitor import Monitor
 from dnslb.model.reason import Reason
+from dnslb.model.response_origin import (
+    SIGN_HEADERS,
+    STOCK_PAGE_BYTES_MAX,
+    OriginSign,
+    is_stale,
+    origin_of,
+)
+from dnslb.sources.prober.checks.http_body import decompress, to_utf8
 from dnslb.sources.prober.result import CheckFailed, CheckResult, failed
 
 HEAD_BYTES_MAX = 300 * 1024
@@ -30,15 +39,19 @@ _REDIRECTS = frozenset({301, 302, 303, 307, 308})
 _WITHOUT_BODY = frozenset({204, 304})
 # Matches the headers that we use, including obsolete line folding (RFC 9112 5.2).
 _HEADER = re.compile(
-    rb"\n(location|connection|content-length|transfer-encoding)[ \t]*:([^\n]*(?:\n[ \t][^\n]*)*)",
+    rb"\n(location|connection|content-(?:length|type|encoding)|transfer-encoding)"
+    rb"[ \t]*:([^\n]*(?:\n[ \t][^\n]*)*)",
     re.IGNORECASE,
 )
+_ANY_HEADER = re.compile(r"^([^\s:]+)[ \t]*:(.*)", re.MULTILINE)
+_SIGN_HEADER = re.compile(rb"\n(?:%b):[^\n]{0,200}" % SIGN_HEADERS.encode(), re.IGNORECASE)
 _LINE_END = re.compile(rb"\r?\n")
 _BLANK_LINE = re.compile(rb"\n\r?\n")
 # As lenient as curl: any letter case, an optional reason phrase, and any non-digit after the code.
 _STATUS_LINE = re.compile(
     rb"HTTP/(?:1\.[01]|[23](?:\.0)?) +([1-9][0-9]{2})(?![0-9])", re.IGNORECASE
 )
+_SIGN_BYTES_MAX = 2048
 _PREFIX = b"HTTP/"
 _CHUNK_SIZE = re.compile(rb"[0-9A-Fa-f]{1,8}")
 _TOO_LONG = failed(f"the response headers exceed {HEAD_BYTES_MAX} bytes")
@@ -53,13 +66,72 @@ class CheckResponse(NamedTuple):
     """The raw Location header of a redirect to follow; otherwise empty."""
     is_http_1_0: bool = False
     body: bytes = b""
-    """The start of the body, if the monitor checks the body."""
+    """The start of the body, decompressed and in UTF-8, if the monitor checks the body."""
+    arrived: bytes = b""
+    """The raw data after the status line, as far as it had arrived.
+
+    The headers are complete for a redirect to follow and if the monitor checks the body. Otherwise
+    the check does not wait for them, but they nearly always share a packet with the status line.
+    """
+
+    @property
+    def header_lines(self) -> list[tuple[str, str]]:
+        """The headers that have arrived, with lower-case names and decoded as Latin-1."""
+        blank = _blank_line(self.arrived)
+        return _parse_headers(
+            self.arrived[: blank.end() if blank else self.arrived.rfind(b"\n") + 1]
+        )
+
+    @property
+    def headers(self) -> dict[str, str]:
+        """The headers that have arrived, by lower-case name. Repeated ones are joined."""
+        return _join_headers(self.header_lines)
+
+    @property
+    def body_start(self) -> bytes:
+        """`body` if it was read, otherwise the raw data that arrived together with the headers."""
+        blank = _blank_line(self.arrived)
+        return self.body or (self.arrived[blank.end() :] if blank else b"")
+
+    @property
+    def origin_sign(self) -> OriginSign | None:
+        """The sign of what produced the response; None if its headers have not all arrived."""
+        arrived = self.arrived
+        if (blank := _blank_line(arrived)) is None:
+            return None
+        body = self.body or arrived[blank.end() :]
+        lines = b"".join(_SIGN_HEADER.findall(b"\n" + arrived[: blank.start()]))
+        page = body if len(body) <= STOCK_PAGE_BYTES_MAX else b""
+        return _origin_sign(self.status, lines[:_SIGN_BYTES_MAX], page)
+
+
+def _blank_line(data: bytes) -> re.Match[bytes] | None:
+    return _LINE_END.match(data) or _BLANK_LINE.search(data)
+
+
+def _parse_headers(head: bytes) -> list[tuple[str, str]]:
+    found = _ANY_HEADER.findall(head.decode("latin-1"))
+    return [(name.lower(), value.strip(" \t\r")) for name, value in found]
+
+
+def _join_headers(lines: list[tuple[str, str]]) -> dict[str, str]:
+    values: dict[str, list[str]] = {}
+    for name, value in lines:
+        values.setdefault(name, []).append(value)
+    return {name: ", ".join(some) for name, some in values.items()}
+
+
+# Runs for every successful check, and a server's responses rarely differ in these parts.
+@lru_cache(4096)
+def _origin_sign(status: int, lines: bytes, page: bytes) -> OriginSign:
+    headers = _join_headers(_parse_headers(lines))
+    return "stale" if is_stale(headers) else origin_of(status, headers, page) or "none"
 
 
 _PLAIN = HttpOptions()
 
 
-def _header_lines(options: HttpOptions, keeps: bool) -> str:
+def _header_lines(options: HttpOptions, keeps: bool, cookies: str = "") -> str:
     """Return all request header lines except Host."""
     headers = {
         "User-Agent": f"dnslb/{__version__}",
@@ -72,15 +144,29 @@ def _header_lines(options: HttpOptions, keeps: bool) -> str:
         ours = {name.lower(): name for name in headers}
         for name, value in options.headers:
             headers[ours.get(name.lower(), name)] = value.value
+    if cookies:
+        name = next((name for name in headers if name.lower() == "cookie"), "Cookie")
+        headers[name] = f"{headers[name]}; {cookies}" if name in headers else cookies
     return "".join(f"{name}: {value}\r\n" for name, value in headers.items())
 
 
 _PLAIN_LINES = _header_lines(_PLAIN, False), _header_lines(_PLAIN, True)
 
 
-def _request(target: str, authority: str, options: HttpOptions, keeps: bool) -> bytes:
-    lines = _PLAIN_LINES[keeps] if options is _PLAIN else _header_lines(options, keeps)
-    return f"{options.method} {target} HTTP/1.1\r\nHost: {authority}\r\n{lines}\r\n".encode()
+def _request(target: str, authority: str, options: HttpOptions, keeps: bool, cookies: str) -> bytes:
+    if options is _PLAIN and not cookies:
+        lines = _PLAIN_LINES[keeps]
+    else:
+        raw = cookies.encode("latin-1").decode(errors="surrogateescape")
+        lines = _header_lines(options, keeps, raw)
+    request = f"{options.method} {target} HTTP/1.1\r\nHost: {authority}\r\n{lines}\r\n"
+    return request.encode(errors="surrogateescape")
+
+
+def _decode_body(body: bytes, headers: dict[bytes, bytes]) -> bytes:
+    encoding = headers.get(b"content-encoding", b"").decode("latin-1")
+    content_type = headers.get(b"content-type", b"").decode("latin-1")
+    return to_utf8(decompress(body, encoding, SEARCHED_BYTES_MAX), content_type)
 
 
 class CheckExchange:
@@ -90,7 +176,7 @@ class CheckExchange:
 
     ``keeps`` requests a keep-alive connection. ``is_open`` means that an https check was redirected
     to plain http, so the monitor's custom headers, which may be secret, are omitted. ``method``
-    overrides the monitor's method.
+    overrides the monitor's method. ``cookies`` is added to the Cookie header.
     """
 
     __slots__ = (
@@ -116,6 +202,7 @@ class CheckExchange:
         *,
         is_open: bool = False,
         method: Method | None = None,
+        cookies: str = "",
     ) -> None:
         options = monitor.http or _PLAIN
         if method is not None:
@@ -124,7 +211,7 @@ class CheckExchange:
         self._is_head = options.method == "HEAD"
         if is_open and options.headers:
             options = replace(options, headers=())
-        self.request = _request(target, authority, options, keeps)
+        self.request = _request(target, authority, options, keeps, cookies)
         self._expect = monitor.expect
         self._headers: dict[bytes, bytes] | None = None
         self._closes: bool | None = None
@@ -209,15 +296,17 @@ class CheckExchange:
             if status >= 200 or status == SWITCHING_PROTOCOLS:
                 is_expected = self._expects(status)
                 if is_expected or status not in _REDIRECTS:
-                    body = b""
                     if is_expected and self._searches:
-                        yield from self._read_headers(headers)
+                        arrived = yield from self._read_headers(headers)
                         self._headers = headers
-                        body = yield from self._read_body(status, headers)
-                    is_http_1_0 = line[5:8] == b"1.0"
-                    return CheckResponse(status, is_expected, is_http_1_0=is_http_1_0, body=body)
-                yield from self._read_headers(headers)
-                return CheckResponse(status, False, headers.get(b"location", b""))
+                        body = _decode_body((yield from self._read_body(status, headers)), headers)
+                    else:
+                        arrived, body = bytes(self._buffer), b""
+                    return CheckResponse(
+                        status, is_expected, b"", line[5:8] == b"1.0", body, arrived
+                    )
+                arrived = yield from self._read_headers(headers)
+                return CheckResponse(status, False, headers.get(b"location", b""), arrived=arrived)
             yield from self._read_headers(headers)
         raise CheckFailed(HUNG_UP)
 
@@ -252,10 +341,11 @@ class CheckExchange:
         del self._buffer[:size]
         return data
 
-    def _read_headers(self, headers: dict[bytes, bytes]) -> Generator[None, None, None]:
+    def _read_headers(self, headers: dict[bytes, bytes]) -> Generator[None, None, bytes]:
         """Read the headers that `_HEADER` matches into ``headers``, by lower-case name.
 
-        The first of several with the same name wins. Truncated headers are tolerated.
+        The first of several with the same name wins. Truncated headers are tolerated. Returns the
+        raw data of all headers.
         """
         buffer, searched = self._buffer, 0
         while (
@@ -269,7 +359,9 @@ class CheckExchange:
         for name, value in _HEADER.findall(b"\n" + buffer[:end]):
             if not headers.get(name.lower()):
                 headers[name.lower()] = b" ".join(map(bytes.strip, value.split(b"\n"))).strip()
+        head = bytes(buffer[:after])
         del buffer[:after]
+        return head
 
     def _read_line(self, prefix: bytes = b"") -> Generator[None, None, bytes | None]:
         """Read a line ending in LF or CRLF; return None if the connection closes first.
