@@ -25,10 +25,11 @@ _PHRASES: Mapping[ReasonKind, str] = {
     "default-page": "it shows the first page of a new web server",
     "certificate-name": "certificate: it is for another host name",
     "certificate-expired": "certificate: it has expired",
-    "certificate": "certificate: ",  # after the longer phrases that begin with it
+    # This phrase must come after the longer ones that begin with it.
+    "certificate": "certificate: ",
     "warning": "exit 1 (warning)",
     "not-checked": "not checked: ",
-    "other": "",  # last, because it matches any text
+    "other": "",  # The empty phrase must come last, because it matches any text.
 }
 _KINDS = {phrase: kind for kind, phrase in _PHRASES.items()}
 # Older releases show these as part of the detail.
@@ -54,7 +55,8 @@ def encode_reason(reason: Reason) -> str:
     elif reason.kind == "external-redirect":
         phrase = f"status code is `{reason.status}`: it leads to {reason.leads_to}"
         if reason.detail[:1] not in ("", ",", " "):
-            phrase += " "  # only a comma or a blank ends the URL
+            # Add a space, because parsers take only a comma or a space as the end of the URL.
+            phrase += " "
     else:
         phrase = _PHRASES[reason.kind]
     if reason.cause is not None:

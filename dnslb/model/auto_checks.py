@@ -298,7 +298,8 @@ def endpoints_of(server: Endpoint, way: AutoCheck, options_path: str = "") -> tu
     expect: tuple[int, ...] = PAGE if way.status == 200 else LIVING
     if way.leads_to:
         expect = (*_ELSEWHERE, *expect)
-    # Servers that had only a default page during detection are also stored as NOT_FOUND.
+    # Accept a web server's default page if the stored status is NOT_FOUND, because servers that had
+    # only that page during detection are stored with it too.
     has_site = way.status != NOT_FOUND
     page = _page_monitor(server.monitor, way.protocol, expect, has_site=has_site)
     options = (options_endpoint(server, way.protocol, options_path),) if options_path else ()

@@ -87,7 +87,7 @@ def _is_network_check(monitor: Monitor) -> bool:
 
 
 class _NoConnectionReuse:
-    """A connection keeper for one-off checks: it keeps no connection open and never waits."""
+    """The `CheckServices` for one-off HTTP checks, which keep no connection open and never wait."""
 
     def __init__(self, searcher: RegexSearcher) -> None:
         self._searcher = searcher

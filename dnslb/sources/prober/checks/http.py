@@ -291,7 +291,8 @@ _NGINX_WANTS_CERTIFICATE = b"No required SSL certificate was sent"
 """nginx completes the handshake without a client certificate, and says this in its error page."""
 _WANTS_CERTIFICATE = CheckResult(False, Reason("other", cause="client-certificate"))
 _NO_INTERMEDIATE = CheckResult(False, Reason("certificate", cause="intermediate-certificate"))
-_NOT_YET_VALID, _NO_LOCAL_ISSUER = 9, 20  # x509_vfy.h
+# OpenSSL's X509_V_ERR_CERT_NOT_YET_VALID, from x509_vfy.h.
+_NOT_YET_VALID, _NO_LOCAL_ISSUER = 9, 20
 _CERTIFICATE_REASONS = {10: Reason("certificate-expired"), 62: Reason("certificate-name")}
 """Failure reasons by OpenSSL's X509_V_ERR_* code."""
 
@@ -348,7 +349,8 @@ async def check(
             if not isinstance(result, CheckResult):
                 place = result
             elif result.healthy and (expression := expression_of(monitor)) is not None:
-                if expression == HAS_SITE:  # known to be fast, so it can run in-process
+                # This built-in expression is known to be fast, so it needs no worker process.
+                if expression == HAS_SITE:
                     has_site = _HAS_SITE.search(answer.body.decode(errors="replace"))
                     return (
                         result if has_site else _with_redirect(place, CheckResult(False, NO_SITE))
@@ -394,7 +396,8 @@ def evaluate_response(
             return _good(answer.status, answer.origin_sign)
         return _with_redirect(place, failed(f"the response body does not contain {text!r}"))
     if answer.status == SWITCHING_PROTOCOLS:
-        return NOT_HTTP  # we never request an upgrade
+        # Checks never request a protocol upgrade, so status 101 is not a valid response.
+        return NOT_HTTP
     if answer.status == _BAD_REQUEST and _NGINX_WANTS_CERTIFICATE in answer.body_start:
         reason = Reason("status", status=answer.status, cause="client-certificate")
         return _with_redirect(place, CheckResult(False, reason))
@@ -505,7 +508,8 @@ async def _receive(stream: _Stream, exchange: CheckExchange) -> bytes | bytearra
     except trio.BrokenResourceError:
         if not exchange.has_begun:
             raise
-        return b""  # a server that closes without reading the whole request sends a reset
+        # Treat a reset as EOF: a server sends one if it closes without reading the whole request.
+        return b""
 
 
 # ------------------------------------------------------------------------------------- the stream
