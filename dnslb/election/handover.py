@@ -22,7 +22,8 @@ from dnslb.model.handover import ProbeReply
 from dnslb.net.clock import Backoff
 
 SUCCESSES_MIN, SUCCESSES_MAX = 2, 10
-"""The range of consecutive successful probes that a successor needs.
+"""The minimum and maximum number of consecutive probes of a provider that a member must pass to
+take over from a leader that cannot reach it.
 
 The leader must have failed once more than that. A rate-limited provider needs one success fewer,
 because its probes are many seconds apart.
@@ -86,7 +87,9 @@ class HandoverPolicy:
         return count > 0 and mono < self._last_handover_mono + _BACKOFF.delay_s(count, 0.0)
 
     def successes_needed(self, mono: float) -> int:
-        """Return how many consecutive probes of a lost provider a successor must pass."""
+        """Return how many consecutive probes a successor must pass at a provider that the leader
+        cannot reach.
+        """
         recoveries = sum(mono - at < RECOVERIES_KEPT_S for at in self._recoveries)
         return SUCCESSES_MIN + recoveries // 2
 

@@ -151,7 +151,8 @@ class DirectoryGuardedElector:
             granted = lease
             publish_lease(None if self._watch.is_taken else lease)
 
-        # The other process may have written to DNS in the meantime, so this is not a clean start.
+        # When the lease is restored, mark it as not a clean start: the process that locked our
+        # directory may have written to DNS in the meantime.
         self._watch.on_change = lambda: publish(granted and replace(granted, clean_start=False))
         await self._elector.run(publish)
 

@@ -26,7 +26,7 @@ from dnslb.model.names import to_name
 from dnslb.net.tls import CertificateNames
 
 LOOPBACK = "127.0.0.1"
-PATH_BYTES_MAX = 107  # size of sun_path without the terminating NUL (unix(7))
+PATH_BYTES_MAX = 107  # The longest Unix socket path: sun_path without its NUL (unix(7)).
 LOCK_WAIT_S = 5.0
 
 
@@ -47,7 +47,7 @@ def split_address(text: str, *, host: str = LOOPBACK) -> tuple[str, int]:
     if not (port_text.isascii() and port_text.isdecimal()) or int(port_text) > 65535:
         raise ValueError(f"{text!r} is not host:port with a port from 0 to 65535")
     if not name.isascii():
-        name = to_name(name)  # Python's IDNA 2003 would map ß to ss, a different domain
+        name = to_name(name)  # Python's own IDNA codec would map ß to ss, another domain.
     return name or host, int(port_text)
 
 
@@ -260,7 +260,7 @@ def _remove_stale_socket(path: Path) -> None:
             path.unlink(missing_ok=True)
             return
         except BlockingIOError:
-            pass  # the backlog is full, so a process is listening
+            pass  # A full backlog means that a process is listening.
     raise ListenError(f"cannot listen on {path}: another process is using it", in_use=True)
 
 

@@ -7,7 +7,10 @@ import ctypes
 import resource
 
 DESCRIPTORS_MAX = 80_000
-"""The open file limit to request. A quarter is for idle check connections, one per endpoint."""
+"""The open file limit to request.
+
+A quarter of it is for the persistent connections that health checks keep open, one per endpoint.
+"""
 
 _M_MMAP_THRESHOLD, _M_ARENA_MAX = -3, -8
 _RETURNED_BYTES_MIN = 512 * 1024
@@ -21,7 +24,7 @@ def raise_descriptor_limit() -> None:
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = DESCRIPTORS_MAX if hard == resource.RLIM_INFINITY else min(hard, DESCRIPTORS_MAX)
     if soft != resource.RLIM_INFINITY and soft < wanted:
-        with contextlib.suppress(ValueError, OSError):  # a sandbox may forbid it
+        with contextlib.suppress(ValueError, OSError):  # A sandbox may forbid raising the limit.
             resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
 
 

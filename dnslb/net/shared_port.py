@@ -21,7 +21,7 @@ from dnslb.net.listeners import ConnectionSlots, PeerIdentity, read_peer
 from dnslb.net.tls import accept_tls, describe_handshake_error
 
 HTTP_FIRST = bytes(range(ord("A"), ord("Z") + 1))
-TLS_FIRST = b"\x16"  # a handshake record (RFC 8446 5.1)
+TLS_FIRST = b"\x16"  # The first byte of a TLS handshake (RFC 8446 5.1).
 _NO_HTTP2 = "it uses gRPC or HTTP/2, which this port does not support"
 _GONE = (trio.BrokenResourceError, trio.ClosedResourceError, OSError)
 
@@ -160,7 +160,7 @@ class SharedPort:
             self._on_refused(RejectionReason.HEADER_TIMEOUT, peer, "it connected but sent no data")
             return None
         if not received:
-            return None  # closed without sending data, as TCP probes do
+            return None  # The client sent nothing, as in a TCP health check.
         if received == PREFACE:
             self._on_refused(RejectionReason.HTTP2, peer, _NO_HTTP2)
             return None

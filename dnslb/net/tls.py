@@ -456,7 +456,7 @@ def is_hang_up(error: ssl.SSLError) -> bool:
 
     Python 3.11.2 has no specific error for this.
     """
-    reason = getattr(error, "reason", None)  # set only by OpenSSL itself
+    reason = getattr(error, "reason", None)  # Only errors from OpenSSL have a reason.
     return isinstance(error, ssl.SSLEOFError) or reason == "UNEXPECTED_EOF_WHILE_READING"
 
 
@@ -481,7 +481,7 @@ def describe_handshake_error(error: BaseException) -> str:
         return f"the peer's certificate was rejected: {describe_verify_error(cause)}"
     if is_hang_up(cause):
         return "the peer closed the connection during the TLS handshake"
-    reason = getattr(cause, "reason", None) or ""  # set only by OpenSSL itself
+    reason = getattr(cause, "reason", None) or ""  # Only errors from OpenSSL have a reason.
     return (
         _SENTENCES.get(reason) or f"TLS failed: {(reason or str(cause)).replace('_', ' ').lower()}"
     )
@@ -545,7 +545,8 @@ async def _send_alert(transport: trio.abc.Stream, alert: bytes) -> None:
             pass  # the client has already closed or reset the connection
 
 
-NO_CHECK_TIME = 0x200000  # X509_V_FLAG_NO_CHECK_TIME (x509_vfy.h), which Python does not export
+# OpenSSL's X509_V_FLAG_NO_CHECK_TIME (x509_vfy.h), which Python does not export.
+NO_CHECK_TIME = 0x200000
 ROUNDS_MAX = 10
 
 

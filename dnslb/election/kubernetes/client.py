@@ -193,7 +193,8 @@ class ObjectWatch:
             try:
                 event = await self._next()
             except (KubernetesTemporary, KubernetesInvalidResponse) as error:
-                # Fall back to a list request, which raises if the API server has a real problem.
+                # The watch failed, so fall back to a list request, which raises if the API server
+                # has a real problem.
                 event = WatchEvent(False, None, "")
                 if isinstance(error, KubernetesThrottled):
                     self._retry_after_s = error.retry_after_s or 0.0

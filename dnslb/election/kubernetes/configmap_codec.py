@@ -34,7 +34,11 @@ STATE_BYTES_MAX = 1024 * 1024
 """The API server's limit on the total size of a ConfigMap's values."""
 UNPACKED_BYTES_MAX = 64 * 1024 * 1024
 _XZ = [{"id": lzma.FILTER_LZMA2, "preset": 1, "dict_size": 16 * 1024 * 1024}]
-"""A large dictionary, because names recur megabytes apart, far beyond gzip's window."""
+"""The xz compression settings.
+
+The dictionary is large because the same DNS names recur megabytes apart in the state, far beyond
+gzip's window.
+"""
 
 
 class Claim(NamedTuple):
@@ -104,8 +108,8 @@ def encode_configmap(kept: ClaimedState, where: str) -> Payload:
         data = {PACKED: _compress(_in_whole_seconds(kept.saved))}
     has_flaps = bool(kept.saved.state.checkpoint.guard.flaps)
     if has_flaps and _size(data) > STATE_BYTES_MAX - _CLAIM_BYTES_MAX:
-        # Drop the flap history. The only cost: flapping endpoints are republished sooner after a
-        # leader change.
+        # The state is still too large, so drop the flap history. The only cost is that flapping
+        # endpoints are republished sooner after a leader change.
         data = {PACKED: _compress(_in_whole_seconds(kept.saved, with_flaps=False))}
     if claim is not None:
         data[CLAIM] = f"{claim.lease_uid} {claim.term} {claim.nonce}"
@@ -151,9 +155,9 @@ def decode_configmap(found: KubernetesObject, where: str, namespace: str) -> Cla
 
 
 def _in_whole_seconds(saved: SavedState, *, with_flaps: bool = True) -> SavedState:
-    """Return ``saved`` with the withdrawal guard's ages rounded to whole seconds.
+    """Return ``saved`` with the ages that the withdrawal limit tracks rounded to whole seconds.
 
-    The fractions take more space than everything else, and the guard works in minutes.
+    The fractions take more space than everything else, and the limit works in minutes.
     """
     checkpoint = saved.state.checkpoint
     guard = checkpoint.guard

@@ -76,7 +76,8 @@ from dnslb.net.clock import boot_s
 from dnslb.net.http.proxy import proxy_for
 from dnslb.net.tls import trust_as_curl_does
 
-log = logging.getLogger("dnslb.election.kubernetes.api_server")  # JSON logs show this name
+# The logger name differs from the module path because it is visible in JSON logs.
+log = logging.getLogger("dnslb.election.kubernetes.api_server")
 # The kubernetes package is only partly typed.
 _load_in_cluster: Callable[..., Any] = InClusterConfigLoader
 _load_kubeconfig: Callable[..., None] = load_kube_config
@@ -141,8 +142,9 @@ class ApiServerConnection:
         is_plain = self.server.startswith("http://")
         gave_some = "authorization" in headers or configuration.cert_file
         if kubeconfig and not gave_some and not is_plain:
-            # The server would treat us as anonymous, and its 403 would misleadingly blame the Role.
-            # Plain http is exempt: it is only used with a proxy that adds its own credentials.
+            # Reject a configuration without credentials: the server would treat us as anonymous,
+            # and its 403 would misleadingly blame the Role. Plain http is exempt, because it is
+            # only used with a proxy that adds its own credentials.
             raise ConfigError(
                 f"{self._where} provided no credentials. {credentials_advice(kubeconfig, words)}"
             )

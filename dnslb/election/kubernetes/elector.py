@@ -254,7 +254,8 @@ class KubernetesElector:
             self._context.alerts.put("critical", STATE, self._identity.subject, sentence, step)
             return False
         self._context.alerts.clear(STATE)
-        # `_publish_lease` checks next whether this term is still held.
+        # The Lease may have been lost during the claim. `_publish_lease` checks that before it
+        # allows any write.
         self._epoch, self._claimed = epoch, (holding.uid, holding.term)
         return True
 
@@ -413,7 +414,8 @@ class KubernetesElector:
             await self._context.workers.quiesce(lease.token)
         if lease is None or self._published is None or self._published.token != lease.token:
             if lease is not None:
-                # A late renewal continues the same term, with the same token.
+                # Unblock the writers: a late renewal may still continue this term with the same
+                # fencing token.
                 self._context.workers.resume(lease.token)
             raise CommandRefused("the Lease was lost in the meantime")
         contest.give_up(self._clock.now().boot + contest.timing.duration_s, successor)

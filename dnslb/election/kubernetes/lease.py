@@ -241,9 +241,11 @@ class LeaseElection:
         self._own_writes: tuple[_OwnWrite, ...] = ()
         self._sent: _SentWrite | None = None
         self._holding: LeaseTenure | None = None
-        # Renewals sent before this time grant no right to write; see `invalidate_tenure`.
+        # The boot time of the last clock jump. Lease renewals sent before it grant no right to
+        # write.
         self._counts_from = -math.inf
-        # While leaving: when to compete again. None otherwise.
+        # After giving up the Lease: the boot time from which to compete for it again. Otherwise
+        # None.
         self._candidate_from: float | None = None
         self._may_release = False
         self._successor = ""

@@ -98,10 +98,15 @@ class _LastSeen:
     found: KubernetesObject | None
     """The ConfigMap object, or None if it does not exist."""
     loss: _Loss | None = None
-    """Why ``found`` does not contain ``kept``; None if it does, or if nothing was ever stored."""
+    """Why the ConfigMap no longer contains the newest known state, such as "damaged" or "replaced".
+
+    None if it does, or if nothing was ever stored.
+    """
 
     def is_intact_in(self, found: KubernetesObject) -> bool:
-        """Return whether ``found`` still has the data that ``kept`` was read from or written as."""
+        """Return whether the ConfigMap ``found`` still has the data that was last read
+        or written.
+        """
         if self.loss is not None or self.found is None or self.kept.claim is None:
             return False
         return own_data(found) == own_data(self.found)
@@ -152,7 +157,8 @@ class KubernetesStateStore:
         self._claim: Claim | None = None
         self._last_seen: _LastSeen | None = None
         self._must_read = True
-        # The watch reports our own writes, too, and may lag behind them.
+        # The ConfigMap versions that we recently wrote. The watch reports them too,
+        # possibly late, and they must not be mistaken for external changes.
         self._own_versions: deque[tuple[str, str] | None] = deque(maxlen=16)
         self._has_news = False
         self._probe_at = math.inf
@@ -249,7 +255,8 @@ class KubernetesStateStore:
                 async with self._turn:
                     was_rewritten = await self._check()
             except _Superseded:
-                # The elector will see the same change of the Lease, and end the term.
+                # This instance has lost the Lease. The elector will notice that too, and end the
+                # term.
                 self._probe_at = self._clock.now().mono + RETRY_S
             except (StoreError, KubernetesError) as error:
                 await self._check_failed(error)
@@ -324,7 +331,8 @@ class KubernetesStateStore:
         if loss:
             meanwhile += "; do not restart this instance, which has the state in memory"
         self._set_alert(("critical", sentence, self._next_step(error, meanwhile)))
-        # A successor cannot write an immutable ConfigMap either, and may not know a lost state.
+        # Hand over only if that can help. No successor can write an immutable ConfigMap, and if the
+        # stored state was lost, this instance may have the only copy.
         may_help = loss is None and not isinstance(error, StoreImmutable)
         if may_help and self._hand_over and now - self._failing_since >= HAND_OVER_AFTER_S:
             await self._hand_over("this instance cannot update the ConfigMap")
@@ -357,8 +365,9 @@ class KubernetesStateStore:
         try:
             stored = decode_configmap(found, self._where, self._namespace)
         except StoreError:
-            # If we do not have the claim, the unreadable data may be newer than ours. If the
-            # ConfigMap has none of our keys, it belongs to another application.
+            # Overwrite an unreadable ConfigMap only as the leader that claimed it; otherwise its
+            # data may be newer than ours. If it has none of our keys, it belongs to another
+            # application.
             if before is None or self._claim is None or not own_data(found):
                 raise
             return _LastSeen(before.kept, found, "damaged")
@@ -399,8 +408,9 @@ class KubernetesStateStore:
                     saved, before = seen.kept
                     if not claim.keeps_epoch_of(before):
                         if before is not None:
-                            # The stored claim is either a successor's, or predates a recreated or
-                            # restored Lease. Check which.
+                            # The ConfigMap was claimed either by a newer leader, or before the
+                            # Lease was recreated or restored. Reading the Lease tells these cases
+                            # apart.
                             await self._confirm_lease(claim)
                         newest = await self._newest_epoch() if newest is None else newest
                         epoch = next_epoch(self._clock.now().wall, saved.epoch, newest)
@@ -433,7 +443,8 @@ class KubernetesStateStore:
                 for _ in range(CONFLICTS_MAX):
                     seen = await self._read() if self._must_read else self._seen
                     if seen.kept.claim != claim:
-                        # The term ended while we waited, and a successor's state was read.
+                        # Another instance may have become leader and claimed the ConfigMap while we
+                        # waited, so check that we still hold the Lease.
                         await self._confirm_lease(claim)
                     saved = seen.kept.saved.with_changes(changes, self._clock.now().wall)
                     try:

@@ -84,7 +84,8 @@ class MembershipChanges:
             except CommandRefused:
                 if before is None or (before.address, before.suffrage) != (address, suffrage):
                     raise
-                # The probe failed, but the member was already added with this address and suffrage.
+                # The member is unreachable, but it was already added with this address and voting
+                # status, so nothing has to change.
                 wanted = before
             if before == wanted:
                 return self._node.member.journal.configuration_index
@@ -119,7 +120,7 @@ class MembershipChanges:
             raise CommandRefused(f"{address} is the address of {taken[0]}{gone}.")
         _validated_member(
             member_id, address, suffrage, "0"
-        )  # validate the id and address before connecting
+        )  # Validate the id and address before connecting.
         hello = await self._node.transport.probe(member_id, address)
         if hello.command_version < us.command_version:
             raise CommandRefused(

@@ -1,4 +1,7 @@
-"""Restores a running member's database if its directory is lost; see `store_watch`."""
+"""Restores a running Raft member's database if its directory is lost.
+
+`dnslb.election.state_directory_monitor` detects the loss.
+"""
 
 from __future__ import annotations
 
@@ -45,8 +48,8 @@ class MemberFiles:
             return None
         journal = self._node.member.journal
         kept = self._store.rewrite(journal.hard_state, tuple(journal.entries), journal.snapshot)
-        # If the directory was moved away, it is now a stale copy. A new run id makes the others
-        # reject it.
+        # If the directory was moved away, it is now a stale copy. Announce a new run id, so that
+        # the other members reject any process that is started on that copy.
         self._node.renew_run()
         return kept
 
@@ -54,11 +57,14 @@ class MemberFiles:
 async def hand_over_while_taken(
     watch: StateDirectoryMonitor, node: RaftNode, elector: RaftElector
 ) -> None:
-    """Transfer the leadership whenever this member's directory is taken over. Runs forever."""
+    """Transfer the leadership whenever another process has locked our state directory.
+
+    Runs forever.
+    """
     while True:
         await trio.sleep(CHECK_EVERY_S)
         if watch.is_taken and node.member.role == "leader":
-            # If there is no successor, the watch's alert stays active and the next iteration
+            # If no member can take over, the state directory alert stays active and the loop
             # retries.
             with contextlib.suppress(CommandRefused):
                 await elector.hand_over(None)

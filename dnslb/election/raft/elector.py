@@ -160,8 +160,8 @@ class RaftElector:
     async def confirm_leadership(self, since_boot: float) -> str | None:
         """Confirm leadership before a DNS write; return None, or why the write must not be sent.
 
-        A quorum must have acknowledged a round that started after ``since_boot`` (`safety.md` 1.8).
-        Replicating the decision usually provides that; otherwise a new round is started.
+        A quorum must have acknowledged a heartbeat that was sent after ``since_boot`` (`safety.md`
+        1.8). Replicating the decision usually provides that; otherwise an extra heartbeat is sent.
         """
         member = self._member
         if member.confirmed_boot > since_boot:

@@ -166,7 +166,8 @@ class LeaderForwarding:
                     peer, lambda ticket: ReadRequest(ticket, path, own), READ_S_MAX
                 )
                 told.answers[peer] = reply.read or b""
-            # A timeout, an oversized response, or an older release.
+            # The peer timed out, its response was too large, or its release does not know the
+            # query.
             except CommandRefused as refused:
                 told.silent[peer] = str(refused)
 

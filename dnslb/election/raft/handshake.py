@@ -4,7 +4,7 @@ A connection is set up in three stages:
 
 1. Greeting. Each side sends a `Hello` with its id, cluster id and incarnation, or a
    `HandshakeRefusal` (see `why_refused`).
-2. Clone check. Both sides exchange an `RunIdExchange` and then a `CloneCheckResult` (see
+2. Clone check. Both sides exchange a `RunIdExchange` and then a `CloneCheckResult` (see
    `CloneDetector`). This and the next stage are skipped if one side runs 0.1.0.
 3. Admission. Each side sends `HandshakeComplete` once all reachable voters have accepted it. Raft
    messages follow.
@@ -45,8 +45,9 @@ _encode = msgspec.msgpack.Encoder().encode
 # The handshake on the wire. A frame is a four-byte big-endian length, followed by that many bytes:
 #
 #     MAGIC  frame(Hello) ──►               from the side that connected
-#          ◄── frame(Hello | Refusal)
-#     frame(Introduction), frame(Verdict), frame(Begin)    from both, if both support run ids
+#          ◄── frame(Hello | HandshakeRefusal)
+#     frame(RunIdExchange), frame(CloneCheckResult), frame(HandshakeComplete)
+#                                           from both, if both support run ids
 #     frame(message) ◄──► frame(message)
 
 MAGIC = b"\x00dnslb\x00\x01"
@@ -139,9 +140,10 @@ def greeting_from_bytes(data: bytes) -> Greeting:
 
 
 def run_check_from_bytes(data: bytes) -> RunCheck:
-    """Decode an `RunIdExchange`, `CloneCheckResult` or `HandshakeComplete`.
+    """Decode a handshake message of the clone check.
 
-    Raises `InvalidValue` for anything else.
+    That is a `RunIdExchange`, `CloneCheckResult` or `HandshakeComplete`. Raises `InvalidValue` for
+    anything else.
     """
     return decode(_run_checks, data, "invalid Raft handshake message")
 
@@ -194,7 +196,7 @@ class ConnectionFailure:
     step: str = ""
     """The next step for the operator, or "" if unknown."""
     kind: RefusalKind | Literal["tls"] = "other"
-    """``tls``: one of the two ends lacks TLS, or valid certificates."""
+    """The category of the failure; "tls" means that one side lacks TLS or a valid certificate."""
     network_error: str = ""
     """Why the peer could not be reached, without its name and address."""
 
@@ -321,7 +323,7 @@ async def read_frame(stream: trio.abc.Stream, reader: FrameReader) -> bytes:
 # ------------------------------------------------------------------------- check for copies
 
 ADMISSION_S = 1.0
-"""How long a new process waits for the verdict of voters that do not respond."""
+"""How long a new process waits for unresponsive voters to confirm that it is not a clone."""
 PROOF_S = 3.0
 """How long a connected member has to prove that it is still running when another process claims its
 name.
@@ -408,12 +410,14 @@ class CloneDetector:
         return next(filter(None, self._answers.values()), None)
 
     def mark_unreachable(self, peer: str) -> None:
-        """Record that the peer can give no verdict now; an earlier verdict still counts."""
+        """Stop waiting for an unreachable peer's clone check of us; its earlier result still
+        counts.
+        """
         self._answers.setdefault(peer, None)
         self.wake()
 
     def forget_verdict(self, peer: str) -> None:
-        """Discard the peer's verdict on this process."""
+        """Discard the result of the peer's check of whether this process is a clone."""
         self._answers.pop(peer, None)
         self.wake()
 
@@ -431,9 +435,10 @@ class CloneDetector:
         self._changed = trio.Event()
 
     def _on_name_conflict(self, peer: str) -> None:
-        """Restart admission because ``peer`` is in a handshake with another process of our name.
+        """Repeat the clone check with all voters, because another process is using our member id.
 
-        Neither process participates until one of them is accepted by all voters at the same time.
+        ``peer`` reported the conflict. Neither process participates until one of them is accepted
+        by all voters at the same time.
         """
         self._contests += 1
         if self._answers.get(peer) is None:
@@ -500,7 +505,7 @@ class CloneDetector:
                 )
             said = await _exchange(stream, reader, verdict)
             if not said.has_run or verdict.objection:
-                # The peer is a clone, so ignore its verdict on us.
+                # The peer is a clone, so its opinion on whether we are one does not count.
                 self.mark_unreachable(peer)
                 self._report_clone(peer, theirs, verdict, said)
                 return None

@@ -141,15 +141,16 @@ class LeaseState(Struct, frozen=True):
     member: str
     lease_s: float
     promised_until: float
-    """When the latest promise that this member has made expires."""
+    """When the last leader lease that this member acknowledged has certainly expired."""
     term: int = 0
     """The term in which this member last campaigned."""
     standing: bool = False
     """Whether this member is a candidate."""
     leading: bool = False
     inherits: bool = False
-    """Whether a `LeaseRelease` started this election, so that the voters' promises can
-    be ignored.
+    """Whether the previous leader gave up its lease to start this election.
+
+    If so, the winner need not wait for that lease to expire.
     """
     released: bool = False
     """Whether this leader has given up its lease for the rest of the term."""
@@ -164,8 +165,8 @@ class LeaseState(Struct, frozen=True):
     def started(cls, member: str, *, at: float, lease_s: float, largest_s: float) -> Self:
         """Return the lease state of a member that has just started.
 
-        ``largest_s`` is the longest lease that it ever acknowledged, according to its store. Its
-        promises from before the restart are unknown, so it promises that full duration from now.
+        ``largest_s`` is the longest lease that it ever acknowledged, according to its store. It
+        does not know when it last did so, and therefore assumes that such a lease has just begun.
         This also applies to a first start, since the directory may have been lost.
         """
         longest = max(_validated_lease_s(lease_s), largest_s)
@@ -183,7 +184,11 @@ class LeaseState(Struct, frozen=True):
         return replace(self, promised_until=max(self.promised_until, until))
 
     def promise_left_s(self, at: float) -> float:
-        """Return the remaining promise time, which a vote granted at ``at`` must carry."""
+        """Return the seconds until every lease that this member acknowledged has expired.
+
+        A vote granted at ``at`` carries this value, so that the new leader waits that long before
+        it writes.
+        """
         return max(0.0, self.promised_until - at)
 
     def become_follower(self) -> Self:
@@ -228,10 +233,11 @@ class LeaseState(Struct, frozen=True):
         )
 
     def record_vote(self, term: int, *, left_s: float, at: float) -> Self:
-        """Record a vote received at ``at``, whose voter has ``left_s`` of its promise left.
+        """Record a vote received at ``at``, which obliges the winner to wait ``left_s`` before
+        writing.
 
-        That time counts from receipt, not from the vote request, because the voter may have made a
-        new promise in between.
+        That is the rest of the last lease that the voter acknowledged. It counts from receipt, not
+        from the vote request, because the voter may have acknowledged another lease in between.
         """
         if not self.standing or term != self.term:
             return self
@@ -252,9 +258,10 @@ class LeaseState(Struct, frozen=True):
     # ------------------------------------------------------------------------------- leader
 
     def begin_round(self, *, at: float) -> Self:
-        """Start a heartbeat round. Call this before sending the first message of `newest_round`.
+        """Start a numbered heartbeat to all members. Call this before sending its first message.
 
-        The leader makes the same promise that it asks of its followers.
+        Like its followers, the leader records the requested lease, so that a successor waits for it
+        to expire.
         """
         if not self.leading:
             raise InvalidValue(f"{self.member} is not the leader")

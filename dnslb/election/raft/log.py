@@ -261,7 +261,11 @@ class RaftSnapshot:
 
 
 class AcceptedRun(NamedTuple):
-    """A peer's run id (see `handshake`), with the incarnation of the peer's directory."""
+    """The random id of a peer's process (its run id), with the id of its directory (its
+    incarnation).
+
+    Both are used to detect cloned members; see `handshake`.
+    """
 
     incarnation: str
     run: str
@@ -311,7 +315,9 @@ class RaftStorage(Protocol):
         """
 
     def has_run(self, run: str) -> bool:
-        """Return whether the run id was recorded in this directory, including before any copy."""
+        """Return whether a process with this run id has used this directory, or the one it was
+        copied from.
+        """
 
     def close(self) -> None: ...
 

@@ -166,8 +166,8 @@ class RaftElection:
         self, options: MemberOptions, rng: random.Random, dial: Dial, prove: VerifyPeer
     ) -> None:
         clock, around = self._clock, self._around
-        # The nonce is part of the ownership markers, so a cloned cluster has different fencing
-        # tokens.
+        # The nonce is part of the fencing token in each ownership marker. It is random, so that a
+        # clone of the whole cluster gets different tokens.
         nonce = secrets.token_hex(8)
         self._journal.begin_run(nonce)
         self._began_at_term = self._journal.hard_state.term

@@ -100,7 +100,10 @@ class RequestVoteReply(_RaftMessage, frozen=True, tag="vote"):
     """A granted vote. No message is sent for a denied vote."""
 
     left_s: PromiseLeft
-    """The time remaining on the voter's lease promise, which the new leader must wait out."""
+    """The seconds until the last lease that the voter acknowledged expires.
+
+    The new leader must wait that long before it writes.
+    """
 
 
 class PreVote(_RaftMessage, frozen=True, tag="sound"):
@@ -131,7 +134,8 @@ class TimeoutNow(_RaftMessage, frozen=True, tag="stand-now"):
     """Tells a follower to start an election at once, after the leader has given up its lease."""
 
     wait_s: PromiseLeft
-    """The rest of the leader's own wait for its predecessor's lease, which the successor inherits.
+    """How long the successor must wait before writing, because the lease of the leader before the
+    sender may not have expired yet.
     """
 
 

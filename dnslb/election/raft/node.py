@@ -193,7 +193,9 @@ class RaftNode:
         self._on_change()
 
     def renew_run(self) -> None:
-        """Create and announce a new run id, which exposes older copies of the directory."""
+        """Store and announce a new random run id, so that peers reject older copies of our
+        directory.
+        """
         run = secrets.token_hex(8)
         self._execute_effects(self.member.begin_run(run, self._now()))
         self._renewed_at_index = self.member.journal.last
@@ -402,8 +404,8 @@ class RaftNode:
         cluster_id = self.member.journal.hard_state.cluster_id
         effects = self.member.receive(peer, message, self._now())
         if self.member.journal.hard_state.cluster_id != cluster_id:
-            # This member has just joined a cluster. Its earlier connections may be from other
-            # clusters.
+            # This member has just joined a cluster. Close its other connections, because they may
+            # be from members of other clusters.
             for other in self.transport.peers - {peer}:
                 self.transport.disconnect(other)
         self._execute_effects(effects)

@@ -105,7 +105,8 @@ class PeerPoller:
                     nursery.start_soon(self._ask_features, peer)
 
     async def _ask_features(self, peer: str) -> None:
-        # A refusal is not remembered, because it may be a timeout.
+        # A failed query is retried at the next poll: it may be a timeout rather than an older
+        # release.
         with suppress(CommandRefused, msgspec.MsgspecError):
             self._features[peer] = _features(await self._ask(peer, FEATURES))
 

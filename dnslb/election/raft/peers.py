@@ -36,7 +36,7 @@ REACHABLE_PEERS_SINCE = 3
 when it receives an unknown message.
 """
 ALERT_FACTS = "alert-facts"
-"""The feature of members that understand `LeaderAlertsWithFacts`."""
+"""The feature name that a member announces if it understands `LeaderAlertsWithFacts`."""
 Name = Annotated[str, Meta(max_length=300)]
 Sentence = Annotated[str, Meta(max_length=4000)]
 MonitorId = Annotated[str, Meta(max_length=64)]
@@ -235,9 +235,11 @@ class _PeerMonitors:
     ids: tuple[str, ...] = ()
     """The ids that the peer last sent to us."""
     places: tuple[int | None, ...] | None = None
-    """For each health check in ``placed``, its position in ``ids``, or None if absent."""
+    """For each of our own health checks, its position in the peer's list, or None if the peer lacks
+    it.
+    """
     placed: MonitorList | None = None
-    """The version of our own list for which ``places`` was computed."""
+    """Our own list of health checks at the time when those positions were computed."""
 
 
 @dataclass(eq=False)

@@ -40,7 +40,9 @@ AGE_S_OFF_MAX = 0.5
 ROWS_MAX = 2000
 """The maximum number of changed items per step, which is about 20 ms of work for a member."""
 _OTHERS = ""
-"""The key in a guard window's base that sums up all load balancers without a withdrawal."""
+"""The key under which the address counts of all load balancers without a recent withdrawal are
+summed up, in the state of the withdrawal limit.
+"""
 _SAMPLE = 200
 
 
@@ -55,13 +57,13 @@ class DecisionStep(Struct, frozen=True, array_like=True, forbid_unknown_fields=T
     since_wall: float
     """The wall clock time that identifies the decision on which this diff is based."""
     anchor_age_s: float
-    """The age of the anchor."""
+    """The seconds since the reference time to which all stored ages are relative (the anchor)."""
     episodes: int
     window_age_s: float | None = None
     anew: bool = False
-    """Whether a new guard window has opened since the previous decision."""
+    """Whether the withdrawal limit has started a new time window since the previous decision."""
     published: int = 0
-    """The number of addresses that were in DNS when the window opened."""
+    """The number of addresses that were in DNS when the withdrawal limit's time window started."""
     base: dict[str, int] = {}
     withdrawn: dict[Member, None] = {}
     held: dict[RRsetKey, HeldWithdrawals | None] = {}
@@ -71,7 +73,10 @@ class DecisionStep(Struct, frozen=True, array_like=True, forbid_unknown_fields=T
     owned: dict[RRsetKey, OwnedRRset | None] = {}
     places: dict[str, str] = {}
     kept_out: dict[Member, bool] = {}
-    """The changes to the guard's ``kept_out`` set: True adds an endpoint, False removes it."""
+    """Changes to the set of withdrawn endpoints that need approval to be republished.
+
+    True adds an endpoint to the set, and False removes it.
+    """
 
     def apply(self, checkpoint: Checkpoint) -> Checkpoint:
         """Return ``checkpoint`` with this step applied. Its ages are relative to the anchor."""
@@ -184,10 +189,11 @@ def diff_decisions(record: RecordDecisions, old: GuardMemory, *, since_wall: flo
 
 
 def _anchor_age_s(old: GuardMemory, new: GuardMemory) -> float:
-    """Estimate the anchor's age as the median growth of the ages that both states contain.
+    """Estimate the seconds since the reference time (the anchor) of the stored ages.
 
-    A clock would be less accurate, because decisions wait for varying times before they are
-    proposed. If the states have nothing in common, the anchor is now.
+    The estimate is the median growth of the ages that both states contain. A clock would be less
+    accurate, because decisions wait for varying times before they are proposed. If the states have
+    nothing in common, the anchor is now.
     """
     grew = [
         new.lost[member] - age_s

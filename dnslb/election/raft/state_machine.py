@@ -154,7 +154,7 @@ _snapshot = msgspec.msgpack.Decoder(_Snapshot).decode
 
 
 def _encode_change(change: ReplicatedChange) -> _Encoded:
-    """Return a change in the form that all releases with its kind of command read."""
+    """Convert a change to the older encoding, so that members on earlier releases can read it."""
     match change:
         case RecordAutoChecks():
             return RecordDiscovered(encode_auto_checks(change.ways))
@@ -171,7 +171,8 @@ def _decode_change(change: _Encoded) -> tuple[ReplicatedChange, ...]:
     """Undo `_encode_change`."""
     match change:
         case RecordDiscovered() if ways := decode_auto_checks(change.found):
-            # A leader of an older release may forget both kinds of entry in one command.
+            # A leader on an older release may remove both discovered endpoints and auto-detected
+            # checks in one command, so separate the two.
             found = {
                 place: there
                 for place, there in change.found.items()
@@ -310,7 +311,8 @@ class ReplicatedStateMachine:
         self.composed = 0
         # The proposer's wall clock time at the latest change of the guard's state.
         self.composed_wall = 0.0
-        # The guard's ages are as of this many seconds before ``composed_wall`` (see `state_diff`).
+        # The ages in the withdrawal guard's state refer to a time this many seconds before its
+        # latest change (see `state_diff`).
         self.anchor_age_s = 0.0
         self._parts: tuple[CommandPart, ...] = ()
 
@@ -453,8 +455,8 @@ class RaftStateStore:
         assert isinstance(state, StoredState)
         for change in changes:
             if isinstance(change, RecordDecisions):
-                # Return the proposed guard state with its current ages, not ages relative to the
-                # anchor.
+                # The state machine stores the withdrawal guard's ages relative to an earlier time.
+                # The caller needs current ages, so return the ones that it proposed.
                 checkpoint = replace(state.checkpoint, guard=change.guard)
                 state = replace(state, checkpoint=checkpoint)
         return state

@@ -598,7 +598,7 @@ class ClusterStatus:
 
     @property
     def _facts_to_add(self) -> AlertFacts:
-        """The facts of an alert whose next step ends with `_command_to_add`."""
+        """Return the structured data of an alert that advises adding this member."""
         return AlertFacts(command=self._command_to_add)
 
     def _waiting_alert(self) -> AlertText | None:

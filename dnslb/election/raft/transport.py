@@ -256,7 +256,7 @@ class Transport:
         with scope:
             if self._handler.identity().id < peer:
                 await trio.sleep(LISTEN_FIRST_S)
-            while scope.deadline == math.inf:  # until the peer is removed
+            while scope.deadline == math.inf:  # Removing the peer sets a deadline.
                 live = self._streams.get(peer)
                 if live is not None:
                     await live.over.wait()
@@ -403,7 +403,8 @@ class Transport:
                 elif hello is not None:
                     run = await self.runs.check_peer(stream, reader, hello)
         except HANDSHAKE_ERRORS:
-            # Not logged, because anyone who can connect could flood the log.
+            # A failed incoming handshake is not logged, because anyone who can connect could flood
+            # the log.
             run = None
         finally:
             if run is None:

@@ -30,7 +30,7 @@ T = TypeVar("T")
 
 
 class LookupFailed(SourceError):
-    """A DNS lookup got no usable response. The message is written to follow the queried name."""
+    """A DNS lookup got no usable response. The caller puts the queried name before the message."""
 
     def __init__(self, sentence: str, listed: tuple[Any, ...] = ()) -> None:
         super().__init__(sentence)
@@ -117,7 +117,8 @@ class RecordTracker(Generic[T]):
         self._clock = clock
         self._is_dead = is_dead
         self.due_mono = float("-inf")
-        # What is wrong with the latest response, worded to follow the name; "" if nothing.
+        # The problem with the latest response, as text to append to the queried name; "" if there
+        # is none.
         self.problem = ""
 
     @property

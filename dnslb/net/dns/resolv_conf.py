@@ -61,7 +61,7 @@ def parse_resolv_conf(text: str, host_name: str) -> ResolvConf:
     options: list[str] = []
     for line in text.splitlines():
         keyword, *values = line.split() or [""]
-        if not values or not line.startswith(keyword):  # the keyword must start the line
+        if not values or not line.startswith(keyword):  # Indented lines are ignored, as in glibc.
             continue
         if keyword == "nameserver" and _is_address(values[0]):
             servers.append(values[0])

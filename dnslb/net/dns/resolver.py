@@ -169,7 +169,7 @@ class SystemResolver:
                 found = await find(candidate)
             except LookupFailed as error:
                 if candidate == self._meant:
-                    raise  # the next candidate may belong to someone else
+                    raise  # Another search domain could yield someone else's host.
                 failure = error
                 continue
             if found.records:

@@ -295,7 +295,7 @@ class DnsMessageReader:
         opcode = request.wire[2] << 8 & _OPCODE
         is_ours = self.id == request.id and self.flags & (RESPONSE | _OPCODE) == RESPONSE | opcode
         if is_ours and request.is_update:
-            self._rclass = None  # the response may echo the update's records, of any class
+            self._rclass = None  # An update's response may echo records of any class.
         elif is_ours:
             if self._questions:
                 # Comparing bytes is safe: the first name is never compressed, and lower() does not

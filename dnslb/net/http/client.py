@@ -357,7 +357,7 @@ class HttpExchange:
 
     @contextmanager
     def _translated(self) -> Iterator[None]:
-        """Turns exceptions of httpx into `HttpFailure`."""
+        """Convert httpx exceptions into `HttpFailure`."""
         try:
             yield
         except _WouldConnect as error:
@@ -380,7 +380,7 @@ class HttpExchange:
 _FAILURES = (httpx.HTTPError, httpx.InvalidURL, httpx.StreamError, UnicodeError)
 _ENDS = (httpx.ReadError, httpx.WriteError, httpx.RemoteProtocolError)
 _HANG_UPS = frozenset({None, errno.ECONNRESET, errno.EPIPE, errno.ECONNABORTED})
-_CUT_OFF = ("disconnected", "peer closed connection")  # phrases in h11 and httpcore errors
+_CUT_OFF = ("disconnected", "peer closed connection")  # h11 and httpcore use these phrases.
 _LENGTH_MAX = 200
 
 

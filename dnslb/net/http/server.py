@@ -109,7 +109,7 @@ class HttpServer:
         try:
             peer_at_first = peer or read_peer(stream)
         except OSError:
-            return await trio.aclose_forcefully(stream)  # the client has already disconnected
+            return await trio.aclose_forcefully(stream)  # The client has already disconnected.
         client = ClientState(service, peer_at_first)
         refusal = self._make_room(client)
         if refusal is not None:

@@ -70,7 +70,7 @@ class RejectionReason(StrEnum):
 
     CONNECTIONS = "connections"
     PEER_CONNECTIONS = "peer_connections"
-    EVICTED = "evicted"  # closed while idle, to make room for another connection
+    EVICTED = "evicted"  # An idle connection was closed to make room for another.
     HANDSHAKE_TIMEOUT = "handshake_timeout"
     HANDSHAKE_FAILED = "handshake_failed"
     HEADER_TIMEOUT = "header_timeout"
@@ -80,14 +80,14 @@ class RejectionReason(StrEnum):
     BODIES_SIZE = "bodies_size"
     MALFORMED = "malformed"
     UNSUPPORTED = "unsupported"
-    HTTP2 = "http2"  # an HTTP/2 or gRPC client at the Raft port
+    HTTP2 = "http2"  # An HTTP/2 or gRPC client connected to the Raft port.
     THROTTLED = "throttled"
     HANDLER_TIMEOUT = "handler_timeout"
     HANDLER_FAILED = "handler_failed"
     STREAM_FAILED = "stream_failed"
     SEND_TIMEOUT = "send_timeout"
     DISCONNECTED = "disconnected"  # the client disconnected during a request or response
-    GRACE_ENDED = "grace_ended"  # still running when the shutdown grace period ended
+    GRACE_ENDED = "grace_ended"  # A request outlasted the shutdown grace period.
 
 
 class RequestRejected(HttpError):
@@ -247,7 +247,7 @@ async def send_stream(
             nursery.start_soon(beat_until_failure)
         try:
             async for item in body:
-                if item:  # in chunked encoding, an empty chunk would mean the end
+                if item:  # An empty chunk would end a chunked response.
                     await sender.send(item)
             complete = True
         except Exception as error:  # noqa: BLE001  # raised again below, out of the nursery
