@@ -23,7 +23,7 @@ def about_message(alert: StatusAlert, names: Container[str]) -> messages.About:
     candidates = (alert.subject.partition(" ")[0], facts.name)
     if name := next((one for one in candidates if one in names), None):
         about["name"] = name
-    # The leader's configuration can have names that ours lacks.
+    # List only names that this instance knows, since the leader's configuration may have others.
     if known := [one for one in facts.names if one in names]:
         about["names"] = known
     if facts.server:

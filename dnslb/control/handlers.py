@@ -350,7 +350,9 @@ class ControlHandlers:
             yield b"\n".join([*lines, b""])
         log = self._operations.log
         if after > log.revision:
-            after = 0  # the sequence number is from a previous run of the daemon
+            # The client's sequence number is from a previous run of the daemon, so start from the
+            # beginning.
+            after = 0
         while True:
             last_round = closing.is_set() or not follow
             entries, revision = log.value, log.revision

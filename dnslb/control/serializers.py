@@ -577,7 +577,8 @@ def to_json(value: object) -> bytes:
     """Encode ``value`` as compact JSON. Values of unsupported types are converted to strings."""
     try:
         return _encoder.encode(value)
-    except UnicodeEncodeError:  # only the slower encoder accepts a lone surrogate
+    # The text contains a lone surrogate, which only the slower encoder accepts.
+    except UnicodeEncodeError:
         return _patient.encode(value).encode("utf-8", "replace")
 
 
@@ -619,7 +620,8 @@ def endpoint_chunks(
                 lead = b",\n"
                 piece = []
         if not piece and called is not None:
-            yield b""  # no match yet; an empty chunk lets other tasks run
+            # No endpoint has matched yet, so yield an empty chunk to let other tasks run.
+            yield b""
     yield (lead if piece or lead == b"[" else b"") + b",\n".join(piece) + b"]\n"
 
 

@@ -29,7 +29,7 @@ from dnslb.net.clock import Clock
 from dnslb.ports import Cluster, Operations
 
 COMPARED_PER_SENT_ROW = 8
-"""How many times more endpoints a chunk may compare than send; comparing is much cheaper."""
+"""How many endpoint rows can be compared for the cost of sending one; used to size chunks."""
 EVENTS_FIRST = 200
 _HEAD = attrgetter(
     *("zone", "state", "published", "desired", "rule", "sentence", "frozen", "ttl"),
@@ -359,9 +359,12 @@ class LeaderCache:
         try:
             value: Any = decode(self._heard)
         except Malformed:
-            return []  # the requesting client received the response unmodified
+            # Ignore a malformed response here. It was passed on unmodified to the client that
+            # requested it.
+            return []
         # A leader that runs another release may omit fields.
-        needed = messages.Change.__annotations__.keys() - {"serial_only"}  # usually absent
+        # The "serial_only" field is optional, and most changes omit it.
+        needed = messages.Change.__annotations__.keys() - {"serial_only"}
         rows = value if isinstance(value, list) else []
         known = [r for r in rows if isinstance(r, dict) and needed <= r.keys()]
         return [*append_older_changes(cast(ChangeList, known), self._heard_before)]
@@ -373,7 +376,8 @@ class LeaderCache:
         said = await elsewhere(path, parameters)
         if said is not None and path == f"{PREFIX}/changes":
             if (leader := self._cluster.view().leader) != self._heard_from:
-                # A new leader may not know yet what its predecessor wrote.
+                # Keep the previous leader's recent changes, because the new leader may not know of
+                # them yet.
                 self._heard_before = applied_in_last_hour(
                     self.received_changes, self._clock.now().wall
                 )
@@ -404,7 +408,7 @@ class LeaderCache:
             said = await elsewhere(f"{PREFIX}/answers", {})
             value: Any = None if said is None else decode(said)
         except (CommandRefused, Malformed):
-            return None  # older releases do not serve this path
+            return None  # A leader that runs an older release does not serve this path.
         return cast(messages.Answers, value) if isinstance(value, dict) else None
 
     async def _fetch_changes(self, elsewhere: ForwardToLeader) -> list[messages.Change] | None:
@@ -415,7 +419,8 @@ class LeaderCache:
                 said = await self.read(elsewhere, f"{PREFIX}/changes", parameters)
                 value: Any = None if said is None else decode(said)
             except (NoLeader, NotLeader, Malformed):
-                break  # a direct request for /changes reports the error
+                # Keep the cached list. A client that requests /changes directly gets the error.
+                break
             except CommandRefused:
                 continue
             return value if value is None or isinstance(value, list) else self._known

@@ -35,7 +35,10 @@ _EVENT_OF_KIND = {
     "zone-unknown": "zone-error",
 }
 REPLACED_EVENTS = frozenset({*_EVENT_OF_KIND.values(), "caught-up", "held"})
-"""Events that would only repeat an alert in the log. The alert's line has their fields instead."""
+"""The event kinds that are logged only at debug level, because an alert reports the same thing.
+
+The alert's log line carries the event's fields.
+"""
 
 log = logging.getLogger("dnslb.alerts")
 

@@ -28,7 +28,9 @@ class ExpiringCertificates:
         Data from agents that are not in ``agents`` is dropped.
         """
         if not report.complete:
-            return  # a newly started agent has not seen all certificates yet
+            # Wait for a complete report, because a newly started agent has not seen all
+            # certificates yet.
+            return
         seen = {name: ends for name, ends in self._seen.items() if name in agents}
         seen.pop(report.agent, None)
         if report.expiring and report.agent in agents:

@@ -336,9 +336,10 @@ class CommitQueue:
 TURN_S = 0.005
 """How long the controller may run before it yields to other tasks."""
 _TURNS_AHEAD = 8
-"""The number of event loop iterations that a commit or write gets before the next event is handled.
+"""The number of event loop iterations to yield after starting a commit or write.
 
-They take 0.2 ms on an idle loop, whereas a controller pass may take several milliseconds.
+This lets it get under way before the next event is handled. The iterations take 0.2 ms on an idle
+loop, whereas a controller pass may take several milliseconds.
 """
 _REST_SHARE = 10.0
 _REST_S_MAX = 0.05
@@ -367,8 +368,8 @@ class Reconciler:
     """The main loop: passes queued events to the controller and executes the resulting actions.
 
     ``publish`` receives each status, ``answer`` the reply to each operator command, ``use_found``
-    the discovered endpoints, and ``use_names`` which provider's zones go by their unqualified
-    names. ``monitor_list`` is None if the settings disable the stored monitor list; the controller
+    the discovered endpoints, and ``use_names`` which provider's zones are named without a provider
+    suffix. ``monitor_list`` is None if the settings disable the stored monitor list; the controller
     then never asks to write it.
     """
 

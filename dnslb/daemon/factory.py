@@ -209,7 +209,7 @@ def _ask_serials(servers: tuple[tuple[str, int], ...]) -> Ask:
         try:
             return await serials.ask(zone)
         except NameServersUnknown:
-            return ()  # the verifier reports this error
+            return ()  # The verifier already reports that the name servers are unknown.
 
     return ask
 
@@ -417,7 +417,8 @@ def make_dns_clients(
     async def addresses(host: str) -> tuple[str, ...]:
         known = None
         if publication.addresses is not None:
-            with suppress(ProviderError):  # provider errors are reported elsewhere
+            # On a provider error, which is reported elsewhere, fall back on the system resolver.
+            with suppress(ProviderError):
                 known = await publication.addresses(host)
         return await resolve_addresses(host) if known is None else known
 
@@ -551,7 +552,8 @@ def make_store_source(
         agents=agents,
         clock=clock,
         alerts=alerts,
-        # Agents that report directly get the full monitor list, so no action is needed.
+        # Monitors left out of the list in etcd need no warning if agents can report directly,
+        # because those agents get the full list.
         left_out="warning" if config.healthd is None else "info",
         login=Login(
             etcd.user,

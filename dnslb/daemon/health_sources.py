@@ -26,7 +26,7 @@ from dnslb.ports import Alerts, Deliver, MonitorListStore, Source
 CHECKS_LATE = "checks-late"
 LOOK_S_MAX = 5.0
 TOLD_S = 0.1
-"""The time allowed for other agents to report after our own check has prompted them to recheck."""
+"""How long to wait for the other agents' reports after asking them to recheck an endpoint."""
 
 
 class HealthSources:
@@ -146,7 +146,8 @@ class HealthSources:
         monitors: list[Monitor] = []
         for lb in self._settings.loadbalancers:
             monitors += [one.monitor for one in lb.endpoints if one.matches_selector(called)]
-            await trio.lowlevel.checkpoint()  # there may be thousands of load balancers
+            # Let other tasks run, since there may be thousands of load balancers.
+            await trio.lowlevel.checkpoint()
         del monitors[DOUBTS_MAX:]
         if self._receiver is not None:
             self._receiver.recheck(monitors)
@@ -194,7 +195,8 @@ class HealthSources:
     def _start_or_stop_prober(self) -> None:
         """Start or stop the built-in prober as this instance joins or leaves the set of agents."""
         if self._nursery is None:
-            return  # `run` will call this again
+            # The health sources are not running yet, and `run` calls this method when they start.
+            return
         wanted = self._config.instance_id in self._settings.agents
         if wanted and self._prober is None:
             self._prober = factory.make_prober(self._config, self._clock, self._report_late_checks)

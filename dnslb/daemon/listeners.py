@@ -270,7 +270,8 @@ class RaftListener:
         config = self._config
         if config.tls is not None:
             files = TlsFiles(config.tls.ca, config.tls.crt, config.tls.key)
-            # `check_certificate` reports unusable files as an alert.
+            # Log unusable certificate files only at debug level, because `check_certificate` raises
+            # an alert for them.
             quietly = partial(log.debug, "%s")
             self._as_server = ReloadingContext(files, self._server_context, on_problem=quietly)
             self._as_client = ReloadingContext(files, self._client_context, on_problem=quietly)
@@ -317,7 +318,8 @@ class RaftListener:
         """Check this member's certificate files once, and raise or clear their alerts."""
         if self._as_server is None or self._own is None:
             return
-        self._as_server.context()  # rereads the files if they have changed
+        # Requesting the TLS context rereads the certificate files if they have changed.
+        self._as_server.context()
         problem, own, subject = self._as_server.problem, self._own, self._instance_id
         if problem is None:
             alerts.clear(NOT_IN_FORCE, subject)
@@ -420,9 +422,10 @@ class RaftListener:
     def _refused(self, kind: RejectionReason, peer: PeerIdentity, sentence: str) -> None:
         self._counters.refused[(LISTENER, kind.value)] += 1
         if kind is RejectionReason.HTTP2:
-            # The Go raftadmin reconnects forever and prints nothing, so this is the only hint.
+            # The Go raftadmin reconnects forever and prints no error, so this log line is the
+            # operator's only hint.
             sentence += _USE_OUR_RAFTADMIN
-        # Rate-limited, since anyone who can connect could otherwise flood the log.
+        # Limit repeated warnings, since anyone who can connect could otherwise flood the log.
         needs_fix = kind in (RejectionReason.HANDSHAKE_FAILED, RejectionReason.HTTP2)
         new = needs_fix and self._is_new((peer.limit_key, sentence))
         log.log(logging.WARNING if new else logging.DEBUG, "raft: refused %s: %s", peer, sentence)

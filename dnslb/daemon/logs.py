@@ -66,7 +66,7 @@ def set_up_logging(
     logging.raiseExceptions = False
     # Source locations, threads and processes are never shown, and collecting them takes longer than
     # writing the line.
-    logging._srcfile = None  # as recommended by the logging HOWTO
+    logging._srcfile = None  # The logging HOWTO recommends setting this private attribute.
     logging.logThreads = logging.logProcesses = logging.logMultiprocessing = False
 
 
@@ -194,7 +194,8 @@ def _at(record: logging.LogRecord) -> str:
 ENTRIES_MAX = 1000
 _EVENT_LEVELS = {
     **dict.fromkeys(REPLACED_EVENTS, logging.DEBUG),
-    # No alert covers these. All other events are logged as info.
+    # Notices and stalls are logged as warnings because no alert reports them. Event kinds that are
+    # not listed here are logged as info.
     "notice": logging.WARNING,
     "stall": logging.WARNING,
 }

@@ -21,7 +21,8 @@ from dnslb.model.lease import FencingToken
 from dnslb.net.clock import Backoff, Clock
 from dnslb.ports import Alerts, MonitorListStore, PreparedMonitorListWrite
 
-log = logging.getLogger("dnslb.daemon.monitor_list")  # JSON logs show this name
+# The logger's name differs from the module's, and is kept because JSON logs show it.
+log = logging.getLogger("dnslb.daemon.monitor_list")
 
 PREPARE_S_MAX = 10.0
 SEND_S_MAX = 5.0

@@ -116,7 +116,8 @@ class AlertList:
         if settings.providers:
             others += self._held_change_alerts(history, settings)
         rows = [*names, *visitors, *self._zones.listed(), *_limit_per_kind(others, self._since)]
-        # Group alerts by outage only after a change: thousands of changes may be held for hours.
+        # Regroup the alerts by outage only if an input has changed. Grouping is expensive, and
+        # thousands of DNS changes may await approval for hours.
         basis = (self._deaths.revision, history.revision, settings.guard, rows)
         if basis != self._outages_basis:
             self._outages_basis = basis
@@ -147,7 +148,8 @@ class AlertList:
 
 
 class _AlertIndex:
-    """An index of the alerts of load balancers or zones, by kind and owner.
+    """An index of alerts by kind and by owner, which is the load balancer or zone that they
+    concern.
 
     It finds the alerts to list without scanning thousands of owners.
     """

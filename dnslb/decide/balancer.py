@@ -136,9 +136,10 @@ class _Address(NamedTuple):
     """The best (lowest) priority among its endpoints."""
     damper: FlapDamper
     roles: Mapping[int, tuple[int, ...]]
-    """The indexes into ``positions`` for each priority, best first; empty if there is only one.
+    """The address's endpoints grouped by priority, best first, as indexes into ``positions``.
 
-    With several priorities, a primary database can also be the standby for its replicas.
+    It is empty if they all have the same priority. An address can have several: a primary database
+    can also be the standby for its replicas.
     """
 
     def best_available_priority(self, states: Sequence[VerdictState]) -> tuple[int, VerdictState]:
@@ -156,7 +157,9 @@ class _Address(NamedTuple):
 
 
 def _group_by_priority(priorities: Sequence[int]) -> Mapping[int, tuple[int, ...]]:
-    """Group the endpoints of an address by priority, as `_Address.roles` describes."""
+    """Group the endpoints of an address by priority, best first; empty if there is only one
+    priority.
+    """
     different = sorted(set(priorities))
     if len(different) == 1:
         return _NO_ROLES
@@ -228,7 +231,7 @@ class Balancer:
         self.lb = lb
         self.zone: str | None = None
         self.unserved = ""
-        """Why DNS does not serve the records published here; "" if no problem is known."""
+        """Why DNS does not serve this load balancer's records; "" if no problem is known."""
         self.ttl: int | None = None
         """The TTL of the records in DNS; None if there are none."""
         # Whether the provider raised the TTL to its own minimum.
@@ -246,7 +249,8 @@ class Balancer:
         self.view: LoadBalancerView | None = None
         # Whether any address may have flap history that is worth storing.
         self.flaps = False
-        # The addresses that are drained or forced down, that are healthy, and that are unknown.
+        # Three sets of addresses: those drained or forced down, the healthy ones, and those of
+        # unknown health.
         self.operator_out: frozenset[str] = _NONE
         self.living: frozenset[str] = _NONE
         self.unsure: frozenset[str] = _NONE
@@ -463,7 +467,9 @@ class Balancer:
         if self.lb.policy.failback != "manual":
             outages.allow_failback(name, tuple(kept_out))
         elif not self.lb.sources or len(kept_out) > ADDRESSES_MAX:
-            # Keep discovered addresses: a source such as Consul may omit one while it is down.
+            # Drop the failback requirement of addresses that are no longer configured. With
+            # discovery this is normally skipped, because a source such as Consul may omit an
+            # address while it is down.
             outages.allow_failback(
                 name, [address for address in kept_out if address not in self.dampers]
             )
@@ -522,8 +528,10 @@ class Balancer:
     def _track_outage_recovery(
         self, published: tuple[str, ...] | None, outages: OutageTracker, now: Now
     ) -> None:
-        """Track recovery from a total outage, from the first healthy address to the end of the
-        grace period for the others.
+        """Track the load balancer's recovery after all of its addresses were down.
+
+        Recovery starts with the first healthy address, and ends after a grace period in which the
+        others may recover too.
         """
         losses = outages.failures_of(self.lb.name)
         if losses is None or losses.down_since is None:
@@ -596,7 +604,9 @@ class Balancer:
         self._states, self._since_wall = states, since
 
     def _time_replacement_wait(self, now: Now) -> None:
-        """Time how long removed addresses have waited for their replacements' health state."""
+        """Track how long removed addresses have stayed in DNS while their replacements' health is
+        unknown.
+        """
         if not self.desired.awaited:
             self._awaited_mono = None
             return
@@ -647,8 +657,8 @@ class Balancer:
     ) -> LoadBalancerView:
         expected = candidates
         if 0 < self.lb.policy.enough <= sum([c.lives for c in candidates]):
-            # With `enough` healthy addresses, treat the rest as drained so that they raise no
-            # alert.
+            # Once the number of healthy addresses reaches the `enough` setting, treat the unhealthy
+            # ones as drained so that they raise no alert.
             expected = [c if c.lives else c._replace(drained=True) for c in candidates]
         living, deaths = 0, []
         for address, candidate in zip(self._addresses, expected, strict=True):

@@ -21,7 +21,10 @@ from dnslb.model.status import ChangeState, ChangeView
 FailureDurationLookup = Callable[[ChangeView, Now], float | None]
 """A callback that returns how long a change's withdrawn addresses have been failing, or None."""
 DONE_MAX = 200
-"""The number of finished changes to keep; each is still listed once, for the journal."""
+"""The number of finished changes to keep.
+
+Even beyond this limit, each change appears in one status, so that the journal records it.
+"""
 
 
 def change_id(zone: str, change: Change) -> str:

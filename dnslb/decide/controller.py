@@ -80,7 +80,7 @@ _CHANGES_LOGGED_MAX = 100
 _RELEASED_NAMES_MAX = 1000
 """The number of released names that are remembered, so that a repeated release succeeds."""
 _LOADBALANCER_WEIGHT = 4
-"""The fixed cost of evaluating a load balancer, counted in endpoints."""
+"""The fixed overhead of evaluating one load balancer, expressed as a number of endpoints."""
 _STALLS_LOGGED_APART_S = 60.0
 """The minimum time between log entries for short stalls, which can occur every second.
 
@@ -126,7 +126,8 @@ class Controller:
     """
 
     def __init__(self) -> None:
-        # ``_configured`` is as loaded; ``_settings`` adds discovered endpoints and detected checks.
+        # ``_configured`` holds the settings as loaded from the configuration. ``_settings`` also
+        # includes discovered endpoints and auto-detected checks.
         self._settings = self._configured = Settings()
         self._found = DiscoveredEndpoints()
         self._learning = CheckDetector()
@@ -157,7 +158,8 @@ class Controller:
         # The zones for which the verifier reported in this pass.
         self._sighted: set[str] = set()
         self._last_deadline: float | None = None
-        # The stall time already deducted before its `LoopStalled` event arrived.
+        # The seconds of an event loop stall that were already excluded from the `down-after` timers
+        # before the `LoopStalled` event arrived.
         self._late_s = 0.0
         self._stalls_unlogged: list[float] = []
         self._stall_logged_mono = float("-inf")
@@ -195,7 +197,8 @@ class Controller:
         self._detect_checks(evaluated, now)
         self._gate.refresh(self._agents, self._settings, now)
         is_behind = yield from self._plan(evaluated, now)
-        # Verification results never change a plan, so mark their zones only after planning.
+        # Mark the zones that have new verification results as changed only after planning. Those
+        # results never affect a plan, so planning the zones again would be wasted.
         self._zones.news |= self._sighted
         self._sighted.clear()
         leads = self._lease is not None
@@ -264,7 +267,8 @@ class Controller:
             case LeaseChanged(lease):
                 self._set_lease(lease, now)
             case StateLoaded(state, guard_age_s):
-                # A member that has just started receives old changes again; do not log those.
+                # Log the DNS changes that the leader made, except during startup, when a member
+                # receives old changes again.
                 if self._store.loaded and self._lease is None and self._gate.closed is None:
                     self._log_peer_changes(state.checkpoint, now)
                 self._store.load(state, guard_age_s, now, force=self._lease is None)
@@ -324,10 +328,15 @@ class Controller:
             self._discount_stall(self._late_s, now)
 
     def _on_stall(self, event: LoopStalled, now: Now) -> None:
-        """Exclude a stall from `down-after`; after a long one, block withdrawals for a round."""
+        """Handle a stall of the event loop, by excluding its duration from the `down-after` timers.
+
+        After a long stall, withdrawals are also blocked until the agents have checked all endpoints
+        again.
+        """
         self._journal.count("loop_stalls")
         self._log_stall(event.stalled_s, now)
-        # Count a little of each stall, so that a host that always stalls can still fail over.
+        # A small part of each stall still counts as downtime, so that a host that stalls constantly
+        # can still fail over.
         self._discount_stall(event.stalled_s - STALL_S - self._late_s, now)
         self._late_s = 0.0
         if event.stalled_s >= LONG_STALL_S and not self._gate.is_waiting:
@@ -462,8 +471,8 @@ class Controller:
         self._zones.news.add(plan.zone)
         names = {change.key.name for change in plan.changes}
         if not isinstance(result, Failure):
-            # Queue these before the zone has the new addresses, so a first publication is not
-            # urgent.
+            # Queue the written names for evaluation before recording their new addresses. Names
+            # that have addresses are queued as urgent, which a first publication does not need.
             self._evaluate_soon(names)
         self._writer.record_outcome(event.outcome, now)
         if isinstance(result, Failure):
@@ -640,7 +649,8 @@ class Controller:
                 balancer.reconfigure(lb, indexes)
                 or not (is_alike and balancer.is_idle)
                 or lb.name in self._to_evaluate
-                # Check detection and discovery also depend on other names.
+                # Always evaluate load balancers that use auto-detected checks or discovery, because
+                # changes to other names can affect them.
                 or lb.visits.servers
                 or lb.sources
             ):

@@ -19,11 +19,14 @@ UP_AFTER_S_MAX = 300.0
 FLAP_WINDOW_S = 600.0
 """Each period of this length without a flap halves the wait."""
 FLAP_S = 300.0
-"""A failure this soon after a recovery is a flap; `FLAP_WINDOW_S` applies if `up-after` is set."""
+"""A failure within this many seconds of a recovery counts as a flap.
+
+If `up-after` is configured, `FLAP_WINDOW_S` is used instead.
+"""
 FAILURE_MEMORY_S = 3600.0
-"""How long a failure counts towards `WAITS_S`."""
+"""How long a failure keeps lengthening the wait before a recovered address is published."""
 WAITS_S = (0.0, 0.0, 0.5, 1.0, 2.0, UP_AFTER_S)
-"""The wait before a recovered address is published, by its failures within `FAILURE_MEMORY_S`.
+"""The wait before a recovered address is published, indexed by its number of recent failures.
 
 It applies only if the address has not flapped and `up-after` is not set.
 """
@@ -111,11 +114,13 @@ class FlapDamper:
         return True
 
     def _record_failure(self, rose_mono: float, mono: float) -> None:
-        # Otherwise `restore` counted it.
+        # Do not count the failure twice: `restore` may already have loaded it from the stored flap
+        # history.
         if not self.deaths_mono or self.deaths_mono[-1] <= rose_mono:
             self.deaths_mono = (*self.deaths_mono, mono)[-_FAILURES_MAX:]
         if self.settled == "dead" and (flaps := self.flap_count(mono)):
-            # It failed again while waiting to be published, so restart the decay of its flaps.
+            # The address failed again while waiting to be published, so restart the timer that
+            # reduces its flap count.
             self.flaps, self.flaps_changed_mono = flaps, mono
 
     def discount_stall(self, seconds: float, now: Now) -> None:
@@ -178,7 +183,10 @@ class FlapDamper:
 
     @property
     def has_history(self) -> bool:
-        """Whether `to_flaps` may return anything; a shortcut, as most addresses fail only once."""
+        """Whether the address may have flap history to store.
+
+        This is a cheap test that avoids `to_flaps` for most addresses, which fail at most once.
+        """
         return bool(self.flaps) or self.returned_mono is not None or len(self.deaths_mono) > 1
 
     def to_flaps(self, mono: float) -> Flaps | None:
@@ -214,7 +222,8 @@ class FlapDamper:
         if remembered.flap_count(mono) >= self.flap_count(mono):
             self.flaps, self.flaps_changed_mono = remembered.flaps, changed_mono
             if flaps.returned_age_s is None and changed_mono > (self.returned_mono or math.inf):
-                # The leader saw the failure first, so its flap count already includes it.
+                # The leader saw the failure before this instance did, and the stored flap count
+                # includes it. Forget the recovery, so that the flap is not counted twice.
                 self.returned_mono = None
         if flaps.returned_age_s is not None and self.settled != "dead":
             returned_mono = mono - flaps.returned_age_s - older_s

@@ -168,8 +168,8 @@ class ZoneResultBatch:
 
 @dataclass(frozen=True, slots=True)
 class CommandReceived:
-    """Event: an operator sent a command; the response is an `RespondToCommand` with the same
-    ticket.
+    """Event: an operator sent a command; the response is a `RespondToCommand` with the
+    same ticket.
     """
 
     ticket: int
@@ -222,7 +222,7 @@ class FindZones:
 class ClaimMarker:
     """Action: write our fencing token to a zone's ownership marker; yields `MarkerClaimEnded`.
 
-    This precedes reading the zone under that token.
+    A new leader does this before it reads the zone.
     """
 
     zone: str
@@ -245,9 +245,9 @@ class ReadZone:
     zone: str
     names: frozenset[str]
     scan: bool = False
+    """Whether this is a periodic re-read that nothing waits for, so it may be slow."""
     configured: frozenset[RRsetKey] = frozenset()
     """The RRsets of all endpoints and fallbacks, if the provider probes its permission for each."""
-    """Whether this is a periodic re-read that nothing waits for, so it may be slow."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -304,7 +304,10 @@ class UseEndpoints:
 
 @dataclass(frozen=True, slots=True)
 class UseNames:
-    """Action: refer to zones and load balancers by their names in these settings from now on."""
+    """Action: start using the zone and load balancer names from these settings.
+
+    With several providers, a name may gain or lose its provider suffix.
+    """
 
     settings: Settings
 

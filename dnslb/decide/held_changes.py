@@ -48,8 +48,8 @@ class HeldChange(NamedTuple):
     def to_view(self, created_wall: float) -> ChangeView:
         """Return the held change as it appears in the list of changes."""
         if self.dropped_by is None:
-            # Avoid a copy: after a mass failure there are thousands, nearly all with the right
-            # time.
+            # Reuse the existing view if its creation time is already correct. After a mass failure
+            # there are thousands of held changes, and copying them is slow.
             is_dated = self.change.created_wall == created_wall
             return self.change if is_dated else replace(self.change, created_wall=created_wall)
         reason = f"{self.change.reason}; rejected by {self.dropped_by}"
@@ -89,7 +89,7 @@ def held_for_ownership(zone: str, d: RRsetDifference, kind: HeldChangeKind) -> H
     shown = [*(f"- {v}" for v in d.before), *(f"+ {v}" for v in d.wanted), f"ttl {d.ttl}"]
     before, wanted = explanations.join_limited(d.before), explanations.join_limited(d.wanted)
     if d.existing is not None and d.before == d.wanted:
-        # Only the TTL differs.
+        # The addresses already match, so describe the difference in TTL instead.
         before, wanted = f"TTL {d.existing.ttl}", f"TTL {d.ttl}"
     would = f"approving sets it to {wanted}"
     if not d.wanted:
@@ -164,10 +164,11 @@ def held_for_failback(
 def held_for_configuration(
     zone: str, parts: Sequence[tuple[RRsetDifference, RRsetDifference]]
 ) -> HeldChange:
-    """Build the held change for what only this leader's configuration would change at a name.
+    """Build the held change for a name that this leader's configuration would change.
 
-    It covers both address families. ``parts`` has a pair for each RRset: the part of the difference
-    that needs no approval, and the whole difference.
+    This applies when that configuration differs from the cluster's active one. The change covers
+    both address families. ``parts`` has a pair for each RRset: the part of the difference that
+    needs no approval, and the whole difference.
     """
     flowing = {value for part, _ in parts for value in part.wanted}
     wanted = {value for _, whole in parts for value in whole.wanted}

@@ -240,7 +240,8 @@ class Planner:
                 self._release_held(RRsetKey(name, rtype), zone, balancer, decisions)
         ttl_min = inputs.settings.provider_of(zone.name).capabilities.ttl_min
         different, equal = diff_load_balancer(balancer, zone, decisions.owned, ttl_min)
-        # If another zone hides our records, keep them recorded as owned.
+        # Record the RRsets that already match as owned. Skip this if another zone is authoritative
+        # for the name, so that the existing ownership records stay unchanged.
         for key in () if hidden else equal:
             existing = zone.rrsets.get(key)
             if balancer.desired.mirrors_dns and not matches_our_write(
@@ -248,7 +249,8 @@ class Planner:
             ):
                 continue
             if key in under_way:
-                # The intent of a write must stay recorded until that write has ended.
+                # A write to this RRset is in flight, and its recorded intent must not be
+                # overwritten until the write ends.
                 continue
             self.rewrites.note_reverted(key)
             if existing is not None:
@@ -268,9 +270,9 @@ class Planner:
     def _release_held(
         self, key: RRsetKey, zone: ZoneState, balancer: Balancer, decisions: WriteAheadState
     ) -> None:
-        """End the hold on addresses that have recovered or are no longer in DNS.
+        """Cancel the held withdrawal of addresses that have recovered or are no longer in DNS.
 
-        A healthy address that is to be replaced by a better priority stays held.
+        A healthy address that is to be replaced by one of a better priority stays held.
         """
         if episode := decisions.guard.episode(key):
             rrset = zone.rrsets.get(key)
@@ -533,7 +535,9 @@ class Planner:
                 elif cause == "drift":
                     out.waiting.append((change, explanations.describe_pause(pause)))
                 else:
-                    continue  # Another name may not be paused, and nobody waits for a test.
+                    # This name is paused, so try the next one. A test write is not listed as
+                    # waiting, because nothing depends on it.
+                    continue
                 return
 
     def _delete_released(self, zone: ZoneState, inputs: PlanningInputs, out: ZonePlan) -> None:
@@ -541,7 +545,9 @@ class Planner:
         decisions = inputs.decisions
         for name, approval in inputs.operator.deletions.items():
             owned = {k: o for k, o in decisions.owned.items() if k.name == name}
-            # Records written at a previous provider location may still prove to be ours here.
+            # The deletion is finished if the name is configured again or has no records of ours.
+            # Records written to the previous server or account count, since they may still prove to
+            # be ours.
             if name in inputs.settings.by_name or not (owned or name in decisions.names()):
                 out.deleted_names.append(name)
                 continue

@@ -40,7 +40,8 @@ def classify_ownership(
     ):
         return "ours"
     if matches_our_write(existing, owned) and values != owned.values:
-        # This is our write, but its result was never stored, so any TTL is possible.
+        # DNS has the addresses of a write of ours whose result was never stored. The TTL that the
+        # provider chose is therefore unknown, and any TTL is accepted.
         return "ours"
     if values == tuple(wanted) and (existing is None or existing.ttl == ttl):
         return "ours"
@@ -92,7 +93,7 @@ class RRsetDifference(NamedTuple):
     relation: Ownership
     owned: OwnedRRset | None
     asked_ttl: int | None = None
-    """The TTL to write, if the provider is known to store it as ``ttl``."""
+    """The TTL to request, if the provider is known to change it to ``ttl``; otherwise None."""
 
     @property
     def before(self) -> tuple[str, ...]:

@@ -18,7 +18,10 @@ from dnslb.model.records import RRset, RRsetKey
 _EDITS_CONTESTED = 3
 _WAIT_S, _WAIT_S_MAX = 10.0, 300.0
 QUIET_S = 900.0
-"""Longer than the longest wait plus the default time between two comparisons of a zone."""
+"""How long an RRset must go without an external edit before its back-off is reset.
+
+This exceeds the longest back-off plus the default interval between two reads of a zone.
+"""
 
 
 def can_delay_repair(d: RRsetDifference, held: AbstractSet[str]) -> bool:

@@ -42,9 +42,9 @@ A command, or a change of the configuration, the lease or the startup gate, is s
 """
 _MANY_CHANGES, _LONG_APART_S = 2000, 0.5
 _FEW_CHANGES = 250
-"""Up to this many listed changes, a status is published as each write starts.
+"""With at most this many listed changes, a status is published whenever a write starts.
 
-A replay needs that to tell which names a server refused.
+A journal replay needs that status to tell which names a server refused.
 """
 _AGENTS_START_S = 15.0
 """How long agents have for their first report before an alert fires."""

@@ -52,7 +52,10 @@ def fresh_until(report: Report, skew_s: float | None, age_s_max: float) -> float
 
 
 def _seen_mono(report: Report, skew_s: float | None) -> float:
-    """Return when a report was made, on our monotonic clock; a stored one goes by its timestamp."""
+    """Return when a report was made, on our monotonic clock.
+
+    For a report that was read from a store, the time is derived from the report's timestamp.
+    """
     if not report.stored or report.sent_wall is None:
         return report.seen_mono
     age_s = report.arrived_wall - report.sent_wall - (skew_s or 0.0)
@@ -89,18 +92,18 @@ class _AgentState:
     """Whether the agent's votes count."""
     suspect: bool = False
     sees_nothing: bool = False
-    """Whether it reports every endpoint down while another agent reports some up."""
+    """Whether the agent reports every endpoint down while another agent reports some up."""
     blind: bool = False
-    """Whether it reaches none of the anchors, and so has no vote."""
+    """Whether the agent reaches none of the anchors (reference hosts), and so has no vote."""
     votes: bytes = b""
-    """Its votes, in the order of ``votes_list``."""
+    """The agent's votes, one byte per monitor, in the order of ``votes_list``."""
     votes_list: MonitorList | None = None
     is_unsure: bool = False
     """Whether the latest check of every reachable anchor failed or is still pending."""
     is_back: bool = False
-    """Whether it reached no anchor when the current unconfirmed period began."""
+    """Whether the agent had just regained its network when its unconfirmed "down" votes began."""
     proven: bytes = b""
-    """Its votes from before the failures that are unconfirmed until ``doubted_until_mono``."""
+    """The agent's votes from before its latest "down" votes, which are not confirmed yet."""
     doubted_until_mono: float = float("-inf")
     failures: FirstFailures = field(default_factory=FirstFailures)
 
@@ -203,7 +206,8 @@ class AgentTracker:
         if agent is None:
             return False
         seen_mono = _seen_mono(report, agent.skew_s)
-        # After reconnecting, an agent first repeats its latest report.
+        # Accept an older report from an agent that was disconnected, because it first repeats its
+        # latest report after reconnecting.
         is_back = agent.report is not None and agent.report.cut_off
         if (
             seen_mono < agent.seen_mono
@@ -469,7 +473,7 @@ def _most_common_failure(report: Report) -> str:
 def _why_not_fresh(name: str, report: Report, agent: _AgentState) -> str:
     if report.sent_wall is None or agent.until_mono > report.arrived_mono:
         return f"{name} is not reporting, so it has no vote"
-    # Its reports do arrive, so "not reporting" would mislead.
+    # The agent's reports arrive but have already expired, so "not reporting" would be misleading.
     age_s = report.arrived_wall - report.sent_wall - (agent.skew_s or 0.0)
     when = f"{age_s:.0f} s old on arrival" if age_s > 0 else f"dated {-age_s:.0f} s in the future"
     return f"{name} has no vote: its latest report was {when}"

@@ -24,9 +24,12 @@ from dnslb.model.stored_state import Flaps, GuardMemory, HeldWithdrawals, Member
 LOST_S_MAX = 600.0
 """An address withdrawn at most this long before a total outage counts as part of it."""
 RETURN_S = 10.0
-"""After a total outage, the time beyond `up-after` that addresses get to follow the first."""
+"""The grace period, in addition to `up-after`, for other addresses to recover after a total outage.
+
+It starts when the first address recovers.
+"""
 _WHOLE = ""
-"""The stored state's placeholder address for the start of a load balancer's total outage."""
+"""The placeholder address under which the start of a load balancer's total outage is stored."""
 
 
 @dataclass(slots=True)
@@ -40,10 +43,11 @@ class FailedAddresses:
 
 
 class OutageTracker:
-    """Tracks the addresses withdrawn for failing, and the load balancers that are entirely down.
+    """Tracks the addresses withdrawn as unhealthy, and the load balancers that are entirely down.
 
-    A total outage publishes the withdrawn addresses again; withdrawing them later only undoes that
-    (`safety.md` 4.9). This is stored with the guard's state.
+    When all addresses are down, the recently withdrawn ones are published again. Withdrawing them a
+    second time only undoes that, and needs no approval (`safety.md` 4.9). This state is stored with
+    the withdrawal guard's.
     """
 
     def __init__(self) -> None:
@@ -132,7 +136,10 @@ class OutageTracker:
             del self._losses[lb]
 
     def to_stored(self, now: Now) -> dict[Member, float]:
-        """Return the losses as ages in seconds for storing, without those too old to matter."""
+        """Return how long ago each withdrawal and total outage began, in seconds, for storing.
+
+        Entries that are too old to matter are dropped.
+        """
         mono = now.mono
         if self._oldest_mono < mono - LOST_S_MAX:
             self._drop_older(mono - LOST_S_MAX)
@@ -176,7 +183,7 @@ class OutageTracker:
 APPROVAL_S_MAX = 600.0
 """How long an approval stays valid."""
 _OTHERS = ""
-"""The stored state's placeholder name for all load balancers with no withdrawal in the window."""
+"""The placeholder name under which load balancers without a withdrawal are stored as one total."""
 
 
 class Withdrawal(NamedTuple):
@@ -243,7 +250,8 @@ class _LimitWindow:
         name = plain_name(lb)
         more = published - self.sizes[name]
         if more > 0:
-            # A restored window has only a sum for other names, which may include this one.
+            # A window loaded from the store has one combined total for the names without
+            # withdrawals. That total may already include this name, so do not count it twice.
             known = min(more, self.sizes[_OTHERS])
             self.sizes[_OTHERS] -= known
             self.sizes[name] += more
@@ -304,7 +312,7 @@ class WithdrawalGuard:
     load balancer's addresses, and a share of all addresses, may be withdrawn. Additions, overrides
     and approved changes are never limited.
 
-    A withdrawal beyond the limit is *held* in an `HoldEpisode`. It stays held until an operator
+    A withdrawal beyond the limit is *held* in a `HoldEpisode`. It stays held until an operator
     approves it, or the address recovers or leaves DNS; a new window does not release it.
 
     The state must be durable before a withdrawal is sent, so that a restart or a new leader cannot
@@ -395,7 +403,10 @@ class WithdrawalGuard:
     def _count_repeated_withdrawals(
         self, w: Withdrawal, published: Mapping[str, int], now: Now
     ) -> None:
-        """Count, but never hold, addresses that are in DNS only because an outage restored them."""
+        """Count the withdrawal of failed addresses that were published again during a total outage.
+
+        They count against the limit, but never need approval.
+        """
         episode = self._episodes.get(w.key)
         latched = episode.addresses if episode else frozenset[str]()
         for address in w.addresses - w.exempt - latched:
@@ -559,7 +570,8 @@ class StartupGate:
         self.closed: str | None = "the configuration is not loaded yet"
         # Why withdrawals are blocked; None if they are not.
         self.no_withdrawals: str | None = None
-        # Either reason with the number of agents that have reported, for the status.
+        # The reason why writes or withdrawals are blocked, as the status shows it, including the
+        # number of agents that have reported.
         self.told: str | None = self.closed
 
     def start(self, now: Now) -> None:
@@ -569,7 +581,10 @@ class StartupGate:
 
     @property
     def is_waiting(self) -> bool:
-        """Whether the gate is waiting for a full round; another stall does not restart it."""
+        """Whether the gate is waiting for the agents to check all endpoints.
+
+        A further stall of the event loop does not restart that wait.
+        """
         return self._stalled_mono is not None or not self._opened
 
     @property
@@ -578,7 +593,9 @@ class StartupGate:
         return self._stalled_mono if self._opened else self._started_mono
 
     def on_stall(self, ended_mono: float) -> None:
-        """Block withdrawals until a full round has been reported after the stall's end."""
+        """Block withdrawals after an event loop stall, until the agents have checked all endpoints
+        again.
+        """
         self._stalled_mono = ended_mono
 
     def refresh(self, agents: AgentTracker, settings: Settings, now: Now) -> None:

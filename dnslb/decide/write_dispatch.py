@@ -131,7 +131,9 @@ class WriteDispatcher:
         self._asked: dict[str, list[Withdrawal]] = {}
         """The zones whose withdrawals wait until the guard can see those of all zones."""
         self._judged = WorkQueue()
-        """The zones from ``_asked`` that the guard has seen; planned when nothing newer is urgent.
+        """The zones whose withdrawals the guard has checked, and that remain to be planned.
+
+        Zones with newer urgent work go first.
         """
         self._ready: dict[str, _ReadyPlan] = {}
         self._replanned: dict[str, _ReadyPlan] = {}
@@ -227,7 +229,8 @@ class WriteDispatcher:
         drafts: list[ZoneDraft] = []
         for zone, balancers in self._next_zones(context.balancers, unevaluated):
             drafts.append((yield from self._planner.draft(zone, balancers, inputs)))
-        # Only urgent names matter to the guard: the others have no address to withdraw.
+        # The guard has seen all withdrawals once no urgent work is queued, because only urgent
+        # names have an address to withdraw.
         is_whole = not (unevaluated.has_urgent or self._to_plan.has_urgent)
         drafts, kept = yield from self._apply_guard(drafts, inputs, is_whole=is_whole)
         actions: list[Action] = []
@@ -281,7 +284,8 @@ class WriteDispatcher:
             repairs = {key.name for key in paced} - urgent
         admitted = self._zones.pacing.admit_changes(zone.name, changes, repairs, now.mono)
         if changes and not admitted:
-            # The quarantine may have passed over an urgent change in favour of these repairs.
+            # Only repairs were selected, and the rate limit delays them. Select again without them,
+            # because they may have displaced an urgent change.
             skipped = {key.name for key in plan.repairs}
             skipped -= {c.key.name for c in plan.changes if c.key not in plan.repairs}
             admitted = zone.quarantine.select(plan.changes, now, skipped)
@@ -430,10 +434,11 @@ class WriteDispatcher:
     def _apply_guard(
         self, drafts: list[ZoneDraft], inputs: PlanningInputs, *, is_whole: bool
     ) -> Generator[None, None, tuple[list[ZoneDraft], KeptAddresses]]:
-        """Run the guard; return the drafts that can be finished, and the addresses that must stay.
+        """Apply the withdrawal limit; return the drafts that can be finished, and the addresses
+        that must stay in DNS.
 
         The guard must see all withdrawals of a failure together, however many zones it affects.
-        Until it can (``is_whole``), zones with new withdrawals wait.
+        ``is_whole`` means that all are known; until then, zones with new withdrawals wait.
         """
         others: list[Withdrawal] = []
         if is_whole:
@@ -450,7 +455,7 @@ class WriteDispatcher:
         return drafts, kept
 
     def _store_plan(self, zone: ZoneState, plan: ZonePlan) -> None:
-        """Keep a zone's plan, its open names and its next due time for later passes."""
+        """Keep a zone's plan, its out-of-sync names and its next due time for later passes."""
         name = zone.name
         self._zones.news.add(name)
         unread = self._open.pop(name, set()) - zone.names_read
@@ -529,10 +534,12 @@ class WriteDispatcher:
             decisions.set_owned(change.key, owned)
         before = self._replanned.pop(zone.name, None)
         if before is not None and before.has_same_changes(changes):
-            # Keep the original time, so that one more vote does not cost another round of
-            # heartbeats (`safety.md` 1.8).
+            # The changes are the same as before, so keep the time at which they were decided. A
+            # later time would require another round of Raft heartbeats to confirm the lease
+            # (`safety.md` 1.8).
             now = before.made
-        # This version also includes what the guard counted for these changes.
+        # Wait for the current state version, which includes both the write's intent and the
+        # withdrawals that the guard counted for it.
         self._ready[zone.name] = _ReadyPlan(zone, plan, changes, decisions.version, now)
 
     def _send(self, ready: _ReadyPlan, context: PassContext, lease: Lease) -> list[Action]:
@@ -625,9 +632,10 @@ class WriteDispatcher:
         self._store.mark_consumed(held_ids=[approval])
 
     def _close_written_names(self, written: Plan, zone: ZoneState) -> None:
-        """Close the names whose health changes were fully written, so they are not planned again.
+        """Mark names as in sync once their health changes are written, so they are not planned
+        again.
 
-        The evaluation that follows reopens a name if it still differs.
+        The evaluation that follows marks a name as out of sync again if it still differs.
         """
         plan, names = self.plans.get(zone.name), self._open.get(zone.name)
         if names is None or plan is None or zone.outstanding:

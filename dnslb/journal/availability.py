@@ -70,7 +70,7 @@ class TimelineReader:
         if state == (line[-1].state if line else None):
             return
         wall = max(wall, line[-1].wall if line else self._since_wall)
-        # the previous state had zero duration or ended before since_wall
+        # Drop the previous state if it had zero duration or ended before the requested period.
         if line and line[-1].wall == wall:
             line.pop()
         line.append(StateTransition(wall, state))

@@ -90,7 +90,8 @@ class FailedWrites:
         return SimulatedWriteOutcome(None, wall)
 
     def _pop_unanswered(self, zone: str, wall: float) -> float | None:
-        """Return when a write that was unacknowledged at ``wall`` was found to be applied, or None.
+        """Return when a write that had no response at time ``wall`` was confirmed as applied, or
+        None.
 
         Each such write is returned only once.
         """
@@ -116,8 +117,8 @@ class _FailurePeriodBuilder:
     """Builds the periods of write failures from journal lines added in order."""
 
     def __init__(self) -> None:
-        # Unacknowledged writes that a later read showed to be applied: zone, then time sent, to
-        # time confirmed.
+        # The writes that got no response but that a later read showed to be applied. For each zone,
+        # this maps the time a write was sent to the time it was confirmed.
         self.unanswered: dict[str, dict[float, float]] = {}
         self._ended: list[FailurePeriod] = []
         self._open: dict[str, _OngoingFailure] = {}

@@ -80,9 +80,10 @@ class JournalFileWriter:
         """
         self._directory.mkdir(mode=0o700, exist_ok=True)
         for part in self._directory.glob("*.part"):
-            part.unlink()  # left by a process that exited during compression
+            part.unlink()  # Remove partial files left by a process that exited during compression.
         for packed in self._directory.glob("*.gz"):
-            packed.with_suffix("").unlink(missing_ok=True)  # original left after compression
+            # Remove the uncompressed original if it was left behind after compression.
+            packed.with_suffix("").unlink(missing_ok=True)
         older = list_journal_files(self._directory)
         newest = file_number(older[-1]) if older else 0
         path = self._directory / f"{newest + 1:08}.jsonl"

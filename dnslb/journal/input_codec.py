@@ -79,7 +79,8 @@ from dnslb.model.records import (
 from dnslb.model.stored_state import ConfigDigests, StoredState
 from dnslb.model.wildcards import Wildcard
 
-log = logging.getLogger("dnslb.journal.inputs")  # JSON logs show this name
+# The logger's name differs from the module's, and is kept because JSON logs show it.
+log = logging.getLogger("dnslb.journal.inputs")
 
 _TO_LETTERS = bytes.maketrans(bytes((UNKNOWN, UP, DOWN)), b"?ud")
 _FROM_LETTERS = bytes.maketrans(b"?ud", bytes((UNKNOWN, UP, DOWN)))
@@ -375,8 +376,9 @@ class EventWriter:
             del self._newest[known]
 
     def _guard_age_s(self, state: StoredState, now: Now) -> float:
-        """Return the age of the withdrawal guard's stored state, which operator commands do not
-        refresh.
+        """Return the age of the withdrawal guard's stored state.
+
+        A commit that only stores an operator's command does not reset that age.
         """
         match self._newest.get("state"):
             case (StateLoaded(before, age_s), then) if before.checkpoint.guard is (

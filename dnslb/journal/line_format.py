@@ -43,7 +43,10 @@ class HeaderLine(JournalLine, tag="began"):
 
 
 class SnapshotEndLine(JournalLine, tag="based"):
-    """Marks the end of the state snapshot with which every file but a process's first begins."""
+    """Marks the end of the state snapshot at the start of a file.
+
+    Every file except the first one of a process has such a snapshot.
+    """
 
 
 # ------------------------------------------------------------------------------------ inputs
@@ -214,7 +217,10 @@ class AgentsLine(JournalLine, tag="agents"):
 
 
 class AlertLine(NamedTuple):
-    """The stored fields of an `StatusAlert`. Older releases reject an array with more elements."""
+    """The stored fields of a `StatusAlert`.
+
+    Do not add fields: they are stored as an array, and older releases reject a longer one.
+    """
 
     severity: Severity
     kind: str

@@ -19,7 +19,8 @@ from dnslb.journal.line_format import (
     from_bytes,
 )
 
-log = logging.getLogger("dnslb.journal.reading")  # JSON logs show this name
+# The logger's name differs from the module's, and is kept because JSON logs show it.
+log = logging.getLogger("dnslb.journal.reading")
 
 
 _START, _END = b'{"is":"', b"}\n"

@@ -135,7 +135,9 @@ class Simulation:
             owner_id=real.owner_id,
             agents=tried.agents or real.agents,
             local_agent=None,
-            download_interval_s=math.inf,  # Only `repeat_external_edit` changes DNS externally.
+            # Disable periodic zone reads. The only external edits come from `repeat_external_edit`,
+            # which triggers its own read.
+            download_interval_s=math.inf,
             dry_run=False,
             keeps_monitor_list=False,
             digest="",
@@ -246,11 +248,16 @@ class Simulation:
         return known or name.partition(".")[2] or name
 
     def repeat_external_edit(self, restored: ChangeView) -> None:
-        """Repeat the external edit that ``restored`` reverted, and have it detected at once."""
+        """Simulate an external DNS edit that really happened, and make the controller detect it at
+        once.
+
+        ``restored`` is the recorded change that reverted the edit.
+        """
         if restored.is_serial_increment:
             self._stale_serials.add(restored.zone)
         else:
-            # Older journals lack the previous TTL. If only that was edited, any other will do.
+            # Older journals do not record the edited TTL. If only the TTL was edited, use any value
+            # that differs from ours.
             is_ttl_edit = set(restored.before) == set(restored.after)
             ttl = restored.ttl_before or restored.ttl + is_ttl_edit
             self._set_record(restored.key, RRset(restored.key, ttl, restored.before))

@@ -199,7 +199,9 @@ class _WhatIfRun:
             case LoopStalled():
                 self._simulation.deliver(event)
             case StateLoaded() if self._is_behind:
-                pass  # a restarted member's stored state may be outdated; see `ChangeCollector`
+                # Ignore the state that a restarted member loads, because it may be outdated until
+                # the member has found a leader.
+                pass
             case StateLoaded(state) | Committed(_, state):
                 before, self._real = self._real, state
                 leads = self._simulation.leads

@@ -217,7 +217,7 @@ class DelegationChecker:
             if response is None or not response.flags & AUTHORITATIVE:
                 continue
             ends = [
-                # the signature's expiry time (RFC 4034 3.1)
+                # Bytes 8 to 11 of an RRSIG record are the signature's expiry time (RFC 4034 3.1).
                 float(int.from_bytes(rdata[8:12], "big"))
                 for rrs in _all_at(zone, response)
                 if rrs.rtype == RRSIG

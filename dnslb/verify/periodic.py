@@ -36,9 +36,9 @@ TTL_MAX = 2**31 - 1
 
 
 class PeriodicChecker:
-    """Cycles through the published names and queries their name servers for mismatches.
+    """Cycles through the published names and queries their name servers for unexpected responses.
 
-    It only finds suspects: `PropagationWatcher` queries them again before anything is reported.
+    It reports nothing itself: `PropagationWatcher` first queries the affected records again.
     """
 
     def __init__(
@@ -80,7 +80,10 @@ class PeriodicChecker:
                 self._review(zone, doubts)
 
     def _review(self, zone: str, doubts: Mapping[RRsetKey, ExpectedRRset]) -> None:
-        """Drop the suspected mismatches that have been resolved or whose expected records have
+        """Stop tracking records for which a server gave an unexpected response, where that is now
+        moot.
+
+        That is the case once the servers return the expected records, or those records have
         changed.
         """
         open_ = self._watch.suspects_in(zone)
@@ -106,7 +109,8 @@ class PeriodicChecker:
         try:
             servers = (await self._watch.find(zone)).servers
         except NameServersUnknown:
-            return  # this error is reported when a write is verified
+            # Skip the name. The failed name server lookup is reported when a write is verified.
+            return
         wrong: set[RRsetKey] = set()
 
         async def ask(server: NameServer, key: RRsetKey) -> None:
@@ -130,8 +134,10 @@ class PeriodicChecker:
     async def _is_right(
         self, zone: str, server: NameServer, key: RRsetKey, values: tuple[str, ...]
     ) -> bool:
-        """Return whether the server returns ``values``, or is excused as unreachable or not serving
-        the zone.
+        """Return whether the server returns ``values``.
+
+        A failed query also passes if this machine has no route to the server, or if the server is
+        not required to serve the zone.
         """
         answer = await self._exchange.ask(server, Question(*key), ASK_S_MAX)
         if isinstance(answer, QueryFailure):

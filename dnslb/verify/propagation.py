@@ -71,9 +71,7 @@ A NOTIFY and zone transfer normally take less.
 SLOW_S = 10.0
 """The longest interval between polling rounds once all missing records are overdue."""
 ANSWERED_S = 30.0
-"""The minimum interval between reports that only add to the list of addresses served by lagging
-servers.
-"""
+"""The minimum interval between reports whose only news is further addresses on lagging servers."""
 REPLACED_MAX = 16
 """The number of superseded versions remembered for each RRset that a server has not caught up on.
 """
@@ -145,7 +143,8 @@ class ServerWatch:
         """Start polling for the records in ``new``, and stop for those in ``gone``.
 
         New records are queried first, since the server may already have them. ``doubts`` are
-        suspected mismatches, which are queried even on the server that the zone was read from.
+        records for which a periodic check got an unexpected response. They are queried even on the
+        server that the zone was read from.
         """
         if self._was_read:
             gone = gone | {k for k, one in new.items() if one.plan_id is None and k not in doubts}
@@ -269,8 +268,8 @@ class ServerWatch:
         limit_s = ANSWER_S[min(self.attempt, len(ANSWER_S) - 1)]
         answer = await self._exchange.ask(self.server, Question(name, rtype), limit_s)
         if isinstance(answer, QueryFailure) and answer.rcode == "SERVFAIL" and self.server.guessed:
-            # An offline resolver returns SERVFAIL for every name, even this one that never exists
-            # (RFC 6761).
+            # Distinguish a broken zone from an offline resolver by querying a name that never
+            # exists (RFC 6761). An offline resolver returns SERVFAIL for that name too.
             other = await self._exchange.ask(self.server, Question("invalid", "A"), limit_s)
             if isinstance(other, QueryFailure) and other.rcode == answer.rcode:
                 return QueryFailure(
@@ -360,8 +359,9 @@ class ServerWatch:
         oldest_s = mono - oldest.applied_mono
         if oldest_s < TOLD_AFTER_S:
             return None
-        # Describe the first key's mismatch, to keep the message stable, unless the server has since
-        # started or stopped responding.
+        # Always describe the mismatch of the first RRset in sort order, so that the message stays
+        # stable. Use the latest mismatch instead if the server has since started or stopped
+        # responding.
         miss = self._misses[min(self._misses)]
         if miss.silent != self._last_miss.silent:
             miss = self._last_miss
@@ -431,19 +431,20 @@ class PropagationWatcher:
                 watch.reset_last_report()
 
     def set_suspects_nowait(self, zone: str, doubts: Mapping[RRsetKey, ExpectedRRset]) -> None:
-        """Replace the zone's suspected mismatches: published records that a server may no longer
-        serve.
-        """
+        """Set the zone's records to query again because a server may have stopped serving them."""
         if (watch := self._zone(zone, is_new=bool(doubts))) is not None:
             watch.set_suspects(doubts)
 
     def suspects_in(self, zone: str) -> Collection[RRsetKey]:
-        """Return the suspected mismatches from `set_suspects_nowait` that are still unresolved."""
+        """Return the records from `set_suspects_nowait` that some server still does not return."""
         watch = self._zones.get(zone)
         return () if watch is None else watch.doubts.keys()
 
     def is_of_zone(self, zone: str, server: NameServer) -> bool:
-        """Return whether the server is known to be required to serve the zone."""
+        """Return whether the server must serve the zone.
+
+        An auto-detected server must do so only if it has answered for the zone before.
+        """
         return not server.guessed or self._serves.get(zone, {}).get(server, False)
 
     def _zone(self, zone: str, *, is_new: bool) -> ZoneWatch | None:
@@ -464,8 +465,8 @@ class PropagationWatcher:
 
     async def _run_zone(self, watch: ZoneWatch) -> None:
         await watch.run()
-        # No task has run since the watch found nothing left to verify, so later records get a new
-        # watch.
+        # The watch has nothing left to verify, and no other task has run since it found that.
+        # Deleting it therefore loses no records; later ones get a new watch.
         del self._zones[watch.zone]
 
     # ------------------------------------------------------------------- for the zones' watches
@@ -550,7 +551,9 @@ class ZoneWatch:
         return None
 
     def set_suspects(self, doubts: Mapping[RRsetKey, ExpectedRRset]) -> None:
-        """Replace the suspected mismatches: published records that a server may no longer serve."""
+        """Set the published records to query again because a server may have stopped
+        serving them.
+        """
         expected = {k: e for k, e in self._expected.items() if k not in self.doubts}
         self.doubts = {k: e for k, e in doubts.items() if k not in expected}
         self.expect(expected)
@@ -564,9 +567,9 @@ class ZoneWatch:
         self._told = VerificationReport(self.zone)
 
     def expect(self, expected: Mapping[RRsetKey, ExpectedRRset]) -> None:
-        """Replace the expected records, keeping the suspected mismatches.
+        """Replace the written records that the name servers are expected to return.
 
-        Unchanged records stay watched.
+        Unchanged records stay watched, and so do those from `set_suspects`.
         """
         self.doubts = {k: e for k, e in self.doubts.items() if k not in expected}
         expected = {**self.doubts, **expected}
@@ -623,7 +626,8 @@ class ZoneWatch:
                 watch = self._watch.watch_server(self.zone, server, was_read=was_read)
                 watch.expect(self._expected, set(), self.doubts)
             self._servers[server] = watch
-        self._settle()  # the only lagging server may have been removed from the list
+        # Re-evaluate the records now, because the only lagging server may have left the list.
+        self._settle()
         if not self._expected:
             return
         async with trio.open_nursery() as nursery:
@@ -663,7 +667,7 @@ class ZoneWatch:
         cut_off = [
             (f"{one.server} {one.unreachable}", one.unreachable.not_serving)
             for one in self._servers.values()
-            # The local server does not have to serve the zone if other servers do.
+            # Do not report an unusable name server on this machine if other servers serve the zone.
             if one.unreachable is not None and not (servers and one.server == HERE)
         ]
         unasked = (*self._left_out, *(why for why, _ in cut_off))
@@ -707,8 +711,8 @@ class ZoneWatch:
         mono, told = self._watch.mono(), self._told
         is_soon = told.answered and mono < self._told_mono + ANSWERED_S
         if is_soon and set(told.answered) < set(state.answered):
-            # Throttle these updates: every query adds to the list, and every report costs a
-            # controller pass.
+            # Delay a report that only adds addresses served by lagging servers. Every query can add
+            # one, and every report costs a controller pass.
             state = replace(state, answered=told.answered)
         if seen or state != self._told:
             self._told, self._told_mono = state, mono

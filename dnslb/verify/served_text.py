@@ -31,7 +31,7 @@ class ServedTexts:
         try:
             found = await self._finder.find(zone)
         except NameServersUnknown:
-            return []  # The verifier reports that.
+            return []  # The verifier already reports that the name servers are unknown.
         served: list[ServedText] = []
         async with trio.open_nursery() as nursery:
             for server in found.servers:
@@ -50,6 +50,6 @@ class ServedTexts:
         if isinstance(response, QueryFailure) or not is_authoritative(response):
             return
         records = response.find(name, TXT)
-        # Only records of one string matter, and its first byte is its length.
+        # Strip the length byte. Only TXT records that consist of a single string matter here.
         texts = tuple(rdata[1:].decode("latin-1") for rdata in records.rdatas) if records else ()
         served.append(ServedText(serial, texts, server.guessed))

@@ -105,7 +105,8 @@ class ServerFinder:
             try:
                 primary = await self.find_primary()
             except NameServersUnknown:
-                primary = ()  # then none of the configured servers is treated as the primary
+                # Continue with the configured servers, treating none of them as the primary.
+                primary = ()
             return await self._look_up(self._named, primary, asked=None)
         if self._guesses:
             return await self._guess(zone)
@@ -227,7 +228,9 @@ class ServerFinder:
         try:
             return await self._provider(zone)
         except ProviderError:
-            return ()  # the error is reported elsewhere, and the resolver can find the servers too
+            # The caller falls back on the system resolver, and the provider's error is reported
+            # elsewhere.
+            return ()
 
     async def _ask(self, server: NameServer, name: str, rtype: str) -> Records | QueryFailure:
         return await self._exchange.ask(server, Question(name, rtype), ASK_S_MAX)
@@ -281,7 +284,7 @@ async def resolve_addresses(host: str) -> tuple[str, ...]:
             f"the address of {host} could not be looked up: {e.strerror}"
         ) from e
     except UnicodeError:
-        return ()  # not a valid host name
+        return ()  # An invalid host name has no addresses.
     return tuple(dict.fromkeys(str(place[0]) for *_, place in found))
 
 

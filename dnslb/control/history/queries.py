@@ -210,12 +210,13 @@ class HistoryQueries:
             for name, data in sorted(answers.items()):
                 try:
                     answer = _decompress_json(data) if data else None
-                except (zlib.error, ValueError):  # leaders of older releases use another format
+                # A leader that runs an older release responds in another format.
+                except (zlib.error, ValueError):
                     silent[name] = "unreadable response; it may run another release"
                     continue
                 if answer is not None:
                     told[name] = answer["told"]
-                    heard.append(answer.get("heard", []))  # older releases omit this key
+                    heard.append(answer.get("heard", []))  # Older releases omit the "heard" key.
                     kept_since = min(kept_since, answer["kept_since"])
             return _MemberResponses(told, silent, kept_since, heard)
 

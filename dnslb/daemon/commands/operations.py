@@ -49,7 +49,9 @@ class DaemonOperations:
         tell: Callable[[Event], None],
         look: Callable[[str], Awaitable[None]],
     ) -> None:
-        """``look`` health-checks the endpoints that match an operator's selector, and waits for the
+        """Create the command runner.
+
+        ``look`` health-checks the endpoints that match an operator's selector, and waits for the
         results.
         """
         self._status = status
@@ -89,8 +91,8 @@ class DaemonOperations:
         late: tuple[str, ...] = (f"the change is not fully visible in DNS after {limit}",)
         with trio.move_on_after(timeout_s) as patience:
             if command.kind == "clear":
-                # Check again: results from before the server's restart say nothing about its health
-                # now.
+                # Check the endpoint before clearing its override. The server was probably restarted
+                # during maintenance, so earlier results are out of date.
                 await self._look(normalize_selector(command.subjects[0]))
             if command.kind == "drain":
                 # Whether a drain is allowed depends on endpoint health, which is unknown just after

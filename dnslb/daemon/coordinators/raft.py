@@ -78,7 +78,8 @@ class RaftCoordinator(Coordinator):
         self.voters, self.sources = self._voting.agents, (member.source,)
         self.own_alerts = frozenset((LEADERLESS, REMOVED, ADDRESS, CONFIG_REFUSED, STATE_DIRECTORY))
         member.announce_config_digest(config.digest, partial(digest_parts, config))
-        # The other members count a voter as soon as it is in the log, whether committed or not.
+        # Use the latest membership in the Raft log, even if it is not committed, because the other
+        # members already count those voters.
         voters = member.node.member.configuration.voters
         if config.dry_run and config.instance_id in voters:
             is_alone = len(voters) == 1

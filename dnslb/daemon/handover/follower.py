@@ -64,14 +64,19 @@ class Follower:
                     self._update_alert()
                 elif is_due:
                     probe.start(target)
-        # A leader has other alerts for a provider that it cannot reach.
+        # This member is now the leader, which has its own alerts for unreachable providers, so
+        # clear the follower's alert.
         self._unreachable = {}
         self._update_alert()
         asked_mono, self._asked_mono = self._asked_mono, -math.inf
         return self._handovers if mono_s() - asked_mono < INHERIT_S else None
 
     async def answer(self, request: ProbeRequest) -> ProbeReply:
-        """Probe the providers that the leader cannot reach, and the others if that succeeds."""
+        """Handle the leader's probe request, and reply with the successful probes of each provider.
+
+        The providers that the leader cannot reach are probed first. The others are probed only if
+        one of those responds.
+        """
         settings, targets, began_mono = self._context.settings(), request.targets, mono_s()
         if request.digest != settings.digest or not self._context.is_ready():
             return ProbeReply({})

@@ -75,7 +75,8 @@ class Handover:
                         self._policy.record_handover(earlier, mono_s())
                     await self._lead()
             finally:
-                # Another task may still be answering a request, and must start no more probes.
+                # Cancel the nursery, so that a task that is still answering a probe request cannot
+                # start more probes.
                 nursery.cancel_scope.cancel()
 
     def observe(self, event: Event) -> None:
@@ -167,7 +168,8 @@ class Handover:
             del policy.outages[provider]
         probes = self._probes.of(sorted(providers & targets.keys()))
         for provider, probe in probes.items():
-            # The provider may have recovered for everyone while our last probe hung.
+            # If another member reaches the provider, probe again even while our last probe hangs:
+            # the provider may have recovered for everyone.
             is_reached = any(reply.successes.get(provider) for reply in self._replies.values())
             probe.start(targets[provider], overlap=is_reached)
         self._replies = {}
@@ -198,7 +200,8 @@ class Handover:
                 self._targets[provider] = target
         elif provider in self._context.publications and (probe.is_running or probe.error):
             if not policy.outages:
-                # One fault often cuts off several providers, and idle ones would not show it.
+                # Probe all providers when an outage begins. One fault often cuts off several, and
+                # an idle provider would not reveal that.
                 self._suspects.update(self._context.publications)
             policy.record_failure(provider, began_mono)
 

@@ -103,7 +103,8 @@ class ProviderProbe:
     def _record_failure(self, error: ProviderError) -> None:
         self._successes.clear()
         if isinstance(error, ProviderTemporary) and error.retry_after_s is not None:
-            # A new leader would be throttled too, and must not be used to evade the limit.
+            # Being rate-limited counts as reaching the provider. A new leader would be throttled
+            # too, and a handover must not be used to evade the limit.
             self.record_reached(error.retry_after_s)
             return
         self.error, self.silent_server = str(error), error.silent_server
@@ -116,7 +117,8 @@ class ProviderProbe:
             zone = await publication.provider.find_zone(name)
             if zone is None:
                 raise ProviderRefusal(f"the provider has no zone for {name}")
-            # BIND and zone files look the zone up each time. Services answer from a cached listing.
+            # With BIND and zone files, the zone lookup already proves reachability. Hosted services
+            # answer it from a cached zone list, so they need a real read.
             if publication.is_watched:
                 return
             if publication.fence is not None:

@@ -32,7 +32,8 @@ FAILED = "heartbeat-failed"
 _AGAIN = Backoff(first_s=10.0, max_s=EVERY_S)
 """The backoff after a failed heartbeat. Healthchecks.io drops more than five requests a minute."""
 
-log = logging.getLogger("dnslb.daemon.heartbeat")  # JSON logs show this name
+# The logger's name differs from the module's, and is kept because JSON logs show it.
+log = logging.getLogger("dnslb.daemon.heartbeat")
 
 Call = Callable[[float], Awaitable["DeliveryFailure | None"]]
 """Sends one heartbeat request, given the wall-clock time."""

@@ -22,7 +22,10 @@ CALM_S = 10.0
 BURST_S_MAX = 30.0
 """The longest delay from the first critical alert to its notification, even if more keep firing."""
 WARNING_S = 60.0
-"""How long a warning must last to be notified. Most, such as those of a restart, resolve sooner."""
+"""How long a warning must last before a notification is sent.
+
+Most warnings, such as those caused by a restart, resolve sooner.
+"""
 PAUSE_S = 60.0
 """The minimum interval between two new incidents of the same severity."""
 GONE_S = 60.0
@@ -140,8 +143,8 @@ class IncidentLog:
             over.append(missed)
         if not over:
             return None
-        # Pick the one with the fewest attempts, so that a rejected notification does not block the
-        # rest.
+        # Send the resolved incident with the fewest delivery attempts, so that one rejected
+        # notification does not block the rest.
         return Notification(min(over, key=lambda one: self._attempts.get(one.id, 0)), "resolved")
 
     def delivered(self, message: Notification, now: Now) -> None:
@@ -267,7 +270,7 @@ class IncidentLog:
                 problems[key] = worst((severity, problems.get(key, severity)))
         lasting = (self._rows[key] for key in problems if key in self._rows)
         ranked = sorted(lasting, key=lambda row: (SEVERITIES.index(row.severity), row.since_wall))
-        # The effects of one cause all carry that cause's alert, so list it only once.
+        # Several entries with one root cause all hold that cause's alert, so remove the duplicates.
         told: dict[Key, StatusAlert] = {}
         for row in ranked:
             told.setdefault((row.kind, row.subject), row)

@@ -34,7 +34,8 @@ DEFECT_S = 60.0
 FAILED = "notify-failed"
 _AGAIN = Backoff(first_s=2.0, max_s=300.0)
 
-log = logging.getLogger("dnslb.daemon.notifier")  # JSON logs show this name
+# The logger's name differs from the module's, and is kept because JSON logs show it.
+log = logging.getLogger("dnslb.daemon.notifier")
 
 Deliver = Callable[[Notification, float], Awaitable["DeliveryFailure | None"]]
 """Sends one notification; see `dnslb.daemon.notify.delivery.Delivery.deliver`."""
@@ -196,8 +197,8 @@ class _StoredIncidentLog:
         try:
             await self._store.propose((RecordIncidents(self._saved),))
         except StoreError as error:
-            # This fails while the cluster has members of an older release that cannot store
-            # incidents.
+            # Storing incidents fails while the cluster has members of an older release, so the
+            # error is only logged as info.
             log.info(
                 "cannot store the notification state, so a restart may repeat notifications: %s",
                 error,

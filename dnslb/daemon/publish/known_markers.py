@@ -1,10 +1,9 @@
-"""Stops a Raft cluster from taking a zone whose ownership marker belongs to another incarnation of
-it.
+"""Stops a Raft cluster from taking over a zone that a copy or a re-creation of it owns.
 
 A cluster bootstrapped by accident, from a member's emptied directory, has a newer epoch than the
-real one and could take every zone from it. So a marker that is seen for the first time must be
-absent, have our own epoch, or have a different owner. Otherwise the operator must confirm the
-takeover (`safety.md` 5.3).
+real one and could take every zone from it. So an ownership marker that is seen for the first time
+must be absent, have our own epoch, or have a different owner. Otherwise the operator must confirm
+the takeover (`safety.md` 5.3).
 
 A copy of a single-member cluster's directory (a cloned machine, a restored backup) has the same
 epoch and is a quorum on its own. The two copies would take the zone from each other forever. So an

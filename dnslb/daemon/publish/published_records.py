@@ -44,7 +44,8 @@ class StatusPublishedRecords:
         zone = None if view is None else status.zones.get(view.zone or "")
         if view is None or zone is None or not self._leads() or zone.provider != self._provider:
             return None
-        # Failing writes change nothing, so the records that clients still get can be verified.
+        # Skip verification while a write is in flight, unless the zone's writes are failing. Failed
+        # writes change nothing, so the published records can still be verified.
         is_changing = zone.in_flight and not zone.error
         if view.unserved or is_changing or not zone.is_answered or view.name in zone.proxied:
             return None
@@ -65,6 +66,6 @@ class StatusPublishedRecords:
     def report_mismatch(self, zone: str) -> None:
         zones = self._status.value.zones
         known = zones.get(qualify_if_known(zone, self._provider, zones))
-        # a failing zone is reread as soon as possible anyway
+        # Do not request a read of a failing zone, which is already reread as soon as possible.
         if known is not None and not known.error:
             self._tell(ZonesPossiblyChanged((known.name,)))

@@ -52,7 +52,8 @@ from dnslb.model.status import DNS_SERVER, AlertFacts, Status
 from dnslb.net.clock import Clock
 from dnslb.ports import Alerts, Fence, PreparedWrite, Provider, Watched
 
-log = logging.getLogger("dnslb.daemon.zone_worker")  # JSON logs show this name
+# The logger's name differs from the module's, and is kept because JSON logs show it.
+log = logging.getLogger("dnslb.daemon.zone_worker")
 
 MARGIN_S = 0.1
 """The time allowed between checking the lease and sending the first byte: two iterations of a
@@ -662,8 +663,8 @@ class StatusZoneNews:
 
     def report_unresponsive(self, error: ProviderError | None) -> None:
         if error is None:
-            # Only clear an alert raised here: a follower shows the leader's alert under the same
-            # key.
+            # Clear the alert only if this listener raised it. A follower shows the leader's alert
+            # under the same kind and subject.
             if self._tells:
                 self._alerts.clear(SERVER_SILENT)
                 self._end_back_off()

@@ -39,7 +39,10 @@ _APPROVED_MAX = 100
 _NAMED_MAX = 2
 """The maximum number of load balancers that an outage alert mentions by name."""
 _OUTAGE_ALERTS_MAX = 100
-"""Only this many of the newest outages get an alert; older ones show as their effects."""
+"""The maximum number of outages that get a summary alert, newest first.
+
+Older outages appear only as the alerts of the load balancers that they affect.
+"""
 _first = attrgetter("first_mono")
 
 DnsStatus = Literal["withdrawn", "published", "absent", "unknown"]
@@ -331,7 +334,7 @@ def _subject_candidates(name: str, address: str) -> Iterator[str]:
 
 
 def _change_key(view: LoadBalancerView | None) -> tuple[object, ...]:
-    """Return the parts of a view that affect outages, for detecting changes."""
+    """Return the parts of a load balancer's status that affect outages, for detecting changes."""
     if view is None:
         return ()
     counts = (view.living, view.total, view.state)

@@ -58,7 +58,8 @@ def _alerts(
     rows: dict[str, StatusAlert] = {}
     for blocker, names in groups[:CAUSES_MAX]:
         text = f"{join_limited(names, 3)} cannot fail over: {blocker.cause}"
-        # Subjects identify alerts, and the A and AAAA records of a name can have different causes.
+        # Each alert needs a unique subject. A name appears twice if its A and AAAA records are
+        # blocked for different reasons, so the second alert gets a suffix.
         subject = f"{names[0]} AAAA" if names[0] in rows else names[0]
         rows[subject] = StatusAlert.new(
             "critical", NOT_READY, subject, text, blocker.fix or _RECHECK

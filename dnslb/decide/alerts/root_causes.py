@@ -96,7 +96,8 @@ def _find_root_cause(
             leaderless = _single_or_none(subjects.get("raft-no-leader", []))
             return row.subject if row.subject in silent else leaderless
         case "zone-error" | "zone-errors" | "zone-unknown" | "not-published":
-            # An instance that was fenced out does not retry, so that is the cause to report.
+            # Prefer the alert about being fenced out as the root cause, because such an instance
+            # has stopped writing and will not retry the zone.
             return _single_or_none(subjects.get("resigned", [])) or _zone_failure_cause(
                 row, subjects, zones
             )

@@ -87,7 +87,7 @@ def load_balancer_alerts(view: LoadBalancerView, settings: Settings) -> list[Sta
         text = f"{view.name} is down: {view.sentence}; in DNS now: {shown}"
         rows.append(StatusAlert.new("critical", "all-down", view.name, text, next_step))
     elif view.unserved:
-        pass  # The zone's alert gives the reason.
+        pass  # DNS does not serve this name's records, and the zone's alert already explains why.
     elif view.state == "unknown":
         text = f"{view.name}: {view.sentence}"
         rows.append(StatusAlert.new("warning", "unknown", view.name, text, next_step))
@@ -179,10 +179,13 @@ def agent_alerts(
 def startup_gate_alerts(
     why: str, agents: Sequence[AgentView], settings: Settings
 ) -> list[StatusAlert]:
-    """Return the alert for a startup gate that stays closed although enough agents report."""
+    """Return the alert for writes that are still blocked at startup although enough agents report.
+
+    This happens when the agents have not finished their first round of health checks.
+    """
     fresh = [agent for agent in agents if agent.fresh]
     if len(fresh) < settings.quorum:
-        return []  # `agent_alerts` reports this.
+        return []  # Too few agents are reporting, and `agent_alerts` already has an alert for that.
     late = [agent.name for agent in fresh if agent.report and not agent.report.complete]
     step = (
         "check the log and the load of "
@@ -432,8 +435,8 @@ def released_name_alerts(
     """Return an alert for each name that has records of ours but is no longer configured."""
     rows = []
     for name in names:
-        # It may never have been configured here: the marker also lists the names of other instances
-        # with our owner id.
+        # The name may belong to another instance with the same owner id, whose names the ownership
+        # marker also lists. The advice therefore warns before deleting.
         text = f"{name} is no longer configured; its records stay in DNS without failover"
         step = (
             f"dnslbctl release {name} to stop managing it; add --delete to remove its records, "
@@ -505,9 +508,10 @@ def override_and_pause_alerts(
 
 
 def _warning_time_wall(order: Override | Pause) -> float:
-    """Return when an override or pause becomes a warning, as wall-clock time.
+    """Return the wall-clock time at which an override or pause starts to raise a warning.
 
-    That is shortly before it expires or, without an expiry, once it has been active for long.
+    That is shortly before it expires or, if it has no expiry, once it has been active for so long
+    that it may have been forgotten.
     """
     if order.expires_wall is not None:
         length_s = order.expires_wall - order.created_wall

@@ -1,4 +1,4 @@
-"""Compares this instance's configuration with the active one, by which DNS was last written.
+"""Compares this instance's configuration with the active one: the one last used to write DNS.
 
 Members of a cluster can have different files during a rollout, or by accident. A new leader holds
 the changes that only its own configuration would cause, until an operator approves them or all
@@ -155,7 +155,8 @@ class ActiveConfiguration:
     def configure(self, settings: Settings, *, leads: bool) -> None:
         """Use new settings.
 
-        On the leader, they become active for each load balancer whose previous configuration was.
+        On the leader, a load balancer's new configuration becomes the active one if its previous
+        configuration was active.
         """
         before, stored = self._mine, self._stored.prints
         lbs = settings.loadbalancers if settings.digest else ()

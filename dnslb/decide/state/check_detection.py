@@ -148,7 +148,8 @@ class CheckDetector:
         if known is None or known.way.protocol == "tcp":
             seen = self._agreed_responses(lb, details)
             way = detect_check(seen)
-            # An ACME client can listen on port 80 for a few seconds, even on a mail server.
+            # If servers start to respond over HTTP only later, wait until that is stable. An ACME
+            # client can listen on port 80 for a few seconds, even on a mail server.
             is_new = known is None and lb.name in self.notes
             is_brief = way is not None and way.protocol == "http" and is_new
             if not self._is_stable(lb.name, way if is_brief else None, now) and is_brief:

@@ -55,9 +55,9 @@ def inherited_overrides(
         present, decided = configured[plain], set(override.decided_for)
         must_record = False
         if not decided:
-            # An older release stored this override. Assume that it covers today's providers, and
-            # store that if a provider is absent: once it is added back, the difference could not be
-            # detected.
+            # Older releases stored no provider list with an override, so assume that it covers the
+            # current providers. If a provider is absent now, store that list: once the provider is
+            # added back, nothing else would show that it missed the override.
             decided = {p for p, name in present.items() if name in owned or name == override.lb}
             must_record = bool(decided) and plain in has_absent_provider
         heirs = {
@@ -88,7 +88,8 @@ def _same_server(override: Override, lb: LoadBalancer, settings: Settings) -> li
     origin = settings.by_name.get(override.lb)
     there = {override.endpoint} if origin is None else _subjects(origin)
     if override.endpoint in there:
-        with contextlib.suppress(InvalidValue):  # An override of a site has no check.
+        # A site override is not an endpoint id, so parsing it fails and nothing matches.
+        with contextlib.suppress(InvalidValue):
             label = Endpoint.from_id(encode_subject(override.endpoint)).label
             same = (decode_subject(one.id) for one in lb.endpoints if one.label == label)
             return [subject for subject in same if subject not in there]

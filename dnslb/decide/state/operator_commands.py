@@ -225,7 +225,8 @@ def _override_key_and_label(balancer: Balancer, endpoint: Endpoint) -> tuple[tup
     """
     if endpoint in balancer.lb.visits.checks:
         return (balancer.lb.name, endpoint.address), endpoint.address
-    # The id that stands for an address in stored state would be read back as that address.
+    # Decode the id as the store does when loading, so that the key is the same after a restart. An
+    # id that encodes a bare address is loaded as that address.
     return (balancer.lb.name, decode_subject(endpoint.id)), endpoint.display_name
 
 

@@ -23,7 +23,7 @@ _TOLERANCE_S = 1.0
 
 OverrideOrPause = Override | Pause
 _Period = tuple[float, float]
-"""The creation and expiry time of an override; its copies at other providers share them."""
+"""The creation and expiry time of an override, which its copies at other providers also have."""
 
 
 class OverrideExpiry:
@@ -59,7 +59,8 @@ class OverrideExpiry:
         self._ends_boot = {one: at for one, at in self._ends_boot.items() if one in orders}
         for created_wall, expires_wall in orders - known if not first else ():
             given_s, left_s = expires_wall - created_wall, expires_wall - now.wall
-            # The times may come from another member's clock, and either clock may be wrong.
+            # Another member may have set these times, and its clock or ours may be wrong. Use the
+            # remaining time only if it is plausible, and otherwise the full duration.
             lasts_s = left_s if 0 < left_s < given_s else given_s
             self._ends_boot[created_wall, expires_wall] = now.boot + lasts_s - _TOLERANCE_S
 

@@ -1,4 +1,6 @@
-"""Determines which records are still ours after a zone's provider location has changed."""
+"""Determines which records are still ours after a zone's provider, server, account or owner id has
+changed.
+"""
 
 from __future__ import annotations
 
@@ -41,8 +43,8 @@ class RelocatedOwnership:
         self._journal = journal
         # The zones whose marker is being read.
         self._asked: set[str] = set()
-        # For each zone found not to be ours, the version of the decisions that must be stored
-        # first.
+        # For each zone found not to be ours, the state version that must be durable before its
+        # ownership marker is written.
         self._judged: dict[str, int] = {}
         # The zone of each unconfigured name that a marker listed, until its records are read.
         self.left_behind: dict[str, str] = {}
@@ -90,8 +92,8 @@ class RelocatedOwnership:
         zone.fence_trouble = None
         token = event.token
         known = self._store.decisions.set_aside_rrsets(zone.name).keys()
-        # An operator's command can write a marker with this epoch to any zone, so it proves
-        # nothing.
+        # A marker with `NOBODYS_EPOCH` does not prove that the records are ours, because an
+        # operator can write one to any zone from the command line.
         ours = (
             token is not None
             and token.owner_id == self._settings.owner_id
@@ -121,7 +123,11 @@ class RelocatedOwnership:
                 self._zones.assign_name(name, zone.name)
 
     def record_reading(self, zone: ZoneState, now: Now) -> None:
-        """Record left-behind names as owned, and decide ownership in a zone that has no marker."""
+        """Use a zone read to settle which of the zone's records are ours.
+
+        Unconfigured names that the ownership marker listed are recorded as owned. In a zone without
+        a marker, the records that are unchanged stay ours.
+        """
         capabilities = self._settings.provider_of(zone.name).capabilities
         decisions = self._store.decisions
         for name in [n for n, z in self.left_behind.items() if z == zone.name]:

@@ -82,12 +82,14 @@ class WriteAheadState:
         # The changes to ``_owned`` that have not been proposed to the store yet.
         self._changed: dict[RRsetKey, OwnedRRset | None] = {}
         self._configured = self._settings = Settings()
-        # The location of each zone's owned records; the key `PLACE_OF_ALL` has the default.
+        # Where each zone's owned records were written (provider, server, account and owner id). The
+        # key `PLACE_OF_ALL` has the default.
         self._places: dict[str, str] = {}
         self._places_changed: dict[str, str] = {}
         self._naming: dict[str, ZoneHolder] = {}
         self._naming_changed: dict[str, ZoneHolder | None] = {}
-        # By zone, the RRsets that were owned at a different location.
+        # By zone, the RRsets that were written to a different server or account, or under another
+        # owner id, and may no longer be ours.
         self._aside: dict[str, dict[RRsetKey, OwnedRRset]] = {}
         self._guard_version = self.guard.version
         self.version = 0
@@ -107,7 +109,9 @@ class WriteAheadState:
         return self._owned
 
     def names(self) -> set[str]:
-        """Return all names that have owned records, including records that are set aside."""
+        """Return all names that have owned records, including those written to a previous server or
+        account.
+        """
         return {key.name for keys in (self._owned, *self._aside.values()) for key in keys}
 
     @property
@@ -137,7 +141,11 @@ class WriteAheadState:
         self._set_aside_relocated(leads)
 
     def use_locations(self, settings: Settings, *, leads: bool) -> None:
-        """Use these settings' provider locations, setting aside records owned elsewhere."""
+        """Adopt the provider, server, account and owner id from these settings.
+
+        Records written under different values do not count as owned until `resolve_ownership`
+        decides.
+        """
         if settings is self._configured:
             return
         self._configured = settings
@@ -156,7 +164,9 @@ class WriteAheadState:
 
     @property
     def _default_location(self) -> str:
-        """The location of zones without an entry in ``_places``; "" if there is no provider."""
+        """The default provider location (server, account and owner id); "" if there is
+        no provider.
+        """
         providers = self._settings.providers
         return self._settings.provider_of("").place or (providers[0].place if providers else "")
 
@@ -164,7 +174,11 @@ class WriteAheadState:
         return self._settings.provider_of(zone).place
 
     def _set_aside_relocated(self, leads: bool) -> None:
-        """Move the RRsets stored for a different location from ``_owned`` to ``_aside``."""
+        """Stop treating RRsets as owned if they were written to a different server or account.
+
+        The same applies to a different owner id. They are kept separately until `resolve_ownership`
+        decides whether they are still ours.
+        """
         usual = self._default_location
         if not (leads or self._settings.dry_run):
             return
@@ -179,12 +193,13 @@ class WriteAheadState:
         ended = {} if naming else self._naming
         for key, owned in list(self._owned.items()):
             here = self._location_of(owned.zone)
-            # Older releases stored no locations, so assume the current one.
+            # Older releases did not store where a record was written, so assume the current server
+            # and account.
             place = self._places.get(owned.zone, before) or here
             holder = of_closest_zone(plain_name(owned.zone), ended) if ended else None
             if place != here and holder is not None and holder.is_final:
-                # One unnamed provider has replaced several. The marker names us at each of them and
-                # so proves nothing; forget the record.
+                # A single provider has replaced several named ones. Each of those had a marker with
+                # our owner id, so the marker cannot show which one remains. Forget the record.
                 self._changed[key] = None
                 del self._owned[key]
                 self.names_revision += 1
@@ -220,7 +235,11 @@ class WriteAheadState:
         self.version += 1
 
     def resend_missing_locations(self, stored: Checkpoint) -> None:
-        """Queue locations that the store lacks for the next commit; older members drop them."""
+        """Queue for the next commit the zones' provider locations that the stored state lacks.
+
+        A location is the server, account and owner id. Members of an older release drop these
+        fields.
+        """
         if stored.places != self._places:
             missing = {zone: p for zone, p in self._places.items() if stored.places.get(zone) != p}
             self._places_changed = {**missing, **self._places_changed}
@@ -229,18 +248,24 @@ class WriteAheadState:
 
     @property
     def zones_with_unknown_ownership(self) -> AbstractSet[str]:
-        """The zones with set-aside records whose ownership at the current location is undecided."""
+        """The zones whose server, account or owner id changed, and whose records may no longer be
+        ours.
+        """
         return self._aside.keys()
 
     def set_aside_rrsets(self, zone: str) -> Mapping[RRsetKey, OwnedRRset]:
-        """Return the zone's RRsets that were owned at a different location."""
+        """Return the zone's RRsets that were owned at its previous server, account or owner id."""
         return self._aside.get(zone, {})
 
     def resolve_ownership(self, zone: str, ours: AbstractSet[RRsetKey]) -> None:
-        """Restore the zone's set-aside RRsets that are in ``ours``, and forget the others."""
+        """Settle ownership after a zone's server, account or owner id has changed.
+
+        Of the RRsets that were owned before, those in ``ours`` are owned again, and the others are
+        forgotten.
+        """
         for key, owned in self._aside.pop(zone, {}).items():
             if key in self._owned:
-                continue  # It has since been recorded as owned in another zone.
+                continue  # The RRset has meanwhile been recorded as owned in another zone.
             if key in ours:
                 self._owned[key] = owned
             else:
@@ -511,7 +536,8 @@ class StoreClient:
         """
         changes = accepted.changes
         if self._inherited and self._upkeep is None and not self._commands:
-            # Otherwise an inherited override that this command clears would be inherited again.
+            # Store the inherited overrides first. Otherwise one that this command clears would be
+            # inherited again.
             changes = (SetOverrides(self._inherited), *changes)
         if accepted.forget:
             keys = [key for key in self.decisions.owned if key.name in accepted.forget]

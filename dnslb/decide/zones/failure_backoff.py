@@ -130,7 +130,10 @@ class RefusalQuarantine:
         self._blocked_until_mono: dict[Blocker, float] = {}
 
     def note_blockers(self, blockers: Mapping[RRsetKey, Blocker]) -> None:
-        """Use a new result of the readiness check. If a blocker is gone, all back-off ends."""
+        """Use a new result of the readiness check, which finds RRsets that cannot be written.
+
+        If a cause that it reported earlier is gone, all back-off ends.
+        """
         if not self._blockers.keys() <= blockers.keys():
             self.retry()
         self._blockers = blockers
@@ -138,9 +141,10 @@ class RefusalQuarantine:
             self._disproved.intersection_update(blockers.values())
 
     def is_explained_by_blocker(self, changes: Collection[Change], failure: Failure) -> bool:
-        """Return whether a failed write is explained by a known blocker, rather than by the zone.
+        """Return whether the readiness check has already found a cause for this failed write.
 
-        Not every refusal is recognizable: Knot's has no signature, so its outcome is unknown.
+        The failure then does not count against the whole zone. Not every refusal is recognizable as
+        one: Knot's is unsigned, so the write's outcome is reported as unknown.
         """
         return failure.kind in ("unknown", "temporary") and bool(self._blockers_of(changes))
 
@@ -167,7 +171,8 @@ class RefusalQuarantine:
         if len(sound) < 2:
             self._at_most = None
         if self._at_most is not None:
-            # Send withdrawals first: among thousands of additions, the search takes a dozen writes.
+            # While searching for the refused RRset, send withdrawals first. Among thousands of
+            # additions, the search would delay them by a dozen writes.
             sound = [u for u in sound if any(change.withdrawn for change in units[u])] or sound
         due = [u for u, refused in self._refused.items() if refused.not_before_mono <= now.mono]
         due = [unit for unit in due if unit in units]
@@ -202,7 +207,8 @@ class RefusalQuarantine:
         self._refused[unit] = _RefusedRRset(trouble, now.mono + wait_s)
         self._blocked_until_mono |= dict.fromkeys(self._blockers_of(changes), now.mono + wait_s)
         if failure.refused_s_max is not None:
-            # One retry shows whether the cause is gone, so the refused RRsets take turns.
+            # Retrying any one RRset shows whether the cause is gone, so the refused RRsets share
+            # one retry time and take turns.
             next_mono = now.mono + min(wait_s, REFUSED_S_MAX / len(self._refused))
             for one, refused in self._refused.items():
                 self._refused[one] = refused._replace(not_before_mono=next_mono)
@@ -212,7 +218,8 @@ class RefusalQuarantine:
         """Record a successful write; if it included a refused RRset, retry the others at once."""
         self._has_accepted = True
         if self._blockers:
-            # A test write leaves the RRset alone, so it proves nothing about its blocker.
+            # A test write does not modify the RRset, so its success does not disprove a problem
+            # that the readiness check found.
             self._disproved |= self._blockers_of(c for c in changes if not c.renews)
         units = _group_into_write_units(changes)
         if self._refused.keys() & units.keys():

@@ -21,9 +21,10 @@ from dnslb.model.records import Change
 WAITS_FOR_BUDGET = "drift repair is delayed to stay within half of the provider's rate limit"
 _GRANT_S = 10.0
 _SCAN_RESERVE = 0.5
-"""The share of a burst that periodic scans leave unused.
+"""The share of the rate limit's burst allowance that periodic zone scans leave unused.
 
-Without it, the read that finds an emptied name would wait for minutes under a daily limit.
+Without this reserve, under a daily limit, the read that detects a name's deleted records would wait
+for minutes.
 """
 _SEARCH_SHARE = 0.25
 """The share of the budget for repeated lookups of zones that the provider does not have."""
@@ -83,7 +84,9 @@ class _ProviderBudget:
         self.grants[zone, kind] = _Grant(cost, mono + _GRANT_S)
 
     def request_grant(self, zone: str, kind: RoutineWork, cost: Cost, mono: float) -> Cost | None:
-        """Return what the zone's grant covers, or None if it has to wait for its turn."""
+        """Request rate limit budget for a zone; return the amount granted, or None if it has to
+        wait.
+        """
         grant = self.grants.get((zone, kind))
         if grant is not None and mono <= grant.until_mono:
             return grant.cost
@@ -205,7 +208,8 @@ class RateLimitPacer:
         granted = account.request_grant(zone, RoutineWork.REPAIR, wanted, mono)
         left_out = {name for name, cost in costs.items() if granted is None or cost > granted}
         if granted is not None and len(left_out) == len(costs):
-            # The records changed while the zone waited, and its grant covers none of them.
+            # The changes have grown while the zone waited, and the granted budget covers none of
+            # them. Request a new grant.
             account.drop(zone, RoutineWork.REPAIR)
             return self.admit_changes(zone, changes, repairs, mono)
         return [change for change in changes if change.key.name not in left_out]

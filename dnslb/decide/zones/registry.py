@@ -152,14 +152,14 @@ class ZoneRegistry:
         return self._contacts.setdefault(self._settings.provider_of(name).name, _ProviderState())
 
     def begin_pass(self, mono: float) -> None:
-        """Start a pass by adding the zones that are due to ``news``."""
+        """Start a controller pass by queueing the zones whose timers are due."""
         self.news.update(self._due.pop_due(mono), self.pacing.issue_grants(mono))
         self.to_ask |= self.news
         for contact in self._contacts.values():
             self.to_ask.update(contact.waiting.pop_due(mono if contact.searches else NEVER))
 
     def end_pass(self, mono: float) -> None:
-        """End a pass by rescheduling the zones in ``news``, and clearing it."""
+        """End a controller pass by rescheduling the zones that it processed."""
         upload_s = self._settings.upload_interval_s
         for name in self.news:
             zone = self.by_name.get(name)
@@ -448,7 +448,7 @@ class ZoneRegistry:
         return RoutineWork.RECHECK if is_retry and members <= zone.names_read else None
 
     def prioritize_read(self, zone: str) -> None:
-        """Exempt the zone's next read from the budget, since a change is waiting for it."""
+        """Exempt the zone's next read from rate limit pacing, since a change is waiting for it."""
         self.pacing.exempt_read(zone)
         self.to_ask.add(zone)
 
@@ -477,14 +477,15 @@ class ZoneRegistry:
         self._alone_since_mono, self._is_calm = mono, clean
         self.news.update(zones)
         for name in zones:
-            if (zone := self.by_name.get(name)) is not None:  # Otherwise its provider was removed.
+            # The zone is missing if its provider was removed.
+            if (zone := self.by_name.get(name)) is not None:
                 zone.on_lease_acquired(self._read_after_mono(name))
         for search in self._searches.values():
             search.not_before_mono = float("-inf")
         self._search_due_mono = float("-inf")
 
     def on_lease_lost(self) -> None:
-        """Clear the failures of the zones in ``news``; the new lease holder reports its own."""
+        """Clear the failures of the zones in this pass; the new lease holder reports its own."""
         for name in self.news & self.by_name.keys():
             self.by_name[name].on_lease_lost()
 

@@ -63,7 +63,9 @@ class ZoneState:
     rrsets: dict[RRsetKey, RRset] = field(default_factory=dict)
     cnames: dict[str, str] = field(default_factory=dict)
     hidden: frozenset[str] = frozenset()
-    """The names that another zone is authoritative for."""
+    """The names for which a different zone is authoritative, so that records here have
+    no effect.
+    """
     proxied: frozenset[str] = frozenset()
     names_read: frozenset[str] = frozenset()
     basis: object = None
@@ -85,7 +87,10 @@ class ZoneState:
     outstanding: dict[str, Plan] = field(default_factory=dict)
     """The writes in flight, by plan id."""
     left_behind: set[str] = field(default_factory=set)
-    """The ids of writes in flight at the zone's previous location, whose outcome is ignored."""
+    """The ids of writes still in flight to the zone's previous server or account.
+
+    Their outcome is ignored.
+    """
     unanswered: dict[RRsetKey, list[UnconfirmedWrite]] = field(default_factory=dict)
     """The writes with an unknown outcome, kept until their RRset is read."""
     fence: FencingToken | None = None
@@ -128,15 +133,15 @@ class ZoneState:
     missing: bool = False
     """Whether the provider has reported, since the last read, that the zone does not exist."""
     serial_fell: bool = False
-    needs_test_write: bool = False
-    """See `ZoneReading.needs_test_write`."""
     """Whether the serial must be incremented for secondaries; see `ZoneReading.serial_fell`."""
+    needs_test_write: bool = False
+    """Whether the provider requests a no-op write to test its servers."""
     wildcards: dict[str, Wildcard] = field(default_factory=dict)
     """The wildcard that currently matches each name; see `ZoneReading.wildcards`."""
     blockers: Mapping[RRsetKey, Blocker] = field(default_factory=dict)
     """The result of the last readiness check; the same object until it changes."""
     blocked_readings: int = 0
-    """The number of consecutive reads that had blockers."""
+    """The number of consecutive reads in which the readiness check found a problem."""
 
     def on_lease_acquired(self, read_after_mono: float) -> None:
         """Require a new marker claim, and a new read no earlier than ``read_after_mono``.
@@ -303,7 +308,9 @@ class ZoneState:
             self.unanswered[change.key] = [*earlier, newest]
 
     def abandon_writes_in_flight(self) -> None:
-        """Stop tracking the writes in flight, because the zone's provider location has changed."""
+        """Stop tracking the writes in flight, because the zone's server, account or owner id has
+        changed.
+        """
         self.left_behind.update(self.outstanding)
         self.outstanding.clear()
         self.unanswered.clear()
@@ -383,7 +390,10 @@ class ZoneState:
         self.written_mono = mono
 
     def may_write_at(self, upload_s: float | None) -> float:
-        """Return when the pause after the last write ends; ``upload_s``, if set, is its length."""
+        """Return the earliest time for the next write.
+
+        ``upload_s`` is a fixed interval between writes; if it is None, the adaptive pause applies.
+        """
         return self.written_mono + (self.pause_s if upload_s is None else upload_s)
 
     def next_due(self, download_s: float, upload_s: float | None, mono: float) -> float:
@@ -395,7 +405,10 @@ class ZoneState:
         return min((at for at in due if at > mono), default=float("inf"))
 
     def all_blockers(self, settings: Settings) -> Mapping[RRsetKey, Blocker]:
-        """Return the provider's blockers, and those in the configuration of proxied names."""
+        """Return all reasons why RRsets cannot fail over.
+
+        They come from the provider's readiness check, and from the configuration of proxied names.
+        """
         if not self.proxied:
             return self.blockers
         lbs = (settings.by_name[name] for name in self.proxied if name in settings.by_name)
