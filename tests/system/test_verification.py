@@ -156,7 +156,7 @@ def test_a_secondary_of_bind_lags_until_it_transfers(tmp_path: Path, named: Star
         stage.wait(lambda: ground.values("www.example.org") == {"192.0.2.1", "192.0.2.2"})
         lagging = [(f"127.0.0.1:{second.port}", False, True)]
         stage.wait(lambda: lags(stage) == lagging)
-        assert f"127.0.0.1:{second.port} answers" in stage.ctl("changes").stdout
+        assert f"127.0.0.1:{second.port} returns" in stage.ctl("changes").stdout
         assert "dnslb_zone_server_lagging{" in metrics(stage)
         second.rndc("retransfer", "example.org")
         stage.wait(lambda: newest(stage)["state"] == "published")
