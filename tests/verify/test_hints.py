@@ -47,7 +47,8 @@ async def test_down_address_in_https_hint_alerts_until_recovered_or_removed(
     nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
     world, board = World(), Board()
-    nursery.start_soon(HttpsHintChecker(world.find, world, world, board).run)  # type: ignore[arg-type]
+    checker = HttpsHintChecker(world.find, world, world, board)  # type: ignore[arg-type]
+    nursery.start_soon(checker.run)
     await trio.sleep(30)
     assert board.rows == {}
     world.lost = {WWW: {"192.0.2.2", "192.0.2.9"}}
