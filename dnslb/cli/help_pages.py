@@ -20,12 +20,13 @@ RUN = HelpPage(
 )
 INIT = HelpPage(
     "init",
-    "NAME[:PORT]... [-o FILE] [--owner-id ID] [PROVIDER FLAGS]",
+    "NAME[:PORT|/PATH]... [-o FILE] [--owner-id ID] [PROVIDER FLAGS]",
     "generate a configuration from existing DNS records",
     "Generate a configuration for names that are already in DNS, then run 'dnslb plan' with it, "
     "which should show no changes. DNS is not modified.\n\n"
     "It looks for each zone in the name servers of this machine, then queries the zone's name "
-    "servers, and probes each address as a client would. For a service other than a website, give "
+    "servers, and probes each address as a client would. For a website, it looks for a request "
+    "that reaches the application; NAME/PATH names its health endpoint. For another service, give "
     "NAME:PORT. To choose the DNS provider yourself, give --provider and its flags (see 'dnslb run "
     "--help').",
     ("dnslb init www.example.org mail.example.org:25 -o dnslb.toml",),

@@ -14,6 +14,7 @@ import pytest
 import trio
 
 from dnslb.cli.init import prompts, survey
+from dnslb.cli.init.application_check import ApplicationCheck, Evidence
 from dnslb.cli.init.dns_queries import ExistingRecords
 from dnslb.cli.init.hosted_services import SERVICES, detect_hosted_service
 from dnslb.cli.init.local_servers import LocalNameServers
@@ -25,6 +26,7 @@ from dnslb.cli.init.zone_location import ZoneLocation, hosted_service_location
 from dnslb.errors import DnslbError
 from dnslb.model.auto_checks import DetectionResult, detect_check
 from dnslb.model.reason import Reason
+from dnslb.net.http.client import ClientResponse
 from dnslb.verify.dns_query import NameServer
 
 A, B = "192.0.2.1", "192.0.2.2"
@@ -37,7 +39,10 @@ PLACE = ZoneLocation("example.org", "named on this machine", (NameServer("127.0.
     [
         ([], "expected at least one name"),
         (["https://www.example.org:80/x"], "is a URL: give only the DNS name, www.example.org"),
-        (["www.example.org/x"], "is a URL: give only the DNS name, www.example.org"),
+        (["www.example.org/a b"], "'/a b': expected a URL path such as /health"),
+        (["www.example.org:8080/health"], "give a port or a path, not both"),
+        (["www.example.org/a", "www.example.org/b"], "www.example.org is given twice"),
+        (["192.0.2.1/health"], "192.0.2.1 is an IP address"),
         (["www"], "add its domain, as in www.example.org"),
         (["192.0.2.1"], "192.0.2.1 is an IP address: give the DNS name that points to it"),
         (["2001:db8::1"], "is an IP address: give the DNS name that points to it"),
@@ -86,6 +91,27 @@ def test_generated_file_reports_server_health_for_each_name() -> None:
     text = text_of(site)
     assert f"http://www.example.org/: 1 of 2 servers healthy; {B} failed" in text
     assert f'"www.example.org" = ["{A}", "{B}"]' in text
+
+
+def test_name_with_paths_gets_a_table_after_the_plain_names() -> None:
+    plain = visited("www.example.org", DetectionResult("http", A, 200))
+    assert plain.visit is not None
+    found = ApplicationCheck(
+        Evidence("GET", "/up", ClientResponse(200, {}, b"")),
+        Evidence("OPTIONS", "/", ClientResponse(405, {}, b"")),
+    )
+    sites = [
+        replace(plain, name="app.example.org", visit=replace(plain.visit, application=found)),
+        replace(plain, name="api.example.org", path="/ready"),
+        SurveyedName("new.example.org", PLACE, ExistingRecords(), path="/ready"),
+        plain,
+    ]
+    assert tomllib.loads(render_config(sites))["lb"] == {
+        "app.example.org": {"endpoints": [A], "path": "/up", "options-path": "/"},
+        "api.example.org": {"endpoints": [A], "path": "/ready"},
+        "www.example.org": [A],
+    }
+    assert "1 of 1 server healthy. GET /up returns 200" in text_of(*sites)
 
 
 def test_names_that_need_manual_input_get_an_explanation() -> None:

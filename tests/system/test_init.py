@@ -215,7 +215,9 @@ def test_init_generates_octodns_configuration_for_a_hosted_zone(sites: tuple[Sit
     assert "for any host name by 192.0.2.2," in " ".join(done.stdout.replace("# ", "").split())
     assert given["octodns-class"] == "octodns_cloudflare.CloudflareProvider"
     assert given["octodns"] == {"token": "env:CLOUDFLARE_TOKEN"}
-    assert given["lb"] == {"www.example.org": ["192.0.2.1", "192.0.2.2"]}
+    assert given["lb"] == {
+        "www.example.org": {"endpoints": ["192.0.2.1", "192.0.2.2"], "options-path": "/"}
+    }
     assert "CLOUDFLARE_TOKEN" in done.stderr
     assert done.returncode == 1
 

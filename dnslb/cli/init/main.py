@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 import sys
 import tempfile
+from collections import Counter
 from collections.abc import Sequence
 from contextlib import redirect_stdout
 from dataclasses import replace
@@ -45,6 +46,7 @@ from dnslb.config.config import FLAGS_BY_NAME, Config
 from dnslb.config.errors import ConfigProblems
 from dnslb.config.flag_types import PATH, SECRET
 from dnslb.config.load import load_config
+from dnslb.config.table_keys import REQUEST_PATH
 from dnslb.errors import DnslbError, InvalidValue
 from dnslb.model.names import to_name
 
@@ -65,6 +67,9 @@ def run(argv: Sequence[str]) -> int:
     if len(given.words) > NAMES_MAX:
         raise DnslbError(f"at most {NAMES_MAX} names at once; {len(given.words)} were given")
     wanted = tuple(dict.fromkeys(map(_parse_name_argument, given.words)))
+    for name, count in Counter(one.name for one in wanted).items():
+        if count > 1:
+            raise DnslbError(f"{name} is given twice, with different ports or paths")
     path = given[OUTPUT]
     if path is not None and os.path.lexists(path) and not has_only_comments(path):
         raise DnslbError(f"{path} already exists; refusing to overwrite it")
@@ -91,9 +96,8 @@ def run(argv: Sequence[str]) -> int:
             keys = {site.place.settings.get("bind-key-file") for site in sites}
             text = with_copied_keys(text, map(Path, filter(None, keys)), path.parent / SECRETS)
         _write(path, text)
-        _print_to_stderr(
-            *(describe_findings(site) for site in sites if site.needs_attention), f"Wrote {path}"
-        )
+        shown = [site for site in sites if site.needs_attention or site.visit is not None]
+        _print_to_stderr(*map(describe_findings, shown), f"Wrote {path}")
     if missing := sites[0].place.missing:
         raise DnslbError(f"the configuration is incomplete: {missing}")
     if not any(site.standing.addresses for site in sites):
@@ -107,16 +111,22 @@ def run(argv: Sequence[str]) -> int:
 
 
 def _parse_name_argument(word: str) -> RequestedName:
-    if "://" in word or "/" in word:
-        host = word.partition("://")[2].partition("/")[0] or word.partition("/")[0]
+    if "://" in word:
+        host = word.partition("://")[2].partition("/")[0]
         raise DnslbError(
             f"{word[:80]!r} is a URL: give only the DNS name, {host.rpartition('@')[2]}"
         )
+    word, slash, rest = word.partition("/")
+    path = _parse_path(slash + rest) if rest else ""
     if is_address(word):
         raise DnslbError(f"{word} is an IP address: give the DNS name that points to it")
     name, colon, port = word.partition(":")
     if colon and not is_port(port):
         raise DnslbError(f"{word[:80]!r}: expected a port from 1 to 65535 after the colon")
+    if colon and path:
+        raise DnslbError(
+            f"{word[:80]!r}: give a port or a path, not both; a path is checked on port 443 or 80"
+        )
     try:
         name = to_name(name)
     except InvalidValue as error:
@@ -125,7 +135,14 @@ def _parse_name_argument(word: str) -> RequestedName:
         raise DnslbError(
             f"{name} is not a fully qualified name: add its domain, as in {name}.example.org"
         )
-    return RequestedName(name, int(port or 0))
+    return RequestedName(name, int(port or 0), path)
+
+
+def _parse_path(text: str) -> str:
+    try:
+        return str(REQUEST_PATH.read(text))
+    except ValueError:
+        raise DnslbError(f"{text[:80]!r}: expected {REQUEST_PATH.expected}") from None
 
 
 def _provider_from_flags(flags: Sequence[str]) -> ChosenProvider | None:

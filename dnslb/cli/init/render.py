@@ -7,6 +7,7 @@ import sys
 import textwrap
 from collections.abc import Iterator, Sequence
 
+from dnslb.cli.init.application_report import describe_application_check
 from dnslb.cli.init.survey import SurveyedName
 from dnslb.cli.init.zone_location import octodns_lines, provider_toml_lines
 from dnslb.decide.explanations import join_limited, plural
@@ -65,9 +66,9 @@ def render_config(sites: Sequence[SurveyedName], owner_id: str | None = None) ->
             f"resolvers may cache a failed address for up to {ttl} s (the TTL); set ttl to lower it"
         )
         lines += _comment(text)
-    for site in sites:
-        lines += _comment(describe_findings(site))
-        lines += [] if site.standing.alias else [_loadbalancer_line(site)]
+    # In TOML, the plain keys of [lb] must precede its tables.
+    for site in sorted(sites, key=lambda site: bool(_check_keys(site))):
+        lines += _loadbalancer_lines(site)
     return "\n".join([*lines, ""])
 
 
@@ -101,14 +102,35 @@ def _comment(text: str) -> Iterator[str]:
     )
 
 
-def _loadbalancer_line(site: SurveyedName) -> str:
+def _check_keys(site: SurveyedName) -> dict[str, object]:
+    """Return the keys that a name needs besides its endpoints."""
+    keys: dict[str, object] = {"path": site.path} if site.path else {}
+    if found := site.visit and site.visit.application:
+        keys |= {"path": found.health.path} if found.health else {}
+        keys |= {"options-path": found.options.path} if found.options else {}
+    return keys
+
+
+def _loadbalancer_lines(site: SurveyedName) -> list[str]:
+    comment = list(_comment(describe_findings(site)))
+    if site.standing.alias:
+        return comment
+    name, keys = json.dumps(site.name), _check_keys(site)
+    endpoints = json.dumps(_endpoints(site) or ["ADDRESS", "ADDRESS"])
+    lines = [f"{name} = {endpoints}"]
+    if keys:
+        comment.insert(0, "")
+        lines = [f"[lb.{name}]", f"endpoints = {endpoints}"]
+        lines += [f"{key} = {json.dumps(value)}" for key, value in keys.items()]
+    return comment + (lines if site.standing.addresses else [f"# {line}" for line in lines])
+
+
+def _endpoints(site: SurveyedName) -> Sequence[str]:
     addresses = site.standing.addresses
-    if not addresses:
-        return f'# {json.dumps(site.name)} = ["ADDRESS", "ADDRESS"]'
     if site.port:
         hosts = [f"[{one}]" if ":" in one else one for one in addresses]
         addresses = tuple(f"tcp://{host}:{site.port}" for host in hosts)
-    return f"{json.dumps(site.name)} = {json.dumps(addresses)}"
+    return addresses
 
 
 def describe_findings(site: SurveyedName) -> str:
@@ -138,7 +160,7 @@ def describe_findings(site: SurveyedName) -> str:
     own = [one for one in visit.seen if one.protocol == visit.way.protocol]
     living = [one for one in own if one.is_working]
     host = template_endpoint(name, own[0].host).monitor.host_header
-    url = f"{visit.way.protocol}://{host}/"
+    url = f"{visit.way.protocol}://{host}{site.path or '/'}"
     text = f"{url}: {len(living)} of {plural(len(own), 'server')} healthy"
     dead = [f"{one.host} failed ({one})" for one in own if not one.is_working]
     text = "; ".join([text, *dead[:3]])
@@ -150,4 +172,6 @@ def describe_findings(site: SurveyedName) -> str:
         )
     if standing.wildcard:
         text += f"; it currently resolves through {standing.wildcard}, and will get its own records"
+    if visit.application is not None:
+        text += f". {describe_application_check(visit.application)}"
     return text

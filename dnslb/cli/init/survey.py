@@ -25,6 +25,8 @@ class RequestedName(NamedTuple):
 
     name: str
     port: int = 0
+    path: str = ""
+    """The path to check on a website; "" lets ``dnslb init`` choose."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,6 +46,8 @@ class SurveyedName:
     receives_mail: bool = False
     visit: WebProbeResult | None = None
     """The result of probing the web servers; None if they were not probed."""
+    path: str = ""
+    """The path to check that the operator gave, if any."""
 
     @property
     def needs_attention(self) -> bool:
@@ -77,7 +81,7 @@ async def look_up_names(
         found: dict[str, SurveyedName] = {}
         for names in groups.values():
             found |= await _read_zone_records(places[names[0]], names)
-        return [replace(found[one.name], port=one.port) for one in wanted]
+        return [replace(found[one.name], port=one.port, path=one.path) for one in wanted]
     raise DnslbError(f"looking up the zones and records timed out after {FIND_S_MAX:g} s")
 
 
@@ -149,7 +153,9 @@ async def _probe_name(site: SurveyedName, visitor: WebProber) -> SurveyedName:
     addresses = site.standing.addresses
     if site.port or not addresses:
         return site
-    visit = await visitor.probe(site.name, addresses)
+    visit = await visitor.probe(site.name, addresses, site.path)
+    if site.path:
+        return replace(site, visit=visit)
     # On a mail server, port 80 does not prove a website: an ACME client may be listening there
     # briefly.
     if site.receives_mail and not (visit.way and visit.way.protocol == "https"):

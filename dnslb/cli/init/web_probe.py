@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import re
+from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 
 import trio
 
+from dnslb.cli.init.application_check import ApplicationCheck, Failure, find_application_check
 from dnslb.model.auto_checks import (
     FIRST_PAGE,
     NO_SITE,
@@ -18,18 +21,29 @@ from dnslb.model.auto_checks import (
     detection_checks,
     detection_result,
     endpoints_of,
+    healthy_results,
     template_endpoint,
 )
-from dnslb.model.http_options import HttpOptions
+from dnslb.model.http_options import HttpOptions, Method
 from dnslb.model.loadbalancer import Endpoint
 from dnslb.model.monitor import Monitor
 from dnslb.model.reason import Reason
+from dnslb.net.http.client import (
+    ClientResponse,
+    HttpClient,
+    HttpFailure,
+    ResponseTimeout,
+    ResponseTooLarge,
+)
 from dnslb.sources.prober.checks.http import TrustStore, first_target, send_request, server_name
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
 from dnslb.sources.prober.checks.tcp import check_tcp
 from dnslb.sources.prober.result import CheckFailed
 
 AT_ONCE_MAX = 200
+REQUEST_S_MAX = 5.0
+"""The timeout of the search for an application check: half of what the check itself allows."""
+BODY_BYTES_MAX = 64 * 1024
 PORT_S_MAX = 3.0
 USUAL_PORTS = (5432, 3306, 6379, 5672, 1883, 8883, 389, 636, 993, 25)
 """Well-known ports of non-web services: databases, message brokers, LDAP and mail."""
@@ -50,9 +64,12 @@ class WebProbeResult:
     """Servers that return the same page for any Host header, and so probably no longer serve this
     site.
     """
+    application: ApplicationCheck | None = None
+    """The requests that reach the application; None if no server returns a page."""
 
     def without(self, servers: Collection[str]) -> WebProbeResult:
-        return WebProbeResult(tuple(one for one in self.seen if one.host not in servers), self.way)
+        seen = tuple(one for one in self.seen if one.host not in servers)
+        return replace(self, seen=seen, lost=())
 
 
 class WebProber:
@@ -65,13 +82,16 @@ class WebProber:
         self._published = published
         self._trust = TrustStore()
         self._limit = trio.CapacityLimiter(AT_ONCE_MAX)
+        # The names on one server take turns, so that the search does not flood it.
+        self._turns: defaultdict[str, trio.Lock] = defaultdict(trio.Lock)
 
     async def prepare(self) -> None:
         """Load this machine's trusted CA certificates."""
         await self._trust.prepare()
 
-    async def probe(self, name: str, addresses: Sequence[str]) -> WebProbeResult:
-        servers = [template_endpoint(name, address) for address in addresses]
+    async def probe(self, name: str, addresses: Sequence[str], path: str = "") -> WebProbeResult:
+        """Detect the check of a name. ``path`` is the operator's choice, if any."""
+        servers = [template_endpoint(name, address, path or "/") for address in addresses]
         asked = detection_checks(servers)
         seen: dict[Endpoint, DetectionResult] = {}
 
@@ -83,9 +103,40 @@ class WebProber:
                 nursery.start_soon(look, one)
         found = tuple(seen[one] for one in asked)
         way = detect_check(found)
+        if way is None or way.protocol == "tcp":
+            return WebProbeResult(found, way)
+        lost = await self._servers_with_default_page(servers, found, way)
+        healthy = [one.host for one in healthy_results(way.protocol, found) if one.host not in lost]
+        if not healthy:
+            return WebProbeResult(found, way, lost)
+        host = servers[0].monitor.host_header or name
         return WebProbeResult(
-            found, way, await self._servers_with_default_page(servers, found, way) if way else ()
+            found, way, lost, await self.find_application(host, way, healthy, path)
         )
+
+    async def find_application(
+        self, host: str, way: AutoCheck, addresses: Sequence[str], path: str = ""
+    ) -> ApplicationCheck:
+        """Search the healthy servers of ``host`` for requests that reach the application."""
+        return await find_application_check(partial(self._send, way, host), addresses, path)
+
+    async def _send(
+        self, way: AutoCheck, host: str, address: str, method: Method, path: str
+    ) -> ClientResponse | Failure:
+        """Send one request for ``host`` to ``address``, over a new connection as a check does."""
+        client = HttpClient(self._trust.context() if way.protocol == "https" else None)
+        url = f"{way.protocol}://{Monitor('tcp', address, way.port).host_port}{path}"
+        headers = {"Host": host, "Accept": "*/*", "Connection": "close"}
+        try:
+            request = client.build_request(method, url, headers=headers, server_name=host)
+            async with self._turns[address], self._limit:
+                return await client.send(request, s_max=REQUEST_S_MAX, bytes_max=BODY_BYTES_MAX)
+        except ResponseTooLarge as failure:
+            return failure.partial or "error"
+        except HttpFailure as failure:
+            return "timeout" if isinstance(failure, ResponseTimeout) else "error"
+        finally:
+            await client.aclose()
 
     async def _check(self, one: Endpoint) -> Reason | None:
         context = CheckContext(self._trust, self._published[one.address])

@@ -1,0 +1,260 @@
+"""The search of ``dnslb init`` for a check that reaches the application, behind a real nginx."""
+
+from __future__ import annotations
+
+import threading
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import replace
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from typing import NamedTuple
+
+import pytest
+import trio
+import trio.testing
+
+from dnslb.cli.init.application_check import (
+    REQUESTS_MAX,
+    ApplicationCheck,
+    Failure,
+    Send,
+    find_application_check,
+)
+from dnslb.cli.init.application_report import describe_application_check
+from dnslb.cli.init.web_probe import WebProber
+from dnslb.model.auto_checks import AutoCheck, endpoints_of, template_endpoint
+from dnslb.model.http_options import Method
+from dnslb.net.http.client import ClientResponse
+from dnslb.sources.prober.checks import http
+from tests.doubles.nginx import free_ports, nginx
+
+A, B = "127.0.0.1", "127.0.0.2"
+PROXY = "proxy_pass http://app; proxy_set_header Host $host;"
+CACHE = f"{PROXY} proxy_cache pages; proxy_cache_key $host$uri; proxy_cache_valid any 1h;"
+SINGLE_PAGE = "location / { try_files $uri /index.html; }"
+LAYOUTS = {
+    # name: nginx's locations, the application's health path
+    "proxy": (f"location / {{ {PROXY} }}", "/healthz"),
+    "cache": (f"location / {{ {CACHE} }}", "/health"),
+    "cache-without-health": (f"location / {{ {CACHE} }}", ""),
+    "front-page-file": (
+        f"location = /index.html {{}} location = / {{}} location / {{ {PROXY} }}",
+        "/up",
+    ),
+    "single-page": (f"{SINGLE_PAGE} location /api/ {{ {PROXY} }}", "/api/health"),
+    "single-page-without-health": (f"{SINGLE_PAGE} location /api/ {{ {PROXY} }}", ""),
+    "fixed-health": (f"location = /health {{ return 200 ok; }} location / {{ {CACHE} }}", ""),
+    "static": ("", ""),
+    "static-with-error-page": ("error_page 404 405 /index.html;", ""),
+    "fixed-response": ("return 200 hello;", ""),
+    "cors": (f"if ($request_method = OPTIONS) {{ return 204; }} location / {{ {CACHE} }}", ""),
+    "login": ("auth_basic x; auth_basic_user_file /dev/null;", ""),
+}
+
+
+class Application(BaseHTTPRequestHandler):
+    """Has a front page and a health path. It hangs up for the hosts in ``stopped``."""
+
+    stopped: frozenset[str] = frozenset()
+
+    def do_GET(self) -> None:
+        host = self.headers["Host"]
+        if host in self.stopped:
+            return
+        status = 404
+        if self.path in ("/", LAYOUTS[host][1]):
+            status = 200 if self.command == "GET" else 405
+        # The front page is larger than what the search reads.
+        body = f"{status} {self.path}".encode() * (20_000 if self.path == "/" else 1)
+        self.send_response(status)
+        self.send_header("Content-Type", "text/html")
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+    def do_OPTIONS(self) -> None:
+        self.do_GET()
+
+    def log_message(self, *arguments: object) -> None:
+        pass
+
+
+@pytest.fixture(scope="module")
+def way(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AutoCheck]:
+    directory = tmp_path_factory.mktemp("nginx")
+    (directory / "html").mkdir()
+    (directory / "html/index.html").write_text("<title>Shop</title>")
+    (port,) = free_ports(1)
+    with ThreadingHTTPServer((A, 0), Application) as application:
+        threading.Thread(target=application.serve_forever, args=(0.01,)).start()
+        config = (
+            f"upstream app {{ server {A}:{application.server_port} max_fails=0; }}"
+            "proxy_cache_path cache keys_zone=pages:1m; root html;"
+        ) + "".join(
+            f"server {{ listen {A}:{port}; listen {B}:{port}; server_name {name}; {locations} }}"
+            for name, (locations, _) in LAYOUTS.items()
+        )
+        try:
+            with nginx(directory, config):
+                yield AutoCheck("http", port)
+        finally:
+            application.shutdown()
+
+
+class Keys(NamedTuple):
+    path: str = ""
+    options_path: str = ""
+
+
+def keys_of(found: ApplicationCheck) -> Keys:
+    return Keys(*(one.path if one else "" for one in (found.health, found.options)))
+
+
+def search(way: AutoCheck, layout: str, path: str = "") -> ApplicationCheck:
+    return trio.run(WebProber({}).find_application, layout, way, [A, B], path)
+
+
+def is_healthy(way: AutoCheck, layout: str, keys: Keys) -> bool:
+    """Run the HTTP checks that the daemon derives from ``keys``."""
+    server = template_endpoint(layout, B, keys.path or "/")
+    monitors = [one.monitor for one in endpoints_of(server, way, keys.options_path)]
+    pages = [replace(one, port=way.port) for one in monitors if one.protocol == "http"]
+    return all(trio.run(http.check, one).healthy for one in pages)
+
+
+@pytest.mark.parametrize(
+    ("layout", "keys"),
+    [
+        ("proxy", Keys("/healthz", "/healthz")),
+        ("cache", Keys("/health", "/health")),
+        ("cache-without-health", Keys("", "/")),
+        ("front-page-file", Keys("/up")),
+        ("single-page", Keys("/api/health")),
+        ("single-page-without-health", Keys("", "/api/dnslb-check")),
+        ("fixed-health", Keys("", "/")),
+    ],
+)
+def test_chosen_check_passes_until_the_application_stops(
+    way: AutoCheck, monkeypatch: pytest.MonkeyPatch, layout: str, keys: Keys
+) -> None:
+    assert keys_of(search(way, layout)) == keys
+    assert is_healthy(way, layout, keys)
+    monkeypatch.setattr(Application, "stopped", {layout})
+    assert not is_healthy(way, layout, keys)
+    assert is_healthy(way, layout, Keys()) == (layout != "proxy"), "GET / alone misses it"
+
+
+@pytest.mark.parametrize(
+    "layout", ["static", "static-with-error-page", "fixed-response", "cors", "login"]
+)
+def test_without_such_a_check_init_says_that_only_the_web_server_is_checked(
+    way: AutoCheck, layout: str
+) -> None:
+    found = search(way, layout)
+    assert keys_of(found) == Keys()
+    text = describe_application_check(found)
+    assert text.startswith("Only the web server is checked")
+    assert ("set user and password" in text) == (layout == "login")
+
+
+def test_report_names_the_request_the_response_and_what_it_proves(way: AutoCheck) -> None:
+    text = describe_application_check(search(way, "cache"))
+    assert text.startswith("GET /health returns 200 (text/html)")
+    assert "fails when the application stops" in text
+    assert "OPTIONS /health returns 405" in text
+
+
+@pytest.mark.parametrize(
+    ("layout", "warning"),
+    [("single-page", "is answered by a file"), ("fixed-health", "same response to any method")],
+)
+def test_given_path_that_misses_the_application_is_reported(
+    way: AutoCheck, layout: str, warning: str
+) -> None:
+    found = search(way, layout, "/health")
+    assert found.health is None
+    assert found.options is not None
+    assert warning in describe_application_check(found)
+
+
+# ----------------------------------------------------------- servers that differ, in simulated time
+
+
+def respond(status: int, body: str = "") -> ClientResponse:
+    return ClientResponse(status, {"content-type": "text/plain"}, body.encode())
+
+
+def application(method: Method, path: str) -> ClientResponse:
+    if path not in ("/", "/health"):
+        return respond(404, "unknown")
+    return respond(200, path) if method == "GET" else respond(405)
+
+
+def simulate(send: Send, *servers: str) -> ApplicationCheck:
+    clock = trio.testing.MockClock(autojump_threshold=0)
+    return trio.run(find_application_check, send, servers, clock=clock)
+
+
+@pytest.mark.parametrize("status", [404, 403, 500, 503])
+def test_health_path_that_fails_on_one_working_server_is_not_chosen(status: int) -> None:
+    async def send(server: str, method: Method, path: str) -> ClientResponse:
+        fails = (server, method, path) == (B, "GET", "/health")
+        return respond(status) if fails else application(method, path)
+
+    assert keys_of(simulate(send, A, B)) == Keys("", "/")
+
+
+@pytest.mark.parametrize("response", [respond(500), respond(503), "error", "timeout"])
+def test_options_is_not_chosen_if_one_working_server_rejects_it(
+    response: ClientResponse | Failure,
+) -> None:
+    async def send(server: str, method: Method, path: str) -> ClientResponse | Failure:
+        return response if (server, method) == (B, "OPTIONS") else application(method, path)
+
+    found = simulate(send, A, B)
+    assert keys_of(found) == Keys("/health")
+    assert "no cache stores this path" in describe_application_check(found)
+
+
+@pytest.mark.parametrize("outage", [respond(502), respond(503), "timeout"])
+@pytest.mark.parametrize("down", [A, B])
+def test_application_that_is_down_on_one_server_is_named_and_does_not_weaken_the_check(
+    outage: ClientResponse | Failure, down: str
+) -> None:
+    sent: Counter[str] = Counter()
+
+    async def send(server: str, method: Method, path: str) -> ClientResponse | Failure:
+        sent[server] += 1
+        await trio.sleep(5 if server == down and outage == "timeout" else 0)
+        is_cached = (method, path) == ("GET", "/")
+        return outage if server == down and not is_cached else application(method, path)
+
+    found = simulate(send, A, B)
+    assert keys_of(found) == Keys("/health", "/health")
+    assert f"not responding on {down}" in describe_application_check(found)
+    assert max(sent.values()) <= REQUESTS_MAX
+
+
+@pytest.mark.parametrize(
+    ("status", "keys"), [(503, Keys("/health")), (429, Keys("/health", "/health"))]
+)
+def test_second_request_is_left_out_if_a_rate_limit_would_fail_it(status: int, keys: Keys) -> None:
+    accepted = [-1.0e9]
+
+    async def send(server: str, method: Method, path: str) -> ClientResponse:
+        if trio.current_time() < accepted[-1] + 1:
+            return respond(status)
+        accepted.append(trio.current_time())
+        return application(method, path)
+
+    found = simulate(send, A)
+    assert keys_of(found) == keys
+    assert ("limits the request rate" in describe_application_check(found)) == (status == 503)
+
+
+def test_search_ends_in_time_when_every_response_is_slow() -> None:
+    async def send(server: str, method: Method, path: str) -> ClientResponse:
+        await trio.sleep(4.9)
+        return respond(404)
+
+    assert simulate(send, A) == ApplicationCheck(obstacle="unfinished")
