@@ -25,6 +25,7 @@ from dnslb.model.health import UNKNOWN, UP, Report
 from dnslb.model.monitor import Monitor
 from dnslb.model.monitor_list import MonitorList
 from dnslb.model.reason import Reason
+from dnslb.model.response_origin import OriginNote
 from dnslb.net.clock import Backoff, Clock
 from dnslb.net.watchable import Watchable
 from dnslb.ports import Source
@@ -148,6 +149,7 @@ class UpstreamSession:
         view = _UpstreamVotes(bytes(len(announced.monitors)), False)
         reasons: dict[int, Reason] = {}
         expiring: dict[int, float] = {}
+        origins: dict[int, OriginNote] = {}
         if report is not None:
             view = self._view(announced, report)
             said = report.reasons
@@ -155,6 +157,8 @@ class UpstreamSession:
             reasons = {i: said[j] for i, j in enumerate(index) if j is not None and j in said}
             if ends := report.expiring:
                 expiring = {i: ends[j] for i, j in enumerate(index) if j is not None and j in ends}
+            if notes := report.origins:
+                origins = {i: notes[j] for i, j in enumerate(index) if j is not None and j in notes}
         posted = self._posted
         changed = set()
         if posted is not None and posted.votes != view.votes:
@@ -167,6 +171,7 @@ class UpstreamSession:
             changed=changed,
             complete=view.complete,
             expiring=expiring,
+            origins=origins,
             has_reasons=self._answer is not None and self._answer.takes_reasons,
         )
         with self._logging_failures("posting"):

@@ -450,6 +450,8 @@ class Why(TypedDict):
     """
     blockers: NotRequired[list[str]]
     """Each reason why the name cannot fail over, with its fix; missing if none is known."""
+    notes: NotRequired[list[str]]
+    """Checks that pass without reaching the application, with the fix; missing if none do."""
 
 
 class CommandRequest(TypedDict):

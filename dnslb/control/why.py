@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from dnslb.api import messages
 from dnslb.api.codec import Malformed, from_time, to_second_of_day, to_time
+from dnslb.control.origin_notes import origin_notes
 from dnslb.control.serializers import (
     BuiltInAgent,
     VoteLookup,
@@ -62,6 +63,8 @@ def why_message(
         message["answered"] = given
     if zone is not None and (blockers := _blockers(view, zone)):
         message["blockers"] = blockers
+    if notes := origin_notes(status, view):
+        message["notes"] = notes
     if message["provider"] and status.matching_names(view.name, status.loadbalancers)[1:]:
         message["alone"] = qualify_name(view.name, message["provider"])
     return message
@@ -105,6 +108,7 @@ def why_message_at(
     present = why_message(status, view, now)
     present.pop("answered", None)
     present.pop("blockers", None)
+    present.pop("notes", None)
     return {
         **present,
         "published": _published_at(view, own, at_wall),

@@ -12,6 +12,7 @@ import trio
 from dnslb.config.config import Config
 from dnslb.daemon import factory
 from dnslb.daemon.endpoint_cert_alerts import ExpiringCertificates
+from dnslb.daemon.response_origin_alerts import ResponseOriginAlerts
 from dnslb.decide.balancer import find_override
 from dnslb.metrics.families import CheckCounters, Counters
 from dnslb.model.decision_settings import Settings
@@ -55,6 +56,7 @@ class HealthSources:
         self._share = share
         self._doubts = NewFailureDetector()
         self._certificates = ExpiringCertificates(alerts)
+        self._origins = ResponseOriginAlerts(alerts)
         self._more = more
         self._monitors: Watchable[MonitorList] = Watchable(settings.monitors)
         self._agents: Watchable[tuple[str, ...]] = Watchable(settings.agents)
@@ -118,6 +120,7 @@ class HealthSources:
         """
         self._share(report)
         self._certificates.add_report(report, self._settings.agents)
+        self._origins.add_report(report, self._settings.agents)
         if doubted := self._doubts.add_report(report):
             self._request_rechecks(doubted, report.agent)
         # Yield, so that the report is sent to the other members before our controller starts on it.

@@ -15,10 +15,11 @@ from dataclasses import replace
 from functools import lru_cache
 from typing import Any, NamedTuple
 
+from dnslb.model.cause_advice import cause_advice
 from dnslb.model.http_options import EXPRESSION, HttpOptions
 from dnslb.model.loadbalancer import AutoCheckSet, Endpoint, LoadBalancer
 from dnslb.model.monitor import HTTP_PORTS, Monitor, Protocol
-from dnslb.model.reason import Reason, ReasonKind
+from dnslb.model.reason import CAUSE_TEXTS, Cause, Reason, ReasonKind
 
 NOT_FOUND = 404
 PAGE_S = 10.0
@@ -74,6 +75,8 @@ class DetectionResult(NamedTuple):
     """The scheme and authority of a redirect to another host, if any."""
     problem: Reason | None = None
     """Why there was no usable response; None if there was one."""
+    cause: Cause | None = None
+    """The known cause of the problem or the status code."""
 
     @property
     def is_working(self) -> bool:
@@ -99,6 +102,8 @@ class DetectionResult(NamedTuple):
         if self.problem:
             return f"{self.protocol} {self.problem}"
         text = f"{self.protocol} {self.status}"
+        if self.cause is not None:
+            return f"{text} ({CAUSE_TEXTS[self.cause]})"
         if self.status in UNKNOWN_HERE:
             return f"{text} (unknown host name)"
         return f"{text} (redirect to {self.leads_to})" if self.leads_to else text
@@ -238,8 +243,8 @@ def detection_result(asked: Endpoint, failure: Reason | None) -> DetectionResult
         return seen._replace(status=NOT_FOUND, problem=NO_SITE)
     # A site may lack a front page, but a configured path must exist.
     if not failure.status or asked.monitor.path != "/":
-        return seen._replace(problem=failure)
-    return seen._replace(status=failure.status, leads_to=failure.leads_to)
+        return seen._replace(problem=failure, cause=failure.cause)
+    return seen._replace(status=failure.status, leads_to=failure.leads_to, cause=failure.cause)
 
 
 def majority_result(answers: Sequence[DetectionResult], quorum: int) -> DetectionResult | None:
@@ -476,6 +481,10 @@ def describe_detection_failure(name: str, seen: Iterable[DetectionResult]) -> st
 def detection_failure_advice(seen: Iterable[DetectionResult]) -> str:
     """Return advice for the operator when auto-detection has failed with these results."""
     seen = tuple(seen)
+    for one in seen:
+        if one.cause is not None:
+            port = _tcp_monitor(one.host, HTTP_PORTS[one.protocol], Monitor.timeout_s)
+            return cause_advice(one.cause, port.host_port)
     kinds = {one.problem.kind for one in seen if one.problem is not None}
     statuses = {one.status or (one.problem.status if one.problem else 0) for one in seen}
     if statuses & UNKNOWN_HERE:

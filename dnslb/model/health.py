@@ -9,6 +9,7 @@ from typing import Literal, NamedTuple
 from dnslb.errors import InvalidValue
 from dnslb.model.monitor_list import MonitorList
 from dnslb.model.reason import Reason
+from dnslb.model.response_origin import OriginNote
 
 VerdictState = Literal["up", "down", "unknown"]
 
@@ -64,6 +65,11 @@ class Report:
     """By monitor index: the Unix time at which the certificate expires, if that is soon."""
     cut_off: bool = False
     """Whether this repeats the agent's last report because the agent has become unreachable."""
+    origins: Mapping[int, OriginNote] = field(default_factory=dict)
+    """By monitor index: what answers an HTTP check, if evidently not the application.
+
+    No decision depends on it, so it is neither relayed to other members nor journaled.
+    """
 
     def __post_init__(self) -> None:
         if len(self.votes) != len(self.monitors):

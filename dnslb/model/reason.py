@@ -47,7 +47,7 @@ _TEXTS: Mapping[ReasonKind, str] = {
 Cause = Literal["client-certificate", "intermediate-certificate", "proxy-protocol"]
 """A known cause behind a failure. It selects advice, and never affects a result."""
 
-_CAUSE_TEXTS: Mapping[Cause, str] = {
+CAUSE_TEXTS: Mapping[Cause, str] = {
     "client-certificate": "the server requires a client certificate",
     "intermediate-certificate": "its intermediate certificate is missing, or its CA is unknown",
     "proxy-protocol": "the server expects the PROXY protocol",
@@ -81,7 +81,7 @@ def join_cause(text: str, cause: str) -> str:
 def _render(reason: Reason) -> str:
     text = _TEXTS[reason.kind].format(status=reason.status, leads_to=reason.leads_to)
     if reason.cause is not None:
-        text = join_cause(text, _CAUSE_TEXTS[reason.cause])
+        text = join_cause(text, CAUSE_TEXTS[reason.cause])
     if reason.redirected_to:
         text = f"redirected to {reason.redirected_to}: {text}"
     return bounded_message(text + reason.detail)

@@ -16,6 +16,8 @@ from typing import Literal
 Origin = Literal["cache", "file", "proxy"]
 OriginSign = Literal[Origin, "stale", "none"]
 """What one response shows: its `Origin`, a stale copy from a cache, or no sign of either."""
+OriginNote = Literal[Origin, "stale", "became-file"]
+"""What an agent concludes from a check's recent responses. These values are a wire format."""
 SIGN_HEADERS = (
     "age|etag|last-modified|x-varnish|x-[\\w-]*cache[\\w-]*|(?:cf-)?cache-status"
     "|server|via|content-length|content-type"

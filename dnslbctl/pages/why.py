@@ -63,6 +63,8 @@ def why_page(
     for blocker in why.get("blockers", ()):
         text = f"CANNOT FAIL OVER: {sanitize(blocker)}"
         lines += [terminal.paint(line, "bad") for line in paragraph(text, terminal)]
+    for note in why.get("notes", ()):
+        lines += paragraph(f"Note: {sanitize(note)}", terminal)
     lines.append("")
     lines += table(("", ""), _summary_rows(why, now, in_past=in_past), terminal)
     under_way = [change for change in why["changes"] if change["state"] in _OPEN and not in_past]

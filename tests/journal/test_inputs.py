@@ -158,7 +158,7 @@ def test_examples_cover_every_event_type() -> None:
             Report,
             (
                 "agent monitors votes arrived_mono arrived_wall reasons complete age_s sent_wall "
-                "stored via expiring cut_off"
+                "stored via expiring cut_off origins"
             ),
         ),
         (

@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 import trio
 
+from dnslb.cli.check.responses import accepted_response, passing_check, with_cause
 from dnslb.model.auto_checks import (
     DetectionResult,
     describe_detection_failure,
@@ -16,14 +17,18 @@ from dnslb.model.auto_checks import (
     detection_checks,
     detection_failure_advice,
     detection_result,
+    healthy_results,
     is_options_check,
     options_endpoint,
     template_endpoint,
 )
+from dnslb.model.cause_advice import cause_advice
 from dnslb.model.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.monitor import DEFAULT_PATH, HTTP_PORTS, Monitor, Protocol
 from dnslb.model.monitor_list import MonitorList
 from dnslb.model.names import plain_name
+from dnslb.model.origin_advice import PassingCheck, summarize_origins, unreached_applications
+from dnslb.model.response_origin import OriginNote
 from dnslb.sources.prober.checks import http
 from dnslb.sources.prober.checks.regex_client import RegexSearcher
 from dnslb.sources.prober.checks.registry import CHECK_TYPES, CheckContext, check_once
@@ -55,6 +60,8 @@ class EndpointCheckSummary(NamedTuple):
     tried: int
     total: int
     """The number of endpoints, excluding exec checks, which are never run here."""
+    origins: tuple[tuple[str, OriginNote, str], ...] = ()
+    """The checks that pass without reaching the application: load balancer, note and sentence."""
 
 
 class _Attempt(NamedTuple):
@@ -120,6 +127,7 @@ async def check_endpoints_once(loadbalancers: Sequence[LoadBalancer]) -> Endpoin
     chosen = attempts[:: max(1, -(-len(attempts) // ENDPOINTS_MAX))]
     listed = MonitorList.of(loadbalancers)
     results: dict[Monitor, CheckResult] = {}
+    responses: dict[Monitor, http.HttpSuccess | None] = {}
     trust = http.TrustStore()
     limit = trio.CapacityLimiter(AT_ONCE_MAX)
 
@@ -127,7 +135,11 @@ async def check_endpoints_once(loadbalancers: Sequence[LoadBalancer]) -> Endpoin
         # An OPTIONS check is listed only after detection, and follows no redirect.
         names = () if is_options_check(monitor) else listed.names_of(listed.index_of[monitor])
         async with limit:
-            results[monitor] = await check_once(monitor, CheckContext(trust, names, keeper))
+            context = CheckContext(trust, names, keeper)
+            # Stored first, because the time limit may cancel the closer look.
+            result = results[monitor] = await check_once(monitor, context)
+            results[monitor] = await with_cause(monitor, result)
+            responses[monitor] = await accepted_response(monitor, result, context)
 
     with trio.move_on_after(TRY_S_MAX):
         monitors = [check.monitor for one in chosen for check in one.checks]
@@ -145,8 +157,45 @@ async def check_endpoints_once(loadbalancers: Sequence[LoadBalancer]) -> Endpoin
     dead = list(_collect_failures(tried, results))
     failed = [failure for failure, _ in dead]
     return EndpointCheckSummary(
-        tuple(failed), len(tried) - sum(n for _, n in dead), len(tried), len(attempts)
+        tuple(failed),
+        len(tried) - sum(n for _, n in dead),
+        len(tried),
+        len(attempts),
+        tuple(_origins(tried, results, responses)),
     )
+
+
+def _origins(
+    tried: Iterable[_Attempt],
+    results: dict[Monitor, CheckResult],
+    responses: dict[Monitor, http.HttpSuccess | None],
+) -> Iterator[tuple[str, OriginNote, str]]:
+    """Yield the notes on checks that pass without reaching the application, by load balancer."""
+    by_name: dict[str, list[_Attempt]] = {}
+    for one in tried:
+        by_name.setdefault(one.name, []).append(one)
+    for name, attempts in by_name.items():
+        checks = [check for one in attempts if not one.is_visit for check in one.checks]
+        detecting = [check for one in attempts if one.is_visit for check in one.checks]
+        seen = [
+            detection_result(check, results[check.monitor].failure)
+            for check in detecting
+            if not is_options_check(check.monitor)
+        ]
+        if (way := detect_check(seen)) is not None:
+            hosts = {one.host for one in healthy_results(way.protocol, seen)}
+            checks += [
+                check
+                for check in detecting
+                if check.monitor.protocol == way.protocol and check.monitor.host in hosts
+            ]
+        passing: list[PassingCheck] = [
+            passing_check(check, response)
+            for check in checks
+            if (response := responses.get(check.monitor)) is not None
+        ]
+        for note, sentence in summarize_origins(unreached_applications(passing)):
+            yield name, note, sentence
 
 
 def _collect_failures(
@@ -159,6 +208,8 @@ def _collect_failures(
             visits.setdefault(one.name, []).append(one)
         elif not (result := results[one.checks[0].monitor]).healthy:
             advice = _server_name_advice(one.name, one.checks[0].monitor, result)
+            if (cause := result.reason.cause) is not None:
+                advice = f"; {cause_advice(cause, one.checks[0].monitor.host_port)}"
             yield EndpointFailure(one.name, one.endpoint, result.message + advice), 1
     for name, servers in visits.items():
         seen = {

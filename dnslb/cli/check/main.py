@@ -88,6 +88,19 @@ def _endpoint_warnings(trial: EndpointCheckSummary) -> Iterator[str]:
         yield str(Problem(format_key_path(("lb", one.name)), str(one)))
     if (more := len(trial.failed) - DEAD_MAX) > 0:
         yield f"{_count(more, 'more endpoint')} failed the health check"
+    yield from _origin_lines(trial, is_stale=True)
+
+
+def _origin_lines(trial: EndpointCheckSummary | None, *, is_stale: bool) -> list[str]:
+    """Return the lines on checks that miss the application; only stale responses are warnings."""
+    lines = [
+        str(Problem(format_key_path(("lb", name)), sentence))
+        for name, note, sentence in (trial.origins if trial else ())
+        if (note == "stale") == is_stale
+    ]
+    if (more := len(lines) - DEAD_MAX) > 0:
+        lines[DEAD_MAX:] = [f"and {more} more like these"]
+    return lines
 
 
 def _unservable_names(config: Config) -> tuple[Problem, ...]:
@@ -147,6 +160,8 @@ def _print(
         print(f"error: {problem}", file=sys.stderr)
     for warning in problems.warnings:
         print(f"warning: {warning}", file=sys.stderr)
+    for note in _origin_lines(trial, is_stale=False):
+        print(f"note: {note}", file=sys.stderr)
     counted = (
         f"{_count(len(problems.problems), 'error')}, {_count(len(problems.warnings), 'warning')}"
     )
@@ -294,6 +309,7 @@ def _result_to_json(
             "total": trial.total,
             "tried": trial.tried,
             "failed": [one._asdict() for one in trial.failed],
+            **({"notes": notes} if (notes := _origin_lines(trial, is_stale=False)) else {}),
         },
     }
 

@@ -146,8 +146,8 @@ class CheckRunner(Generic[K]):
 
     async def explain(
         self, monitor: Monitor, names: Collection[str], why: Reason, *, has_lived: bool
-    ) -> str:
-        """Diagnose a failed check, and return text to append to its reason ``why``."""
+    ) -> str | Reason:
+        """Diagnose a failed check; return text to append to ``why``, or a reason to replace it."""
         if (diagnose := CHECK_TYPES[monitor.protocol].diagnose) is None:
             return ""
         return await diagnose(monitor, names, self._trust, why, has_lived=has_lived)

@@ -386,11 +386,13 @@ class Probe:
         after_s = max(self.monitor.timeout_s / 2, self.retry_s(now))
         return self.began_at + after_s if after_s < self.monitor.timeout_s else NEVER
 
-    def explain(self, why: Reason, explanation: str) -> bool:
-        """Append to the reason's detail if the reason is still ``why``; return whether it is."""
+    def explain(self, why: Reason, explanation: str | Reason) -> bool:
+        """Extend or replace the reason if it is still ``why``; return whether it is."""
         if self.reason != why:
             return False
-        self.reason, self.explained = why._replace(detail=why.detail + explanation), why
+        if isinstance(explanation, str):
+            explanation = why._replace(detail=why.detail + explanation)
+        self.reason, self.explained = explanation, why
         return True
 
     def forget_if_older(self, age_s_max: float, now: float) -> bool:

@@ -15,7 +15,7 @@ from collections import Counter
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from types import MappingProxyType
-from typing import Literal, TypeVar
+from typing import Literal, TypeVar, get_args
 
 import msgspec
 
@@ -28,6 +28,7 @@ from dnslb.model.http_options import HttpOptions, Method, SourcedValue
 from dnslb.model.monitor import Monitor
 from dnslb.model.monitor_list import MonitorList
 from dnslb.model.reason import Reason
+from dnslb.model.response_origin import OriginNote
 
 MONITORS_TYPE = "application/vnd.dnslb.monitors+json"
 DOUBTS_TYPE = "application/vnd.dnslb.doubts+json"
@@ -70,7 +71,9 @@ _FIELDS = {
     "message": "Message",
     "did_change": "DidChange",
     "expires": "Expires",
+    "origin": "Origin",
 }
+_ORIGINS: Mapping[str, OriginNote] = {note: note for note in get_args(OriginNote)}
 
 
 class LegacyStatus(msgspec.Struct, gc=False, frozen=True, rename=_FIELDS):
@@ -93,6 +96,8 @@ class RichStatus(msgspec.Struct, gc=False, frozen=True, rename=_FIELDS, omit_def
     message: str = ""
     did_change: bool = False
     expires: int = 0
+    origin: str = ""
+    """An `OriginNote`. Values of later releases are ignored."""
 
 
 class WireHttp(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -159,6 +164,8 @@ class MatchedVotes:
     """The number of statuses that match no monitor."""
     expiring: Mapping[int, float] = field(default_factory=dict)
     """By monitor index: the Unix time at which the certificate expires, if that is soon."""
+    origins: Mapping[int, OriginNote] = field(default_factory=dict)
+    """What answers each HTTP check, by monitor index; see `Report.origins`."""
 
 
 class WireMonitors:
@@ -212,7 +219,12 @@ class WireMonitors:
                 for one in told
                 if 0 < one.expires < YEAR_10000 and (i := self._index_by_id.get(one.id)) is not None
             }
-            return replace(found, expiring=expiring) if expiring else found
+            origins = {
+                i: _ORIGINS[one.origin]
+                for one in told
+                if one.origin in _ORIGINS and (i := self._index_by_id.get(one.id)) is not None
+            }
+            return replace(found, expiring=expiring, origins=origins)
         statuses = _decoded(_decode_statuses, body, "status")
         if len(statuses) == len(self._slots) and (trust_position or self._is_alone):
             how: How = "position" if trust_position else "address"
@@ -493,6 +505,7 @@ def write_statuses(
     changed: Container[int] = (),
     complete: bool = False,
     expiring: Mapping[int, float] = MappingProxyType({}),
+    origins: Mapping[int, OriginNote] = MappingProxyType({}),
     has_reasons: bool = False,
 ) -> bytes:
     """Encode an agent's votes as a POST body, in the format and order of the fetched list.
@@ -518,6 +531,7 @@ def write_statuses(
                 changed,
                 message_length_max,
                 expiring,
+                origins,
                 of_unknown,
             )
             for slot, i in enumerate(announced.entries)
@@ -541,6 +555,7 @@ def _to_status(
     changed: Container[int],
     message_length_max: int,
     expiring: Mapping[int, float],
+    origins: Mapping[int, OriginNote],
     of_unknown: Mapping[int, str],
 ) -> LegacyStatus | RichStatus:
     """Build the status of one list entry.
@@ -559,7 +574,10 @@ def _to_status(
     did_change = i in changed
     if announced.rich:
         expires = 0 if i is None else int(expiring.get(i, 0))
-        return RichStatus(announced.ids[slot], ip, port, healthy, message, did_change, expires)
+        origin = "" if i is None else origins.get(i, "")
+        return RichStatus(
+            announced.ids[slot], ip, port, healthy, message, did_change, expires, origin
+        )
     return LegacyStatus(ip, port, healthy, message, did_change)
 
 

@@ -233,6 +233,7 @@ class AgentPosts:
             complete=found.complete,
             via="receiver",
             expiring=found.expiring,
+            origins=found.origins,
         )
 
 

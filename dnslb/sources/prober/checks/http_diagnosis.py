@@ -14,12 +14,15 @@ from dataclasses import replace
 import trio
 
 from dnslb.errors import InvalidValue
+from dnslb.model.auto_checks import is_page_check
+from dnslb.model.cause_advice import cause_advice
 from dnslb.model.http_options import HttpOptions
 from dnslb.model.monitor import DEFAULT_PATH, Monitor, to_address
 from dnslb.model.reason import Reason
 from dnslb.sources.prober.checks import http
 from dnslb.sources.prober.checks.http import TrustStore
-from dnslb.sources.prober.checks.http_codec import NOT_HTTP
+from dnslb.sources.prober.checks.http_codec import HUNG_UP, NOT_HTTP
+from dnslb.sources.prober.checks.proxy_detection import EXPECTS_PROXY, expects_proxy_protocol
 from dnslb.sources.prober.result import CheckFailed
 
 WORDS_LENGTH_MAX = 80
@@ -28,6 +31,28 @@ _NO_WORDS = re.compile(
 )
 _NO_LOGIN = Reason("status", status=401)
 _MAY_BE_SECRET = re.compile(r"[@=]|pass|secret|token|key|credential", re.IGNORECASE)
+
+
+def is_worth_diagnosing(monitor: Monitor, why: Reason, *, has_lived: bool) -> bool:
+    """Return whether to diagnose a failure. Auto-detection explains most failures of its own."""
+    return not is_page_check(monitor) or (why == HUNG_UP.reason and not has_lived)
+
+
+async def diagnose(
+    monitor: Monitor, names: Collection[str], trust: TrustStore, why: Reason, *, has_lived: bool
+) -> str | Reason:
+    """Return a reason that replaces ``why`` if the cause is found, or else text to append to it."""
+    if why == HUNG_UP.reason and not has_lived and await expects_proxy_protocol(monitor):
+        return EXPECTS_PROXY._replace(detail=_advice(monitor, EXPECTS_PROXY))
+    if is_page_check(monitor):
+        return ""
+    return _advice(monitor, why) or await explain(monitor, names, trust, why, has_lived=has_lived)
+
+
+def _advice(monitor: Monitor, why: Reason) -> str:
+    if why.cause is None or is_page_check(monitor):
+        return ""
+    return f"; {cause_advice(why.cause, monitor.host_port)}"
 
 
 async def explain(

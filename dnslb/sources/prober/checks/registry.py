@@ -44,7 +44,7 @@ class CheckContext(NamedTuple):
 
 
 class Diagnose(typing.Protocol):
-    """A function that returns diagnostic text to append to a failed check's reason ``why``."""
+    """A function that returns text to append to the failure ``why``, or a reason to replace it."""
 
     async def __call__(
         self,
@@ -54,7 +54,7 @@ class Diagnose(typing.Protocol):
         why: Reason,
         *,
         has_lived: bool,
-    ) -> str: ...
+    ) -> str | Reason: ...
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -88,7 +88,7 @@ def _check_type(protocol: Protocol) -> CheckType:
             return CheckType(
                 run=_check_http,
                 runner="epoll-http",
-                diagnose=http_diagnosis.explain,
+                diagnose=http_diagnosis.diagnose,
                 needs_trust=True,  # An http check may be redirected to https.
                 is_costly=False,
             )
@@ -96,7 +96,7 @@ def _check_type(protocol: Protocol) -> CheckType:
             return CheckType(
                 run=_check_http,
                 runner="task",
-                diagnose=http_diagnosis.explain,
+                diagnose=http_diagnosis.diagnose,
                 needs_trust=True,
                 is_costly=True,
             )

@@ -1,0 +1,42 @@
+"""Looks closer at the HTTP results of ``dnslb check``: what answered, and why a server hung up."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from dnslb.model.auto_checks import is_page_check
+from dnslb.model.loadbalancer import Endpoint
+from dnslb.model.monitor import HTTP_PROTOCOLS, Monitor
+from dnslb.model.origin_advice import PassingCheck
+from dnslb.sources.prober.checks.http import HttpSuccess
+from dnslb.sources.prober.checks.http_codec import HUNG_UP
+from dnslb.sources.prober.checks.proxy_detection import EXPECTS_PROXY, expects_proxy_protocol
+from dnslb.sources.prober.checks.registry import CheckContext, check_once
+from dnslb.sources.prober.result import CheckResult
+
+
+async def with_cause(monitor: Monitor, result: CheckResult) -> CheckResult:
+    """Return ``result``, or a more exact one if the server hung up for lack of a PROXY header."""
+    has_hung_up = monitor.protocol in HTTP_PROTOCOLS and result == HUNG_UP
+    if has_hung_up and await expects_proxy_protocol(monitor):
+        return CheckResult(False, EXPECTS_PROXY)
+    return result
+
+
+async def accepted_response(
+    monitor: Monitor, result: CheckResult, context: CheckContext
+) -> HttpSuccess | None:
+    """Return the facts about an HTTP response that counts as healthy, or None.
+
+    A detection check fails on a 404 or a redirect, which auto-detection may accept afterwards. It
+    is then repeated with that status expected.
+    """
+    status = result.reason.status
+    if 300 <= status < 500 and is_page_check(monitor):
+        result = await check_once(replace(monitor, expect=(status, status)), context)
+    return result if isinstance(result, HttpSuccess) else None
+
+
+def passing_check(endpoint: Endpoint, response: HttpSuccess) -> PassingCheck:
+    note = None if response.origin_sign == "none" else response.origin_sign
+    return PassingCheck(endpoint.address, endpoint.monitor, note, response.status)

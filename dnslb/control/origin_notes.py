@@ -1,0 +1,34 @@
+"""Lists the checks of a load balancer that pass without reaching the application. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from dnslb.model.health import UP, Report
+from dnslb.model.monitor import HTTP_PROTOCOLS
+from dnslb.model.origin_advice import PassingCheck, summarize_origins, unreached_applications
+from dnslb.model.status import LoadBalancerView, Status
+
+
+def origin_notes(status: Status, view: LoadBalancerView) -> list[str]:
+    """Return one sentence, with its fix, for each kind of note in the agents' fresh reports."""
+    found = [
+        one
+        for agent in status.agents
+        if agent.fresh and agent.report is not None and agent.report.origins
+        for one in unreached_applications(_passing_checks(status, view, agent.report))
+    ]
+    return [sentence for _, sentence in summarize_origins(found)]
+
+
+def _passing_checks(
+    status: Status, view: LoadBalancerView, report: Report
+) -> Iterator[PassingCheck]:
+    for endpoint in view.endpoints:
+        for index in (endpoint.monitor_index, *endpoint.others):
+            if index is None:
+                continue
+            monitor = status.monitors.monitors[index]
+            i = report.monitors.index_of.get(monitor)
+            if i is not None and report.votes[i] == UP and monitor.protocol in HTTP_PROTOCOLS:
+                yield PassingCheck(endpoint.endpoint.address, monitor, report.origins.get(i))

@@ -1,0 +1,20 @@
+"""Advice on HTTP checks that fail for a known cause."""
+
+from __future__ import annotations
+
+from typing import assert_never
+
+from dnslb.model.reason import Cause
+
+
+def cause_advice(cause: Cause, host_port: str) -> str:
+    """Return how to fix a check of ``host_port`` that fails because of ``cause``."""
+    match cause:
+        case "client-certificate":
+            return f"exempt the checked path from it, or check only the port: tcp://{host_port}"
+        case "intermediate-certificate":
+            return "serve the full chain (fullchain.pem), or set ca to the CA that signed it"
+        case "proxy-protocol":
+            return f"check a port without it, or only the connection: tcp://{host_port}"
+        case _:
+            assert_never(cause)

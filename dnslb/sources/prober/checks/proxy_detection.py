@@ -1,0 +1,52 @@
+"""Finds out whether a web server that hangs up on checks expects the PROXY protocol."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import ssl
+
+import trio
+
+from dnslb.model.monitor import Monitor
+from dnslb.model.reason import Reason
+from dnslb.sources.prober.checks import http, tcp
+from dnslb.sources.prober.checks.http_codec import CheckExchange
+from dnslb.sources.prober.result import CheckFailed
+
+EXPECTS_PROXY = Reason("other", cause="proxy-protocol")
+_LOCAL_HEADER = b"\r\n\r\n\0\r\nQUIT\n\x20\0\0\0"
+"""A PROXY protocol v2 header with the command LOCAL, which is meant for health checks."""
+# A TLS handshake record, or a response other than those to a malformed request.
+_UNDERSTOOD = re.compile(rb"\x16\x03|HTTP/1\.[01] (?!400|501|505)")
+
+
+async def expects_proxy_protocol(monitor: Monitor) -> bool:
+    """Return whether the server responds to a request that is preceded by a PROXY header.
+
+    Makes one connection, within the monitor's timeout, and sends no configured headers.
+    """
+    place = http.first_target(monitor)
+    if place.secure:
+        request = _client_hello(place.host)
+    else:
+        request = CheckExchange(
+            place.target, place.authority, monitor, False, is_open=True, method="GET"
+        ).request
+    with trio.move_on_after(monitor.timeout_s):
+        try:
+            with await tcp.connect(monitor.host, monitor.port) as sock:
+                stream = trio.SocketStream(trio.socket.from_stdlib_socket(sock))
+                await stream.send_all(_LOCAL_HEADER + request)
+                return _UNDERSTOOD.match(await stream.receive_some(http.CHUNK)) is not None
+        except (CheckFailed, OSError, trio.BrokenResourceError):
+            return False
+    return False
+
+
+def _client_hello(server_name: str) -> bytes:
+    outgoing = ssl.MemoryBIO()
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    with contextlib.suppress(ssl.SSLWantReadError):
+        context.wrap_bio(ssl.MemoryBIO(), outgoing, server_hostname=server_name).do_handshake()
+    return outgoing.read()

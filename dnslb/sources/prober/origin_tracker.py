@@ -1,0 +1,74 @@
+"""Tracks what answers each HTTP check, from the signs in its successful responses. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from dnslb.model.monitor import Monitor
+from dnslb.model.monitor_list import MonitorList
+from dnslb.model.response_origin import OriginNote, OriginSign
+
+BECAME_FILE_S = 86_400.0
+"""After this long, a page that turned into a file counts as a static site."""
+
+
+@dataclass(slots=True)
+class _History:
+    last: OriginSign
+    """The sign in the latest response."""
+    was_dynamic: bool = False
+    """Whether the last sign that came twice in a row, other than "file", was "none"."""
+    file_since: float = 0.0
+    note: OriginNote | None = None
+
+
+class OriginTracker:
+    """Turns the signs of single responses into one note per monitor.
+
+    A warning is raised, and a note is dropped, only after two equal signs in a row: a cache has
+    misses between its hits, and may serve one stale copy while it refreshes the page.
+    """
+
+    def __init__(self) -> None:
+        self._histories: dict[Monitor, _History] = {}
+        self._indexed: tuple[MonitorList, Mapping[int, OriginNote]] | None = None
+
+    def record(self, monitor: Monitor, sign: OriginSign, now: float) -> bool:
+        """Record the sign in a successful response; return whether the monitor's note changed."""
+        history = self._histories.get(monitor)
+        is_repeated = history is not None and history.last == sign
+        if history is None:
+            history = self._histories[monitor] = _History(sign)
+        history.last, note = sign, history.note
+        if is_repeated:
+            note = _settle(history, sign, now)
+        elif note is None and sign != "none" and not (sign == "file" and history.was_dynamic):
+            note = "cache" if sign == "stale" else sign
+        if note == history.note:
+            return False
+        history.note, self._indexed = note, None
+        return True
+
+    def notes(self, monitors: MonitorList) -> Mapping[int, OriginNote]:
+        """Return the notes by index in ``monitors``, and forget all other monitors.
+
+        The same object is returned until a note or the list changes.
+        """
+        if self._indexed is None or self._indexed[0] is not monitors:
+            index_of, known = monitors.index_of, self._histories.items()
+            self._histories = {one: history for one, history in known if one in index_of}
+            notes = {index_of[one]: h.note for one, h in self._histories.items() if h.note}
+            self._indexed = monitors, notes
+        return self._indexed[1]
+
+
+def _settle(history: _History, sign: OriginSign, now: float) -> OriginNote | None:
+    """Return the note for a sign that has come at least twice in a row."""
+    if sign != "file":
+        history.was_dynamic = sign == "none"
+        return None if sign == "none" else sign
+    if history.note != "became-file":
+        history.file_since = now
+    history.was_dynamic &= now - history.file_since < BECAME_FILE_S
+    return "became-file" if history.was_dynamic else "file"

@@ -1,0 +1,60 @@
+"""Which notes on HTTP responses raise a warning."""
+
+from __future__ import annotations
+
+import pytest
+
+from dnslb.daemon.response_origin_alerts import ResponseOriginAlerts
+from dnslb.model.health import DOWN, UP, Report
+from dnslb.model.monitor import Monitor
+from dnslb.model.monitor_list import MonitorList
+from dnslb.model.response_origin import OriginNote
+
+MONITORS = MonitorList((Monitor("http", "192.0.2.1", 80, "/", host_header="example.org"),), (0,))
+
+
+class Warnings(dict[str, str]):
+    def put(self, severity: str, kind: str, subject: str, sentence: str, next_step: str) -> None:
+        assert severity == "warning"
+        self[kind] = sentence
+
+    def clear(self, kind: str) -> None:
+        self.pop(kind, None)
+
+
+def report(agent: str, note: OriginNote | None, vote: int = UP) -> Report:
+    return Report(agent, MONITORS, bytes([vote]), 0.0, 0.0, origins={0: note} if note else {})
+
+
+@pytest.mark.parametrize(
+    ("note", "kinds"),
+    [
+        ("stale", ["response-stale"]),
+        ("became-file", ["response-static"]),
+        ("file", []),
+        ("cache", []),
+        ("proxy", []),
+    ],
+)
+def test_only_signs_of_a_failed_application_raise_a_warning(
+    note: OriginNote, kinds: list[str]
+) -> None:
+    warnings = Warnings()
+    ResponseOriginAlerts(warnings).add_report(report("a", note), ["a"])
+    assert list(warnings) == kinds
+    assert all("http://example.org/ at 192.0.2.1" in text for text in warnings.values())
+
+
+@pytest.mark.parametrize(
+    ("last", "agents"),
+    [(report("a", None), "ab"), (report("a", "stale", DOWN), "ab"), (report("b", None), "b")],
+    ids=["recovered", "check-fails", "agent-removed"],
+)
+def test_warning_lasts_while_an_agent_reports_it(last: Report, agents: str) -> None:
+    warnings = Warnings()
+    alerts = ResponseOriginAlerts(warnings)
+    alerts.add_report(report("a", "stale"), "ab")
+    alerts.add_report(report("b", None), "ab")
+    assert list(warnings) == ["response-stale"]
+    alerts.add_report(last, agents)
+    assert not warnings

@@ -1,0 +1,193 @@
+"""What ``dnslb check`` and the prober report about a real nginx and the application behind it."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+import trio
+import trustme
+
+from dnslb.cli.check.endpoints import check_endpoints_once
+from dnslb.cli.check.responses import accepted_response
+from dnslb.model.auto_checks import (
+    PAGE,
+    describe_detection_failure,
+    detection_failure_advice,
+    detection_result,
+)
+from dnslb.model.health import Report
+from dnslb.model.http_options import HttpOptions, SourcedValue
+from dnslb.model.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.monitor import Monitor, Protocol
+from dnslb.model.monitor_list import MonitorList
+from dnslb.net.watchable import Watchable
+from dnslb.sources.prober.checks import http
+from dnslb.sources.prober.checks.proxy_detection import expects_proxy_protocol
+from dnslb.sources.prober.checks.registry import CheckContext
+from dnslb.sources.prober.prober import Prober
+from tests.doubles.nginx import free_ports, nginx
+from tests.patience import PATIENCE_S
+
+PORTS = ("web", "app", "client", "leaf", "chain", "proxied", "proxied_tls")
+CONFIG = """
+proxy_cache_path cache keys_zone=pages:1m;
+root .; ssl_certificate chain.pem; ssl_certificate_key key.pem;
+server {{
+  listen 127.0.0.1:{app};
+  if (-f $document_root/down$uri) {{ return 503; }}
+  return 200 "page";
+}}
+server {{
+  listen 127.0.0.1:{web};
+  location /app {{ proxy_pass http://127.0.0.1:{app}; }}
+  location /maintained {{ try_files /maintenance.html @app; }}
+  location @app {{ proxy_pass http://127.0.0.1:{app}; }}
+  location /cached {{
+    proxy_pass http://127.0.0.1:{app}; proxy_cache pages; proxy_cache_valid 200 1s;
+    proxy_cache_use_stale http_503; add_header X-Cached $upstream_cache_status;
+  }}
+  location /hang-up {{ return 444; }}
+}}
+server {{ listen 127.0.0.1:{client} ssl; ssl_client_certificate ca.pem; ssl_verify_client on; }}
+server {{ listen 127.0.0.1:{leaf} ssl; ssl_certificate leaf.pem; ssl_certificate_key key.pem; }}
+server {{ listen 127.0.0.1:{chain} ssl; }}
+server {{ listen 127.0.0.1:{proxied} proxy_protocol; }}
+server {{ listen 127.0.0.1:{proxied_tls} ssl proxy_protocol; }}
+"""
+
+
+class Site(NamedTuple):
+    directory: Path
+    ports: dict[str, int]
+
+    def monitor(self, port: str, path: str = "/index.html", protocol: Protocol = "http") -> Monitor:
+        ca = SourcedValue("", (self.directory / "ca.pem").read_text())
+        options = HttpOptions(ca=ca) if protocol == "https" else None
+        timing = {"interval_s": 0.1, "timeout_s": 10.0}
+        return Monitor(protocol, "127.0.0.1", self.ports[port], path, http=options, **timing)
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+    directory = tmp_path_factory.mktemp("nginx")
+    ports = dict(zip(PORTS, free_ports(len(PORTS)), strict=True))
+    root = trustme.CA()
+    leaf = root.create_child_ca().issue_cert("127.0.0.1")
+    root.cert_pem.write_to_path(directory / "ca.pem")
+    leaf.private_key_pem.write_to_path(directory / "key.pem")
+    leaf.cert_chain_pems[0].write_to_path(directory / "leaf.pem")
+    (directory / "chain.pem").write_bytes(b"".join(pem.bytes() for pem in leaf.cert_chain_pems))
+    (directory / "index.html").write_text("static")
+    (directory / "down").mkdir()
+    with nginx(directory, CONFIG.format(**ports)):
+        yield Site(directory, ports)
+
+
+def balancer(monitor: Monitor) -> list[LoadBalancer]:
+    return [LoadBalancer("www.example.org", (Endpoint(monitor, "192.0.2.1"),))]
+
+
+class Reports:
+    """The reports of a running prober."""
+
+    def __init__(self) -> None:
+        self.send, self._receive = trio.open_memory_channel[Report](0)
+
+    async def first(self, is_wanted: Callable[[Report], object]) -> Report:
+        with trio.fail_after(PATIENCE_S):
+            while not is_wanted(report := await self._receive.receive()):
+                pass
+        return report
+
+
+@asynccontextmanager
+async def probing(monitor: Monitor) -> AsyncIterator[tuple[Prober, Reports]]:
+    prober, reports = Prober("a", keep_alive_s=0.1), Reports()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(prober.run, reports.send.send, Watchable(MonitorList((monitor,), (0,))))
+        yield prober, reports
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize(
+    ("path", "notes"), [("/app", []), ("/index.html", ["file"]), ("/missing", ["proxy"])]
+)
+async def test_check_notes_what_answers_in_place_of_the_application(
+    site: Site, path: str, notes: list[str]
+) -> None:
+    monitor = replace(site.monitor("web", path), expect=(200, 404))
+    summary = await check_endpoints_once(balancer(monitor))
+    assert (summary.failed, [note for _, note, _ in summary.origins]) == ((), notes)
+
+
+async def test_check_looks_at_a_404_that_auto_detection_accepts(site: Site) -> None:
+    monitor = replace(site.monitor("web", "/missing"), expect=PAGE)
+    context = CheckContext(http.TrustStore())
+    response = await accepted_response(monitor, await http.check(monitor), context)
+    assert response is not None
+    assert (response.status, response.origin_sign) == (404, "proxy")
+
+
+async def test_cached_page_is_reported_as_stale_once_the_application_fails(site: Site) -> None:
+    monitor = site.monitor("web", "/cached")
+    async with probing(monitor) as (_, reports):
+        await reports.first(lambda report: report.origins == {0: "cache"})
+        (site.directory / "down/cached").touch()
+        report = await reports.first(lambda report: report.origins == {0: "stale"})
+    assert not report.reasons
+    ((_, _, sentence),) = (await check_endpoints_once(balancer(monitor))).origins
+    assert "is a stale copy from a cache" in sentence
+
+
+async def test_page_that_turns_into_a_file_is_reported(site: Site) -> None:
+    async with probing(site.monitor("web", "/maintained")) as (prober, reports):
+        assert not (await reports.first(lambda _: prober.counts.good >= 2)).origins
+        (site.directory / "maintenance.html").write_text("back soon")
+        report = await reports.first(lambda report: report.origins)
+    assert (report.origins, report.reasons) == ({0: "became-file"}, {})
+
+
+@pytest.mark.parametrize(
+    ("port", "protocol", "cause", "advice"),
+    [
+        ("client", "https", "requires a client certificate", "tcp://127.0.0.1:"),
+        ("leaf", "https", "intermediate certificate is missing", "serve the full chain"),
+        ("proxied", "http", "expects the PROXY protocol", "tcp://127.0.0.1:"),
+        ("proxied_tls", "https", "expects the PROXY protocol", "tcp://127.0.0.1:"),
+    ],
+)
+async def test_failure_names_its_cause_and_the_fix(
+    site: Site, port: str, protocol: Protocol, cause: str, advice: str
+) -> None:
+    monitor = site.monitor(port, "/", protocol)
+    (failure,) = (await check_endpoints_once(balancer(monitor))).failed
+    assert cause in failure.sentence
+    assert advice in failure.sentence
+    async with probing(monitor) as (_, reports):
+        report = await reports.first(lambda report: advice in str(report.reasons.get(0)))
+    assert str(report.reasons[0]) == failure.sentence
+    async with probing(replace(monitor, expect=PAGE)) as (_, reports):
+        report = await reports.first(lambda report: any(r.cause for r in report.reasons.values()))
+    seen = [detection_result(Endpoint(monitor, "192.0.2.1"), report.reasons[0])]
+    assert cause in describe_detection_failure("www.example.org", seen)
+    assert advice in detection_failure_advice(seen)
+
+
+async def test_full_chain_passes_and_a_foreign_ca_is_no_missing_intermediate(site: Site) -> None:
+    monitor = site.monitor("chain", protocol="https")
+    assert (await http.check(monitor)).healthy
+    foreign = HttpOptions(ca=SourcedValue("", trustme.CA().cert_pem.bytes().decode()))
+    reason = (await http.check(replace(monitor, http=foreign))).reason
+    assert (reason.kind, reason.cause) == ("certificate", None)
+
+
+@pytest.mark.parametrize(("port", "protocol"), [("web", "http"), ("chain", "https")])
+async def test_other_hang_ups_are_not_blamed_on_the_proxy_protocol(
+    site: Site, port: str, protocol: Protocol
+) -> None:
+    assert not await expects_proxy_protocol(site.monitor(port, "/hang-up", protocol))

@@ -1,0 +1,84 @@
+"""How the signs in single responses become notes, travel to the daemon and raise warnings."""
+
+from __future__ import annotations
+
+from typing import get_args
+
+import pytest
+
+from dnslb.compat.reasons import decode_reason, encode_reason
+from dnslb.model.health import UP
+from dnslb.model.monitor import Monitor
+from dnslb.model.monitor_list import MonitorList
+from dnslb.model.origin_advice import PassingCheck, unreached_applications
+from dnslb.model.reason import Cause, Reason
+from dnslb.model.response_origin import OriginSign
+from dnslb.sources.prober.origin_tracker import BECAME_FILE_S, OriginTracker
+from dnslb.sources.receiver.codec import WireMonitors, read_monitors, write_statuses
+
+MONITOR = Monitor("http", "192.0.2.1", 80)
+LISTED = MonitorList((MONITOR,), (0,))
+
+
+@pytest.mark.parametrize(
+    ("signs", "note"),
+    [
+        (["none", "none"], None),
+        (["file", "file", "file"], "file"),
+        (["none", "cache", "none"], "cache"),
+        (["cache", "none", "none"], None),
+        (["cache", "stale", "cache", "stale"], "cache"),
+        (["cache", "stale", "stale"], "stale"),
+        (["stale", "stale", "cache", "cache"], "cache"),
+        (["none", "none", "file"], None),
+        (["none", "none", "file", "file"], "became-file"),
+        (["none", "none", "file", "file", "none", "none"], None),
+        (["proxy", "proxy", "file", "file"], "file"),
+    ],
+)
+def test_note_follows_the_recent_signs(signs: list[OriginSign], note: str | None) -> None:
+    tracker = OriginTracker()
+    for now, sign in enumerate(signs):
+        before = tracker.notes(LISTED)
+        assert tracker.record(MONITOR, sign, now) == (tracker.notes(LISTED) != before)
+    assert tracker.notes(LISTED).get(0) == note
+
+
+def test_page_that_stays_a_file_for_a_day_counts_as_a_static_site() -> None:
+    tracker = OriginTracker()
+    for sign in ("none", "none", "file", "file"):
+        tracker.record(MONITOR, sign, 100.0)
+    assert not tracker.record(MONITOR, "file", 99.0 + BECAME_FILE_S)
+    for later_s in (100.0, 110.0):
+        tracker.record(MONITOR, "file", later_s + BECAME_FILE_S)
+        assert tracker.notes(LISTED) == {0: "file"}
+
+
+def test_removed_monitor_is_forgotten() -> None:
+    tracker = OriginTracker()
+    tracker.record(MONITOR, "cache", 0.0)
+    assert tracker.notes(MonitorList()) == tracker.notes(LISTED) == {}
+
+
+def test_note_is_dropped_if_another_check_of_the_address_shows_no_sign() -> None:
+    cached = [PassingCheck(address, MONITOR, "cache") for address in ("192.0.2.1", "192.0.2.2")]
+    assert unreached_applications([*cached, PassingCheck("192.0.2.1", MONITOR, None)]) == cached[1:]
+
+
+def test_agent_sends_its_notes_and_unknown_ones_are_ignored() -> None:
+    wire = WireMonitors(LISTED)
+    fetched = read_monitors(wire.rich_body, rich=True)
+    body = write_statuses(fetched, bytes([UP]), {}, origins={0: "stale"})
+    assert wire.match(body, rich=True).origins == {0: "stale"}
+    later = wire.match(body.replace(b"stale", b"other"), rich=True)
+    assert (later.votes, later.origins) == (bytes([UP]), {})
+
+
+@pytest.mark.parametrize("cause", get_args(Cause))
+@pytest.mark.parametrize(
+    "reason", [Reason("other", "; more"), Reason("certificate"), Reason("status", status=400)]
+)
+def test_cause_survives_the_wire_format(reason: Reason, cause: Cause) -> None:
+    assert decode_reason(encode_reason(reason._replace(cause=cause))) == reason._replace(
+        cause=cause
+    )
