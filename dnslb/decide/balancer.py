@@ -782,7 +782,10 @@ class Balancer:
                 elif verdict.state == "up" and one.standby_priority is not None:
                     text = f"standby (priority {one.standby_priority}); {text}"
                 request = endpoints[position].monitor
-                request = request if is_options_check(request) else endpoint.monitor
+                if is_options_check(request):
+                    text = f"OPTIONS request: {text}"
+                else:
+                    request = endpoint.monitor
                 views.append(
                     EndpointView(
                         endpoint,

@@ -1,4 +1,4 @@
-"""What ``dnslb check`` reports for health paths, given the results of the individual checks."""
+"""What ``dnslb check`` reports for health paths."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 import trio
+import trustme
 
 from dnslb.cli.check import endpoints
 from dnslb.model.auto_checks import is_options_check
@@ -14,6 +15,7 @@ from dnslb.model.monitor import Monitor
 from dnslb.model.reason import Reason
 from dnslb.sources.prober.result import SUCCESS, CheckResult
 from tests.config.loading import Loader
+from tests.sources.endpoints import answering, serving, shown
 
 SET_HOST = 'set host-header = "www.example.org"'
 Check = Callable[[str, Callable[[Monitor], Reason | None]], list[str]]
@@ -33,21 +35,32 @@ def check(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Check:
 
 
 @pytest.mark.parametrize(
-    ("table", "advice"),
+    ("certified", "keys", "advice"),
     [
-        (
-            'endpoints = ["https://127.0.0.1/health"]',
-            f'write the endpoint as "127.0.0.1" and set path = "/health", or {SET_HOST}',
-        ),
-        ('endpoints = ["https://127.0.0.1:8443/health"]', SET_HOST),
-        ('endpoints = ["https://127.0.0.1/health"]\nhost-header = "a.example.org"', ""),
+        ("www.example.org", "", SET_HOST),
+        ("other.example.org", "", ""),
+        ("www.example.org", 'host-header = "a.example.org"', ""),
     ],
 )
-def test_certificate_for_another_name_than_the_address_names_the_keys_to_set(
-    check: Check, table: str, advice: str
+async def test_host_header_is_advised_only_if_the_certificate_is_for_the_published_name(
+    tmp_path: Path, certified: str, keys: str, advice: str
 ) -> None:
-    (failure,) = check(table, lambda _: Reason("certificate-name"))
-    assert failure.partition("; ")[2] == advice
+    authority = trustme.CA()
+    authority.cert_pem.write_to_path(tmp_path / "ca.pem")
+    serve = answering(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+    async with serving(serve, shown(authority.issue_cert(certified))) as port:
+        table = f'endpoints = ["https://127.0.0.1:{port}/health"]\nca = "{tmp_path}/ca.pem"\n{keys}'
+        config = Loader(tmp_path).load(f'[lb."www.example.org"]\n{table}')
+        (failure,) = (await endpoints.check_endpoints_once(config.loadbalancers)).failed
+    assert failure.sentence.partition("; ")[2] == advice
+
+
+def test_path_is_also_advised_on_the_default_port(check: Check) -> None:
+    def failure_of(monitor: Monitor) -> Reason | None:
+        return None if monitor.host_header else Reason("certificate", "it is for another address")
+
+    (failure,) = check('endpoints = ["https://127.0.0.1/health"]', failure_of)
+    assert failure.endswith(f'as "127.0.0.1" and set path = "/health", or {SET_HOST}')
 
 
 def test_options_request_is_tried_over_the_detected_protocol(check: Check) -> None:

@@ -99,6 +99,7 @@ def test_name_with_paths_gets_a_table_after_the_plain_names() -> None:
     found = ApplicationCheck(
         Evidence("GET", "/up", ClientResponse(200, {}, b"")),
         Evidence("OPTIONS", "/", ClientResponse(405, {}, b"")),
+        limits_rate=True,
     )
     sites = [
         replace(plain, name="app.example.org", visit=replace(plain.visit, application=found)),
@@ -107,7 +108,7 @@ def test_name_with_paths_gets_a_table_after_the_plain_names() -> None:
         plain,
     ]
     assert tomllib.loads(render_config(sites))["lb"] == {
-        "app.example.org": {"endpoints": [A], "path": "/up", "options-path": "/"},
+        "app.example.org": {"endpoints": [A], "path": "/up", "options-path": "/", "rise": 1},
         "api.example.org": {"endpoints": [A], "path": "/ready"},
         "www.example.org": [A],
     }

@@ -160,7 +160,7 @@ def test_without_such_a_check_init_says_that_only_the_web_server_is_checked(
 def test_report_names_the_request_the_response_and_what_it_proves(way: AutoCheck) -> None:
     text = describe_application_check(search(way, "cache"))
     assert text.startswith("GET /health returns 200 (text/html)")
-    assert "fails when the application stops" in text
+    assert "should fail when the application stops" in text
     assert "OPTIONS /health returns 405" in text
 
 
@@ -249,6 +249,7 @@ def test_second_request_is_left_out_if_a_rate_limit_would_fail_it(status: int, k
 
     found = simulate(send, A)
     assert keys_of(found) == keys
+    assert found.limits_rate == (status == 503)
     assert ("limits the request rate" in describe_application_check(found)) == (status == 503)
 
 

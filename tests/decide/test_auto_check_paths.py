@@ -52,6 +52,7 @@ def test_failed_options_request_withdraws_a_server_whose_page_is_cached() -> Non
     assert world.dns(WWW) == (A,)
     requests = [one.asks for one in world.status.loadbalancers[WWW].endpoints]
     assert requests == [f"https://{WWW}/", f"https://{WWW}/api/x"]
+    assert world.status.loadbalancers[WWW].endpoints[1].reason.startswith("OPTIONS request: ")
 
 
 def test_misspelled_path_is_reported_and_leaves_dns_unchanged() -> None:

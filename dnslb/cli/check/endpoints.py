@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import socket
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
 from typing import NamedTuple
 
 import trio
@@ -128,10 +129,11 @@ async def check_endpoints_once(loadbalancers: Sequence[LoadBalancer]) -> Endpoin
     listed = MonitorList.of(loadbalancers)
     results: dict[Monitor, CheckResult] = {}
     responses: dict[Monitor, http.HttpSuccess | None] = {}
+    advice: dict[Monitor, str] = {}
     trust = http.TrustStore()
     limit = trio.CapacityLimiter(AT_ONCE_MAX)
 
-    async def attempt(monitor: Monitor, keeper: _NoConnectionReuse) -> None:
+    async def attempt(name: str, monitor: Monitor, keeper: _NoConnectionReuse) -> None:
         # An OPTIONS check is listed only after detection, and follows no redirect.
         names = () if is_options_check(monitor) else listed.names_of(listed.index_of[monitor])
         async with limit:
@@ -140,21 +142,22 @@ async def check_endpoints_once(loadbalancers: Sequence[LoadBalancer]) -> Endpoin
             result = results[monitor] = await check_once(monitor, context)
             results[monitor] = await with_cause(monitor, result)
             responses[monitor] = await accepted_response(monitor, result, context)
+            advice[monitor] = await _server_name_advice(name, monitor, result, context)
 
     with trio.move_on_after(TRY_S_MAX):
-        monitors = [check.monitor for one in chosen for check in one.checks]
+        monitors = {check.monitor: one.name for one in chosen for check in one.checks}
         if any(CHECK_TYPES[monitor.protocol].needs_trust for monitor in monitors):
             await trust.prepare()
         async with trio.open_nursery() as processes:
             searcher = RegexSearcher(processes)
             try:
                 async with trio.open_nursery() as nursery:
-                    for monitor in monitors:
-                        nursery.start_soon(attempt, monitor, _NoConnectionReuse(searcher))
+                    for monitor, name in monitors.items():
+                        nursery.start_soon(attempt, name, monitor, _NoConnectionReuse(searcher))
             finally:
                 searcher.close()
     tried = [one for one in chosen if all(check.monitor in results for check in one.checks)]
-    dead = list(_collect_failures(tried, results))
+    dead = list(_collect_failures(tried, results, advice))
     failed = [failure for failure, _ in dead]
     return EndpointCheckSummary(
         tuple(failed),
@@ -199,7 +202,7 @@ def _origins(
 
 
 def _collect_failures(
-    tried: Iterable[_Attempt], results: dict[Monitor, CheckResult]
+    tried: Iterable[_Attempt], results: dict[Monitor, CheckResult], name_advice: dict[Monitor, str]
 ) -> Iterator[tuple[EndpointFailure, int]]:
     """Yield each failure with the number of endpoints that it covers."""
     visits: dict[str, list[_Attempt]] = {}
@@ -207,7 +210,7 @@ def _collect_failures(
         if one.is_visit:
             visits.setdefault(one.name, []).append(one)
         elif not (result := results[one.checks[0].monitor]).healthy:
-            advice = _server_name_advice(one.name, one.checks[0].monitor, result)
+            advice = name_advice.get(one.checks[0].monitor, "")
             if (cause := result.reason.cause) is not None:
                 advice = f"; {cause_advice(cause, one.checks[0].monitor.host_port)}"
             yield EndpointFailure(one.name, one.endpoint, result.message + advice), 1
@@ -221,24 +224,23 @@ def _collect_failures(
             for server in servers
         }
         failed_options = {
-            (
-                server.endpoint,
-                monitor.protocol,
-            ): f"OPTIONS {monitor.path}: {results[monitor].message}"
-            for server in servers
-            for monitor in (check.monitor for check in server.checks)
-            if is_options_check(monitor) and not results[monitor].healthy
+            (one.host, one.protocol): f"OPTIONS {one.path}: {results[one].message}"
+            for one in (check.monitor for server in servers for check in server.checks)
+            if is_options_check(one) and not results[one].healthy
         }
         yield from _auto_detection_failures(name, seen, failed_options)
 
 
-def _server_name_advice(name: str, monitor: Monitor, result: CheckResult) -> str:
-    """Return advice for an https check that verified the certificate against an IP address."""
-    if result.failure is None or result.failure.kind != "certificate-name":
-        return ""
-    if result.failure.redirected_to or http.server_name(monitor) != monitor.host:
+async def _server_name_advice(
+    name: str, monitor: Monitor, result: CheckResult, context: CheckContext
+) -> str:
+    """Return advice for an https check whose certificate is valid only for the published name."""
+    if result.reason.kind != "certificate" or http.server_name(monitor) != monitor.host:
         return ""
     host = template_endpoint(plain_name(name), monitor.host).monitor.host_header
+    retry = await check_once(replace(monitor, host_header=host), context)
+    if not (retry.healthy or retry.reason.status):
+        return ""
     advice = f'set host-header = "{host}"'
     if monitor.port != HTTP_PORTS["https"]:
         return f"; {advice}"

@@ -12,7 +12,7 @@ import re
 import secrets
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Literal, NamedTuple
 
 import trio
@@ -81,6 +81,8 @@ class ApplicationCheck:
     """Why a request is missing, if that is known."""
     down: tuple[str, ...] = ()
     """The servers whose web server responds while their application does not."""
+    limits_rate: bool = False
+    """Whether a server returns 503 if requests follow each other too closely."""
 
 
 class _BudgetSpent(Exception):
@@ -101,8 +103,8 @@ async def find_application_check(
             # Another server can only show more if the application of this one is down.
             if found.health or found.options or server not in search.failing:
                 break
-        return found
-    return ApplicationCheck(obstacle="unfinished")
+        return replace(found, limits_rate=search.limits_rate)
+    return ApplicationCheck(obstacle="unfinished", limits_rate=search.limits_rate)
 
 
 class _Search:
@@ -119,7 +121,7 @@ class _Search:
         self._pauses: Counter[str] = Counter()
         self._obstacle: Obstacle | None = None
         # Whether a server has returned 503 only because requests came too fast.
-        self._limits_rate = False
+        self.limits_rate = False
         self._down: set[str] = set()
         # The servers that have returned a gateway error or timed out.
         self.failing: set[str] = set()
@@ -134,7 +136,7 @@ class _Search:
         if health is not None and is_bare and not _is_cacheable(health.response):
             return ApplicationCheck(health, down=tuple(sorted(self._down)))
         options = await self._find_options_path(server, health)
-        if self._limits_rate and options is not None:
+        if self.limits_rate and options is not None:
             # The daemon may send both requests at once, and would count the 503 as a failure.
             options, self._obstacle = None, "rate-limit"
         if health is None and options is None:
@@ -237,7 +239,7 @@ class _Search:
             response = await self._send_counted(server, method, path)
             if _status(response) != status:
                 self._pauses[server] = 0
-                self._limits_rate |= status == 503
+                self.limits_rate |= status == 503
         if _is_outage(response):
             self.failing.add(server)
         self._timeouts[server] += response == "timeout"

@@ -25,6 +25,13 @@ _ABOUT_GIVEN_PATH = ("not-application", "constant")
 
 def describe_application_check(found: ApplicationCheck) -> str:
     """Return the chosen requests, their responses and what they prove, as full sentences."""
+    text = _describe_requests(found)
+    if found.limits_rate:
+        text += " rise = 1 keeps the check of a recovered server within the rate limit."
+    return text
+
+
+def _describe_requests(found: ApplicationCheck) -> str:
     health, options = found.health, found.options
     if health is None and options is None:
         return (
@@ -35,14 +42,14 @@ def describe_application_check(found: ApplicationCheck) -> str:
     if health is not None:
         sentences.append(
             f"{_exchange(health)}, with no sign of a file or of the web server's own response, so "
-            "the check fails when the application stops, hangs or reports an error"
+            "the check should fail when the application stops, hangs or reports an error"
         )
     if options is not None and health is not None:
         sentences.append(f"{_exchange(options)}, and is also checked because no cache answers it")
     elif options is not None:
         sentences.append(
             f"{_exchange(options)}, with no sign of a file or of the web server's own response, "
-            "and no cache answers it, so the check fails when the application stops or hangs"
+            "and no cache answers it, so the check should fail when the application stops or hangs"
         )
         if found.obstacle not in _ABOUT_GIVEN_PATH:
             sentences.append(f"To detect other failures, such as a lost database, {_SET_PATH}")
