@@ -7,7 +7,7 @@ from collections.abc import Collection, Mapping
 from dnslb.decide.explanations import join_limited
 from dnslb.model.auto_checks import is_page_check
 from dnslb.model.health import UP, Report
-from dnslb.model.monitor import Monitor
+from dnslb.model.monitor import HTTP_PROTOCOLS, Monitor
 from dnslb.model.origin_advice import checked_url, describe_origin, origin_advice
 from dnslb.model.response_origin import OriginNote
 from dnslb.ports import Alerts
@@ -40,7 +40,7 @@ class ResponseOriginAlerts:
             (one.origins[i], one.monitors.monitors[i])
             for one, suspects in self._suspects.values()
             for i in suspects
-            if one.votes[i] == UP
+            if one.votes[i] == UP and not _is_reached_by_another_check(one, i)
         )
         if found != self._shown:
             self._shown = found
@@ -56,3 +56,14 @@ class ResponseOriginAlerts:
             advice = origin_advice(note, is_auto_detected=all(map(is_page_check, monitors)))
             step = f"check the application, and drain the server if it is down; {advice}"
             self._alerts.put("warning", kind, _SUBJECT, describe_origin(note, urls), step)
+
+
+def _is_reached_by_another_check(report: Report, index: int) -> bool:
+    """Return whether a check of the same site and server passes without any note."""
+    listed = report.monitors
+    monitor = listed.monitors[index]
+    return any(
+        report.votes[i := listed.index_of[other]] == UP and i not in report.origins
+        for other in listed.by_host_port[monitor.host, monitor.port]
+        if other.protocol in HTTP_PROTOCOLS and other.host_header == monitor.host_header
+    )

@@ -25,10 +25,13 @@ def describe_origin(note: OriginNote, endpoints: str, status: int = 0) -> str:
 
 def origin_advice(note: OriginNote, *, is_auto_detected: bool) -> str:
     """Return how to make a check reach the application."""
-    check = "set path to one" if is_auto_detected else "check a path"
     if note in ("cache", "stale"):
-        return f"exclude the checked path from caching, or {check} that is not cached"
-    return f"unless the site is static, {check} that the application answers, such as /health"
+        if is_auto_detected:
+            return 'set options-path = "/" to add a request that caches always forward'
+        return "exclude the checked path from caching, or check a path that is not cached"
+    if is_auto_detected:
+        return 'unless the site is static, set path to a page of the application, such as "/health"'
+    return "unless the site is static, check a path that the application answers"
 
 
 def checked_url(monitor: Monitor) -> str:

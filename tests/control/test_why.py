@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from dnslb.api.codec import Malformed, from_time
@@ -70,6 +72,16 @@ def test_explanation_of_current_state_matches_api_schema() -> None:
     assert [pause["scope"] for pause in why["pauses"]] == ["example.org"]
     assert [one["id"] for one in why["changes"]] == ["new", "old", "six"]
     assert len(why["history"]) == 2
+
+
+def test_response_from_a_cache_is_noted_for_healthy_endpoints_only() -> None:
+    endpoints = ep("http://192.0.2.1:80/"), ep("http://192.0.2.2:80/", "down")
+    status = picture(lb("www.example.org", *endpoints))
+    view, (first, *others) = status.loadbalancers["www.example.org"], status.agents
+    assert "notes" not in why_message(status, view, NOW)
+    first = replace(first, report=replace(first.report, origins={0: "cache", 1: "cache"}))
+    (note,) = why_message(replace(status, agents=(first, *others)), view, NOW)["notes"]
+    assert note.startswith("the response of http://192.0.2.1:80/ comes from a cache")
 
 
 def test_published_is_null_if_zone_was_never_read() -> None:

@@ -58,3 +58,18 @@ def test_warning_lasts_while_an_agent_reports_it(last: Report, agents: str) -> N
     assert list(warnings) == ["response-stale"]
     alerts.add_report(last, agents)
     assert not warnings
+
+
+@pytest.mark.parametrize(
+    ("host", "vote", "warns"),
+    [("example.org", UP, False), ("example.org", DOWN, True), ("example.net", UP, True)],
+)
+def test_no_warning_while_another_check_reaches_the_application(
+    host: str, vote: int, warns: bool
+) -> None:
+    other = Monitor("http", "192.0.2.1", 80, "/health", host_header=host)
+    both = MonitorList((*MONITORS.monitors, other), (0, 1))
+    warnings = Warnings()
+    stale = Report("a", both, bytes([UP, vote]), 0.0, 0.0, origins={0: "stale"})
+    ResponseOriginAlerts(warnings).add_report(stale, ["a"])
+    assert bool(warnings) == warns

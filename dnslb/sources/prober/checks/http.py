@@ -589,7 +589,7 @@ def _lacks_intermediate(stream: trio.SSLStream[Any], *, has_ca: bool) -> bool:
     try:
         # Neither trio nor Python before 3.13 has a public way to get a rejected chain.
         private: Any = stream
-        chain = private._ssl_object._sslobj.get_unverified_chain() or ()
+        chain = private._ssl_object._sslobj.get_unverified_chain() or []
         return len(chain) == 1 and (has_ca or "caIssuers" in chain[0].get_info())
     except AttributeError:
         return False
