@@ -100,7 +100,7 @@ def test_an_option_that_pytest_does_not_know_is_refused_before_anything_is_insta
     done = machine.run("--lnog", DNSLB_TEST_PYTHON="bare")
     assert done.returncode != 0
     assert done.stderr == (
-        "tests/run: unrecognized arguments: --lnog. tests/run --help shows what can be given.\n"
+        "tests/run: unrecognized arguments: --lnog. tests/run --help lists the options.\n"
     )
     assert machine.calls.read_text() == ""
 
