@@ -8,6 +8,8 @@ from dnslb.api.codec import from_time
 from dnslbctl.output import Terminal, format_expiry, short_duration
 
 if TYPE_CHECKING:
+    from collections.abc import Mapping
+
     from dnslb.api import messages
 
 SEVERITIES = {
@@ -43,6 +45,32 @@ TREATED_AS = {
     "drained": "drained",
 }
 """The label for each value of `counts_as`, an endpoint's state after damping and overrides."""
+RULE_LABELS = {
+    "verdict": "publish the healthy addresses",
+    "min-published": "keep enough addresses for min-published",
+    "recovery": "keep addresses that may still recover",
+    "replacement": "keep removed addresses until their replacements are checked",
+    "unknown": "health is unknown, so keep the current addresses",
+    "keep": "no address is healthy, so keep addresses in DNS",
+    "all": "no address is healthy, so publish all",
+    "fallback": "no address is healthy, so publish the fallback",
+    "none": "no address is healthy, so publish none",
+    "frozen": "leave the records unchanged",
+}
+"""The label for each value of `rule`, which chose the desired addresses of a load balancer."""
+_EVENT_LABELS = {
+    "verdict": "health",
+    "elsewhere": "applied",
+    "place": "discovery",
+    "learned": "auto-detect",
+}
+"""The label for each event kind whose name does not explain itself."""
+
+
+def event_label(event: Mapping[str, object]) -> str:
+    """Return the word that is displayed for an event's kind."""
+    kind = str(event.get("kind", ""))
+    return _EVENT_LABELS.get(kind, kind)
 
 
 def describe_override(order: messages.EndpointOverride | messages.StandingOrder, at: str) -> str:

@@ -197,8 +197,10 @@ def explain_difference(d: RRsetDifference) -> str:
     known = set(d.balancer.lb.addresses) | set(d.balancer.lb.policy.fallback)
     if gone := sorted(d.withdrawn - known):
         verb = "is" if len(gone) == 1 else "are"
-        where = "no longer discovered" if d.balancer.lb.sources else "no longer configured"
-        text = f"{explanations.join_limited(gone)} {verb} {where}"
+        # The addresses of an unmanaged record may never have been configured.
+        negation = "not" if d.relation == "foreign" else "no longer"
+        where = "discovered" if d.balancer.lb.sources else "configured"
+        text = f"{explanations.join_limited(gone)} {verb} {negation} {where}"
         return f"{text}; {d.balancer.desired.sentence}"
     return d.balancer.desired.sentence
 

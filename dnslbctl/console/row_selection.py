@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Hashable, Iterable, Sequence
 
 from dnslbctl.console.rows import is_lagging
+from dnslbctl.display_terms import event_label
 from dnslbctl.pages.alerts import root_cause_alerts
 from dnslbctl.quorum import is_unreachable
 from dnslbctl.viewmodel import OPEN, BalancerModel, Key, ViewModel
@@ -123,7 +124,7 @@ def event_keys(picture: ViewModel, words: Sequence[str], _: str) -> list[Hashabl
     return [
         event["seq"]
         for event in reversed(picture.events)
-        if not words or matches(words, f"{event.get('kind')} {event.get('message')}")
+        if not words or matches(words, f"{event_label(event)} {event.get('message')}")
     ]
 
 

@@ -275,7 +275,7 @@ class RowFormatter(RenderContext):
         tone = "bad" if kind in _BAD_EVENTS else "warn" if kind in _WARNING_EVENTS else ""
         return (
             (sanitize(str(event.get("at", ""))[11:19]), "dim"),
-            (sanitize(kind), tone or "dim"),
+            (sanitize(words.event_label(event)), tone or "dim"),
             (sanitize(event.get("message", "")), tone),
         )
 

@@ -41,7 +41,7 @@ def difference(change: messages.Change, shown_max: int | None = 4) -> str:
     """Summarize a change as `-192.0.2.2 +192.0.2.3`, or as counts above `shown_max` addresses."""
     gone, come, _ = diff_addresses(change)
     if not gone and not come:
-        return "serial only" if change.get("serial_only") else f"ttl {change['ttl']}"
+        return "zone serial only" if change.get("serial_only") else f"ttl {change['ttl']}"
     parts = [f"-{sanitize(v)}" for v in gone] + [f"+{sanitize(v)}" for v in come]
     if shown_max is not None and len(parts) > shown_max:
         parts = [f"-{len(gone)}"] * bool(gone) + [f"+{len(come)}"] * bool(come)

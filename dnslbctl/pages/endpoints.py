@@ -98,12 +98,16 @@ def _row(endpoint: messages.Endpoint, at: str, terminal: Terminal, minutes: int)
         # Under an override, omit the age of the health state, which would be mistaken for the age
         # of the override.
         "-" if endpoint["override"] else since(endpoint["since"], at),
-        *(
-            (health_sparkline(sparkline.parse_history(endpoint["history"][-minutes:]), terminal),)
-            if minutes
-            else ()
-        ),
+        *((_down_cell(endpoint["history"][-minutes:], terminal),) if minutes else ()),
     )
+
+
+def _down_cell(history: str, terminal: Terminal) -> Span:
+    """Return the DOWN cell: "none" without down votes, since even the lowest bar suggests some."""
+    health = sparkline.parse_history(history)
+    if any(health) and sparkline.has_no_failures(health):
+        return "none", "dim"
+    return health_sparkline(health, terminal)
 
 
 def _active_priorities(endpoints: Sequence[messages.Endpoint]) -> dict[str, int]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from dnslbctl.display_terms import event_label
 from dnslbctl.output import Line, Terminal, clock, sanitize
 
 _SHOWN = ("seq", "at", "kind", "message")
@@ -18,13 +19,13 @@ def event_line(event: Mapping[str, object], at: str, terminal: Terminal) -> str:
     message = sanitize(event.get("message", ""))
     if member := event.get("member"):
         message = f"{sanitize(member)}: {message}"
-    return f"{when}  {sanitize(event.get('kind', '')):<12}  {message}"
+    return f"{when}  {sanitize(event_label(event)):<12}  {message}"
 
 
 def event_lines(event: Mapping[str, object]) -> list[Line]:
     """Render one event with all its fields, for the console's details pane."""
     lines: list[Line] = [
-        [(sanitize(event.get("at", "")), "dim"), (f"  {sanitize(event.get('kind', ''))}", "bold")],
+        [(sanitize(event.get("at", "")), "dim"), (f"  {sanitize(event_label(event))}", "bold")],
         [(sanitize(event.get("message", "")), "")],
     ]
     more = "  ".join(f"{name}={sanitize(v)}" for name, v in event.items() if name not in _SHOWN)

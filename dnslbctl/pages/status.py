@@ -118,7 +118,7 @@ def describe_failed_addresses(dead: messages.DeadInDns, age: str) -> str:
     addresses = count(dead["addresses"], "failed address", "failed addresses")
     if dead["observed"]:
         return f"{addresses} in DNS for {age}: {names}"
-    return f"{addresses} probably in DNS for {age} (not verified): {names}"
+    return f"{addresses} still in the zone after {age} (name servers not verified): {names}"
 
 
 def _site(site: messages.Site, status: messages.Status) -> Cell:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from dnslbctl import sparkline
 from dnslbctl.display_terms import (
     OVERRIDE_LABELS,
+    RULE_LABELS,
     STATES,
     TREATED_AS,
     RenderContext,
@@ -108,7 +109,7 @@ def _summary_rows(why: messages.Why, now: str, *, in_past: bool) -> list[Sequenc
             "no records" if published == [] else addresses(published),
         ),
         ("desired", _desired_cell(published, desired)),
-        ("rule", why["rule"]),
+        ("rule", RULE_LABELS.get(why["rule"], why["rule"])),
         ("zone", zone_label(why["zone"], why) if why["zone"] else ("not found yet", "warn")),
     ]
     if answered is not None:
@@ -116,8 +117,9 @@ def _summary_rows(why: messages.Why, now: str, *, in_past: bool) -> list[Sequenc
     if sources:
         rows.append(("discovery", ", ".join(map(sanitize, sources))))
     if why["plan_id"]:
-        term = "" if why["term"] is None else f" in term {why['term']}"
-        rows.append(("plan", f"{why['plan_id']}{term}"))
+        # A single instance has term 0, which means nothing to its operator.
+        term = f" (leader term {why['term']})" if why["term"] else ""
+        rows.append(("plan ID", f"{why['plan_id']}{term}"))
     elif in_past and why["term"]:
         rows.append(("term", str(why["term"])))
     if why["gate"]:

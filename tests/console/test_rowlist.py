@@ -189,7 +189,7 @@ def test_filter_fold_sort_and_zoom(daemon: Daemon) -> None:
         for pane, words, count in (
             ("3", "fra", 2),
             ("4", "held", 1),
-            ("5", "verdict", 2),
+            ("5", "health", 2),
             ("1", "warning", 2),
         ):
             await hands.press(pane, "slash")

@@ -94,7 +94,9 @@ def test_down_addresses_still_served_are_reported_first() -> None:
     ]
     told = "1 failed address in DNS for 1m30s: www.example.org"
     assert status_page(shown, WIDE)[3] == told
-    told = "1 failed address probably in DNS for 30s (not verified): api.example.org"
+    told = (
+        "1 failed address still in the zone after 30s (name servers not verified): api.example.org"
+    )
     for zone in (UNASKED, replace(ANSWERED, silent=True)):
         unknown = status(picture(www, api, zones={"example.org": zone}))
         assert status_page(unknown, WIDE)[3] == told
@@ -230,7 +232,7 @@ def test_why_shows_the_blockers_of_its_name(blocked: str, expected: list[str]) -
     assert [line for line in shown if "FAIL OVER" in line] == expected
 
 
-@pytest.mark.parametrize(("ttl_before", "shown"), [(60, "serial only"), (300, "ttl 60")])
+@pytest.mark.parametrize(("ttl_before", "shown"), [(60, "zone serial only"), (300, "ttl 60")])
 def test_serial_increment_is_not_shown_as_a_ttl_change(ttl_before: int, shown: str) -> None:
     view = change(before=("192.0.2.1",), cause="drift", ttl_before=ttl_before)
     _, line = changes_page([serializers.change_message(view)], AT, WIDE)

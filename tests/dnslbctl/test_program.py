@@ -111,7 +111,7 @@ def test_json_output_is_the_daemon_response(daemon: Daemon) -> None:
     ]
     assert as_json(daemon, "members")[0]["self"] is True
     assert len(as_json(daemon, "changes", "--all")) == 2
-    assert as_json(daemon, "why", "www.example.org")["rule"] == "verdicts"
+    assert as_json(daemon, "why", "www.example.org")["rule"] == "verdict"
     lines = done(daemon, "--json", "events").splitlines()
     assert [json.loads(line)["message"] for line in lines] == ["one", "two"]
 

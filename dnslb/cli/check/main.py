@@ -198,7 +198,7 @@ def _summary(config: Config, trial: EndpointCheckSummary | None) -> list[tuple[s
         ("state", str(config.state_dir.absolute())),
     ]
     if trial is not None:
-        rows.insert(2, ("health checks", _describe_check_results(trial)))
+        rows.insert(2, ("health checks", _describe_check_results(trial, config.endpoints_total)))
     if places := sorted(discovery_sources(config.loadbalancers)):
         rows.insert(2, ("discovery", f"from {join_limited(places, PLACES_SHOWN_MAX)}"))
     delayed = [
@@ -222,9 +222,14 @@ def _summary(config: Config, trial: EndpointCheckSummary | None) -> list[tuple[s
     return [(title, _printable(text)) for title, text in rows]
 
 
-def _describe_check_results(trial: EndpointCheckSummary) -> str:
+def _describe_check_results(trial: EndpointCheckSummary, endpoints_total: int) -> str:
     left = trial.total - trial.tried
     more = f"; {left} more skipped or timed out" if left else ""
+    if trial.total < endpoints_total:
+        return (
+            f"{trial.living} of {trial.tried} passed from this machine{more} (endpoints with the "
+            "same check count once; only network checks are run)"
+        )
     return f"{trial.living} of {_count(trial.tried, 'endpoint')} healthy from this machine{more}"
 
 

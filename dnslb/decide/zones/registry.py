@@ -64,9 +64,13 @@ class _ZoneLookup:
     """Whether the provider has no zone for the name."""
     trouble: FailureStreak | None = None
     """The failures of the lookup, if it is failing."""
+    was_deferred: bool = False
+    """Whether the provider already asked for a short wait, which is not reported the first time."""
     not_before_mono: float = float("-inf")
 
 
+_DEFERRAL_S_MAX = 1.0
+"""The longest wait that a provider may request before a lookup counts as failed."""
 _REQUESTS_PER_PASS = 50
 """The most zone requests that start in one pass."""
 
@@ -301,6 +305,8 @@ class ZoneRegistry:
             if result is None:
                 self.by_name[self.of_owner[name]].missing = True
             return False
+        if result is not None and self._defer_lookup(search, result, now):
+            return False
         self._unfound.add(name)
         if result is None:
             search.missing, search.trouble = True, None
@@ -314,6 +320,18 @@ class ZoneRegistry:
         if result is None or result.sentence in self._told:
             return False
         self._told.add(result.sentence)
+        return True
+
+    def _defer_lookup(self, search: _ZoneLookup, failure: Failure, now: Now) -> bool:
+        """Retry a lookup once without reporting it, if the provider only asked for a short wait.
+
+        That is no error: for example, a zone file is not read in the second after an edit.
+        """
+        wait_s = failure.retry_after_s
+        if search.was_deferred or search.trouble or wait_s is None or wait_s > _DEFERRAL_S_MAX:
+            return False
+        search.was_deferred, search.not_before_mono = True, now.mono + wait_s
+        self._search_due_mono = min(self._search_due_mono, search.not_before_mono)
         return True
 
     def record_provider_result(

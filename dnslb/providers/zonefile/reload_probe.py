@@ -286,13 +286,13 @@ def _serves_file(server: ServedText, file: ProbedFile) -> bool:
 
 
 def _caveat(command: ReloadCommand | None, *, is_tested: bool) -> Caveat:
-    test = "test it with 'dnslb check provider --canary NAME'; a running dnslb tests it at startup"
+    test = "dnslb tests it at startup"
     if not is_tested:
         test = "with verify-servers off, a running dnslb does not test it either"
-    unknown = f"zone reloading was not tested: {test}"
+    unknown = f"zone reloading was not tested; {test}"
     if command is None:
-        text = "no file-reload-command is set; BIND, Knot, NSD and gdnsd 3 need one to load changes"
-        return Caveat(f"{text}; {unknown}", is_warning=True)
+        text = "no file-reload-command is set; most name servers need one to load a changed zone"
+        return Caveat(f"{text}. Reloading was not tested; {test}", is_warning=True)
     if shutil.which(command.program) is None:
         where = "" if os.sep in command.program else " in the PATH of this shell"
         text = f"file-reload-command: {command.program!r} is not an executable program{where}"

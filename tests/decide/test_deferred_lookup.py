@@ -1,0 +1,42 @@
+"""Zone lookups that the provider asks to repeat after a wait."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+import pytest
+
+from dnslb.decide.events import Action, Event, FindZones, ZoneLookupEnded
+from dnslb.model.records import Failure
+from tests.decide.world import World, balancer, settings
+
+WWW, ADDRESS = "www.example.org", "192.0.2.1"
+
+
+class DeferringWorld(World):
+    """A world whose first lookups fail, each with one of the waits in ``waits_s``."""
+
+    waits_s: list[float]
+
+    def _carry_out(self, intent: Action) -> Iterable[Event]:
+        if isinstance(intent, FindZones) and self.waits_s:
+            failure = Failure("temporary", "try again later", self.waits_s.pop(0))
+            return [ZoneLookupEnded(name, failure) for name in intent.names]
+        return super()._carry_out(intent)
+
+
+@pytest.mark.parametrize(
+    ("waits_s", "is_reported"), [([1.0], False), ([1.0, 1.0], True), ([3.0], True)]
+)
+def test_only_one_short_wait_goes_unreported(waits_s: list[float], is_reported: bool) -> None:
+    world = DeferringWorld(settings(balancer(WWW, ADDRESS)))
+    world.waits_s = list(waits_s)
+    world.start()
+    world.vote_all("up")
+    kinds = set(world.kinds())
+    for _ in range(12):
+        world.wait(0.5)
+        kinds.update(world.kinds())
+    assert ("zone-unknown" in kinds) == is_reported
+    assert any("try again later" in message for _, message in world.log) == is_reported
+    assert world.dns(WWW) == (ADDRESS,)
