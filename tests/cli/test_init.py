@@ -108,7 +108,13 @@ def test_name_with_paths_gets_a_table_after_the_plain_names() -> None:
         plain,
     ]
     assert tomllib.loads(render_config(sites))["lb"] == {
-        "app.example.org": {"endpoints": [A], "path": "/up", "options-path": "/", "rise": 1},
+        "app.example.org": {
+            "endpoints": [A],
+            "path": "/up",
+            "options-path": "/",
+            "rise": 1,
+            "hold": False,
+        },
         "api.example.org": {"endpoints": [A], "path": "/ready"},
         "www.example.org": [A],
     }

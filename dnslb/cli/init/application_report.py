@@ -27,7 +27,7 @@ def describe_application_check(found: ApplicationCheck) -> str:
     """Return the chosen requests, their responses and what they prove, as full sentences."""
     text = _describe_requests(found)
     if found.limits_rate:
-        text += " rise = 1 keeps the check of a recovered server within the rate limit."
+        text += " rise = 1 and hold = false keep the checks within the rate limit."
     return text
 
 
