@@ -84,7 +84,7 @@ class Site:
     def zones(self) -> Collection[str]:
         return [ZONE]
 
-    def touched(self, zones: Collection[str]) -> None:
+    def report_changed(self, zones: Collection[str]) -> None:
         if zones and self.probe.wants_write(ZONE) and not self.is_paused:
             self.marker, self.writes = ReloadMarker.at(self.clock.now().wall), self.writes + 1
             self.probe.note_written(ZONE, self.marker)
