@@ -28,6 +28,8 @@ _PHRASES: Mapping[ReasonKind, str] = {
     # This phrase must come after the longer ones that begin with it.
     "certificate": "certificate: ",
     "warning": "exit 1 (warning)",
+    "connect-only": "connection only: ",  # since 0.4.0
+    "login-refused": "the check's login is refused",  # since 0.4.0
     "not-checked": "not checked: ",
     "other": "",  # The empty phrase must come last, because it matches any text.
 }

@@ -86,6 +86,8 @@ class ValueKind(Generic[T]):
     """Whether the items have the form ``name=value`` and may be written as a TOML table."""
     choices: tuple[str, ...] = ()
     """All valid values, if they are a few fixed words. Shell completion offers them."""
+    keeps_whitespace: bool = False
+    """Whether leading and trailing whitespace is part of the value."""
 
     def with_placeholder(self, word: str) -> ValueKind[T]:
         """Return a copy of this type with a different placeholder in the help."""
@@ -574,7 +576,7 @@ class ValueReader:
         if isinstance(raw, int):
             return str(raw) if raw.bit_length() < 64 else None
         if isinstance(raw, str):
-            return raw if self._kind.is_secret else raw.strip()
+            return raw if self._kind.is_secret or self._kind.keeps_whitespace else raw.strip()
         return repr(raw)
 
     def _quoting_hint(self, raw: object) -> str:

@@ -37,6 +37,7 @@ from dnslb.config.toml import FromFile
 from dnslb.errors import InvalidValue
 from dnslb.model.http_options import METHODS
 from dnslb.model.loadbalancer import ADDRESSES_MAX, ALL_DOWN_POLICIES, FAILBACKS
+from dnslb.model.monitor import TEXT_LENGTH_MAX
 from dnslb.model.names import to_name
 from dnslb.model.sites import to_site
 
@@ -63,6 +64,17 @@ def _request_path(text: str) -> str:
 
 
 REQUEST_PATH: ValueKind[str] = ValueKind("PATH", "a URL path such as /health", _request_path)
+
+
+def _raw_text(text: str) -> str:
+    if len(text) > TEXT_LENGTH_MAX:
+        raise ValueError
+    return text
+
+
+RAW_TEXT: ValueKind[str] = ValueKind(
+    "TEXT", f"a text of 1 to {TEXT_LENGTH_MAX} characters", _raw_text, keeps_whitespace=True
+)
 ZONES: ValueKind[tuple[str, ...]] = list_of(ValueKind("ZONE,...", "a zone name", _zone))
 SITE: ValueKind[str] = ValueKind("SITE", "a site name such as fra or eu-west-1a", to_site)
 
@@ -211,6 +223,25 @@ class RequestKeys:
         "the host name that the TLS certificate must be valid for, if it differs from "
         "`host-header`",
         "`host-header`, otherwise the address",
+    )
+
+
+class TcpKeys:
+    """Keys that apply only to ``tcp://`` checks; they set fields of `Monitor`."""
+
+    send = Flag[Any](
+        "send",
+        RAW_TEXT,
+        None,
+        "text that a `tcp` check sends after connecting; the server must then respond",
+        "none",
+    )
+    expect_text = Flag[Any](
+        "expect-text",
+        RAW_TEXT,
+        None,
+        "text that a `tcp` check must receive within the first 64 KiB",
+        "none",
     )
 
 
@@ -382,7 +413,14 @@ def flags_by_key(*tables: type) -> dict[str, Flag[Any]]:
 
 
 LB_KEYS = flags_by_key(
-    CheckKeys, AutoCheckKeys, HttpCheckKeys, RequestKeys, CommandKeys, PolicyKeys, EndpointKeys
+    CheckKeys,
+    AutoCheckKeys,
+    HttpCheckKeys,
+    RequestKeys,
+    TcpKeys,
+    CommandKeys,
+    PolicyKeys,
+    EndpointKeys,
 )
 FROM = "endpoints-from"
 KEYS = ("endpoints", FROM, *LB_KEYS)

@@ -13,6 +13,7 @@ from dnslb.config.config import Config
 from dnslb.daemon import factory
 from dnslb.daemon.endpoint_cert_alerts import ExpiringCertificates
 from dnslb.daemon.response_origin_alerts import ResponseOriginAlerts
+from dnslb.daemon.service_check_alerts import ServiceCheckNotices
 from dnslb.decide.balancer import find_override
 from dnslb.metrics.families import CheckCounters, Counters
 from dnslb.model.decision_settings import Settings
@@ -57,6 +58,7 @@ class HealthSources:
         self._doubts = NewFailureDetector()
         self._certificates = ExpiringCertificates(alerts)
         self._origins = ResponseOriginAlerts(alerts)
+        self._notices = ServiceCheckNotices(alerts)
         self._more = more
         self._monitors: Watchable[MonitorList] = Watchable(settings.monitors)
         self._agents: Watchable[tuple[str, ...]] = Watchable(settings.agents)
@@ -121,6 +123,7 @@ class HealthSources:
         self._share(report)
         self._certificates.add_report(report, self._settings.agents)
         self._origins.add_report(report, self._settings.agents)
+        self._notices.add_report(report, self._settings.agents)
         if doubted := self._doubts.add_report(report):
             self._request_rechecks(doubted, report.agent)
         # Yield, so that the report is sent to the other members before our controller starts on it.
@@ -275,6 +278,6 @@ def _has_same_votes(one: Report, other: Report) -> bool:
 
 def _failing(report: Report) -> frozenset[int]:
     votes = report.votes
-    doubted = [i for i, why in report.reasons.items() if votes[i] == UP and why.kind != "warning"]
+    doubted = [i for i, why in report.reasons.items() if votes[i] == UP and not why.is_notice]
     dead = [i for i, vote in enumerate(votes) if vote == DOWN] if DOWN in votes else []
     return frozenset(doubted + dead)

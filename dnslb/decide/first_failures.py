@@ -33,7 +33,7 @@ class FirstFailures:
         self._since_mono = {
             index: known.get(index, seen_mono)
             for index, reason in report.reasons.items()
-            if votes[index] == DOWN or (votes[index] == UP and reason.kind != "warning")
+            if votes[index] == DOWN or (votes[index] == UP and not reason.is_notice)
         }
 
     def since_mono(self, monitor: Monitor) -> float | None:

@@ -12,13 +12,16 @@ from dnslb.errors import InvalidValue
 from dnslb.model.exec_check import EXEC, arguments_of, split_exec_url
 from dnslb.model.fingerprint import digest_of, record
 from dnslb.model.http_options import HttpOptions
+from dnslb.model.services import SERVICES, Service
 
-Protocol = Literal["tcp", "http", "https", "exec", "none"]
+Protocol = Literal["tcp", "http", "https", "dns", "tls", "exec", "none"]
 
 PROTOCOLS: tuple[Protocol, ...] = get_args(Protocol)
 _GO_AGENT_PROTOCOLS = frozenset({"tcp", "http", "https", "none"})
 HTTP_PORTS = {"http": 80, "https": 443}
 HTTP_PROTOCOLS = frozenset(HTTP_PORTS)
+TEXT_LENGTH_MAX = 1000
+"""The maximum length of `Monitor.send` and `Monitor.expect_text`."""
 DEFAULT_PATH = "/healthz"
 _URL = re.compile(
     r"(?P<protocol>[a-z]+)://(?P<host>\[[^\]]*\]|[^/:\[\]]+):(?P<port>\d+)(?P<path>/.*)?"
@@ -29,6 +32,7 @@ _MAYBE_LOGIN = (
     '"file:PATH" in the [lb."..."] table'
 )
 _PATH = re.compile(r"/[\x21-\x7e]*")
+_QUERY_PATH = re.compile(r"/(?=.{1,253}\Z)[\w-]{1,63}(\.[\w-]{1,63})*", re.ASCII)
 _HEADER_VALUE = re.compile(r"[\x21-\x7e]{1,255}")
 
 
@@ -59,7 +63,7 @@ class Monitor:
     port: int
     """The TCP port; may be 0 (none) for ``exec``."""
     path: str = ""
-    """The request path for HTTP checks; the command line for ``exec``."""
+    """The request path for HTTP checks, ``/NAME`` for ``dns``, the command line for ``exec``."""
     interval_s: float = 1.0
     timeout_s: float = 1.0
     host_header: str | None = None
@@ -77,6 +81,15 @@ class Monitor:
     """Further HTTP options; None if they all have their defaults."""
     dead_codes: tuple[int, ...] = ()
     """The exit codes of an ``exec`` check that count as a failure, in addition to `CRITICAL`."""
+    service: Service | None = None
+    """The protocol that a ``tcp`` check speaks; None only connects.
+
+    It is in neither the URL, the id nor the fingerprint: see `dnslb.model.services`.
+    """
+    send: str = ""
+    """The text that a ``tcp`` check sends after connecting."""
+    expect_text: str = ""
+    """The text that a ``tcp`` check must receive."""
 
     def __post_init__(self) -> None:
         if self.protocol not in PROTOCOLS:
@@ -89,7 +102,7 @@ class Monitor:
             arguments_of(self.path, self.host, self.port)
         if not (0 if self.protocol == EXEC else 1) <= self.port <= 65535:
             raise InvalidValue(f"port {self.port} is not between 1 and 65535")
-        if self.path and self.protocol not in (*HTTP_PROTOCOLS, EXEC):
+        if self.path and self.protocol not in (*HTTP_PROTOCOLS, EXEC, "dns"):
             raise InvalidValue(f"{self.protocol} checks do not support a path")
         if (
             self.path
@@ -114,7 +127,7 @@ class Monitor:
         if self.hold is None:
             object.__setattr__(self, "hold", self.holds_by_default)
         if self.http is not None:
-            if self.protocol not in HTTP_PROTOCOLS:
+            if self.protocol not in (*HTTP_PROTOCOLS, "tls"):
                 raise InvalidValue(f"{self.protocol} checks do not support HTTP options")
             if self.http == HttpOptions():
                 object.__setattr__(self, "http", None)
@@ -122,6 +135,20 @@ class Monitor:
             raise InvalidValue(f"{self.protocol} checks do not support exit codes")
         if self.dead_codes and not all(1 <= code <= 255 for code in self.dead_codes):
             raise InvalidValue(f"dead-codes {list(self.dead_codes)} are not between 1 and 255")
+        self._validate_exchange()
+
+    def _validate_exchange(self) -> None:
+        if self.protocol == "dns" and self.path and not _QUERY_PATH.fullmatch(self.path):
+            raise InvalidValue(
+                f"expected a name to query after the slash, found {self.path[:80]!r}"
+            )
+        if self.service is not None and (self.protocol != "tcp" or self.service not in SERVICES):
+            raise InvalidValue(f"{self.protocol} checks cannot speak {self.service!r}")
+        if self.has_script:
+            if self.kind != "tcp":
+                raise InvalidValue(f"{self.kind} checks take neither send nor expect-text")
+            if max(len(self.send), len(self.expect_text)) > TEXT_LENGTH_MAX:
+                raise InvalidValue(f"send or expect-text exceeds {TEXT_LENGTH_MAX} characters")
 
     def __hash__(self) -> int:
         """Hash only the fields that usually differ; hashing all takes three times as long."""
@@ -146,6 +173,8 @@ class Monitor:
             fields["http"] = self.http
         if self.dead_codes:
             fields["dead_codes"] = self.dead_codes
+        if self.has_script:
+            fields["script"] = (self.send, self.expect_text)
         return record("Monitor", fields)
 
     @classmethod
@@ -193,6 +222,16 @@ class Monitor:
         )
 
     @property
+    def kind(self) -> Protocol | Service:
+        """The type of the check: its service if it has one, otherwise its protocol."""
+        return self.service or self.protocol
+
+    @property
+    def has_script(self) -> bool:
+        """Whether ``send`` or ``expect_text`` is set."""
+        return bool(self.send or self.expect_text)
+
+    @property
     def holds_by_default(self) -> bool:
         return self.protocol in HTTP_PROTOCOLS
 
@@ -220,7 +259,8 @@ class Monitor:
         held = () if self.hold == self.holds_by_default else (self.hold,)
         http = () if self.http is None else (self.http,)
         dead = (self.dead_codes,) if self.dead_codes else ()
-        return digest_of((*first, self.rise, self.fall, *held, *http, *dead), 6).hex()
+        script = (self.send, self.expect_text) if self.has_script else ()
+        return digest_of((*first, self.rise, self.fall, *held, *http, *dead, *script), 6).hex()
 
     @property
     def is_go_compatible(self) -> bool:
@@ -232,6 +272,7 @@ class Monitor:
             and self.host_header is None
             and self.expect == (200, 299)
             and self.http is None
+            and not self.has_script
         )
 
     @property

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import cached_property
@@ -104,8 +105,21 @@ class MonitorList:
         return self.names[index] if self.names else ()
 
     @cached_property
+    def ids(self) -> tuple[str, ...]:
+        """The id under which agents and members know each monitor, unique within this list.
+
+        A service check has the same `Monitor.id` as the plain TCP check of its port. It gets a
+        suffix only if the list has both.
+        """
+        counts = Counter(monitor.id for monitor in self.monitors)
+        return tuple(
+            f"{one.id}-{one.service}" if one.service and counts[one.id] > 1 else one.id
+            for one in self.monitors
+        )
+
+    @cached_property
     def index_by_id(self) -> dict[str, int]:
-        return {monitor.id: i for i, monitor in enumerate(self.monitors)}
+        return {id_: i for i, id_ in enumerate(self.ids)}
 
     @cached_property
     def index_of(self) -> dict[Monitor, int]:

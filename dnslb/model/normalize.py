@@ -65,6 +65,9 @@ def read_url(text: str) -> str:
         protocol, port = "tcp", port or f":{TCP_PORTS[protocol]}"
     if protocol not in PROTOCOLS:
         return text
+    if protocol == "dns":  # a query name is case-insensitive, and its final dot is optional
+        path = (found[4] or "").lower().removesuffix(".").removesuffix("/")
+        return f"dns://{found[2]}{port or ':53'}{path}"
     if protocol == EXEC:
         port = port or ""
     elif port is None:

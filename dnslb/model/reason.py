@@ -25,6 +25,8 @@ ReasonKind = Literal[
     "certificate-expired",
     "certificate",  # the server's certificate is rejected for any other reason
     "warning",  # a command exited with WARNING, which counts as healthy
+    "connect-only",  # healthy, but a service check has never completed its exchange
+    "login-refused",  # healthy, but a MySQL server refuses the check's login
     "not-checked",  # a problem on the agent's machine; the check is inconclusive
 ]
 
@@ -41,6 +43,8 @@ _TEXTS: Mapping[ReasonKind, str] = {
     "certificate-expired": "certificate: it has expired",
     "certificate": "certificate: ",
     "warning": "exit 1 (warning)",
+    "connect-only": "accepts connections, but has never completed the protocol exchange: ",
+    "login-refused": "the check's login is refused, so it is repeated only every 5 minutes",
     "not-checked": "not checked: ",
 }
 
@@ -67,6 +71,11 @@ class Reason(NamedTuple):
     redirected_to: str = ""
     """The URL of the request that failed, if the check followed a redirect to it."""
     cause: Cause | None = None
+
+    @property
+    def is_notice(self) -> bool:
+        """Whether this reason accompanies a successful check, rather than explaining a failure."""
+        return self.kind in ("warning", "connect-only", "login-refused")
 
     def __str__(self) -> str:
         return _render(self)

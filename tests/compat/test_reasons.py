@@ -33,6 +33,8 @@ MESSAGES = {
     "certificate: it has expired": Reason("certificate-expired"),
     "certificate: it has been revoked": Reason("certificate", "it has been revoked"),
     "exit 1 (warning)": Reason("warning"),
+    "connection only: no response in time": Reason("connect-only", "no response in time"),
+    "the check's login is refused": Reason("login-refused"),
     "not checked: no route": Reason("not-checked", "no route"),
 }
 SEARCHED_BY_0_3_0 = {

@@ -9,7 +9,14 @@ import pytest
 from dnslb.config import loadbalancers
 from dnslb.config.errors import ConfigProblems, describe_found
 from dnslb.config.load import load_config
-from dnslb.config.table_keys import LB_KEYS, AutoCheckKeys, CheckKeys, HttpCheckKeys, RequestKeys
+from dnslb.config.table_keys import (
+    LB_KEYS,
+    AutoCheckKeys,
+    CheckKeys,
+    HttpCheckKeys,
+    RequestKeys,
+    TcpKeys,
+)
 from dnslb.errors import InvalidValue
 from dnslb.model.auto_checks import checks_before_detection, detection_checks, template_endpoint
 from dnslb.model.discovery import Target, with_discovered_endpoints
@@ -94,7 +101,7 @@ def test_well_known_protocols_become_tcp_checks_on_their_default_port(
     loader: Loader, written: str, meant: str
 ) -> None:
     (lb,) = loader.load(f'{LB}endpoints = ["{written}"]').loadbalancers
-    assert lb.endpoints == (endpoint(meant),)
+    assert [one.id for one in lb.endpoints] == [meant]
 
 
 def test_host_names_files_and_srv_records_become_discovery_sources(loader: Loader) -> None:
@@ -309,7 +316,7 @@ def test_min_published_is_a_number_or_a_share(loader: Loader) -> None:
             '"gopher://192.0.2.1:70"',
             (
                 "invalid endpoint 'gopher://192.0.2.1:70': unknown protocol 'gopher'; "
-                "expected one of tcp, http, https, exec, none"
+                "expected one of tcp, http, https, dns, tls, exec, none"
             ),
         ),
         ('"http://example.300:80"', "'example.300' is not an IPv4 or IPv6 address"),
@@ -470,6 +477,8 @@ def test_option_bounds_match_those_of_the_model(key: str) -> None:
         samples = [(f"{s:.3f}", s) for s in SAMPLES_S]
     elif key in ("when-all-down", "failback"):
         samples = [(word, word) for word in ("keep", "all", "none", "auto", "manual", "panic", "")]
+    elif LB_KEYS[key].owner is TcpKeys:
+        samples = [(text, text) for text in ("x" * 1000, "x" * 1001)]
     elif key == "max-withdraw":
         samples = [("0%", 0.0), ("50%", 0.5), ("100%", 1.0), ("100.5%", 1.005)]
     answers = {text: (table_accepts(key, text), model_accepts(key, v)) for text, v in samples}
@@ -488,7 +497,7 @@ def table_accepts(key: str, text: str) -> bool:
 def model_accepts(key: str, value: object) -> bool:
     fields: dict[str, Any] = {LB_KEYS[key].field_name: value}
     try:
-        if LB_KEYS[key].owner in (CheckKeys, HttpCheckKeys):
+        if LB_KEYS[key].owner in (CheckKeys, HttpCheckKeys, TcpKeys):
             Monitor.from_url("tcp://192.0.2.1:1", **fields)
         else:
             Policy(**fields)

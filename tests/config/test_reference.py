@@ -83,7 +83,7 @@ def test_the_example_shows_the_defaults() -> None:
     assert isinstance(example["lb"], dict)
     assert isinstance(example["guard"], dict)
     without_default = {"headers", "user", "password", "token", "body", "ca", "server-name"}
-    without_default |= {"dead-codes", "up-after", "path", "options-path"}
+    without_default |= {"dead-codes", "up-after", "path", "options-path", "send", "expect-text"}
     shown = {"endpoints", *LB_KEYS} - without_default
     assert set(example["lb"]["www.example.org"]) == shown
     assert set(example["guard"]) == set(GUARD_KEYS)

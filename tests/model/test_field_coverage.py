@@ -24,6 +24,12 @@ from tests.tidy import ROOT
 HOST = "192.0.2.1"
 HTTP = Monitor("http", HOST, 80, http=HttpOptions(body="ok"))
 COMMAND = Monitor("exec", HOST, 80, "/bin/true")
+TCP = Monitor("tcp", HOST, 6379)
+BASES = {
+    "Monitor.dead_codes": COMMAND,
+    **dict.fromkeys(("Monitor.service", "Monitor.send", "Monitor.expect_text"), TCP),
+}
+"""The monitor to change for each field that HTTP checks do not have."""
 
 EXAMPLES: dict[str, object] = {
     "Monitor.protocol": "https",
@@ -39,6 +45,9 @@ EXAMPLES: dict[str, object] = {
     "Monitor.hold": False,
     "Monitor.http": None,
     "Monitor.dead_codes": (1,),
+    "Monitor.service": "redis",
+    "Monitor.send": "version\r\n",
+    "Monitor.expect_text": "VERSION",
     "HttpOptions.method": "POST",
     # Agents receive values without their source, so only an empty source comes back unchanged.
     "HttpOptions.headers": (("X-Probe", SourcedValue("", "dnslb")),),
@@ -66,11 +75,13 @@ EXAMPLES: dict[str, object] = {
 
 EXEMPT: dict[str, dict[str, str]] = {
     "id": {
+        "Monitor.service": "0.3.0 reads redis:// as tcp://, and its members must keep their vote",
         "Endpoint.priority": "overrides name an endpoint by id and must survive a reload",
         "Endpoint.site": "overrides name an endpoint by id and must survive a reload",
         "Policy": "a policy has no id",
     },
     "fingerprint": {
+        "Monitor.service": "0.3.0 reads redis:// as tcp://, and must compute the same digest",
         "Monitor.hold": "released versions leave it out; it is in the monitor's id",
         "Policy.returns_at_once": "true for configurations of 0.2.0, which does not hash it",
         "Policy.keeps_ttl": "true for configurations of 0.2.0, which does not hash it",
@@ -82,6 +93,7 @@ EXEMPT: dict[str, dict[str, str]] = {
         "Policy": "agents only check; the leader decides what is published",
     },
     "reference": {
+        "Monitor.service": "the scheme of the endpoint's URL",
         "Monitor.protocol": "part of the endpoint's URL",
         "Monitor.host": "part of the endpoint's URL",
         "Monitor.port": "part of the endpoint's URL",
@@ -112,7 +124,7 @@ class Pair(NamedTuple):
 def example_pair(field: str) -> Pair:
     owner, name = field.split(".")
     change: dict[str, Any] = {name: EXAMPLES[field]}
-    monitor = COMMAND if field == "Monitor.dead_codes" else HTTP
+    monitor = BASES.get(field, HTTP)
     endpoint = Endpoint(monitor, HOST)
     before = LoadBalancer("www.example.org", (endpoint,))
     if owner == "Policy":

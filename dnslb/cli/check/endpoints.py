@@ -11,6 +11,7 @@ from typing import NamedTuple
 import trio
 
 from dnslb.cli.check.responses import accepted_response, passing_check, with_cause
+from dnslb.cli.check.services import service_notices
 from dnslb.model.auto_checks import (
     DetectionResult,
     describe_detection_failure,
@@ -32,7 +33,7 @@ from dnslb.model.origin_advice import PassingCheck, summarize_origins, unreached
 from dnslb.model.response_origin import OriginNote
 from dnslb.sources.prober.checks import http
 from dnslb.sources.prober.checks.regex_client import RegexSearcher
-from dnslb.sources.prober.checks.registry import CHECK_TYPES, CheckContext, check_once
+from dnslb.sources.prober.checks.registry import CheckContext, check_once, check_type_of
 from dnslb.sources.prober.result import CheckResult
 
 ENDPOINTS_MAX = 2_000
@@ -63,6 +64,8 @@ class EndpointCheckSummary(NamedTuple):
     """The number of endpoints, excluding exec checks, which are never run here."""
     origins: tuple[tuple[str, OriginNote, str], ...] = ()
     """The checks that pass without reaching the application: load balancer, note and sentence."""
+    notices: tuple[EndpointFailure, ...] = ()
+    """Warnings about TCP and service checks that pass."""
 
 
 class _Attempt(NamedTuple):
@@ -91,7 +94,7 @@ def _attempts(loadbalancers: Iterable[LoadBalancer]) -> Iterator[_Attempt]:
 
 
 def _is_network_check(monitor: Monitor) -> bool:
-    return CHECK_TYPES[monitor.protocol].runner not in ("command", "constant")
+    return check_type_of(monitor).runner not in ("command", "constant")
 
 
 class _NoConnectionReuse:
@@ -146,7 +149,7 @@ async def check_endpoints_once(loadbalancers: Sequence[LoadBalancer]) -> Endpoin
 
     with trio.move_on_after(TRY_S_MAX):
         monitors = {check.monitor: one.name for one in chosen for check in one.checks}
-        if any(CHECK_TYPES[monitor.protocol].needs_trust for monitor in monitors):
+        if any(check_type_of(monitor).needs_trust for monitor in monitors):
             await trust.prepare()
         async with trio.open_nursery() as processes:
             searcher = RegexSearcher(processes)
@@ -159,12 +162,15 @@ async def check_endpoints_once(loadbalancers: Sequence[LoadBalancer]) -> Endpoin
     tried = [one for one in chosen if all(check.monitor in results for check in one.checks)]
     dead = list(_collect_failures(tried, results, advice))
     failed = [failure for failure, _ in dead]
+    explicit = {one.checks[0].monitor: one for one in tried if not one.is_visit}
+    notices = await service_notices({monitor: results[monitor] for monitor in explicit})
     return EndpointCheckSummary(
         tuple(failed),
         len(tried) - sum(n for _, n in dead),
         len(tried),
         len(attempts),
         tuple(_origins(tried, results, responses)),
+        tuple(EndpointFailure(explicit[m].name, explicit[m].endpoint, text) for m, text in notices),
     )
 
 

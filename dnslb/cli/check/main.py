@@ -88,6 +88,8 @@ def _endpoint_warnings(trial: EndpointCheckSummary) -> Iterator[str]:
         yield str(Problem(format_key_path(("lb", one.name)), str(one)))
     if (more := len(trial.failed) - DEAD_MAX) > 0:
         yield f"{_count(more, 'more endpoint')} failed the health check"
+    for one in trial.notices[:DEAD_MAX]:
+        yield str(Problem(format_key_path(("lb", one.name)), str(one)))
     yield from _origin_lines(trial, is_stale=True)
 
 

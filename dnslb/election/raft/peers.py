@@ -294,7 +294,7 @@ class ReportRelay:
         one = self._peers[peer]
         if one.said is not report.monitors:
             one.said = report.monitors
-            self.send(peer, MonitorIds(tuple(monitor.id for monitor in report.monitors.monitors)))
+            self.send(peer, MonitorIds(report.monitors.ids))
         now = self.clock.now()
         told_age_s = None if report.sent_wall is None else now.wall - report.sent_wall
         reasons = islice(report.reasons.items(), REPORT_MESSAGES_MAX)
@@ -343,7 +343,11 @@ class ReportRelay:
     ) -> Report:
         if one.places is None or one.placed is not ours:
             theirs = {id_: index for index, id_ in enumerate(one.ids)}
-            one.places = tuple(theirs.get(monitor.id) for monitor in ours.monitors)
+            # A member of an older release has one monitor for a service check and its TCP twin.
+            one.places = tuple(
+                theirs.get(id_, theirs.get(monitor.id))
+                for id_, monitor in zip(ours.ids, ours.monitors, strict=True)
+            )
             one.placed = ours
         places = one.places
         known = len(VOTE_WORDS)

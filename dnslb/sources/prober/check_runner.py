@@ -1,8 +1,8 @@
 """Runs many health checks concurrently; the caller decides when each starts and times out.
 
 tcp and http checks share one epoll set instead of running as trio tasks, because a task with a
-timeout per check costs much more (tests/bench/bench_prober.py). https checks, exec checks and
-checks with a regular expression run as tasks. An http check becomes a task when it is redirected.
+timeout per check costs much more (tests/bench/bench_prober.py). All other checks, and http
+checks with a regular expression, run as tasks. An http check becomes a task when it is redirected.
 `checks.registry` defines how each check type runs.
 """
 
@@ -25,7 +25,8 @@ from dnslb.sources.prober.checks import exec as exec_check, http, tcp
 from dnslb.sources.prober.checks.http import RequestTarget, TrustStore
 from dnslb.sources.prober.checks.http_codec import CheckExchange
 from dnslb.sources.prober.checks.regex_client import RegexSearcher
-from dnslb.sources.prober.checks.registry import CHECK_TYPES, CheckContext
+from dnslb.sources.prober.checks.registry import CheckContext, check_type_of
+from dnslb.sources.prober.checks.service import ServerStates
 from dnslb.sources.prober.https_limiter import AdmittedRequest, HandshakeLimiter
 from dnslb.sources.prober.idle_connections import IdleConnections, Place, TrackedRequest
 from dnslb.sources.prober.result import (
@@ -64,6 +65,7 @@ class CheckRunner(Generic[K]):
         self._ended: list[tuple[K, _TaskCheck[K], CheckResult | None]] = []
         self._held = IdleConnections[K](self._epoll)
         self._pace = HandshakeLimiter()
+        self._servers = ServerStates()
         self._searcher = RegexSearcher(nursery)
         self._commands = trio.CapacityLimiter(exec_check.AT_ONCE_MAX)
 
@@ -79,6 +81,7 @@ class CheckRunner(Generic[K]):
         for running in tuple(self._connecting.values()):
             running.cancel()
         self._held.close()
+        self._servers.close()
         self._searcher.close()
         self._epoll.close()
 
@@ -101,6 +104,7 @@ class CheckRunner(Generic[K]):
         """Close idle connections whose target is not in ``places`` or whose check is gone."""
         self._held.retain(places, is_current)
         self._pace.retain(places)
+        self._servers.retain(places)
 
     def start(
         self, key: K, monitor: Monitor, names: Collection[str] = ()
@@ -109,7 +113,7 @@ class CheckRunner(Generic[K]):
 
         ``names`` are the names and addresses under which the endpoint is published.
         """
-        match runner := CHECK_TYPES[monitor.protocol].runner:
+        match runner := check_type_of(monitor).runner:
             case "epoll-tcp":
                 return self._connect(key, monitor, names, sends_request=False)
             case "epoll-http" if http.expression_of(monitor) is None:
@@ -148,7 +152,7 @@ class CheckRunner(Generic[K]):
         self, monitor: Monitor, names: Collection[str], why: Reason, *, has_lived: bool
     ) -> str | Reason:
         """Diagnose a failed check; return text to append to ``why``, or a reason to replace it."""
-        if (diagnose := CHECK_TYPES[monitor.protocol].diagnose) is None:
+        if (diagnose := check_type_of(monitor).diagnose) is None:
             return ""
         return await diagnose(monitor, names, self._trust, why, has_lived=has_lived)
 
@@ -165,7 +169,7 @@ class CheckRunner(Generic[K]):
         redirected_to: RequestTarget | None = None,
     ) -> _TaskCheck[K]:
         task = self._new_task(key, monitor)
-        self._nursery.start_soon(task.run, self._trust, names, redirected_to)
+        self._nursery.start_soon(task.run, self._trust, names, redirected_to, self._servers)
         return task
 
     def _new_task(self, key: K, monitor: Monitor) -> _TaskCheck[K]:
@@ -466,10 +470,14 @@ class _TaskCheck(Generic[K]):
         self._scope.cancel()
 
     async def run(
-        self, trust: TrustStore, names: Collection[str], redirected_to: RequestTarget | None
+        self,
+        trust: TrustStore,
+        names: Collection[str],
+        redirected_to: RequestTarget | None,
+        servers: ServerStates,
     ) -> None:
         with self._scope:
-            result = await self._check(CheckContext(trust, names, self, redirected_to))
+            result = await self._check(CheckContext(trust, names, self, redirected_to, servers))
             if self._end_request(result.healthy):
                 result = AGAIN
             self._ended.append((self._key, self, result))
@@ -493,7 +501,7 @@ class _TaskCheck(Generic[K]):
             self._wake()
 
     def _check(self, context: CheckContext) -> Awaitable[CheckResult]:
-        return CHECK_TYPES[self._monitor.protocol].run(self._monitor, context)
+        return check_type_of(self._monitor).run(self._monitor, context)
 
     @property
     def delayed_s(self) -> float:

@@ -10,7 +10,7 @@ import math
 from dnslb.model.health import DOWN, UNKNOWN, UP
 from dnslb.model.monitor import Monitor
 from dnslb.model.reason import Reason
-from dnslb.sources.prober.checks.registry import CHECK_TYPES
+from dnslb.sources.prober.checks.registry import check_type_of
 from dnslb.sources.prober.result import CheckResult, RunningCheck
 
 _GOLDEN = (math.sqrt(5) - 1) / 2
@@ -218,7 +218,7 @@ class Probe:
         self.streak = RiseFallCounter(monitor.rise, monitor.fall)
         # Why the vote is not up or, if it is up, why the last check failed or warned.
         self.reason: Reason | None = NOT_CHECKED_YET
-        self.check_type = CHECK_TYPES[monitor.protocol]
+        self.check_type = check_type_of(monitor)
         self.explained: Reason | None = None
         self.has_lived = self.was_explained = False
         # When the last result came, the latest check was sent, and the vote last changed.
@@ -365,7 +365,7 @@ class Probe:
             if result.reason != self.explained:
                 self.reason, self.explained = result.reason, None
         elif streak.vote == UP:
-            self.reason = result.reason if result.reason.kind == "warning" else None
+            self.reason = result.reason if result.reason.is_notice else None
             self.explained, self.was_explained = None, False
         if streak.vote == before:
             return False

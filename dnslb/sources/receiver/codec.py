@@ -29,6 +29,7 @@ from dnslb.model.monitor import Monitor
 from dnslb.model.monitor_list import MonitorList
 from dnslb.model.reason import Reason
 from dnslb.model.response_origin import OriginNote
+from dnslb.model.services import service_named
 
 MONITORS_TYPE = "application/vnd.dnslb.monitors+json"
 DOUBTS_TYPE = "application/vnd.dnslb.doubts+json"
@@ -114,8 +115,9 @@ class WireHttp(msgspec.Struct, frozen=True, omit_defaults=True):
 class RichMonitor(msgspec.Struct, frozen=True):
     """One entry of a monitor list in the rich format (`MONITORS_TYPE`). Times are in seconds.
 
-    If ``http`` is set, the URL is in ``check`` instead of ``url``. Older agents require ``url``, so
-    they skip the entry rather than check it incorrectly.
+    If ``http`` or ``script`` is set, the URL is in ``check`` instead of ``url``. Older agents
+    require ``url``, so they skip the entry rather than check it incorrectly. They ignore
+    ``service``, and vote by connecting.
     """
 
     id: str
@@ -130,6 +132,9 @@ class RichMonitor(msgspec.Struct, frozen=True):
     hold: bool | msgspec.UnsetType | None = msgspec.UNSET
     check: str | msgspec.UnsetType = msgspec.UNSET
     http: WireHttp | msgspec.UnsetType = msgspec.UNSET
+    service: str | msgspec.UnsetType = msgspec.UNSET
+    script: tuple[str, str] | msgspec.UnsetType = msgspec.UNSET
+    """The text to send and the text to expect."""
 
 
 AnyStatus = TypeVar("AnyStatus", LegacyStatus, RichStatus)
@@ -190,7 +195,7 @@ class WireMonitors:
             self._by_address.setdefault((monitor.host, monitor.port), []).append(i)
         self._is_alone = len(self._by_address) == len(slots)
         """Whether each ip:port has only one monitor, so that the address identifies it."""
-        self._ids = [monitor.id for monitor in monitors.monitors]
+        self._ids = list(monitors.ids)
         self._index_by_id = monitors.index_by_id
         self.legacy_body = _encode([monitor.plain_url for monitor in plain])
         # exec checks are never sent: remote agents do not run commands.
@@ -198,7 +203,12 @@ class WireMonitors:
         ca_entries: dict[str, int] = {}
         self.rich_body = _encode(
             [
-                _to_rich(one, monitors.names_of(i), _to_wire_http(one.http, entry, ca_entries))
+                _to_rich(
+                    one,
+                    self._ids[i],
+                    monitors.names_of(i),
+                    _to_wire_http(one.http, entry, ca_entries),
+                )
                 for entry, (i, one) in enumerate(told)
             ]
         )
@@ -404,11 +414,16 @@ def _from_wire_http(wire: WireHttp, entry: int, cas: dict[int, str]) -> HttpOpti
     )
 
 
-def _to_rich(monitor: Monitor, names: tuple[str, ...], http: WireHttp | None) -> RichMonitor:
+def _to_rich(
+    monitor: Monitor, id_: str, names: tuple[str, ...], http: WireHttp | None
+) -> RichMonitor:
+    is_basic = http is None and not monitor.has_script
     return RichMonitor(
-        id=monitor.id,
-        url=monitor.url if http is None else msgspec.UNSET,
-        check=msgspec.UNSET if http is None else monitor.url,
+        id=id_,
+        url=monitor.url if is_basic else msgspec.UNSET,
+        check=msgspec.UNSET if is_basic else monitor.url,
+        service=monitor.service or msgspec.UNSET,
+        script=(monitor.send, monitor.expect_text) if monitor.has_script else msgspec.UNSET,
         http=msgspec.UNSET if http is None else http,
         interval=monitor.interval_s,
         timeout=monitor.timeout_s,
@@ -481,7 +496,8 @@ def read_monitors(body: bytes, *, rich: bool, interval_s: float = 1.0) -> Fetche
 
 
 def _from_rich(item: RichMonitor, http: HttpOptions | None) -> Monitor:
-    url = item.url if http is None else item.check
+    url = item.url if http is None and not item.script else item.check
+    send, expect_text = item.script or ("", "")
     if url is msgspec.UNSET:
         raise InvalidValue("it has no URL")
     return Monitor.from_url(
@@ -494,6 +510,9 @@ def _from_rich(item: RichMonitor, http: HttpOptions | None) -> Monitor:
         fall=item.fall,
         hold=None if item.hold is msgspec.UNSET else item.hold,
         http=http,
+        service=service_named(item.service or ""),  # for an unknown service, only connect
+        send=send,
+        expect_text=expect_text,
     )
 
 

@@ -470,7 +470,7 @@ async def send_request(
         plain = trio.SocketStream(trio.socket.from_stdlib_socket(sock))
         stream: _Stream = plain
         if context is not None:
-            encrypted = stream = await _handshake(place, plain, context, keeper, has_ca=bool(ca))
+            encrypted = stream = await handshake(place, plain, context, keeper, has_ca=bool(ca))
             trust.note_certificate(monitor, encrypted.getpeercert())
         exchange = CheckExchange(
             place.target,
@@ -496,7 +496,7 @@ async def send_request(
     except OSError as error:
         raise CheckFailed(result_of_connection_error(error)) from error
     except trio.BrokenResourceError as error:
-        raise CheckFailed(_broken(error)) from error
+        raise CheckFailed(result_of_broken_stream(error)) from error
     finally:
         if not is_taken:
             sock.close()
@@ -549,7 +549,7 @@ class _ThrottledStream(trio.abc.HalfCloseableStream):
         await self._plain.aclose()
 
 
-async def _handshake(
+async def handshake(
     place: RequestTarget,
     plain: trio.SocketStream,
     context: ssl.SSLContext,
@@ -595,7 +595,7 @@ def _lacks_intermediate(stream: trio.SSLStream[Any], *, has_ca: bool) -> bool:
         return False
 
 
-def _broken(error: trio.BrokenResourceError) -> CheckResult:
+def result_of_broken_stream(error: trio.BrokenResourceError) -> CheckResult:
     """Return the check result for a broken stream, derived from the underlying exception."""
     cause: BaseException | None = error
     while cause is not None:

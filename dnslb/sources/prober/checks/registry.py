@@ -1,22 +1,43 @@
 """The table of check types, which the daemon, the agent and ``dnslb check`` all use.
 
-To add a type, put its name in `Protocol`, write its module in this package, and give it an entry
-in `_check_type`. mypy rejects a name without an entry.
+To add a type, put its name in `Protocol` or `Service`, write its module in this package, and give
+it an entry in `_check_type` or `_service_type`. mypy rejects a name without an entry.
 """
 
 from __future__ import annotations
 
 import typing
 from collections.abc import Awaitable, Callable, Collection, Mapping
+from contextlib import closing
 from dataclasses import dataclass
+from functools import partial
 from typing import Literal, NamedTuple, assert_never
 
 import trio
 
 from dnslb.model.monitor import PROTOCOLS, Monitor, Protocol
 from dnslb.model.reason import Reason
-from dnslb.sources.prober.checks import exec as exec_check, http, http_diagnosis, tcp
+from dnslb.model.services import SERVICES, Service
+from dnslb.sources.prober.checks import (
+    dns,
+    exec as exec_check,
+    http,
+    http_diagnosis,
+    imap,
+    ldap,
+    mqtt,
+    mysql,
+    postgres,
+    redis,
+    service,
+    smtp,
+    ssh,
+    tcp,
+    tcp_script,
+    tls,
+)
 from dnslb.sources.prober.checks.http import CheckServices, RequestTarget, TrustStore
+from dnslb.sources.prober.checks.service import Exchange, ServerStates
 from dnslb.sources.prober.result import NOTHING_ASKED, CheckResult, timed_out
 
 Runner = Literal["task", "command", "constant", "epoll-tcp", "epoll-http"]
@@ -41,6 +62,8 @@ class CheckContext(NamedTuple):
     """Takes over connections, paces TLS handshakes and searches for regular expressions."""
     redirected_to: RequestTarget | None = None
     """Where to continue an HTTP check whose first request the fast path made."""
+    servers: ServerStates | None = None
+    """What service checks remember between runs; None for a single check."""
 
 
 class Diagnose(typing.Protocol):
@@ -100,6 +123,16 @@ def _check_type(protocol: Protocol) -> CheckType:
                 needs_trust=True,
                 is_costly=True,
             )
+        case "dns":
+            return _task(lambda monitor, _: dns.check(monitor))
+        case "tls":
+            return CheckType(
+                run=lambda monitor, context: tls.check(monitor, context.trust, context.keeper),
+                runner="task",
+                diagnose=None,
+                needs_trust=True,
+                is_costly=True,
+            )
         case "exec":
             return CheckType(
                 run=lambda monitor, _: exec_check.check(monitor),
@@ -120,6 +153,49 @@ def _check_type(protocol: Protocol) -> CheckType:
             assert_never(protocol)
 
 
+def _service_type(name: Service) -> CheckType:
+    match name:
+        case "imap":
+            return _exchanging(imap.exchange)
+        case "ldap":
+            return _exchanging(ldap.exchange)
+        case "mqtt":
+            return _exchanging(mqtt.exchange)
+        case "mysql":
+            return _remembering(mysql.check)
+        case "postgres":
+            return _exchanging(postgres.exchange)
+        case "redis":
+            return _exchanging(redis.exchange, may_idle=True)
+        case "smtp":
+            return _exchanging(smtp.exchange)
+        case "ssh":
+            return _exchanging(ssh.exchange)
+        case _:
+            assert_never(name)
+
+
+def _task(run: Callable[[Monitor, CheckContext], Awaitable[CheckResult]]) -> CheckType:
+    """Return the type of a cheap network check that needs no certificates."""
+    return CheckType(run=run, runner="task", diagnose=None, needs_trust=False, is_costly=False)
+
+
+def _exchanging(exchange: Exchange, *, may_idle: bool = False) -> CheckType:
+    return _remembering(partial(service.check, exchange, may_idle=may_idle))
+
+
+def _remembering(
+    check: Callable[[Monitor, ServerStates, CheckServices | None], Awaitable[CheckResult]],
+) -> CheckType:
+    async def run(monitor: Monitor, context: CheckContext) -> CheckResult:
+        if context.servers is not None:
+            return await check(monitor, context.servers, context.keeper)
+        with closing(ServerStates()) as servers:
+            return await check(monitor, servers, context.keeper)
+
+    return _task(run)
+
+
 def _check_http(monitor: Monitor, context: CheckContext) -> Awaitable[CheckResult]:
     return http.check(
         monitor, context.trust, context.names, context.keeper, redirected_to=context.redirected_to
@@ -130,11 +206,20 @@ async def _check_nothing(_monitor: Monitor, _context: CheckContext) -> CheckResu
     return NOTHING_ASKED
 
 
-CHECK_TYPES: Mapping[Protocol, CheckType] = {name: _check_type(name) for name in PROTOCOLS}
+CHECK_TYPES: Mapping[Protocol | Service, CheckType] = {
+    **{name: _check_type(name) for name in PROTOCOLS},
+    **{name: _service_type(name) for name in SERVICES},
+}
+_SCRIPTED_TCP = _task(lambda monitor, context: tcp_script.check(monitor, context.keeper))
+
+
+def check_type_of(monitor: Monitor) -> CheckType:
+    """Return the implementation of a monitor's check."""
+    return _SCRIPTED_TCP if monitor.has_script else CHECK_TYPES[monitor.kind]
 
 
 async def check_once(monitor: Monitor, context: CheckContext) -> CheckResult:
     """Run one check of any type outside the prober, within the monitor's timeout."""
     with trio.move_on_after(monitor.timeout_s):
-        return await CHECK_TYPES[monitor.protocol].run(monitor, context)
+        return await check_type_of(monitor).run(monitor, context)
     return timed_out(monitor.timeout_s)

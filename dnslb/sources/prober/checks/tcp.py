@@ -32,10 +32,13 @@ _MADE_THEN_RESET = frozenset({errno.ECONNRESET, errno.EPIPE})
 _UNPRIVILEGED = 1024
 
 
-def begin(host: str, port: int) -> socket.socket:
+def begin(host: str, port: int, *, half_open: bool = False) -> socket.socket:
     """Start a non-blocking connection to the IP address ``host``, and return the socket.
 
     Call `finish` once it is writable, and then close it. Raises `CheckFailed`.
+
+    With ``half_open``, Linux delays the last ACK of the TCP handshake by up to 200 ms. If the
+    socket is closed before that, the server's application never sees the connection.
     """
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     try:
@@ -44,6 +47,8 @@ def begin(host: str, port: int) -> socket.socket:
         raise CheckFailed(failed_at_once(error.errno or 0)) from error
     try:
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
+        if half_open:
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, 1)
         code = sock.connect_ex((host, port))
     except OSError as error:
         sock.close()
@@ -94,9 +99,9 @@ def close_gracefully(sock: socket.socket, *, leaves_port: bool = True) -> None:
     sock.close()
 
 
-async def connect(host: str, port: int) -> socket.socket:
+async def connect(host: str, port: int, *, half_open: bool = False) -> socket.socket:
     """Connect and return the socket, which the caller must close. Raises `CheckFailed`."""
-    sock = begin(host, port)
+    sock = begin(host, port, half_open=half_open)
     try:
         await trio.lowlevel.wait_writable(sock)
         result = finish(sock, port)

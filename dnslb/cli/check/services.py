@@ -1,0 +1,50 @@
+"""Warnings of ``dnslb check`` about TCP and service checks that pass."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+import trio
+
+from dnslb.model.monitor import Monitor
+from dnslb.sources.prober.checks import mysql
+from dnslb.sources.prober.checks.greeting import read_greeting
+from dnslb.sources.prober.result import CheckResult
+
+GREETING_S = 0.25
+LOOK_S_MAX = 3.0
+AT_ONCE_MAX = 100
+MYSQL_PORT = 3306
+
+
+async def service_notices(results: Mapping[Monitor, CheckResult]) -> list[tuple[Monitor, str]]:
+    """Return a warning for each passing check that sees too little, or that harms its server."""
+    notices: dict[Monitor, str] = {}
+    limit = trio.CapacityLimiter(AT_ONCE_MAX)
+
+    async def look_for_mysql(monitor: Monitor) -> None:
+        async with limit:
+            greeting = await read_greeting(monitor.host, monitor.port, GREETING_S)
+        # MySQL greets late if its reverse lookup of the client's address is slow.
+        if mysql.is_greeting(greeting) if greeting else monitor.port == MYSQL_PORT:
+            notices[monitor] = (
+                "MySQL and MariaDB block a host after 100 connections without a login "
+                f"(max_connect_errors); use mysql://{monitor.host_port}"
+            )
+
+    with trio.move_on_after(LOOK_S_MAX):
+        async with trio.open_nursery() as nursery:
+            for monitor, result in results.items():
+                if result.reason.kind == "connect-only":
+                    notices[monitor] = (
+                        f"accepts connections, but the {monitor.service} exchange failed "
+                        f"({result.reason.detail}); until it succeeds, only the port is checked"
+                    )
+                elif result.reason.kind == "login-refused":
+                    notices[monitor] = (
+                        f"{result.message}; to detect a hung server sooner, create an account "
+                        "without password or privileges: CREATE USER dnslb@'AGENT_ADDRESS'"
+                    )
+                elif result.healthy and monitor.kind == "tcp":
+                    nursery.start_soon(look_for_mysql, monitor)
+    return [(monitor, notices[monitor]) for monitor in results if monitor in notices]

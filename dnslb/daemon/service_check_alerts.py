@@ -1,0 +1,57 @@
+"""Raises notices for service checks that pass, but see less than they could."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+
+from dnslb.decide.explanations import join_limited
+from dnslb.model.health import UP, Report
+from dnslb.model.reason import ReasonKind
+from dnslb.ports import Alerts
+
+_TEXTS: Mapping[ReasonKind, tuple[str, str]] = {
+    "connect-only": (
+        (
+            "the protocol exchange has never succeeded with {endpoints}, so only the connection is "
+            "checked and a hung server would stay in DNS"
+        ),
+        "dnslbctl why shows the response; use tls:// for a TLS port, or tcp:// to only connect",
+    ),
+    "login-refused": (
+        (
+            "the check's login is refused by {endpoints}, so it is repeated only every 5 "
+            "minutes and a hung server would stay in DNS for that long"
+        ),
+        "create an account without password or privileges: CREATE USER dnslb@'AGENT_ADDRESS'",
+    ),
+}
+"""The sentence and next step for each kind of reason, which is also the kind of the alert."""
+
+
+class ServiceCheckNotices:
+    """Keeps one ``info`` alert per kind of limitation that any agent reports."""
+
+    def __init__(self, alerts: Alerts) -> None:
+        self._alerts = alerts
+        self._seen: dict[str, frozenset[tuple[ReasonKind, str]]] = {}
+        """The kinds and endpoints in each agent's latest report."""
+
+    def add_report(self, report: Report, agents: Collection[str]) -> None:
+        """Update the alerts from a report, and forget agents that are not in ``agents``."""
+        monitors = report.monitors.monitors
+        found = frozenset(
+            (reason.kind, f"{monitors[i].service}://{monitors[i].host_port}")
+            for i, reason in report.reasons.items()
+            if reason.kind in _TEXTS and report.votes[i] == UP and monitors[i].service
+        )
+        seen = {**self._seen, report.agent: found}
+        seen = {agent: some for agent, some in seen.items() if some and agent in agents}
+        if seen == self._seen:
+            return
+        self._seen = seen
+        for kind, (sentence, step) in _TEXTS.items():
+            if urls := sorted({url for some in seen.values() for of, url in some if of == kind}):
+                text = sentence.format(endpoints=join_limited(urls, 3))
+                self._alerts.put("info", kind, "health checks", text, step)
+            else:
+                self._alerts.clear(kind)

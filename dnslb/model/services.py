@@ -1,0 +1,29 @@
+"""The services whose protocol a TCP check can speak, such as ``redis://`` and ``smtp://``.
+
+Releases up to 0.3.0 treat these schemes as shorthand for ``tcp://``. The monitor therefore keeps
+that protocol, and with it its URL, id and fingerprint, and names the service in a separate field.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Literal, get_args
+
+Service = Literal["imap", "ldap", "mqtt", "mysql", "postgres", "redis", "smtp", "ssh"]
+SERVICES: tuple[Service, ...] = get_args(Service)
+
+_BY_SCHEME: Mapping[str, Service] = {
+    **{service: service for service in SERVICES},
+    "postgresql": "postgres",
+    "submission": "smtp",
+}
+
+
+def service_named(scheme: str) -> Service | None:
+    """Return the service for a URL scheme, or None if dnslb does not speak its protocol."""
+    return _BY_SCHEME.get(scheme.lower())
+
+
+def service_of_url(url: str) -> Service | None:
+    """Return the service that an endpoint URL names, as the operator wrote it."""
+    return service_named(url.strip().partition("://")[0])

@@ -1,0 +1,81 @@
+"""The ``dns`` check, which sends one query over UDP.
+
+With a name, the server must resolve it. Without one, the query is for the root's NS records and any
+response counts, even REFUSED. (``version.bind`` would not do: BIND limits its rate.)
+"""
+
+from __future__ import annotations
+
+import secrets
+import socket
+
+import dns.rcode
+import trio
+
+from dnslb.model.monitor import Monitor
+from dnslb.net.dns import wire
+from dnslb.sources.prober.result import (
+    SUCCESS,
+    CheckResult,
+    failed,
+    failed_at_once,
+    failed_later,
+)
+
+ATTEMPTS = 3
+"""How often the query is sent within the timeout, so that one lost packet fails no check."""
+_DATAGRAM_BYTES_MAX = 4096
+_RECURSION_AVAILABLE = 0x0080
+_ROOT_NS = b"\0" + wire.QUESTION.pack(wire.RTYPES["NS"], wire.IN)
+
+
+async def check(monitor: Monitor) -> CheckResult:
+    """Run one check. The caller enforces the timeout."""
+    name, message_id = monitor.path[1:], secrets.randbits(16)
+    if name:
+        request = wire.DnsRequest(wire.query(name, "A", message_id, recursion=True))
+    else:
+        request = wire.DnsRequest(wire.HEADER.pack(message_id, 0, 1, 0, 0, 0) + _ROOT_NS)
+    family = socket.AF_INET6 if ":" in monitor.host else socket.AF_INET
+    try:
+        sock = trio.socket.socket(family, socket.SOCK_DGRAM)
+    except OSError as error:
+        return failed_at_once(error.errno or 0)
+    with sock:
+        try:
+            await sock.connect((monitor.host, monitor.port))
+        except OSError as error:
+            return failed_at_once(error.errno or 0)
+        while True:
+            try:
+                await sock.send(request.wire)
+            except OSError as error:
+                return failed_at_once(error.errno or 0)
+            try:
+                with trio.move_on_after(monitor.timeout_s / ATTEMPTS):
+                    return _evaluate(await _receive(sock, request), request, name)
+            except OSError as error:  # an ICMP error, such as "port unreachable"
+                return failed_later(error.errno or 0)
+
+
+async def _receive(sock: trio.socket.SocketType, request: wire.DnsRequest) -> bytes:
+    """Return the next datagram that has the id of ``request``."""
+    while (data := await sock.recv(_DATAGRAM_BYTES_MAX))[:2] != request.wire[:2]:
+        pass
+    return data
+
+
+def _evaluate(data: bytes, request: wire.DnsRequest, name: str) -> CheckResult:
+    try:
+        response = wire.parse_response(data, request, ignore_trailing=True)
+    except wire.BadMessage:
+        return failed("the response is not valid DNS")
+    if not name:
+        return SUCCESS
+    if response.rcode != dns.rcode.NOERROR:
+        return failed(f"the query for {name} returned {dns.rcode.to_text(response.rcode)}")
+    if response.answer or response.flags & (
+        wire.AUTHORITATIVE | wire.TRUNCATED | _RECURSION_AVAILABLE
+    ):
+        return SUCCESS
+    return failed(f"the query for {name} returned only a referral")

@@ -1,0 +1,15 @@
+"""The ``imap`` check, which waits for the greeting (RFC 9051, 7.1) and logs out."""
+
+from __future__ import annotations
+
+from dnslb.sources.prober.checks.connection import Connection, unexpected
+from dnslb.sources.prober.result import CheckFailed, failed
+
+
+async def exchange(connection: Connection) -> bytes:
+    greeting = (await connection.read_line()).upper()
+    if greeting.startswith((b"* OK", b"* PREAUTH")):
+        return b"a LOGOUT\r\n"
+    if greeting.startswith(b"* BYE"):
+        raise CheckFailed(failed("the IMAP server rejects connections (BYE)"))
+    raise unexpected("IMAP")

@@ -1,0 +1,142 @@
+"""The ``mysql`` check, which logs in to MySQL or MariaDB as ``dnslb``, without a password.
+
+The server blocks a host after ``max_connect_errors`` (100) connections that end during the
+handshake, and only a successful login resets that count. So this check never abandons a handshake:
+
+- It always answers the greeting. A refused login does not count, and shows that the server works.
+- fail2ban counts refused logins, so after one the check waits `REFUSED_RETRY_S` before the next.
+  Meanwhile it tests the port with a half-open connection, which the server never sees.
+- A check that times out leaves its connection to the next one. New connections would pile up in the
+  backlog of a hung server, and all be counted when it resumes.
+"""
+
+from __future__ import annotations
+
+import math
+import select
+import socket
+import struct
+from functools import partial
+
+from dnslb.model.monitor import Monitor
+from dnslb.model.reason import Reason
+from dnslb.net.clock import mono_s
+from dnslb.sources.prober.checks import service, tcp
+from dnslb.sources.prober.checks.connection import Connection, unexpected
+from dnslb.sources.prober.checks.http import CheckServices
+from dnslb.sources.prober.checks.service import ServerState, ServerStates
+from dnslb.sources.prober.result import SUCCESS, CheckFailed, CheckResult, failed
+
+REFUSED_RETRY_S = 300.0
+"""fail2ban bans at five failures in ten minutes by default; this leaves room for `dnslb check`."""
+REFUSED = CheckResult(True, Reason("login-refused"))
+
+# CLIENT_LONG_PASSWORD, CLIENT_PROTOCOL_41, CLIENT_SECURE_CONNECTION and CLIENT_PLUGIN_AUTH
+_CAPABILITIES = 0x1 | 0x200 | 0x8000 | 0x80000
+_LOGIN = struct.pack("<IIB23x", _CAPABILITIES, 1 << 24, 33) + b"dnslb\0\0mysql_native_password\0"
+_QUIT = b"\x01"
+_GREETING, _OK, _AUTH_SWITCH, _ERROR = b"\x0a", b"\x00", b"\xfe", b"\xff"
+_PACKET_BYTES_MAX = 1024
+_OVERLOADED = {1040: "too many connections", 1053: "shutting down", 1135: "cannot create a thread"}
+_HOST_REJECTED = (1129, 1130)
+"""The errors by which a working server rejects this host, instead of sending a greeting."""
+
+
+def is_greeting(data: bytes) -> bool:
+    """Return whether the first bytes from a server are those of MySQL or MariaDB."""
+    return data[2:4] == b"\0\0" and data[4:5] in (_GREETING, _ERROR)
+
+
+async def check(
+    monitor: Monitor, states: ServerStates, keeper: CheckServices | None
+) -> CheckResult:
+    """Run one check. The caller enforces the timeout."""
+    until = service.soft_deadline(monitor)
+    state = states.of(monitor)
+    async with state.lock:
+        if (connection := state.unfinished) is None:
+            is_resting = mono_s() < state.refused_at + REFUSED_RETRY_S
+            try:
+                sock = await tcp.connect(monitor.host, monitor.port, half_open=is_resting)
+            except CheckFailed as failure:
+                return failure.result
+            # If this process was slow, the kernel has completed the connection after all.
+            if is_resting and not _has_data(sock):
+                sock.close()
+                return REFUSED
+            _keep_alive(sock)
+            connection = state.unfinished = Connection(sock)
+        if keeper is not None:
+            keeper.connected()
+        return await service.judge(state, until, partial(_finish, connection, state))
+
+
+def _has_data(sock: socket.socket) -> bool:
+    poll = select.poll()
+    poll.register(sock, select.POLLIN)
+    return bool(poll.poll(0))
+
+
+def _keep_alive(sock: socket.socket) -> None:
+    """Make the kernel notice within seconds if the server's host goes away or reboots."""
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    for option, value in ((socket.TCP_KEEPIDLE, 1), (socket.TCP_KEEPINTVL, 1)):
+        sock.setsockopt(socket.IPPROTO_TCP, option, value)
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 5000)
+
+
+async def _finish(connection: Connection, state: ServerState) -> CheckResult:
+    """Finish the handshake and close the connection; if cancelled, leave it for the next check."""
+    try:
+        result = await _log_in(connection, state)
+    except CheckFailed as failure:
+        result = failure.result
+    # The server sends nothing more, so there is no need to wait for it to close.
+    tcp.close_gracefully(connection.sock)
+    state.close()
+    if not result.healthy:
+        raise CheckFailed(result)
+    return result
+
+
+async def _log_in(connection: Connection, state: ServerState) -> CheckResult:
+    state.refused_at = -math.inf
+    while True:
+        number, payload = await _read_packet(connection)
+        kind = payload[:1]
+        if kind == _ERROR:
+            return _result_of_error(int.from_bytes(payload[1:3], "little"), state)
+        if kind == _GREETING and not state.has_sent_login:
+            state.has_sent_login = True
+            await connection.send(_packet(number + 1, _LOGIN))
+        elif kind == _AUTH_SWITCH and state.has_sent_login:
+            await connection.send(_packet(number + 1, b""))  # the empty password
+        elif kind == _OK and state.has_sent_login:
+            await connection.send(_packet(0, _QUIT))
+            return SUCCESS
+        else:
+            raise unexpected("MySQL")
+
+
+def _result_of_error(code: int, state: ServerState) -> CheckResult:
+    if code not in _OVERLOADED:
+        if state.has_sent_login:
+            state.refused_at = mono_s()
+            return REFUSED
+        if code in _HOST_REJECTED:
+            return SUCCESS
+    meaning = f" ({_OVERLOADED[code]})" if code in _OVERLOADED else ""
+    return failed(f"MySQL responded with error {code}{meaning}")
+
+
+def _packet(number: int, payload: bytes) -> bytes:
+    return len(payload).to_bytes(3, "little") + bytes([number % 256]) + payload
+
+
+async def _read_packet(connection: Connection) -> tuple[int, bytes]:
+    """Return the sequence number and payload of the next packet."""
+    length = int.from_bytes(await connection.peek(3), "little")
+    if length > _PACKET_BYTES_MAX:
+        raise unexpected("MySQL")
+    packet = await connection.read(4 + length)
+    return packet[3], packet[4:]

@@ -1,0 +1,39 @@
+"""The ``postgres`` check, which starts a session but sends no password, like ``pg_isready``."""
+
+from __future__ import annotations
+
+import struct
+
+from dnslb.sources.prober.checks.connection import Connection, unexpected
+from dnslb.sources.prober.result import CheckFailed, failed
+
+_HEADER = struct.Struct("!cI")
+_PARAMETERS = b"user\0dnslb\0database\0postgres\0\0"
+_STARTUP = struct.pack("!IHH", 8 + len(_PARAMETERS), 3, 0) + _PARAMETERS
+_TERMINATE = _HEADER.pack(b"X", 4)
+_AUTHENTICATION_OK = bytes(4)
+_CANNOT_CONNECT_NOW = b"C57P03"
+_MESSAGE_BYTES_MAX = 30_000
+
+
+async def exchange(connection: Connection) -> bytes:
+    # The server logs nothing if a client closes when asked for a password.
+    return _TERMINATE if await _start(connection) == (b"R", _AUTHENTICATION_OK) else b""
+
+
+async def asks_for_password(connection: Connection) -> bool:
+    """Return whether the server asks the check for a password. Otherwise it may log each check."""
+    kind, body = await _start(connection)
+    return kind == b"R" and body != _AUTHENTICATION_OK
+
+
+async def _start(connection: Connection) -> tuple[bytes, bytes]:
+    """Send the startup message, and return the type and body of the response."""
+    await connection.send(_STARTUP)
+    kind, length = _HEADER.unpack(await connection.read(_HEADER.size))
+    if kind not in (b"R", b"E") or not 8 <= length <= _MESSAGE_BYTES_MAX:
+        raise unexpected("PostgreSQL")
+    body = await connection.read(length - 4)
+    if kind == b"E" and _CANNOT_CONNECT_NOW in body.split(b"\0"):
+        raise CheckFailed(failed("PostgreSQL is starting up, shutting down or in recovery (57P03)"))
+    return kind, body

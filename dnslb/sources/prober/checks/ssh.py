@@ -1,0 +1,20 @@
+"""The ``ssh`` check, which exchanges identification strings (RFC 4253, 4.2)."""
+
+from __future__ import annotations
+
+from dnslb.sources.prober.checks.connection import Connection, unexpected
+
+_LINES_MAX = 50
+# OpenSSH sends these lines when it throttles a client, which it may do to one that never logs in
+# (PerSourcePenalties, since 9.8). The daemon is running, and may well serve others.
+_THROTTLED = (b"Not allowed at this time", b"Exceeded MaxStartups")
+
+
+async def exchange(connection: Connection) -> bytes:
+    for _ in range(_LINES_MAX):  # other lines may precede the identification
+        line = await connection.read_line()
+        if line.startswith((b"SSH-2.0-", b"SSH-1.99-")):
+            return b"SSH-2.0-dnslb\r\n"
+        if line in _THROTTLED:
+            return b""
+    raise unexpected("SSH")

@@ -1,0 +1,47 @@
+"""The ``tls`` check, which completes a TLS handshake and verifies the certificate."""
+
+from __future__ import annotations
+
+import contextlib
+
+import trio
+
+from dnslb.model.monitor import Monitor
+from dnslb.sources.prober.checks import http, service, tcp
+from dnslb.sources.prober.checks.connection import Connection
+from dnslb.sources.prober.checks.http import CheckServices, TrustStore
+from dnslb.sources.prober.result import SUCCESS, CheckFailed, CheckResult
+
+
+async def check(monitor: Monitor, trust: TrustStore, keeper: CheckServices | None) -> CheckResult:
+    """Run one check. The caller enforces the timeout."""
+    until = service.soft_deadline(monitor)
+    ca = None if monitor.http is None or monitor.http.ca is None else monitor.http.ca.value
+    try:
+        context = trust.context(ca)
+        if keeper is not None:
+            keeper.begin(monitor.port)
+        with await tcp.connect(monitor.host, monitor.port) as sock:
+            if keeper is not None:
+                keeper.connected()
+            # The copy stays open for `close_politely`, whatever trio does with the stream.
+            with trio.socket.from_stdlib_socket(sock.dup()) as copy:
+                stream = await http.handshake(
+                    http.first_target(monitor),
+                    trio.SocketStream(copy),
+                    context,
+                    keeper,
+                    has_ca=ca is not None,
+                )
+                trust.note_certificate(monitor, stream.getpeercert())
+                # Send close_notify. Many servers close without one, which is no failure.
+                with contextlib.suppress(trio.BrokenResourceError):
+                    await stream.aclose()
+            await Connection(sock).close_politely(b"", until)
+    except CheckFailed as failure:
+        return failure.result
+    except OSError as error:
+        return http.result_of_connection_error(error)
+    except trio.BrokenResourceError as error:
+        return http.result_of_broken_stream(error)
+    return SUCCESS

@@ -1,0 +1,80 @@
+"""Service checks in the configuration, and on the wire to agents."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from dnslb.model.health import DOWN, UP
+from dnslb.model.monitor_list import MonitorList
+from dnslb.model.services import SERVICES
+from dnslb.sources.receiver.codec import WireMonitors, read_monitors, write_statuses
+from tests.config.loading import Loader
+
+LB = '[lb."db.example.org"]\n'
+
+
+def wire(loader: Loader, toml: str) -> WireMonitors:
+    return WireMonitors(MonitorList.of(loader.load(LB + toml).loadbalancers))
+
+
+@pytest.mark.parametrize("service", SERVICES)
+def test_service_check_keeps_the_identity_of_the_tcp_check(loader: Loader, service: str) -> None:
+    new, old = (
+        loader.load(f'{LB}endpoints = ["{scheme}://192.0.2.1:9"]') for scheme in (service, "tcp")
+    )
+    (ours,), (theirs,) = new.loadbalancers[0].endpoints, old.loadbalancers[0].endpoints
+    assert (ours.monitor.service, theirs.monitor.service) == (service, None)
+    assert (ours.id, ours.monitor.id, new.digest) == (theirs.id, theirs.monitor.id, old.digest)
+
+
+def test_older_agents_get_a_service_check_as_a_tcp_check(loader: Loader) -> None:
+    new, old = (wire(loader, f'endpoints = ["{one}://192.0.2.1:25"]') for one in ("smtp", "tcp"))
+    assert new.legacy_body == old.legacy_body
+    assert json.loads(new.rich_body) == [{**json.loads(old.rich_body)[0], "service": "smtp"}]
+
+
+def test_service_check_and_tcp_check_of_one_port_get_separate_votes(loader: Loader) -> None:
+    other = '[lb."b.example.org"]\nendpoints = ["tcp://192.0.2.1:6379"]'
+    both = wire(loader, f'endpoints = ["redis://192.0.2.1"]\n{other}')
+    fetched, votes = read_monitors(both.rich_body, rich=True), bytes([DOWN, UP])
+    assert len(set(fetched.ids)) == 2
+    assert both.match(write_statuses(fetched, votes, {}), rich=True).votes == votes
+
+
+def test_service_check_and_tcp_check_in_one_load_balancer_are_duplicates(loader: Loader) -> None:
+    (problem,) = loader.problems(f'{LB}endpoints = ["redis://192.0.2.1", "tcp://192.0.2.1:6379"]')
+    assert problem.endswith("tcp://192.0.2.1:6379 is listed twice")
+
+
+def test_older_agents_cannot_mistake_a_scripted_check_for_a_plain_one(loader: Loader) -> None:
+    sent = wire(loader, 'endpoints = ["tcp://192.0.2.1:9"]\nsend = "version\\r\\n"')
+    (entry,) = json.loads(sent.rich_body)
+    assert "url" not in entry
+    assert (entry["script"], sent.legacy_body) == (["version\r\n", ""], b"[]")
+
+
+def test_dns_and_tls_checks_reach_agents_but_not_the_go_agent(loader: Loader) -> None:
+    toml = 'endpoints = ["dns://192.0.2.1/A.example.", "tls://192.0.2.1:993"]\n'
+    toml += 'server-name = "a.example"'
+    sent = wire(loader, toml)
+    query, handshake = read_monitors(sent.rich_body, rich=True).monitors.monitors
+    assert query.url == "dns://192.0.2.1:53/a.example"
+    assert handshake.http is not None
+    assert (handshake.http.server_name, sent.legacy_body) == ("a.example", b"[]")
+    assert "no effect" not in "".join(loader.load(LB + toml).warnings)
+
+
+@pytest.mark.parametrize(
+    ("url", "error"),
+    [("dns://192.0.2.1/a..example", "a name to query"), ("tls://192.0.2.1", "port")],
+)
+def test_invalid_url_gets_one_error(loader: Loader, url: str, error: str) -> None:
+    (problem,) = loader.problems(f'{LB}endpoints = ["{url}"]')
+    assert error in problem
+
+
+def test_send_without_a_tcp_check_is_reported(loader: Loader) -> None:
+    warnings = loader.load(f'{LB}endpoints = ["redis://192.0.2.1"]\nsend = "x"').warnings
+    assert "has no effect without a tcp:// check" in "".join(warnings)

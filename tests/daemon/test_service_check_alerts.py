@@ -1,0 +1,48 @@
+"""Notices and warnings about service checks that pass, but see too little or harm the server."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from unittest.mock import Mock
+
+from dnslb.cli.check.endpoints import check_endpoints_once
+from dnslb.daemon.service_check_alerts import ServiceCheckNotices
+from dnslb.model.health import UP, Report
+from dnslb.model.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.monitor import Monitor
+from dnslb.model.monitor_list import MonitorList
+from dnslb.model.reason import Reason
+from dnslb.ports import Alerts
+from tests.sources import endpoints
+from tests.sources.test_checks_services import MYSQL_GREETING
+
+
+def test_notice_lasts_while_any_agent_only_connects() -> None:
+    alerts = Mock(Alerts)
+    notices, agents = ServiceCheckNotices(alerts), ("a", "b")
+    monitors = MonitorList((Monitor("tcp", "192.0.2.1", 6379, service="redis"),))
+    limited = Report(
+        agent="a",
+        monitors=monitors,
+        votes=bytes([UP]),
+        reasons={0: Reason("connect-only")},
+        arrived_mono=0.0,
+        arrived_wall=0.0,
+    )
+    notices.add_report(limited, agents)
+    severity, kind, _, sentence, _ = alerts.put.call_args.args
+    assert (severity, kind) == ("info", "connect-only")
+    assert "redis://192.0.2.1:6379" in sentence
+    alerts.reset_mock()
+    notices.add_report(replace(limited, agent="b", reasons={}), agents)
+    assert not alerts.mock_calls
+    notices.add_report(replace(limited, reasons={}), agents)
+    alerts.clear.assert_any_call("connect-only")
+
+
+async def test_dnslb_check_warns_of_a_plain_tcp_check_on_mysql() -> None:
+    async with endpoints.serving(lambda stream: stream.send_all(MYSQL_GREETING)) as port:
+        monitor = Monitor("tcp", "127.0.0.1", port)
+        lb = LoadBalancer("db.example.org", (Endpoint(monitor, monitor.host),))
+        (notice,) = (await check_endpoints_once([lb])).notices
+    assert notice.sentence.endswith(f"(max_connect_errors); use mysql://127.0.0.1:{port}")

@@ -1,0 +1,248 @@
+"""The service, ``dns``, ``tls`` and scripted ``tcp`` checks, against scripted servers.
+
+`RECORDED` holds what Debian 12's servers sent and accepted; tests/system/test_service_checks.py
+runs the servers themselves. The error responses follow each protocol's specification.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing
+
+import dns.flags
+import dns.message
+import dns.rcode
+import pytest
+import trio
+import trustme
+
+from dnslb.compat.reasons import decode_reason, encode_reason
+from dnslb.model.http_options import HttpOptions, SourcedValue
+from dnslb.model.monitor import Monitor
+from dnslb.model.services import SERVICES, Service
+from dnslb.sources.prober.checks import mysql
+from dnslb.sources.prober.checks.http import TrustStore
+from dnslb.sources.prober.checks.registry import CheckContext, check_once
+from dnslb.sources.prober.checks.service import ServerStates
+from dnslb.sources.prober.result import REFUSED, SUCCESS, CheckResult
+from tests.patience import PATIENCE_S
+from tests.sources import both_ways, endpoints
+
+HOST = "127.0.0.1"
+TIMEOUT_S = min(PATIENCE_S, 60)
+MYSQL_GREETING = (
+    b"d\0\0\0\n5.5.5-10.11.19-MariaDB-0+deb12u1\0\x05\0\0\0(\\tV24Pr\0\xfe\xf7\x08\x02\0\xff\x81"
+    b"\x15\0\0\0\0\0\0\x1d\0\0\0q_hlgAM@:>iu\0mysql_native_password\0"
+)
+MYSQL_LOGIN = (
+    b"=\0\0\x01\x01\x82\x08\0\0\0\0\x01!" + bytes(23) + b"dnslb\0\0mysql_native_password\0"
+)
+MYSQL_DENIED = (
+    b"H\0\0\x02\xff\x15\x04#28000Access denied for user 'dnslb'@'localhost' (using password: NO)"
+)
+RECORDED: dict[Service, tuple[bytes, ...]] = {
+    "imap": (b"", b"* OK [CAPABILITY IMAP4rev1] Dovecot (Debian) ready.\r\n", b"a LOGOUT\r\n"),
+    "ldap": (
+        b"0\x0c\x02\x01\x01`\x07\x02\x01\x03\x04\0\x80\0",
+        b"0\x0c\x02\x01\x01a\x07\n\x01\0\x04\0\x04\0",
+        b"0\x05\x02\x01\x02B\0",
+    ),
+    "mqtt": (b"\x10\x0c\0\x04MQTT\x04\x02\0<\0\0", b" \x02\0\0", b"\xe0\0"),
+    "mysql": (b"", MYSQL_GREETING, MYSQL_LOGIN, b"\x07\0\0\x02\0\0\0\x02\0\0\0", b"\x01\0\0\0\x01"),
+    "postgres": (
+        b"\0\0\0&\0\x03\0\0user\0dnslb\0database\0postgres\0\0",
+        b"R\0\0\0\x17\0\0\0\nSCRAM-SHA-256\0\0",
+        b"",
+    ),
+    "redis": (b"*1\r\n$4\r\nPING\r\n", b"+PONG\r\n", b""),
+    "smtp": (b"", b"220 mail.example.org ESMTP Postfix\r\n", b"QUIT\r\n"),
+    "ssh": (b"", b"SSH-2.0-OpenSSH_9.2p1 Debian-2+deb12u10\r\n", b"SSH-2.0-dnslb\r\n"),
+}
+"""The messages of each exchange, alternating between the check and the server."""
+
+
+class Script:
+    """A server that plays its side of ``messages``, a byte at a time, and records the other."""
+
+    def __init__(self, *messages: bytes) -> None:
+        self.messages = messages
+        self.connections = 0
+        self.received = b""
+        self.saw_fin = trio.Event()
+
+    async def __call__(self, stream: trio.abc.Stream) -> None:
+        self.connections += 1
+        for request, response in zip(self.messages[::2], self.messages[1::2], strict=False):
+            for _ in request:
+                self.received += await stream.receive_some(1)
+            for byte in response:
+                await stream.send_all(bytes([byte]))
+        async for data in stream:
+            self.received += data
+        self.saw_fin.set()
+
+
+@pytest.fixture
+def states() -> Iterator[ServerStates]:
+    with closing(ServerStates()) as states:
+        yield states
+
+
+async def check(
+    service: Service, port: int, states: ServerStates, timeout_s: float = TIMEOUT_S
+) -> CheckResult:
+    monitor = Monitor("tcp", HOST, port, service=service, timeout_s=timeout_s)
+    return await check_once(monitor, CheckContext(TrustStore(), servers=states))
+
+
+def set_completed(states: ServerStates, service: Service, port: int) -> None:
+    states.of(Monitor("tcp", HOST, port, service=service)).has_completed = True
+
+
+@pytest.mark.parametrize("service", SERVICES)
+async def test_prober_repeats_the_recorded_exchange_and_closes_with_fin(service: Service) -> None:
+    script = Script(*RECORDED[service])
+    async with endpoints.serving(script) as port:
+        monitor = Monitor("tcp", HOST, port, service=service, timeout_s=TIMEOUT_S)
+        assert await both_ways.check_without_task(monitor) == SUCCESS
+        with trio.fail_after(PATIENCE_S):
+            await script.saw_fin.wait()
+    assert script.received == b"".join(RECORDED[service][::2])
+
+
+@pytest.mark.parametrize(
+    ("service", "response", "message"),
+    [
+        ("redis", b"-NOAUTH Authentication required.\r\n", "success"),
+        ("redis", b"-LOADING Redis is loading\r\n", "with the error LOADING"),
+        ("postgres", b"E\0\0\0\x13SFATAL\0C28000\0\0", "success"),
+        ("postgres", b"E\0\0\0\x13SFATAL\0C57P03\0\0", "starting up"),
+        ("mysql", b"\x03\0\0\0\xff\x6a\x04", "success"),
+        ("mysql", b"\x03\0\0\0\xff\x10\x04", "1040 (too many connections)"),
+        ("smtp", b"220-mail.example.org\r\n220 ready\r\n", "success"),
+        ("smtp", b"421 4.3.2 not now\r\n", "code 421"),
+        ("imap", b"* BYE overloaded\r\n", "rejects connections"),
+        ("ssh", b"welcome\r\nSSH-2.0-x\r\n", "success"),
+        ("ssh", b"Not allowed at this time\r\n", "success"),
+        ("ldap", bytes.fromhex("308400000010 020101 618400000007 0a0130 0400 0400"), "success"),
+        ("ldap", bytes.fromhex("300c 020101 6107 0a0134 0400 0400"), "unavailable"),
+        ("mqtt", b" \x02\0\x05", "success"),
+        ("mqtt", b" \x02\0\x03", "unavailable"),
+        *((service, b"hi\r\n" * 50, "the response is not") for service in SERVICES),
+    ],
+    ids=lambda value: value[:24] if isinstance(value, str) else value[:6].hex(),
+)
+async def test_response_decides_the_result(
+    states: ServerStates, service: Service, response: bytes, message: str
+) -> None:
+    async with endpoints.serving(Script(RECORDED[service][0], response)) as port:
+        set_completed(states, service, port)
+        result = await check(service, port, states)
+    assert message in result.message
+    assert result.healthy == (message == "success")
+
+
+@pytest.mark.parametrize("service", ["redis", "mysql"])
+async def test_server_that_never_completed_the_exchange_stays_up_until_it_refuses(
+    states: ServerStates, service: Service
+) -> None:
+    async with endpoints.serving(Script(b"", b"\x15\x03\x03\0\x02\x02\x46\n")) as port:
+        result = await check(service, port, states)
+    assert (result.healthy, result.reason.kind) == (True, "connect-only")
+    assert decode_reason(encode_reason(result.reason)) == result.reason
+    with endpoints.refusing() as port:
+        assert await check(service, port, states) == CheckResult(False, REFUSED)
+
+
+async def test_silence_fails_only_after_a_completed_exchange(states: ServerStates) -> None:
+    script = Script()
+    async with endpoints.serving(script) as port:
+        assert (await check("redis", port, states, 1.0)).reason.kind == "connect-only"
+        script.messages = RECORDED["redis"]
+        assert await check("redis", port, states) == SUCCESS
+        script.messages = ()
+        assert (await check("redis", port, states, 0.05)).reason.kind == "timeout"
+
+
+async def test_refused_mysql_login_is_not_repeated_until_its_time(states: ServerStates) -> None:
+    script = Script(b"", MYSQL_GREETING, MYSQL_LOGIN, MYSQL_DENIED)
+    async with endpoints.serving(script) as port:
+        assert [await check("mysql", port, states) for _ in range(5)] == [mysql.REFUSED] * 5
+        assert script.connections == 1
+        states.of(Monitor("tcp", HOST, port, service="mysql")).refused_at -= mysql.REFUSED_RETRY_S
+        script.messages = RECORDED["mysql"]
+        assert await check("mysql", port, states) == SUCCESS
+
+
+async def test_mysql_checks_share_one_connection_while_the_server_hangs(
+    states: ServerStates,
+) -> None:
+    script, resumed = Script(*RECORDED["mysql"]), trio.Event()
+
+    async def serve(stream: trio.abc.Stream) -> None:
+        await resumed.wait()
+        await script(stream)
+
+    async with endpoints.serving(serve) as port:
+        set_completed(states, "mysql", port)
+        for _ in range(3):
+            assert (await check("mysql", port, states, 0.2)).reason.kind == "timeout"
+        resumed.set()
+        assert await check("mysql", port, states) == SUCCESS
+    assert script.connections == 1
+
+
+@pytest.mark.parametrize(
+    ("expect_text", "message"),
+    [("VERSION", "success"), ("", "success"), ("OK", "the response does not contain 'OK'")],
+)
+async def test_tcp_check_sends_and_expects_text(expect_text: str, message: str) -> None:
+    asked: list[bytes] = []
+    serve = endpoints.answering(b"VER", b"SION 1.6\r\n", asked=asked, closing=True)
+    async with endpoints.serving(serve) as port:
+        monitor = Monitor("tcp", HOST, port, send="version\r\n\r\n", expect_text=expect_text)
+        assert (await both_ways.check_without_task(monitor)).message == message
+    assert asked == [b"version\r\n\r\n"]
+
+
+@pytest.mark.parametrize(
+    ("name", "kind"), [("a.example", "other"), ("b.example", "certificate-name")]
+)
+async def test_tls_check_verifies_the_certificate(name: str, kind: str) -> None:
+    ca = trustme.CA()
+    options = HttpOptions(ca=SourcedValue("", ca.cert_pem.bytes().decode()), server_name=name)
+    async with endpoints.serving(
+        endpoints.hang, endpoints.shown(ca.issue_cert("a.example"))
+    ) as port:
+        result = await both_ways.check_without_task(Monitor("tls", HOST, port, http=options))
+    assert (result.healthy, result.reason.kind) == (name == "a.example", kind)
+
+
+@pytest.mark.parametrize(
+    ("path", "rcode", "flags", "message"),
+    [
+        ("", dns.rcode.REFUSED, 0, "success"),
+        ("/a.example", dns.rcode.NOERROR, dns.flags.AA, "success"),
+        ("/a.example", dns.rcode.NOERROR, 0, "the query for a.example returned only a referral"),
+        ("/a.example", dns.rcode.SERVFAIL, 0, "the query for a.example returned SERVFAIL"),
+    ],
+)
+async def test_dns_check_needs_an_answer_only_for_a_name(
+    path: str, rcode: dns.rcode.Rcode, flags: int, message: str
+) -> None:
+    async def serve() -> None:
+        data, client = await sock.recvfrom(512)
+        response = dns.message.make_response(dns.message.from_wire(data))
+        assert response.question[0].name.to_text() == f"{path[1:]}."
+        response.set_rcode(rcode)
+        response.flags |= flags
+        await sock.sendto(bytes([data[0] ^ 1]) + data[1:], client)  # another id is ignored
+        await sock.sendto(response.to_wire(), client)
+
+    with trio.socket.socket(type=trio.socket.SOCK_DGRAM) as sock:
+        await sock.bind((HOST, 0))
+        monitor = Monitor("dns", HOST, sock.getsockname()[1], path)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(serve)
+            assert (await both_ways.check_without_task(monitor)).message == message
+    assert await both_ways.check_without_task(monitor) == CheckResult(False, REFUSED)

@@ -1,0 +1,190 @@
+"""Real servers from Debian on loopback, for the tests of the service checks."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import pwd
+import shutil
+import signal
+import subprocess
+import tempfile
+from collections.abc import Callable, Iterator, Mapping
+from pathlib import Path
+
+import pytest
+
+from tests.patience import PATIENCE_S
+from tests.system.ports import free_port
+
+Command = list[str]
+
+
+def program(name: str) -> str:
+    """Return the path of a server's program, or skip the test if it is not installed."""
+    postgres = map(str, Path("/usr/lib/postgresql").glob("*/bin"))
+    path = os.pathsep.join([os.environ["PATH"], "/usr/sbin", *postgres])
+    return shutil.which(name, path=path) or pytest.skip(f"{name} is not installed")
+
+
+def _written(path: Path, *lines: str) -> str:
+    path.write_text("\n".join([*lines, ""]))
+    return str(path)
+
+
+def _run(*command: str) -> None:
+    subprocess.run(command, check=True, capture_output=True, timeout=120)
+
+
+def _redis(home: Path, port: int) -> Command:
+    config = _written(home / "redis.conf", "bind 127.0.0.1", f"port {port}", 'save ""')
+    return [program("redis-server"), config]
+
+
+def _postgres(home: Path, port: int) -> Command:
+    initdb, data = program("initdb"), home / "data"
+    nobody = pwd.getpwnam("nobody")
+    os.chown(home, nobody.pw_uid, nobody.pw_gid)
+    user = ["setpriv", f"--reuid={nobody.pw_uid}", f"--regid={nobody.pw_gid}", "--clear-groups"]
+    _run(*user, initdb, "--no-sync", "--locale=C", "--auth=trust", str(data))
+    _written(data / "pg_hba.conf", "host all all 127.0.0.1/32 scram-sha-256")
+    return [*user, program("postgres"), f"-D{data}", "-h127.0.0.1", f"-p{port}", f"-k{home}"]
+
+
+def _mariadb(home: Path, port: int, account: str) -> Command:
+    small = ["--no-defaults", "--user=root", f"--datadir={home}/data", "--innodb-log-file-size=4M"]
+    _run(program("mariadb-install-db"), *small, "--skip-test-db")
+    setup = _written(home / "setup.sql", f"CREATE USER IF NOT EXISTS {account};")
+    return [
+        *(program("mariadbd"), *small, f"--socket={home}/socket", f"--init-file={setup}"),
+        *("--bind-address=127.0.0.1", f"--port={port}"),
+    ]
+
+
+def _postfix(home: Path, port: int) -> Command:
+    postfix = program("postfix")
+    (home / "queue").mkdir()
+    _written(
+        home / "main.cf",
+        "compatibility_level = 3.6",
+        "myhostname = mail.example.org",
+        "inet_protocols = ipv4",
+        "smtpd_peername_lookup = no",
+        "alias_maps =",
+        f"queue_directory = {home}/queue",
+        f"data_directory = {home}/data",
+        f"maillog_file = {home}/log",
+        f"maillog_file_prefixes = {home}",
+    )
+    _written(
+        home / "master.cf",
+        f"127.0.0.1:{port} inet n - n - - smtpd",
+        "proxymap unix - - n - - proxymap",
+        "postlog unix-dgram n - n - 1 postlogd",
+    )
+    _run(postfix, "-c", str(home), "check")
+    return ["/usr/lib/postfix/sbin/master", "-c", str(home), "-d"]
+
+
+def _dovecot(home: Path, port: int) -> Command:
+    config = _written(
+        home / "dovecot.conf",
+        f"base_dir = {home}/run\nstate_dir = {home}/state\nlog_path = {home}/log",
+        "protocols = imap\nlisten = 127.0.0.1\nssl = no",
+        "passdb {\ndriver = static\nargs = password=unused\n}",
+        f"service imap-login {{\ninet_listener imap {{\nport = {port}\n}}\n}}",
+    )
+    return [program("dovecot"), "-F", "-c", config]
+
+
+def _sshd(home: Path, port: int) -> Command:
+    sshd = program("sshd")
+    Path("/run/sshd").mkdir(exist_ok=True)  # its privilege separation directory
+    _run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", f"{home}/key")
+    config = _written(
+        home / "sshd_config",
+        f"ListenAddress 127.0.0.1:{port}\nHostKey {home}/key\nPidFile none\nAllowUsers nobody",
+    )
+    return [sshd, "-D", "-e", "-f", config]
+
+
+def _slapd(home: Path, port: int) -> Command:
+    config = _written(home / "slapd.conf", f"pidfile {home}/pid")
+    return [program("slapd"), "-d", "none", "-f", config, "-h", f"ldap://127.0.0.1:{port}"]
+
+
+def _mosquitto(home: Path, port: int) -> Command:
+    config = _written(home / "broker.conf", f"listener {port} 127.0.0.1", "allow_anonymous true")
+    return [program("mosquitto"), "-c", config]
+
+
+def _unbound(home: Path, port: int) -> Command:
+    config = _written(
+        home / "unbound.conf",
+        f'server:\ninterface: 127.0.0.1@{port}\nusername: ""\nchroot: ""\npidfile: ""',
+        'use-syslog: no\nmodule-config: "iterator"\nlocal-zone: "." refuse',
+        'local-data: "www.example.org. A 192.0.2.1"',
+    )
+    return [program("unbound"), "-d", "-c", config]
+
+
+COMMANDS: Mapping[str, Callable[[Path, int], Command]] = {
+    "redis": _redis,
+    "postgres": _postgres,
+    "mysql": lambda home, port: _mariadb(home, port, "dnslb@'%'"),
+    "mysql-without-account": lambda home, port: _mariadb(home, port, "app@'%' IDENTIFIED BY 'pw'"),
+    "smtp": _postfix,
+    "imap": _dovecot,
+    "ssh": _sshd,
+    "ldap": _slapd,
+    "mqtt": _mosquitto,
+    "dns": _unbound,
+}
+"""For each server, a function that prepares a directory and returns the command line."""
+
+
+class Server:
+    """A server process, with all its children."""
+
+    def __init__(self, name: str, home: Path) -> None:
+        self.port = free_port()
+        self._log = home / "log"
+        self._command = COMMANDS[name](home, self.port)
+        self._process: subprocess.Popen[bytes] | None = None
+
+    def start(self) -> None:
+        with self._log.open("ab") as log:
+            self._process = subprocess.Popen(
+                self._command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, process_group=0
+            )
+
+    def send_signal(self, number: signal.Signals) -> None:
+        assert self._process is not None
+        os.killpg(self._process.pid, number)
+
+    def stop(self) -> None:
+        if self._process is not None:
+            with contextlib.suppress(ProcessLookupError):
+                self.send_signal(signal.SIGCONT)
+                self.send_signal(signal.SIGTERM)
+            self._process.wait(PATIENCE_S)
+            self._process = None
+
+    def log_lines(self) -> list[str]:
+        return self._log.read_text(errors="replace").splitlines()
+
+
+@contextlib.contextmanager
+def running(name: str) -> Iterator[Server]:
+    """Start one of the servers in `COMMANDS`. It may not be listening yet."""
+    if os.geteuid() != 0:
+        pytest.skip("the servers change their user, which needs root")
+    # Those users cannot enter pytest's own temporary directory.
+    with tempfile.TemporaryDirectory(prefix="dnslb-service-") as directory:
+        Path(directory).chmod(0o755)
+        server = Server(name, Path(directory))
+        server.start()
+        try:
+            yield server
+        finally:
+            server.stop()

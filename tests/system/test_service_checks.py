@@ -1,0 +1,114 @@
+"""The service checks against the real servers: running, hung, stopped and recovered."""
+
+from __future__ import annotations
+
+import signal
+from contextlib import closing
+
+import pytest
+import trio
+
+from dnslb.model.monitor import Monitor
+from dnslb.model.services import service_named
+from dnslb.sources.prober.checks import mysql
+from dnslb.sources.prober.checks.http import TrustStore
+from dnslb.sources.prober.checks.registry import CheckContext, check_once
+from dnslb.sources.prober.checks.service import ServerStates
+from dnslb.sources.prober.result import REFUSED, SUCCESS, CheckResult
+from tests.patience import PATIENCE_S
+from tests.system.service_servers import Server, running
+
+pytestmark = pytest.mark.long
+
+CHECKS = 20
+LINES_PER_CHECK = {
+    "redis": 0,
+    "postgres": 0,
+    "mysql": 0,
+    "smtp": 2,
+    "imap": 1,
+    "ssh": 1,
+    "ldap": 0,
+    "mqtt": 3,
+    "dns": 0,
+}
+"""How many lines each server logs per check, as docs/guides/health-checks.md states."""
+
+
+class Checker:
+    """Runs checks of one server, and remembers their state as the prober does."""
+
+    def __init__(self, scheme: str, server: Server) -> None:
+        self._scheme, self._port = scheme, server.port
+        self.states = ServerStates()
+
+    def close(self) -> None:
+        self.states.close()
+
+    async def check(self, timeout_s: float = PATIENCE_S) -> CheckResult:
+        service = service_named(self._scheme)
+        url = f"{'tcp' if service else self._scheme}://127.0.0.1:{self._port}"
+        monitor = Monitor.from_url(url, service=service, timeout_s=min(timeout_s, 60))
+        return await check_once(monitor, CheckContext(TrustStore(), servers=self.states))
+
+    async def until(self, expected: CheckResult) -> None:
+        with trio.fail_after(PATIENCE_S):
+            while await self.check() != expected:  # noqa: ASYNC110 - polls another process
+                await trio.sleep(0.1)
+
+
+async def settled_log(server: Server) -> list[str]:
+    """Return the server's log once it has stopped growing."""
+    before = None
+    while (lines := server.log_lines()) != before:
+        before = lines
+        await trio.sleep(0.5)
+    return lines
+
+
+@pytest.mark.parametrize("scheme", LINES_PER_CHECK)
+async def test_check_follows_the_state_of_the_server(scheme: str) -> None:
+    with running(scheme) as server, closing(Checker(scheme, server)) as checker:
+        await checker.until(SUCCESS)
+        before = len(await settled_log(server))
+        assert [await checker.check() for _ in range(CHECKS)] == [SUCCESS] * CHECKS
+        logged = (await settled_log(server))[before:]
+        assert len(logged) == CHECKS * LINES_PER_CHECK[scheme], logged[:6]
+
+        server.send_signal(signal.SIGSTOP)
+        assert (await checker.check(0.5)).reason.kind == "timeout"
+        server.send_signal(signal.SIGCONT)
+        await checker.until(SUCCESS)
+
+        server.stop()
+        await checker.until(CheckResult(False, REFUSED))
+        server.start()
+        await checker.until(SUCCESS)
+
+
+async def test_hung_mariadb_finds_no_aborted_handshakes_when_it_resumes() -> None:
+    with running("mysql") as server, closing(Checker("mysql", server)) as checker:
+        await checker.until(SUCCESS)
+        before = await settled_log(server)
+        server.send_signal(signal.SIGSTOP)
+        assert not any([(await checker.check(0.05)).healthy for _ in range(CHECKS)])
+        server.send_signal(signal.SIGCONT)
+        await checker.until(SUCCESS)
+        assert await settled_log(server) == before
+
+
+async def test_mariadb_sees_nothing_between_refused_logins(monkeypatch: pytest.MonkeyPatch) -> None:
+    with running("mysql-without-account") as server, closing(Checker("mysql", server)) as checker:
+        await checker.until(mysql.REFUSED)
+        before = await settled_log(server)
+        assert [await checker.check() for _ in range(CHECKS)] == [mysql.REFUSED] * CHECKS
+        assert await settled_log(server) == before
+
+        with monkeypatch.context() as patch:
+            patch.setattr(mysql, "REFUSED_RETRY_S", 0.0)
+            assert await checker.check() == mysql.REFUSED
+        (line,) = (await settled_log(server))[len(before) :]
+        assert "Access denied for user 'dnslb'" in line
+
+        server.stop()
+        assert await checker.check() == CheckResult(False, REFUSED)
