@@ -14,10 +14,10 @@ from tests.patience import PATIENCE_S
 ALONE = ("unshare", "--user", "--map-root-user", "--pid", "--fork", "--mount-proc")
 WORK = """
 import os, signal, subprocess, sys, time
-from dnslb.cli.pid1 import stay_behind
+from dnslb.cli.pid1 import fork_and_act_as_init
 
 assert os.getpid() == 1
-stay_behind()
+fork_and_act_as_init()
 assert os.getpid() != 1
 orphan = subprocess.check_output(["sh", "-c", "sleep 0.1 >/dev/null & echo $!"], text=True).strip()
 while os.path.exists(f"/proc/{orphan}"):

@@ -23,7 +23,7 @@ logging.basicConfig(stream=sys.stderr)
 
 async def main():
     with trio.open_signal_receiver(*process.STOP_SIGNALS):
-        process._end_in_any_case()
+        process._start_exit_watchdog()
         print("ready", flush=True)
         if sys.argv[1] == "log":
             while True:

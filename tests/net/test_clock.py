@@ -124,7 +124,7 @@ class Noting(trio.abc.Instrument):
         self.longest_s = max(self.longest_s, timeout)
 
     def before_task_step(self, task: trio.lowlevel.Task) -> None:
-        self.turns += "StallWatch" in task.name
+        self.turns += "StallDetector" in task.name
 
 
 async def test_stall_watch_wakes_idle_event_loop_periodically() -> None:

@@ -99,7 +99,7 @@ async def test_hanging_worker_is_killed_by_its_own_timer(monkeypatch: pytest.Mon
         "import signal\n"
         "from dnslb.providers.octodns.worker import DaemonChannel, configure_process\n"
         "signal.signal(signal.SIGALRM, signal.SIG_IGN)\n"
-        "configure_process(); channel = DaemonChannel(); channel.end_after(1)\n"
+        "configure_process(); channel = DaemonChannel(); channel.set_kill_timer(1)\n"
         "while True: pass"
     )
     assert "timed out and was killed" in await ask_instead(monkeypatch, code)

@@ -91,7 +91,7 @@ class Site:
             if self.loads_at_once:
                 self.load()
 
-    def silent(self, why: str | None) -> None:
+    def report_unresponsive(self, why: str | None) -> None:
         raise AssertionError("the probe reports no outages")
 
     def load(self) -> None:

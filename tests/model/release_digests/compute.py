@@ -77,7 +77,9 @@ def provider_digests(release: str) -> dict[str, str]:
         if release >= ("0.3.0" if provider == "powerdns" else "0.2.0"):
             path = Path("provider.toml")
             path.write_text(f'provider = "{provider}"\nowner-id = "o"\n{settings}\n')
-            digests[provider] = load(path, "-election", "singleton").place
+            config = load(path, "-election", "singleton")
+            name = "destination_digest" if hasattr(config, "destination_digest") else "place"
+            digests[provider] = getattr(config, name)
     return digests
 
 
