@@ -19,7 +19,7 @@ OriginSign = Literal[Origin, "stale", "none"]
 OriginNote = Literal[Origin, "stale", "became-file"]
 """What an agent concludes from a check's recent responses. These values are a wire format."""
 SIGN_HEADERS = (
-    "age|etag|last-modified|x-varnish|x-[\\w-]*cache[\\w-]*|(?:cf-)?cache-status"
+    "age|etag|last-modified|x-varnish|x-[\\w-]{0,40}cache[\\w-]{0,40}|(?:cf-)?cache-status"
     "|server|via|content-length|content-type"
 )
 """A regular expression for the names of all headers that this module looks at."""

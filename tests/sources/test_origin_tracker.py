@@ -54,6 +54,15 @@ def test_page_that_stays_a_file_for_a_day_counts_as_a_static_site() -> None:
         assert tracker.notes(LISTED) == {0: "file"}
 
 
+def test_responses_are_sampled_only_while_their_sign_is_steady() -> None:
+    tracker, examined = OriginTracker(), []
+    for now in range(15):
+        if tracker.is_due(MONITOR, now):
+            examined.append(now)
+            tracker.record(MONITOR, "none" if now < 3 else "file", now)
+    assert examined == [0, 1, 6, 7, 12]
+
+
 def test_removed_monitor_is_forgotten() -> None:
     tracker = OriginTracker()
     tracker.record(MONITOR, "cache", 0.0)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping
 from dataclasses import dataclass
 
@@ -11,6 +12,11 @@ from dnslb.model.response_origin import OriginNote, OriginSign
 
 BECAME_FILE_S = 86_400.0
 """After this long, a page that turned into a file counts as a static site."""
+SAMPLE_S = 4.5
+"""While the sign stays the same, responses are examined this far apart, or every fifth check.
+
+Examining each one would add about 4% to the cost of an http check.
+"""
 
 
 @dataclass(slots=True)
@@ -21,6 +27,8 @@ class _History:
     """Whether the last sign that came twice in a row, other than "file", was "none"."""
     file_since: float = 0.0
     note: OriginNote | None = None
+    due_at: float = -math.inf
+    """When to examine the next response."""
 
 
 class OriginTracker:
@@ -34,8 +42,15 @@ class OriginTracker:
         self._histories: dict[Monitor, _History] = {}
         self._indexed: tuple[MonitorList, Mapping[int, OriginNote]] | None = None
 
-    def record(self, monitor: Monitor, sign: OriginSign, now: float) -> bool:
-        """Record the sign in a successful response; return whether the monitor's note changed."""
+    def is_due(self, monitor: Monitor, now: float) -> bool:
+        """Return whether the monitor's next response should be examined and recorded."""
+        history = self._histories.get(monitor)
+        return history is None or now >= history.due_at
+
+    def record(self, monitor: Monitor, sign: OriginSign | None, now: float) -> bool:
+        """Record the sign in a response, if known; return whether the monitor's note changed."""
+        if sign is None:
+            return False
         history = self._histories.get(monitor)
         is_repeated = history is not None and history.last == sign
         if history is None:
@@ -43,6 +58,7 @@ class OriginTracker:
         history.last, note = sign, history.note
         if is_repeated:
             note = _settle(history, sign, now)
+            history.due_at = now + SAMPLE_S * min(monitor.interval_s, 1.0)
         elif note is None and sign != "none" and not (sign == "file" and history.was_dynamic):
             note = "cache" if sign == "stale" else sign
         if note == history.note:

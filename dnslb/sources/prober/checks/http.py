@@ -95,13 +95,9 @@ class RequestTarget(NamedTuple):
 
 def first_target(monitor: Monitor) -> RequestTarget:
     """Return the target of a check's first request, as configured in the monitor."""
-    return RequestTarget(
-        secure=monitor.protocol == "https",
-        host=server_name(monitor),
-        port=monitor.port,
-        authority=monitor.host_header or _authority(monitor.protocol, monitor.host, monitor.port),
-        target=monitor.path or DEFAULT_PATH,
-    )
+    secure, target = monitor.protocol == "https", monitor.path or DEFAULT_PATH
+    authority = monitor.host_header or _authority(monitor.protocol, monitor.host, monitor.port)
+    return RequestTarget(secure, server_name(monitor), monitor.port, authority, target)
 
 
 def server_name(monitor: Monitor) -> str:
@@ -365,17 +361,20 @@ async def check(
 
 
 class HttpSuccess(CheckResult):
-    """A successful `CheckResult` that also carries facts about the HTTP response."""
+    """A successful `CheckResult` that also carries the HTTP response and its status code."""
 
     status: int
-    origin_sign: OriginSign | None
+    response: CheckResponse
+
+    @property
+    def origin_sign(self) -> OriginSign | None:
+        return self.response.origin_sign
 
 
-@cache
-def _good(status: int, origin_sign: OriginSign | None) -> HttpSuccess:
-    answer = HttpSuccess(*SUCCESS)
-    answer.status, answer.origin_sign = status, origin_sign
-    return answer
+def _good(response: CheckResponse) -> HttpSuccess:
+    success = tuple.__new__(HttpSuccess, SUCCESS)  # half the cost of the constructor
+    success.status, success.response = response.status, response
+    return success
 
 
 @cache
@@ -393,7 +392,7 @@ def evaluate_response(
     if answer.is_expected:
         text = "" if monitor.http is None else monitor.http.text
         if text.encode() in answer.body:
-            return _good(answer.status, answer.origin_sign)
+            return _good(answer)
         return _with_redirect(place, failed(f"the response body does not contain {text!r}"))
     if answer.status == SWITCHING_PROTOCOLS:
         # Checks never request a protocol upgrade, so status 101 is not a valid response.
