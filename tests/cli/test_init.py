@@ -134,9 +134,9 @@ def test_names_that_need_manual_input_get_an_explanation() -> None:
     assert "is proxied by Cloudflare, so DNS shows only the proxy's addresses: enter" in text
 
 
-def test_non_http_service_gets_tcp_endpoints_with_its_port() -> None:
+def test_non_http_service_gets_the_check_for_its_port() -> None:
     site = SurveyedName("db.example.org", PLACE, ExistingRecords((A, "2001:db8::1")), 5432)
-    assert f'["tcp://{A}:5432", "tcp://[2001:db8::1]:5432"]' in text_of(site)
+    assert f'["postgres://{A}:5432", "postgres://[2001:db8::1]:5432"]' in text_of(site)
 
 
 def test_zone_managed_by_another_dnslb_keeps_its_owner_id() -> None:

@@ -38,7 +38,7 @@ from dnslb.cli.init.prompts import (
 )
 from dnslb.cli.init.provider_read import PLACEHOLDER_FLAGS
 from dnslb.cli.init.render import describe_findings, other_owner_warning, render_config
-from dnslb.cli.init.survey import RequestedName, look_up_names, probe_names
+from dnslb.cli.init.survey import RequestedName, choose_service_checks, look_up_names, probe_names
 from dnslb.cli.init.zone_location import ChosenProvider, is_address
 from dnslb.cli.options import INIT_OWNER_ID, OUTPUT
 from dnslb.config.arguments import scan_arguments
@@ -47,6 +47,7 @@ from dnslb.config.errors import ConfigProblems
 from dnslb.config.flag_types import PATH, SECRET
 from dnslb.config.load import load_config
 from dnslb.config.table_keys import REQUEST_PATH
+from dnslb.decide.explanations import join_limited
 from dnslb.errors import DnslbError, InvalidValue
 from dnslb.model.names import to_name
 
@@ -86,6 +87,7 @@ def run(argv: Sequence[str]) -> int:
         sites[0] = replace(sites[0], place=confirm_unsafe_writes(sites[0].place))
     if all(site.standing.alias for site in sites):
         raise DnslbError("; ".join(map(describe_findings, sites)))
+    sites = run_async(partial(choose_service_checks, sites))
     text = render_config(sites, given[INIT_OWNER_ID])
     if path is None:
         print(text, end="", flush=True)
@@ -96,12 +98,17 @@ def run(argv: Sequence[str]) -> int:
             keys = {site.place.settings.get("bind-key-file") for site in sites}
             text = with_copied_keys(text, map(Path, filter(None, keys)), path.parent / SECRETS)
         _write(path, text)
-        shown = [site for site in sites if site.needs_attention or site.visit is not None]
+        shown = [site for site in sites if site.needs_attention or site.visit or site.service]
         _print_to_stderr(*map(describe_findings, shown), f"Wrote {path}")
     if missing := sites[0].place.missing:
         raise DnslbError(f"the configuration is incomplete: {missing}")
     if not any(site.standing.addresses for site in sites):
         raise DnslbError(f"the configuration is incomplete: {describe_findings(sites[0])}")
+    if unchecked := [site.name for site in sites if site.is_uncheckable]:
+        raise DnslbError(
+            f"the configuration is incomplete: no working check was found for "
+            f"{join_limited(unchecked, 5)}; see the comments in it"
+        )
     code = _run_plan(text)
     other = next((site for site in sites if site.owner_id), None)
     _print_to_stderr(

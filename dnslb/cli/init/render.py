@@ -8,6 +8,7 @@ import textwrap
 from collections.abc import Iterator, Sequence
 
 from dnslb.cli.init.application_report import describe_application_check
+from dnslb.cli.init.service_probe import UDP_ADVICE, ServiceCheck, check_for_port
 from dnslb.cli.init.survey import SurveyedName
 from dnslb.cli.init.zone_location import octodns_lines, provider_toml_lines
 from dnslb.decide.explanations import join_limited, plural
@@ -102,8 +103,14 @@ def _comment(text: str) -> Iterator[str]:
     )
 
 
+def _service_check(site: SurveyedName) -> ServiceCheck:
+    return site.service or check_for_port(site.port)
+
+
 def _check_keys(site: SurveyedName) -> dict[str, object]:
     """Return the keys that a name needs besides its endpoints."""
+    if site.port:
+        return _service_check(site).keys
     keys: dict[str, object] = {"path": site.path} if site.path else {}
     if found := site.visit and site.visit.application:
         keys |= {"path": found.health.path} if found.health else {}
@@ -125,14 +132,14 @@ def _loadbalancer_lines(site: SurveyedName) -> list[str]:
         comment.insert(0, "")
         lines = [f"[lb.{name}]", f"endpoints = {endpoints}"]
         lines += [f"{key} = {json.dumps(value)}" for key, value in keys.items()]
-    return comment + (lines if site.standing.addresses else [f"# {line}" for line in lines])
+    is_complete = bool(site.standing.addresses) and _service_check(site).is_usable
+    return comment + (lines if is_complete else [f"# {line}" for line in lines])
 
 
 def _endpoints(site: SurveyedName) -> Sequence[str]:
     addresses = site.standing.addresses
     if site.port:
-        hosts = [f"[{one}]" if ":" in one else one for one in addresses]
-        addresses = tuple(f"tcp://{host}:{site.port}" for host in hosts)
+        return [_service_check(site).url(one, site.port) for one in addresses]
     return addresses
 
 
@@ -153,13 +160,13 @@ def describe_findings(site: SurveyedName) -> str:
     if not standing.addresses:
         return f"{name} is not in DNS yet: enter the addresses of its servers"
     if site.port:
-        return f"{name}: port {site.port} is checked{_WHY_PORT[site.port_is]}"
+        return f"{name}: {_service_check(site).describe(site.port, _WHY_PORT[site.port_is])}"
     assert visit is not None
     if visit.way is None or visit.way.protocol == "tcp":
         return (
             f"{describe_detection_failure(name, visit.seen)}: "
             f"{detection_failure_advice(visit.seen)}"
-        )
+        ) + (f". {UDP_ADVICE}" if site.found_nothing else "")
     own = [one for one in visit.seen if one.protocol == visit.way.protocol]
     living = [one for one in own if one.is_working]
     host = template_endpoint(name, own[0].host).monitor.host_header

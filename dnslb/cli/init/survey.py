@@ -12,6 +12,7 @@ from dnslb.cli.init.dns_queries import AuthoritativeLookup, ExistingRecords
 from dnslb.cli.init.hosted_services import HostedDnsService
 from dnslb.cli.init.local_servers import LocalNameServers
 from dnslb.cli.init.provider_read import read_names
+from dnslb.cli.init.service_probe import DNS_PORT, ServiceCheck, choose_check, responds_to_dns
 from dnslb.cli.init.web_probe import WebProber, WebProbeResult
 from dnslb.cli.init.zone_location import ChosenProvider, ZoneLocation, find_place
 from dnslb.errors import DnslbError
@@ -37,7 +38,7 @@ class SurveyedName:
     place: ZoneLocation
     standing: ExistingRecords
     port: int = 0
-    """The TCP port to check; 0 for a website."""
+    """The port to check; 0 for a website."""
     port_is: Literal["given", "mail", "open"] = "given"
     """How the port was determined: given by the operator, implied by an MX record, or found open.
     """
@@ -48,6 +49,15 @@ class SurveyedName:
     """The result of probing the web servers; None if they were not probed."""
     path: str = ""
     """The path to check that the operator gave, if any."""
+    service: ServiceCheck | None = None
+    """The check for ``port``; None if the servers were not probed there."""
+    found_nothing: bool = False
+    """Whether the name is probably no website, and none of the usual services responded."""
+
+    @property
+    def is_uncheckable(self) -> bool:
+        """Whether ``dnslb init`` has found no check that the name's servers could pass."""
+        return self.found_nothing or (self.service is not None and not self.service.is_usable)
 
     @property
     def needs_attention(self) -> bool:
@@ -162,6 +172,28 @@ async def _probe_name(site: SurveyedName, visitor: WebProber) -> SurveyedName:
         return replace(site, port=SMTP, port_is="mail")
     # Do not look for other ports on a likely website, whose web server may only be down for now.
     is_web = site.name.startswith("www.") or site.name == site.place.zone
-    if visit.way is None and not is_web and (port := await visitor.find_port(addresses)):
+    if visit.way is not None or is_web:
+        return replace(site, visit=visit)
+    if port := await visitor.find_port(addresses):
         return replace(site, port=port, port_is="open")
-    return replace(site, visit=visit)
+    if await responds_to_dns(addresses):
+        return replace(site, port=DNS_PORT, port_is="open")
+    is_silent = all(
+        one.problem and one.problem.kind in ("refused", "timeout") for one in visit.seen
+    )
+    return replace(site, visit=visit, found_nothing=is_silent)
+
+
+async def choose_service_checks(sites: Sequence[SurveyedName]) -> list[SurveyedName]:
+    """Return the sites with a check for each one that has a port."""
+    chosen = list(sites)
+
+    async def choose(index: int, site: SurveyedName) -> None:
+        check = await choose_check(site.name, site.standing.addresses, site.port)
+        chosen[index] = replace(site, service=check)
+
+    async with trio.open_nursery() as nursery:
+        for index, site in enumerate(sites):
+            if site.port and site.standing.addresses:
+                nursery.start_soon(choose, index, site)
+    return chosen

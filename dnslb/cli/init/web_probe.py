@@ -45,7 +45,7 @@ REQUEST_S_MAX = 5.0
 """The timeout of the search for an application check: half of what the check itself allows."""
 BODY_BYTES_MAX = 64 * 1024
 PORT_S_MAX = 3.0
-USUAL_PORTS = (5432, 3306, 6379, 5672, 1883, 8883, 389, 636, 993, 25)
+USUAL_PORTS = (5432, 3306, 6379, 5672, 1883, 8883, 389, 636, 993, 25, 143, 587)
 """Well-known ports of non-web services: databases, message brokers, LDAP and mail."""
 NONEXISTENT_HOST = "dnslb-asks-for-nobody.invalid"
 """A host name that no server can legitimately serve (RFC 6761 6.4)."""
