@@ -144,12 +144,12 @@ def paused(scope: str) -> OperatorState:
 @pytest.mark.parametrize(
     ("status", "cluster", "sentence"),
     [
-        ({"operator": paused("")}, None, "kim paused changes of everything (audit)"),
-        ({"operator": paused("example.org")}, None, "dnslbctl resume example.org ends that"),
+        ({"operator": paused("")}, None, "kim paused DNS updates for all names (audit)"),
+        ({"operator": paused("example.org")}, None, "to resume them: dnslbctl resume example.org"),
         ({"operator": DROPPED}, None, f"to apply it anyway: dnslbctl approve {HELD.id}"),
         ({"dry_run": True}, None, "restart it without --dry-run"),
         ({}, LEADERLESS, "there is no leader"),
-        ({}, STANDBY, "other writes DNS"),
+        ({}, STANDBY, "apply the plan on the leader, other"),
     ],
 )
 async def test_apply_is_refused_when_the_leader_cannot_write(
@@ -196,7 +196,7 @@ async def test_advice_depends_on_the_state_of_the_daemon(tmp_path: Path) -> None
     async with running(tmp_path, picture(WWW, changes=(HELD,))) as daemon:
         assert f"add --apply {plan_id(ours)}" in (await apply_advice(same, ours) or "")
         daemon.show(replace(daemon.status.value, operator=paused("")))
-        assert "dnslbctl resume ends that" in (await apply_advice(same, ours) or "")
+        assert "to resume them: dnslbctl resume" in (await apply_advice(same, ours) or "")
         pending = replace(HELD, state="pending")
         daemon.show(picture(WWW, changes=(pending,)))
         assert "applies these changes automatically" in (await apply_advice(same, ours) or "")

@@ -87,7 +87,7 @@ import dnslbctl.console.rows as rows
 def fail(self, key):
     password = "swordfish-" + str(len(key))
     raise ValueError(password)
-rows.Rows.now = fail"""
+rows.RowFormatter.alert_cells = fail"""
     terminal = Terminal(daemon, code)
     assert terminal.finish() == 1
     assert is_restored(terminal.output)

@@ -20,13 +20,13 @@ from dnslb.net.sdnotify import STATUS_CHARACTERS_MAX, SystemdNotifier
 HANGS = """
 import time
 import trio
-from dnslb.net.sdnotify import Notifier
+from dnslb.net.sdnotify import SystemdNotifier
 
 async def main():
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(Notifier.from_environment().run, lambda: "on its way")
+        nursery.start_soon(SystemdNotifier.from_environment().run, lambda: "on its way")
         await trio.sleep(0.2)
-        Notifier.from_environment().ready()
+        SystemdNotifier.from_environment().ready()
         time.sleep(60)
 
 trio.run(main)

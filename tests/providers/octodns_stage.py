@@ -194,7 +194,7 @@ async def prepared(stage: Stage) -> AsyncIterator[PreparedWrite]:
 
 def worker_of(write: Any) -> Worker:
     """That of a write that was prepared."""
-    worker: Worker = write.open_session._session._job._worker
+    worker: Worker = write.work._session._job._worker
     return worker
 
 

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import json
 import signal
-import time
 
 import pytest
 
-from dnslb.api.codec import to_time
+from dnslb.api.codec import from_time, to_time
 from dnslb.journal.files import DIRECTORY
 from tests.journal.test_replay import replayed
 from tests.system.stage import Stage
@@ -27,14 +26,20 @@ def test_an_outage_before_a_crash_is_explained_after_it(stage) -> None:
     stage.endpoints[1].down()
     stage.wait_answer("1")
     stage.wait(lambda: "applied" in stage.ctl("events", "-n", "1").stdout)
-    within = time.time()
-    stage.wait(lambda: bool(json.loads(stage.ctl("--json", "changes", "--since", "1h").stdout)[1:]))
+
+    def changes() -> list[dict]:
+        return json.loads(stage.ctl("--json", "changes", "--since", "1h").stdout)
+
+    stage.wait(lambda: bool(changes()[1:]))
+    # Not the present time: the journal only covers a short while after its last line.
+    within = max(from_time(one["applied_at"]) for one in changes() if one["applied_at"]) + 0.01
     stage.endpoints[1].up()
     stage.stop(signal.SIGKILL)
     stage.start()
     stage.wait_answer("1", "2")
 
     shown = stage.ctl("--json", "why", "www.example.org", "--at", to_time(within))
+    assert shown.returncode == 0, shown.stderr
     why = json.loads(shown.stdout)
     assert why["published"] == ["192.0.2.1"]
     assert [one["votes"]["t1"]["vote"] for one in why["endpoints"]] == ["up", "down"]
