@@ -139,8 +139,8 @@ _AT = Option("--at", "TIME", "show an earlier time: 2026-01-31T03:12:00Z, 03:12 
 _CHECK = Option(
     "--check",
     "",
-    "print only warnings and critical alerts; exit with 1 if there are any, with 4 if there is no "
-    "leader",
+    "print only warnings and critical alerts; exit with 1 if there are any, or with 4 if "
+    "there is no leader",
 )
 _CSV = Option("--csv", "", "print CSV")
 _DELETE = Option("--delete", "", "also delete its DNS records (default: keep them)")

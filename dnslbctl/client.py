@@ -64,9 +64,10 @@ WITHOUT_TLS = (
 )
 _NOT_REACHED = "cannot reach the daemon"
 BY_OTHER_WAYS = (
-    "only Raft members accept dnslbctl over the network. Otherwise run it on the daemon's "
-    "host (kubectl exec POD -- dnslbctl ..., or ssh HOST dnslbctl ...), or forward the "
-    "socket: ssh -L /tmp/dnslb.sock:/run/dnslb/ID.sock HOST, then --socket /tmp/dnslb.sock"
+    "only Raft members accept dnslbctl over the network. For any other instance, run dnslbctl "
+    "on the daemon's host (kubectl exec POD -- dnslbctl ..., or ssh HOST dnslbctl ...). You "
+    "can also forward the socket with ssh -L /tmp/dnslb.sock:/run/dnslb/ID.sock HOST, and "
+    "then pass --socket /tmp/dnslb.sock"
 )
 
 
@@ -466,7 +467,9 @@ class _LeaderProbe:
             return named
         if self._leader_according_to(named) == named:
             return named
-        self._reasons.setdefault(member, f"reports {named} as the leader, which did not confirm it")
+        self._reasons.setdefault(
+            member, f"reports {named} as the leader, but that member did not confirm it"
+        )
         return None
 
     def _leader_according_to(self, member: str) -> str | None:

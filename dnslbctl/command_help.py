@@ -73,9 +73,10 @@ COMMAND_HELP: dict[str, tuple[str, ...]] = {
     ),
     "drain": (
         (
-            "A drain is refused if fewer than min-published healthy endpoints would remain; --yes "
-            "overrides this, except for the last one. With --wait, the command exits when cached "
-            f"answers have expired and the server can be stopped. Undo it with clear. {_ENDPOINT}"
+            "A drain is refused if fewer than min-published healthy endpoints would remain. "
+            "--yes overrides this, but never drains the last healthy endpoint. With --wait, "
+            "the command exits when cached answers have expired and the server can be "
+            f"stopped. Undo a drain with clear. {_ENDPOINT}"
         ),
         'drain 192.0.2.7 --reason "kernel update" --for 2h --wait',
         'drain 192.0.2.7 192.0.2.8 --reason "rack move"',
@@ -96,7 +97,10 @@ COMMAND_HELP: dict[str, tuple[str, ...]] = {
         'pause example.org --reason "provider migration" --for 1h',
     ),
     "resume": (
-        "The pending changes are listed first. Give the same name or zone as to pause.",
+        (
+            "The pending changes are listed first. Give the same name or zone that you gave to "
+            "pause."
+        ),
         "resume",
         "resume example.org",
     ),
@@ -127,8 +131,8 @@ COMMAND_HELP: dict[str, tuple[str, ...]] = {
     ),
     "learn": (
         (
-            "The responses that its servers give now become the definition of healthy. This "
-            "applies to endpoints that are configured as a bare address."
+            "The current responses of the name's endpoints become the definition of healthy. "
+            "This applies to endpoints that are configured as a bare address."
         ),
         "learn www.example.org",
     ),

@@ -30,7 +30,10 @@ def save(path: str, response: Mapping[str, object]) -> str | None:
             raise Failed(
                 f"the member has no records or overrides; use another member. {path} is unchanged"
             )
-        stale = "this member's release cannot tell whether it is up to date"
+        stale = (
+            "this member runs an older dnslb version, which cannot confirm that its state is "
+            "current"
+        )
     try:
         _replace(path, str(text).encode())
     except OSError as error:

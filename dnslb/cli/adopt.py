@@ -52,7 +52,10 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
         raise DnslbError(held)
     print(describe_marker(zone, held))
     if held.owner_id == config.owner_id:
-        print(f"{zone} already has the owner id of this configuration: nothing to adopt.")
+        print(
+            f"{zone} already belongs to this configuration's owner id, so there is nothing to "
+            "adopt."
+        )
         return 0
     print(
         f"First stop all instances with owner id {held.owner_id!r}, or remove the names in "
@@ -103,6 +106,9 @@ def _adopt_all(wanted: Arguments, environ: Mapping[str, str] | None) -> int:
         f"{config.owner_id!r}."
     )
     if left := len(foreign) - len(theirs):
-        print(f"Zones left with other owner ids: {left}. Repeat the command for each owner id.")
+        print(
+            f"Zones that still belong to other owner ids: {left}. Repeat the command for each "
+            "owner id."
+        )
     print("Run 'dnslbctl sync' to make a running dnslb claim them now.")
     return int(bool(survey.troubles or left) or done < len(theirs))

@@ -32,8 +32,9 @@ from dnslb.model.names import to_qualified_name
 USAGE = FENCE_RESET.usage
 AFTER_RESET = (
     "Without a marker, {} claimed by the next instance that writes there, whatever its owner "
-    "id. An instance that then finds a newer writer with its own owner id is fenced out at "
-    "its next write; a single instance stays fenced out until it is restarted."
+    "id. If two instances with the same owner id write there, the older writer is fenced out "
+    "at its next write. A single (non-clustered) instance stays fenced out until it is "
+    "restarted."
 )
 
 

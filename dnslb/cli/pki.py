@@ -102,7 +102,7 @@ def _build_request(given: Arguments, name: str) -> CertificateRequest:
 
 
 def _next_steps(request: CertificateRequest, files: CertificateFiles, ca: Path) -> list[str]:
-    lines = [f"{files.cert} and {files.key}: {request.role} {request.name}"]
+    lines = [f"Created {files.cert} and {files.key} for {request.role} {request.name}"]
     lines[0] += f" at {', '.join(request.hosts)}" if request.hosts else ""
     lines[0] += f", valid until {files.ends:%Y-%m-%d}."
     lines.append(

@@ -312,7 +312,10 @@ async def explain_plan_difference(
             return (
                 f"it has a different configuration for {name}; run dnslbctl reload to load this one"
             )
-    return f"its settings or health check results may differ; see dnslbctl why {names[0]}"
+    return (
+        "its settings or health check results may differ from this plan's; see dnslbctl why "
+        f"{names[0]}"
+    )
 
 
 async def _daemon_has_same_endpoints(socket: Path, config: Config, name: str) -> bool:

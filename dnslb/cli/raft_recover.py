@@ -127,7 +127,9 @@ def _highest_marker_epoch(config: Config) -> int:
             with_provider(one, partial(look, one), limit_s=MARKERS_S_MAX)
         except DnslbError as e:
             print(f"Some ownership markers cannot be read: {str(e).rstrip('.')}.")
-            print("If one has an epoch at or above the new cluster's, the first write is rejected.")
+            print(
+                "If such a marker's epoch is at or above the new cluster's, DNS updates will fail."
+            )
             print("In that case, restart dnslb with --raft-new-epoch.")
     return max(seen)
 
@@ -154,7 +156,9 @@ def _validate_dead_ids(remains: LostCluster, dead: Collection[str]) -> None:
     names = [one.id for one in remains.others]
     for one in dead:
         if one == remains.us.id:
-            raise DnslbError(f"--dead {one}: that is this member, the one to be recovered")
+            raise DnslbError(
+                f"--dead {one}: this is the member being recovered; list only the lost members"
+            )
         if one not in names:
             raise DnslbError(
                 f"--dead {one[:80]!r}: no such member; besides {remains.us.id}, the cluster "

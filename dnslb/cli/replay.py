@@ -150,5 +150,6 @@ def _print_comparison(rows: Sequence[ChangeComparison], since_wall: float) -> No
     real = sum(row.retold_wall is None for row in rows)
     print(
         f"since {to_time(since_wall)}: {plural(both, 'change')} would have been the same, "
-        f"{real} would not have been made, {len(rows) - both - real} would have been new"
+        f"{real} would not have been made, {len(rows) - both - real} would have been made in "
+        "addition"
     )

@@ -90,4 +90,6 @@ def _print_time_breakdown(outage: SimulatedOutage, written: DnsUpdateTime | None
         print("  DNS write  not included: this instance made no change in the last 24 hours")
     else:
         measured = plural(written.measured, "change")
-        print(f"  DNS write  {written.span}, based on the last {measured} without the slowest 10%")
+        print(
+            f"  DNS write  {written.span}, based on the last {measured}, excluding the slowest 10%"
+        )

@@ -90,7 +90,7 @@ class _ArgumentConverter:
             case str() if named := _OCTODNS_ENV.fullmatch(value):
                 self._findings.warn(
                     self._origin.place(*path),
-                    "is passed to the octoDNS class literally; to read the environment "
+                    "is passed to the octoDNS provider literally; to read the environment "
                     f'variable, write "env:{named[1]}"',
                 )
             case datetime.date() | datetime.time():

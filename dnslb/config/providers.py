@@ -296,5 +296,5 @@ def _check_names(
         if of_closest_zone(plain_name(lb.name), owners) is None:
             findings.error(
                 _place(("lb", lb.name), values),
-                "is outside the zones of all providers; add its zone to the zones key of one",
+                "is not in any provider's zones; add its zone to the zones key of a provider",
             )

@@ -135,8 +135,8 @@ class AutoCheckKeys:
         "options-path",
         REQUEST_PATH,
         None,
-        "a path to which an auto-detected check also sends an OPTIONS request, which no cache "
-        "answers; any status code below 500, and 501, is healthy",
+        "a path to which an auto-detected check also sends an OPTIONS request, to bypass "
+        "caches; status 501 and any status below 500 count as healthy",
         "none",
     )
 
@@ -314,7 +314,7 @@ class PolicyKeys:
         "enough",
         integer(0, ADDRESSES_MAX),
         None,
-        "the number of healthy addresses at which the load balancer is not considered "
+        "how many healthy addresses the load balancer needs in order not to count as "
         "degraded, such as 1 if only a database primary passes the check; 0 means all",
     )
     max_withdraw = Flag[Any](
@@ -395,13 +395,13 @@ class OctodnsKeys:
     """dnslb's own keys in the [octodns] table, whose other keys go to the provider class."""
 
     zones = Flag[Any](
-        "dnslb-zones", ZONES, None, "the zones to manage, if the octoDNS class cannot list them"
+        "dnslb-zones", ZONES, None, "the zones to manage, if the octoDNS provider cannot list them"
     )
     accepted = Flag[Any](
         "dnslb-accept-writes",
         choice("rrset", "gap", "zone"),
         None,
-        "the least safe write mode that you accept from the octoDNS class",
+        "the least safe write mode that you accept from the octoDNS provider",
     )
     ownership = Flag[Any](
         "dnslb-ownership", ON_OFF, None, "keep the ownership marker (a TXT record) in each zone"

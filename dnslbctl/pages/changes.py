@@ -76,7 +76,10 @@ def _note(change: messages.Change, at: str) -> str:
     if change["error"]:
         notes.append(_failure(change))
     if change["state"] == "held":
-        notes.append(f"run dnslbctl approve {change['id']} to apply it, or drop to reject it")
+        notes.append(
+            f"run dnslbctl approve {change['id']} to apply it, "
+            f"or dnslbctl drop {change['id']} to reject it"
+        )
     elif change["not_before"] and change["state"] == "pending":
         notes.append(f"not before {clock(change['not_before'], at)}")
     if done_at := change["published_at"] or change["applied_at"]:

@@ -109,9 +109,9 @@ def _dns_state(status: messages.Status) -> Headline:
         case "unanswered":
             word, tone, dns = "UPDATING", "warn", "a name server does not return the records yet"
         case "unwritten":
-            word, tone, dns = "UPDATING", "warn", "some records are still to be read or written"
+            word, tone, dns = "UPDATING", "warn", "some records have not been read or written yet"
         case "unasked" if status.get("asked_zones"):
-            dns = "the records are written, but some zones have no name server to query"
+            dns = "the records are written, but some zones are not verified in DNS"
         case "unasked":
             dns = "the records are written, but no name server could be queried"
         case _ if status["provider"] is None:

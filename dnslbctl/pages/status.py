@@ -167,7 +167,7 @@ def _other_notices(rows: Sequence[messages.Attention]) -> list[str]:
     for kind, sentences in alike.items():
         news += sentences[:ALIKE_MAX]
         if (more := len(sentences) - ALIKE_MAX) > 0:
-            news.append(f"and {more:,} more of this kind ({kind})")
+            news.append(f"and {more:,} more {kind} notice{'s' if more > 1 else ''}")
     return news
 
 

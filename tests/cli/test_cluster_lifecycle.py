@@ -63,7 +63,7 @@ def test_renewal_keeps_a_rotated_key_a_ca_bundle_and_an_edited_configuration(
     path.write_bytes(codecs.BOM_UTF8 + path.read_bytes().replace(b"\n", b"\r\n"))
     assert renew(member) == {"raft.crt", "raft.key"}
     printed = capsys.readouterr().out
-    assert "another version: dnslb.toml, secrets/tsig.key.\n" in printed
+    assert "were kept: dnslb.toml, secrets/tsig.key.\n" in printed
     assert "Delete a.dnslb from this host" in printed
     (member / "secrets/tsig.key").unlink()
     assert renew(member) == {"raft.crt", "raft.key", "tsig.key"}
@@ -172,7 +172,7 @@ def test_move_changes_only_the_address_and_outdates_the_old_file(
     assert "dnslbctl raft add_voter a 127.0.0.7:3648" in capsys.readouterr().out
     del before["raft-first-members"]
     assert settings(member / "dnslb.toml") == {**before, "raft-address": "127.0.0.7:3648"}
-    assert "Use the newest file of a" in refused(folder, "old.dnslb", capsys)
+    assert "Use the newest host file of a" in refused(folder, "old.dnslb", capsys)
     assert renew(member) == {"raft.crt", "raft.key"}
 
 

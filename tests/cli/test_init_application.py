@@ -166,7 +166,7 @@ def test_report_names_the_request_the_response_and_what_it_proves(way: AutoCheck
 
 @pytest.mark.parametrize(
     ("layout", "warning"),
-    [("single-page", "is answered by a file"), ("fixed-health", "same response to any method")],
+    [("single-page", "by a static file"), ("fixed-health", "same response to any method")],
 )
 def test_given_path_that_misses_the_application_is_reported(
     way: AutoCheck, layout: str, warning: str
@@ -250,7 +250,7 @@ def test_second_request_is_left_out_if_a_rate_limit_would_fail_it(status: int, k
     found = simulate(send, A)
     assert keys_of(found) == keys
     assert found.limits_rate == (status == 503)
-    assert ("limits the request rate" in describe_application_check(found)) == (status == 503)
+    assert ("rate-limits requests" in describe_application_check(found)) == (status == 503)
 
 
 def test_search_ends_in_time_when_every_response_is_slow() -> None:

@@ -231,7 +231,7 @@ def test_running_member_is_refused(verb: Verb) -> None:
             ("--dead", "b", "--dead", "x"),
             "--dead 'x': no such member; besides a, the cluster has b, c",
         ),
-        (("--dead", "a", *BOTH), "--dead a: that is this member"),
+        (("--dead", "a", *BOTH), "--dead a: this is the member being recovered"),
         (("--dead",), "--dead needs a value"),
         (("--dead=",), "--dead needs a value"),
         (("b", *BOTH), "unexpected argument 'b'"),

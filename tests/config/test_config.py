@@ -375,7 +375,7 @@ def test_octodns_env_syntax_and_world_readable_secret_give_warnings(loader: Load
     (loader.directory / "open").chmod(0o644)
     warnings = loader.warnings(toml)
     assert (
-        "dnslb.toml:5: octodns.a: is passed to the octoDNS class literally; to "
+        "dnslb.toml:5: octodns.a: is passed to the octoDNS provider literally; to "
         'read the environment variable, write "env:AWS_KEY"'
     ) in warnings
     assert any("octodns.b: secret file is world-readable:" in text for text in warnings)

@@ -76,8 +76,8 @@ def test_no_leader_within_the_timeout_exits_with_4(
     assert err.splitlines() == [
         "dnslbctl: no leader found within 60 s:",
         f"  {a.address}: knows of no leader (role: follower)",
-        f"  {b.address}: reports {c.address} as the leader, which did not confirm it",
-        f"  {c.address}: reports {b.address} as the leader, which did not confirm it",
+        f"  {b.address}: reports {c.address} as the leader, but that member did not confirm it",
+        f"  {c.address}: reports {b.address} as the leader, but that member did not confirm it",
     ]
     assert [member.shown.commands for member in three] == [[], [], []]
 

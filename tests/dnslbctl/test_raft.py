@@ -59,7 +59,7 @@ def test_effect_on_quorum_is_shown_before_the_removal_prompt(
     assert said.err.endswith("dnslbctl: x is not a member; the members are a, b, c\n")
     text = said.out
     assert text.index("voters 3 → 2, quorum 2 → 2") < text.index("Run remove_server b?")
-    assert "failure tolerance 0 (now 1)" in text
+    assert "0 can fail (currently 1)" in text
 
 
 @pytest.mark.parametrize(

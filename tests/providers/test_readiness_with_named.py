@@ -167,7 +167,10 @@ async def test_check_provider_warns_of_a_name_that_a_wildcard_answers_for(
 @pytest.mark.parametrize(
     ("flags", "error"),
     [
-        (["-verify-servers", "127.0.0.1:{port}"], "no name server served it within 1 s"),
+        (
+            ["-verify-servers", "127.0.0.1:{port}"],
+            "no name server returned the test record within 1 s",
+        ),
         (
             ["-verify-servers", "off", "-file-reload-command", "false"],
             "'false' failed (exit code 1)",

@@ -160,7 +160,9 @@ def test_clock_skew_gives_a_warning(check: Check) -> None:
     code, out = check.text()
     assert code == 0
     assert re.search(
-        r"warning +autodns: its clock is (89|90|91) s behind ours: synchronize both with NTP", out
+        r"warning +autodns: the provider's clock is (89|90|91) s behind this machine's: "
+        r"synchronize both with NTP",
+        out,
     )
 
 

@@ -72,7 +72,7 @@ def test_adopt_requires_the_current_owner_in_from(verbs: Verbs) -> None:
     assert token(ground)[:3] == ("tests", 0, 0)
     assert ground.foreign() == foreign
     assert verbs.run("adopt", ZONE) == 0
-    assert "example.org already has the owner id of this configuration" in verbs.out
+    assert "example.org already belongs to this configuration's owner id" in verbs.out
 
 
 def test_adopt_prompts_for_the_owner_at_a_terminal(
@@ -105,7 +105,7 @@ def test_fence_reset_removes_the_marker_only_after_confirmation(
     assert verbs.run("fence", "reset", ZONE) == 1
     assert "has owner id 'tests'" in verbs.out
     assert (
-        "fenced out at its next write; a single instance stays fenced out until it is restarted"
+        "fenced out at its next write. A single (non-clustered) instance stays fenced out until"
         in verbs.out
     )
     assert "use --yes; nothing was changed" in verbs.err
@@ -214,7 +214,7 @@ def test_all_zones_of_one_owner_are_adopted_at_once(many: Verbs) -> None:
     assert "use --from OWNER; nothing was changed" in many.err
     assert marked(many) == before
     assert many.run("adopt", "--all", "--from", "them") == 1
-    assert "Zones left with other owner ids: 1." in many.out
+    assert "Zones that still belong to other owner ids: 1." in many.out
     assert many.run("adopt", "--all", "--from", "others") == 0
     assert {str(text).split()[1] for text in marked(many).values()} == {"owner=tests"}
     assert many.run("adopt", "--all") == 0

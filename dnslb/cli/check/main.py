@@ -101,7 +101,7 @@ def _origin_lines(trial: EndpointCheckSummary | None, *, is_stale: bool) -> list
         if (note == "stale") == is_stale
     ]
     if (more := len(lines) - DEAD_MAX) > 0:
-        lines[DEAD_MAX:] = [f"and {more} more like these"]
+        lines[DEAD_MAX:] = [f"and {more} more similar findings"]
     return lines
 
 
@@ -290,7 +290,7 @@ def _verification(config: Config) -> str:
         return "off"
     if servers := config.verify.servers:
         return f"queries {', '.join(map(str, servers))}"
-    here = ", and one on this machine" if config.file else ""
+    here = ", and a name server on this machine" if config.file else ""
     return f"queries the name servers of each zone{here}"
 
 

@@ -195,7 +195,11 @@ class CanaryTest:
                 attempt += 1
                 await trio.sleep(_PACE.delay_s(attempt, 0.0))
         if rrset is None:
-            self._report("error", f"still cannot be read back {READABLE_S_MAX:g} s after the write")
+            self._report(
+                "error",
+                f"the test record still cannot be read back {READABLE_S_MAX:g} s after it was "
+                "written",
+            )
             return
         took_s = self._mono() - began_mono
         self._record_result("readable_seconds", took_s, f"readable {_ms(took_s)} later")
@@ -250,7 +254,9 @@ class CanaryTest:
         try:
             found = await finder.find(self._zone)
         except NameServersUnknown as why:
-            self._report("warning", f"cannot check whether name servers serve it: {why}")
+            self._report(
+                "warning", f"cannot check whether the name servers return the test record: {why}"
+            )
             return
         for sentence in found.left_out:
             self._report("warning", f"skipped a name server: {sentence}")
@@ -259,7 +265,7 @@ class CanaryTest:
             took_s, last = await self._wait_served(exchange, server, began_mono)
             served.append({"server": str(server), "seconds": took_s, "sentence": last})
             if took_s is None:
-                self._report("warning", f"{server} does not serve it: it {last}")
+                self._report("warning", f"{server} does not return the test record: it {last}")
             else:
                 self._report("ok", f"served by {server} {_ms(took_s)} later")
 
@@ -269,8 +275,9 @@ class CanaryTest:
         if self._is_zone_served and all(one["seconds"] is None for one in served):
             self._report(
                 "error",
-                f"no name server served it within {self._config.verify.timeout_s:g} s "
-                "(verify-timeout), so a failover would not reach clients in that time either",
+                "no name server returned the test record within "
+                f"{self._config.verify.timeout_s:g} s (verify-timeout), so a failover would "
+                "not reach clients in that time either",
             )
 
     async def _wait_served(

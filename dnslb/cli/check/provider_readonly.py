@@ -153,7 +153,10 @@ class ReadOnlyProviderCheck:
             self._tell(ProviderFinding("ok", provider, sentence))
             return
         way = "ahead of" if skew_s > 0 else "behind"
-        sentence = f"its clock is {abs(skew_s):.0f} s {way} ours: synchronize both with NTP"
+        sentence = (
+            f"the provider's clock is {abs(skew_s):.0f} s {way} this machine's: synchronize both "
+            "with NTP"
+        )
         self._tell(ProviderFinding("warning", provider, sentence))
 
 
@@ -198,7 +201,10 @@ def _write_untested_finding(zone: str, *, is_marked: bool) -> ProviderFinding:
         return ProviderFinding(
             "ok", zone, f"{untested}; a running dnslb tests it by writing the marker"
         )
-    sentence = f"{untested}; without a marker, a running dnslb finds out only at its first change"
+    sentence = (
+        f"{untested}; no ownership marker is written, so dnslb would not notice a missing "
+        "permission until its first DNS update"
+    )
     return ProviderFinding("warning", zone, sentence)
 
 
@@ -212,9 +218,11 @@ def _existing_records_finding(reading: ZoneReading, name: str) -> ProviderFindin
         return ProviderFinding("error", name, sentence)
     if (wildcard := reading.wildcards.get(name)) is not None:
         sentence = (
-            f"is answered by the wildcard {wildcard.owner} ({', '.join(wildcard.rtypes)}), which "
-            "stops applying once the name has its own record: dnslb holds that record, and cannot "
-            "fail over, until you run 'dnslbctl approve'; 'dnslb plan' shows what would be lost"
+            f"is currently answered by the wildcard {wildcard.owner} "
+            f"({', '.join(wildcard.rtypes)}), which stops applying once the name has its own "
+            "record. dnslb therefore waits for approval before creating the record, and "
+            "cannot fail over until then. Run 'dnslb plan' to see what would be lost, then "
+            "'dnslbctl approve'"
         )
         return ProviderFinding("warning", name, sentence)
     found = [reading.rrsets.get(RRsetKey(name, rtype)) for rtype in ("A", "AAAA")]

@@ -360,8 +360,11 @@ def _print_installed_files(changed: list[Path], update: InstallPlan, etc: Path) 
     else:
         print(f"All files in {etc} are already up to date.")
     if update.kept:
-        print(f"Kept, although the host file has another version: {', '.join(update.kept)}.")
-        print("To install that version of a file, move the file away and run join again.")
+        print(
+            "These files differ from the host file's versions and were kept: "
+            f"{', '.join(update.kept)}."
+        )
+        print("To install the host file's version, move the existing file away and run join again.")
 
 
 def _print_cluster_state(member_id: str) -> None:

@@ -149,8 +149,8 @@ def move(words: Sequence[str], settings: Path | None, directory: Path) -> None:
     old = before.members
     moves = [f"{old[one]}={new}" for one, new in members.items() if old[one] != new]
     if len(before.members) > 1 and 2 * len(moves) >= len(before.members):
-        print("If these members move at once, they lose the quorum. Then also add this line to the")
-        print("top of dnslb.toml on every member, and restart them:")
+        print("Moving these members at the same time loses the quorum. If you do so, add this line")
+        print("to the top of dnslb.toml on every member, and restart all members:")
         print(f"  raft-moved = {json.dumps(moves)}")
     for one, address in members.items():
         print(
@@ -205,8 +205,8 @@ def _print_agent_update_steps(hosts: ClusterInventory) -> None:
     """Print the steps that give the agents the new list of members."""
     if hosts.agents:
         names = " ".join(hosts.agents)
-        print(f"Agents need the new list of members: run dnslb cluster renew {names}, then on each")
-        print(f"agent move {ETC}/{AGENT_ENV} away and run join.")
+        print(f"Agents need the new list of members. First run dnslb cluster renew {names} here.")
+        print(f"Then, on each agent, move {ETC}/{AGENT_ENV} away and run dnslb cluster join FILE.")
 
 
 class _HostFileBuilder:

@@ -155,9 +155,10 @@ def _check_certificate(file: HostFile, settings: Settings, etc: Path) -> None:
             own = read_own_certificate(TlsFiles(*paths.values()), address.host)
         except RefusedByPeers as error:
             raise DnslbError(
-                f"the new certificate is for {file.address}, but {etc / SETTINGS} has raft-address "
-                f"{address}. Use the newest file of {file.id}; if it was moved by hand, make one "
-                f"with dnslb cluster move {file.id}={address}. Nothing was changed."
+                f"the new certificate is for {file.address}, but {etc / SETTINGS} has "
+                f"raft-address {address}. Use the newest host file of {file.id}. If you "
+                "changed its address by hand, create a new host file with dnslb cluster move "
+                f"{file.id}={address}. Nothing was changed."
             ) from error
         except TlsError as error:
             why = str(error).replace(f"{directory}/", "")

@@ -11,12 +11,14 @@ _SET_PATH = "set path to a health endpoint of the application"
 _ADVICE: Mapping[Obstacle | None, str] = {
     None: f"If there is an application, {_SET_PATH}",
     "login": f"The web server requires a login: set user and password, and {_SET_PATH}",
-    "rate-limit": "The web server limits the request rate with status 503, so a second request "
-    "could withdraw a healthy server: make it return 429 instead, and run dnslb init again",
+    "rate-limit": "The web server rate-limits requests with status 503, so a second check request "
+    "could get a healthy server withdrawn: make the rate limit return 429 instead, "
+    "and run dnslb init again",
     "servers-differ": f"The servers respond differently to the same request: {_SET_PATH} that "
     "all of them have",
-    "unfinished": f"The search reached its limit: {_SET_PATH}",
-    "not-application": f"The given path is answered by a file or by the web server: {_SET_PATH}",
+    "unfinished": f"The search for an application endpoint stopped at its limit: {_SET_PATH}",
+    "not-application": "The given path is answered by a static file or by the web server itself: "
+    f"{_SET_PATH}",
     "constant": "The given path returns the same response to any method, as a fixed response of "
     "the web server does: make sure that the application answers it",
 }

@@ -128,8 +128,9 @@ async def _local_zone_location(name: str, keepers: Sequence[LocalZone]) -> ZoneL
     if first.file is None or first.is_dynamic:
         why = "rewrites the zone file itself" if first.is_dynamic else "has no zone file for it"
         raise DnslbError(
-            f"no TSIG key may update {first.zone}, and {first.server} {why}: allow a key "
-            "(docs/providers/bind.md), and run this again"
+            f"dnslb cannot update {first.zone}: no TSIG key is allowed to update it, and "
+            f"{first.server} {why}. Allow updates with a TSIG key (docs/providers/bind.md), "
+            "and run this again"
         )
     settings = {
         "provider": "file",

@@ -147,9 +147,8 @@ GUARD = (
     "withdrawal limit."
 )
 RENAMED = (
-    "Renamed from {name}, which is also an agent name. Under that name this instance would "
-    "run health checks and vote as that agent, in addition to the healthagent of the same "
-    "name."
+    "Renamed from {name}, which is also the name of a healthagent. With the old name, this "
+    "instance would run its own health checks and vote under that healthagent's name."
 )
 SHARED = (
     "{host} has several monitors, and is healthy only if all of them pass. In the Go program, "

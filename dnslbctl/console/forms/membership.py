@@ -72,7 +72,7 @@ def explain_no_leader(picture: ViewModel) -> str:
     which = "them" if missing == len(away) else f"{'one' if missing == 1 else missing} of them"
     return (
         f"there is no leader: {' and '.join(away)} {'is' if len(away) == 1 else 'are'} "
-        f"unreachable from here. Start {which}, or open the console there if already running"
+        f"unreachable from here. Start {which}. If already running, open the console there"
     )
 
 
@@ -87,8 +87,8 @@ def _describe_quorum_change(
     lines = [
         text_line(f"voters {n} → {count_after}, quorum {q} → {q_after}"),
         text_line(
-            f"{condition}{alive} of {count_after} up: {_describe_tolerance(alive - q_after)} "
-            f"(now {max(n - lost - q, 0)})"
+            f"{condition}{alive} of {count_after} voters up: "
+            f"{_describe_tolerance(alive - q_after)} (currently {max(n - lost - q, 0)})"
         ),
     ]
     if count_after and count_after % 2 == 0:
@@ -99,7 +99,7 @@ def _describe_quorum_change(
 
 
 def _describe_tolerance(spare: int) -> str:
-    return f"failure tolerance {spare}" if spare >= 0 else "no quorum"
+    return f"{spare} can fail" if spare >= 0 else "no quorum"
 
 
 def _parse_previous_index(values: Mapping[str, str]) -> tuple[str, str, Line]:
@@ -111,7 +111,7 @@ def _parse_previous_index(values: Mapping[str, str]) -> tuple[str, str, Line]:
     if not (text.isascii() and text.isdecimal() and len(text) <= INDEX_DIGITS_MAX):
         return text, "the previous index must be a whole number (0 skips the check)", text_line("")
     if int(text) == 0:
-        return text, "", text_line("concurrent membership changes are not checked (index 0)")
+        return text, "", text_line("index 0: applies even if the membership has changed meanwhile")
     return text, "", text_line(f"fails if the membership has changed since index {int(text):,}")
 
 
@@ -159,7 +159,7 @@ class AddMemberForm(Form):
         so = _describe_quorum_change(voters, lost, len(voters) + 1)
         if lost:
             so.append(warning_line("a voter is unreachable; consider removing it first"))
-        so.append(text_line("it joins after it responds with this id and catches up"))
+        so.append(text_line("it joins once it is reachable under this id and has caught up"))
         return so
 
 

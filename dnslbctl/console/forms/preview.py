@@ -54,7 +54,7 @@ def describe_expiry(length: OverrideDuration, picture: ViewModel, then: str) -> 
     if length.wrong:
         return []
     if length.seconds is None:
-        return [warning_line("no expiry: after an hour it raises an alert until it is lifted")]
+        return [warning_line("no expiry: an alert fires if it is still active after an hour")]
     at = to_time(picture.now_s() + length.seconds)
     return [text_line(f"{then} at {clock(at, picture.at)}")]
 
