@@ -198,7 +198,7 @@ class PreviewBuilder:
 
     def _warn_below_minimum(self, one: TargetedEndpoints) -> None:
         if one.remainder == "few":
-            self._warn("fewer than min-published endpoints remain to take all the load")
+            self._warn("the remaining endpoints, fewer than min-published, take all the load")
             self._told["confirm"] = True
             self._told["insist"] += one.orders
 
@@ -331,7 +331,7 @@ class PreviewBuilder:
         mine = [row for row in held if row.override and not row.override.site]
         if of_site := len(held) - len(mine):
             self._warn(
-                f"{of_site} skipped (site-wide override); press c on one of them to clear the site",
+                f"{of_site} skipped (site-wide override); press c on one to clear the whole site",
                 one.name,
             )
         called = [normalize_selector(order.subjects[0]) for order in self._orders]
@@ -362,7 +362,9 @@ class PreviewBuilder:
             )
         few = [one.name for one in self._found if 0 < len(one.remain) < one.view.min_published]
         if few:
-            self._warn(f"fewer than min-published remain for {_abbreviate_list(few)}")
+            self._warn(
+                f"{_abbreviate_list(few)} would have fewer healthy addresses than min-published"
+            )
             self._told["insist"] = [0]
         self._told["confirm"] = True
 
@@ -398,7 +400,8 @@ class PreviewBuilder:
             self._approve(held)
             if gone:
                 self._add_effect(
-                    f"{len(gone)} skipped: no longer held, or replaced by another change"
+                    f"{_pluralize(len(gone), 'change')} skipped: no longer held, or replaced "
+                    "by another change"
                 )
 
     def _preview_failback(self, kind: str, subject: str) -> None:
@@ -424,7 +427,7 @@ class PreviewBuilder:
             record = f"{change['name']} {change['type']}"
             self._warn(f"deletes the record {record} with {addresses}")
         if len(empty) > 3:
-            self._warn(f"and {len(empty) - 3} more records")
+            self._warn(f"and deletes {_pluralize(len(empty) - 3, 'more record')}")
         if gone:
             self._warn("approving overrides the safety check that held this withdrawal")
         self._add_effect("the approval covers exactly these addresses and expires in ten minutes")

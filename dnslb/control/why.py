@@ -100,7 +100,7 @@ def why_message_at(
             f"the oldest is from {to_time(oldest)}" if oldest is not None else "none is recorded"
         )
         raise HistoryUnavailable(
-            f"no decision about {view.name} is available from before {to_time(at_wall)}; {known}"
+            f"the history of {view.name} has no decision at or before {to_time(at_wall)}; {known}"
         )
     decision = past[-1]
     own = [change for change in status.changes if change.key.name == view.name]

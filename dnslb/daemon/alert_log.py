@@ -90,7 +90,10 @@ def _log_active(change: AlertChange, about: Mapping[str, str]) -> None:
     fields["next"] = alert.next
     label: str = transition
     if transition == "flapping":
-        label = f"firing (flapping; logged as resolved once stable for {STABLE_S:g} s)"
+        label = (
+            "firing (flapping; it will be logged as resolved after it stays clear for "
+            f"{STABLE_S:g} s)"
+        )
     log.log(
         _LEVELS[alert.severity], "alert %s: %s", label, alert.sentence, extra={"fields": fields}
     )
@@ -112,8 +115,8 @@ def _log_backlog(backlog: Backlog) -> None:
     kind, severity, alerts = backlog
     log.log(
         _LEVELS[severity],
-        "alerts delayed by the log rate limit: %d more of kind %s will be logged at %g per second, "
-        "unless they resolve first",
+        "alerts delayed by the log rate limit: %d more alerts of kind %s will be logged at %g "
+        "per second, unless they resolve first",
         *(alerts, kind, LINES_PER_S),
         extra={"fields": {"kind": kind, "severity": severity, "delayed": alerts}},
     )

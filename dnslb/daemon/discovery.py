@@ -267,7 +267,10 @@ class Discovery:
             return
         first = max(warnings, key=lambda one: one.is_ignored)
         more = f" (and {plural(len(warnings) - 1, 'more warning')})" if warnings[1:] else ""
-        step = "fix the file (it is in use despite the warnings); dnslb check lists them all"
+        step = (
+            "fix the file, which dnslb is using despite the warnings; run dnslb check to list all "
+            "warnings"
+        )
         severity: Severity = "warning" if first.is_ignored else "info"
         self._alerts.put(severity, ALERT, place, first.text + more, step)
 
@@ -275,7 +278,7 @@ class Discovery:
         stays = "no endpoints were discovered there before, so DNS is unchanged"
         if known:
             stays = plural(known, "previously discovered endpoint")
-            stays = f"still using and checking {stays}"
+            stays = f"dnslb keeps using and health-checking {stays}"
         self._alerts.put("warning", ALERT, place, f"{sentence}; {stays}", step)
 
 

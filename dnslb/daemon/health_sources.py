@@ -227,8 +227,8 @@ class HealthSources:
             self._alerts.clear(CHECKS_LATE)
             return
         step = (
-            "give dnslb more CPU time, set a longer check interval, or replace this instance "
-            "in agents with a dnslb agent on another machine"
+            "give dnslb more CPU time or set a longer check interval; alternatively, run "
+            "dnslb agent on another machine and list it in `agents` instead of this instance"
         )
         self._alerts.put("warning", CHECKS_LATE, self._config.instance_id, sentence, step)
 

@@ -337,7 +337,10 @@ class RaftListener:
         if (said := _validity_alert(own, wall)) is None:
             alerts.clear(ENDS, subject)
         else:
-            step = f"install a new certificate and key; dnslb cluster renew {subject} creates them"
+            step = (
+                f"create a new certificate and key with dnslb cluster renew {subject}, then "
+                "install them"
+            )
             severity, sentence = said
             alerts.put(severity, ENDS, subject, sentence, step)
 

@@ -128,7 +128,7 @@ class MonitorListWorker:
         with trio.move_on_after(PREPARE_S_MAX) as scope:
             prepared = await self._store.prepare(wanted.monitors)
         if scope.cancelled_caught:
-            raise SourceError(f"reading it took longer than {PREPARE_S_MAX:g} s")
+            raise SourceError(f"reading the current list took longer than {PREPARE_S_MAX:g} s")
         if prepared is None or self._gate.refuses_token(token) is not None:
             return False
         began_mono = self._clock.now().mono
@@ -151,7 +151,10 @@ class MonitorListWorker:
                 "another program keeps overwriting the monitor list; dnslb restores it with a "
                 f"backoff of up to {_AFTER_RIVAL.max_s / 60:g} minutes"
             )
-            step = "find the other writer: a second installation, or the Go program"
+            step = (
+                "find and stop the other writer, such as a second dnslb installation or the Go "
+                "version of dnslb"
+            )
             self._alerts.put("warning", CONTESTED, "monitors", sentence, step)
 
     def _pause_s(self) -> float:

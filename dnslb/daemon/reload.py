@@ -223,7 +223,7 @@ async def reload(instance: Instance, load: Callable[[], Config]) -> CommandReply
     lbs, later = len(config.loadbalancers), len(waiting)
     message = f"the configuration was reloaded: {explanations.plural(lbs, 'load balancer')}"
     if later:
-        message += f"; {explanations.plural(later, 'setting')} pending a restart"
+        message += f"; a restart is required to apply {explanations.plural(later, 'setting')}"
     instance.note("config-reloaded", message)
     return CommandReply(True, (message, *map(str, config.warnings), *waiting.values()))
 

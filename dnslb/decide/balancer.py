@@ -778,7 +778,10 @@ class Balancer:
                 if one.awaits_approval:
                     text = f"{explanations.AWAITS_APPROVAL}; {text}"
                 elif verdict.state == "down" and one.lives_otherwise and not override:
-                    text = f"the address is healthy at another priority; {text}"
+                    text = (
+                        "the same address is also listed at another priority, where it is "
+                        f"healthy; {text}"
+                    )
                 elif verdict.state == "up" and one.standby_priority is not None:
                     text = f"standby (priority {one.standby_priority}); {text}"
                 request = endpoints[position].monitor

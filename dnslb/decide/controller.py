@@ -350,7 +350,10 @@ class Controller:
             return
         text = f"the event loop stalled for {seconds:.2f} s"
         if unlogged := self._stalls_unlogged:
-            text += f"; {len(unlogged)} more of up to {max(unlogged):.2f} s since the last entry"
+            text += (
+                "; since the last such message, it also stalled "
+                f"{explanations.plural(len(unlogged), 'time')} for up to {max(unlogged):.2f} s"
+            )
         self._journal.log("stall", text, now)
         self._stalls_unlogged, self._stall_logged_mono = [], now.mono
 

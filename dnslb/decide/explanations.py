@@ -118,8 +118,8 @@ def prefix_with_overrides(orders: Mapping[str, str], changed: int, why: str) -> 
 
 
 RAISES_SERIAL = (
-    "increments the serial: the zone was edited without a higher serial, so secondaries would "
-    "ignore the edit"
+    "the zone was edited without raising its serial, so dnslb increments the serial to make "
+    "secondaries transfer the edit"
 )
 
 
@@ -163,7 +163,7 @@ def describe_lag(lag: ServerLag) -> str:
     if lag.silent:
         return f"{lag.server} {lag.sentence}, so {names} could not be verified there {since}"
     why = (
-        ", like the primary without the TSIG key (possibly a different view)"
+        ", which is what the primary returns without the TSIG key (possibly a different view)"
         if lag.other_view
         else ""
     )
@@ -193,30 +193,32 @@ def lag_next_step(lag: ServerLag, provider: str) -> str:
         )
     if lag.rcode:
         return (
-            "make that server serve the zone to this host, remove it from the NS records, or "
-            "list the servers to query in --verify-servers"
+            "allow that server to answer this host's queries for the zone; if it should not "
+            "serve the zone, remove it from the NS records or list only the other servers in "
+            "--verify-servers"
         )
     if lag.silent:
         return (
-            "check that server and the network path to it, or list the servers to query in "
-            "--verify-servers"
+            "check that server and the network path to it; to skip it, list only the other "
+            "servers in --verify-servers"
         )
     if lag.other_view:
         return (
-            "select the view by TSIG key on that server too, or list in --verify-servers only "
-            "servers that show this host the updated view; otherwise check zone transfers to "
-            "that server (NOTIFY, TSIG, its log)"
+            "if that server has views, make it select the view by TSIG key too, or list in "
+            "--verify-servers only servers that answer this host from the updated view. If it "
+            "has no views, check zone transfers to it (NOTIFY, TSIG, its log)"
         )
     behind = 0 if lag.serials is None else serial_distance(lag.serials.answers, lag.serials.newest)
     if provider == "file" and lag.is_here:
         if behind > 0:
             return (
                 "reload the zone on that server, and make sure --file-reload-command does so "
-                "after each change; if that does not help, the server reads a different file"
+                "after each change; if its records are still out of date, check that it reads "
+                "the file that dnslb writes"
             )
         return (
-            "check which zone file and which view that server uses, or list the servers to "
-            "query in --verify-servers"
+            "check which zone file and which view that server uses; to skip it, list only the "
+            "other servers in --verify-servers"
         )
     if lag.serials is not None and behind == 0:
         if provider == "bind":  # BIND increments the serial itself.
@@ -229,7 +231,10 @@ def lag_next_step(lag: ServerLag, provider: str) -> str:
             "(PowerDNS: set SOA-EDIT-API)"
         )
     if behind < 0:
-        return "run rndc retransfer for the zone on that server: it ignores a lower serial"
+        return (
+            "run rndc retransfer for the zone on that server; it does not transfer a zone whose "
+            "serial is lower than its own"
+        )
     return "check zone transfers to that server (NOTIFY, TSIG, its log)"
 
 
@@ -237,8 +242,9 @@ def missing_zone_next_step(name: str, provider: str | None) -> str:
     """Return the next step for a name whose zone does not exist at the provider."""
     if provider == "bind":
         return (
-            "set --bind-server to the zone's primary, create the zone there, or check which "
-            "view the TSIG key selects; or remove the name from the configuration"
+            "check that --bind-server is the zone's primary, that the zone exists there, and "
+            "that the TSIG key selects the right view; if the name is not needed, remove it "
+            "from the configuration"
         )
     if provider != "file":
         return "create the zone at the provider, or remove the name from the configuration"

@@ -121,7 +121,8 @@ def held_for_wildcard(
     effect = f"stops the wildcard from matching {others}"
     if lost := sorted(set(wildcard.rtypes) - {d.key.rtype for d in different}):
         effect = (
-            f"removes its {', '.join(lost)} answers, and stops the wildcard from matching {others}"
+            f"hides the wildcard's {', '.join(lost)} records for this name, and stops the "
+            f"wildcard from matching {others}"
         )
     sentence = (
         f"{key.name} resolves through the wildcard {wildcard.owner} "
@@ -182,8 +183,8 @@ def held_for_configuration(
         shown.append(f"ttl {ttl}")
         would.append(f"set the TTL to {ttl}")
     sentence = (
-        f"this leader's configuration would {', '.join(would)} at {key.name}, but it differs "
-        "from the active one and not all voters have it"
+        "the leader's configuration differs from the cluster's active one, and not all voters "
+        f"have it yet; it would {', '.join(would)} at {key.name}"
     )
     id_ = held_change_id("configuration", zone, RRsetKey(key.name, ""), shown, 0)
     return _build_held_change(

@@ -47,7 +47,7 @@ from dnslb.model.operator_commands import OperatorState, Pause
 from dnslb.model.records import Cause, Change, RRset, RRsetKey
 from dnslb.model.status import StatusAlert
 
-_TEST_WRITE = "tests whether the name servers load the zone file; no address changes"
+_TEST_WRITE = "test write to check that the name servers load the zone file; no address is changed"
 _UNKNOWN_HEALTH_RULES = ("unknown", "frozen")
 KeptAddresses = dict[RRsetKey, frozenset[str]]
 """The addresses that each RRset must keep for now, because their withdrawal is not allowed."""

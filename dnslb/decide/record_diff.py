@@ -222,7 +222,7 @@ def _explain_change(d: RRsetDifference, added: Sequence[str], withdrawn: Sequenc
 def _reason_to_delete(d: RRsetDifference, others_live: bool) -> str | None:
     """Return the reason why this RRset may be deleted, or None if it must not be."""
     if others_live:
-        return f"{d.key.name} keeps addresses of the other family"
+        return f"{d.key.name} still has addresses of the other IP version"
     if d.balancer.desired.rule == "none":
         return "when-all-down is none"
     return None

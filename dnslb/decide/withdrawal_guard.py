@@ -616,7 +616,7 @@ class StartupGate:
             self._opened = heard >= settings.quorum
             self.closed = None if self._opened else _describe_wait("DNS updates", settings)
         why = self.closed or self.no_withdrawals
-        self.told = None if why is None else f"{why}; {heard} so far"
+        self.told = None if why is None else f"{why} ({heard} finished so far)"
 
 
 def _describe_wait(what: str, settings: Settings) -> str:

@@ -75,7 +75,7 @@ class ChangeCollector:
         if by_others and self._stored is not None:
             why = "reason not recorded in this journal"
             if self._leader:
-                why = f"applied by {self._leader}, whose journal has the reason"
+                why = f"applied by {self._leader}; see that member's journal for the reason"
             for change in changes_between(self._stored, stored, wall, why):
                 if sorted(change.after) != sorted(self._newest.get(change.key, change.before)):
                     self._put(change)

@@ -289,7 +289,8 @@ def _decode_event(name: str, raw: msgspec.Raw, find_plan: FindPlan) -> ZoneResul
         )
     if (kind := _PLAIN.get(name)) is None:
         raise UnreadableLine(
-            f"the journal has an event {name!r} that this release does not support"
+            f"the journal contains an event of type {name!r}, which this dnslb version does "
+            "not support"
         )
     event: Event = msgspec.json.decode(raw, type=kind)
     if isinstance(event, LeaseChanged) and event.lease is not None:
@@ -535,7 +536,10 @@ class EventReader:
         if last is not None and number == line.monitors:
             votes, reasons = last.votes, last.reasons
         elif len(line.votes) != len(monitors):
-            raise UnreadableLine(f"the earlier report of {line.agent} is missing")
+            raise UnreadableLine(
+                f"this journal line depends on an earlier report from agent {line.agent}, which is "
+                "missing"
+            )
         if line.votes:
             votes = _votes(line.votes)
         if line.turned:

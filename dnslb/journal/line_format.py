@@ -308,7 +308,7 @@ def from_bytes(data: bytes) -> AnyLine:
         raise CorruptLine(f"corrupt journal line: {error}") from error
     if isinstance(line, HeaderLine) and line.format > FORMAT:
         raise UnreadableLine(
-            f"the journal has format {line.format}, but this release supports only formats up "
-            f"to {FORMAT}: it was written by a later release"
+            "the journal was written by a later release of dnslb: it has format "
+            f"{line.format}, but this release supports only formats up to {FORMAT}"
         )
     return line

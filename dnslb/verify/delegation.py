@@ -130,7 +130,7 @@ class DelegationChecker:
             DELEGATED,
             zone,
             elsewhere
-            and f"{zone} is delegated to {elsewhere}: clients do not get the records that dnslb "
+            and f"{zone} is delegated to {elsewhere}, so clients do not get the records that dnslb "
             "writes",
             f"fix the delegation of {zone} at the registrar, or point dnslb at the provider "
             "that serves it",
@@ -139,7 +139,7 @@ class DelegationChecker:
         self._set_alert(
             SIGNATURES,
             zone,
-            ended and f"{ended}: validating resolvers cannot resolve {zone}",
+            ended and f"{ended}, so validating resolvers cannot resolve {zone}",
             f"re-sign {zone} on that server, or remove the DS record at the registrar",
         )
 

@@ -147,7 +147,7 @@ class ServerFinder:
         if any(is_local_address(server.address) for server in found):
             return ZoneServers(found, tuple(left_out))
         if await self._is_dnsmasq(HERE):
-            left_out.append(f"{HERE} is a resolver")
+            left_out.append(f"{HERE} is a resolver, not an authoritative server")
             return ZoneServers(found, tuple(left_out))
         return ZoneServers((*found, HERE), tuple(left_out))
 
@@ -200,7 +200,7 @@ class ServerFinder:
                 servers.setdefault(place, NameServer(address, port, name, place in has_key))
         some = tuple(servers.values())[:SERVERS_MAX]
         left_out += [
-            f"{s} exceeds the limit of {SERVERS_MAX} servers"
+            f"{s} is skipped because at most {SERVERS_MAX} servers are queried"
             for s in list(servers.values())[SERVERS_MAX:]
         ]
         if not some:

@@ -175,9 +175,8 @@ class ConvergenceSuite:
         (row,) = [row for row in driven.world.status.attention if row.kind == "held-wildcard"]
         assert row.sentence == (
             f"{served} resolves through the wildcard *.wild.{ZONE} (A, AAAA); publishing {A} there "
-            f"removes its AAAA answers, and stops the wildcard from matching b.wild.{ZONE} "
-            "and all other "
-            "names below it"
+            "hides the wildcard's AAAA records for this name, and stops the wildcard from "
+            f"matching b.wild.{ZONE} and all other names below it"
         )
         assert driven.world.command("approve", row.subject).ok
         await driven.answer()

@@ -317,7 +317,7 @@ def test_long_messages_are_cut() -> None:
     content = build_payload(Notification(INCIDENT, "firing", (ROW,) * 50), "fra-1", 1010.0)
     assert isinstance(content["problems"], list)
     assert (len(content["problems"]), content["more_problems"]) == (20, 30)
-    assert str(content["text"]).endswith("and 30 more: dnslbctl status")
+    assert str(content["text"]).endswith("and 30 more; see dnslbctl status")
 
 
 # ------------------------------------------------------------------------------------- commands

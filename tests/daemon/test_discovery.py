@@ -125,7 +125,7 @@ async def test_failed_or_empty_lookup_keeps_discovered_endpoints(
     await trio.sleep(1000)
     assert stage.hosts() == {A, B}
     assert NAME in stage.row
-    assert "still using and checking 2 previously discovered endpoints" in stage.row
+    assert "keeps using and health-checking 2 previously discovered endpoints" in stage.row
     stage.records.addresses[NAME] = (A, B)
     stage.records.services = (SrvRecord("web1.example", 8081, 1),)
     stage.records.addresses["web1.example"] = (C,)

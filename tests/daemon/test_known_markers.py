@@ -151,7 +151,7 @@ async def test_known_marker_is_taken_without_prior_read() -> None:
 
 async def test_failure_to_record_taken_marker_is_a_temporary_error() -> None:
     fence = EpochCheckingFence(Marker(None), Memory(fails=True), new_epoch=False)
-    with pytest.raises(ProviderTemporary, match="could not record that yet: no quorum"):
+    with pytest.raises(ProviderTemporary, match="not be saved in the cluster state yet: no quorum"):
         await fence.take("z", OURS)
 
 

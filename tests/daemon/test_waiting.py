@@ -94,7 +94,7 @@ def test_endpoint_is_back_when_healthy_and_served_by_name_servers() -> None:
     [
         (drained(published=(A, B)), None),
         (drained(published=(A, B), operator=OperatorState()), "cleared by another command"),
-        (drained(replace(GONE, state="held"), published=(A, B)), "held as c0ffee01"),
+        (drained(replace(GONE, state="held"), published=(A, B)), "change c0ffee01 is held"),
         (drained(change(state="held", before=(A, B), after=(A,)), published=(A, B)), None),
     ],
 )

@@ -238,7 +238,8 @@ async def test_plan_outdated_by_previous_write_is_not_sent(
         assert b.provider.calls == ["prepare example.org", "send example.org"]
         assert isinstance(b.results[0], WriteReceipt)
         assert b.results[1] == Failure(
-            "gated", "the plan is outdated: another write has finished since it was made"
+            "gated",
+            "not sent: another write finished after this update was planned, so it is outdated",
         )
 
 
@@ -479,7 +480,9 @@ async def test_failure_after_first_batch_is_reported_as_partial_write(
         await trio.sleep(1)
         assert len(b.provider.sent) == 2
         assert b.failure.kind == "refused"
-        assert b.failure.sentence == "partly written (batches completed: 1), then failed: too much"
+        assert b.failure.sentence == (
+            "the update was only partly written (batches completed: 1): too much"
+        )
 
 
 async def test_gate_closing_between_batches_yields_unknown_outcome(

@@ -188,8 +188,8 @@ def test_short_stalls_are_logged_once_a_minute() -> None:
     told = [text.removeprefix("the event loop stalled for ") for _, text in stalls(world)]
     assert told == [
         "0.20 s",
-        "2.50 s; 2 more of up to 0.50 s since the last entry",
-        "0.20 s; 1 more of up to 0.20 s since the last entry",
+        "2.50 s; since the last such message, it also stalled 2 times for up to 0.50 s",
+        "0.20 s; since the last such message, it also stalled 1 time for up to 0.20 s",
     ]
     assert world.status.counters["loop_stalls"] == 6
 

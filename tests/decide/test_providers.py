@@ -125,7 +125,9 @@ def test_provider_never_writes_to_a_zone_assigned_to_another_provider() -> None:
     assert row.sentence.startswith(
         f"{CORP}: zone lookup at internal failed, so DNS is not updated: "
     )
-    assert "in zone corp.example, which is assigned to provider public" in row.sentence
+    assert (
+        "corp.example, but the configuration assigns that zone to provider public" in row.sentence
+    )
     view = world.status.loadbalancers[CORP]
     assert (view.state, view.living) == ("unknown", 2)
     assert view.sentence.endswith("; 2 of 2 addresses healthy")

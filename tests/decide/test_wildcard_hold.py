@@ -34,8 +34,8 @@ def test_one_approval_publishes_both_address_families() -> None:
     (row,) = world.status.attention
     assert (row.kind, world.records) == ("held-wildcard", {})
     assert (
-        f"removes its MX answers, and stops the wildcard from matching all names below {SHOP}"
-        in (row.sentence)
+        "hides the wildcard's MX records for this name, "
+        f"and stops the wildcard from matching all names below {SHOP}" in (row.sentence)
     )
     assert world.command("approve", row.subject).ok
     assert (world.dns(SHOP), world.dns(SHOP, "AAAA")) == ((A,), (V6,))

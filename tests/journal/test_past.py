@@ -202,7 +202,7 @@ def test_follower_knows_leader_changes_without_leader_journal(tmp_path) -> None:
     both = trio.run(answers(tmp_path, "m2", "m1").changes, 0.0).value
     assert [one["after"] for one in alone] == [one["after"] for one in both]
     assert {one["reason"].partition(": ")[2] for one in alone} == {
-        "applied by m1, whose journal has the reason"
+        "applied by m1; see that member's journal for the reason"
     }
     assert both[1]["reason"] == "withdraws 192.0.2.2: 2 of 3 addresses healthy"
 

@@ -196,8 +196,8 @@ def test_failed_handover_is_logged_and_backs_off():
     world = simulate(World(cut(DOWN, "m1"), unfit=("m2", "m3")), 200)
     assert world.attempts == 3
     assert world.notes[0] == (
-        "m1 failed to hand over the leadership (it did not catch up), and it cannot reach the DNS "
-        "provider: no route to host"
+        "m1 tried to hand over the leadership because it cannot reach the DNS provider: "
+        "no route to host; the handover failed: it did not catch up"
     )
 
 

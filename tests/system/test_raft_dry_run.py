@@ -50,7 +50,7 @@ def test_a_member_that_is_a_dry_run_takes_no_part_and_says_so(
 def what_it_says(cluster: Cluster) -> None:
     shown = cluster.ctl("m3", "status").stdout
     assert shown.startswith("dnslb m3  [DRY RUN]")
-    assert "m3 is a voter, but does not vote during a dry run" in " ".join(shown.split())
+    assert "m3 is a Raft voter but does not vote during a dry run" in " ".join(shown.split())
     rows = {row["id"]: row for row in cluster.json("m3", "members")}
     assert rows["m3"]["role"] == "dry-run"
     assert {rows[one]["reached"] for one in ("m1", "m2")} == {None}

@@ -172,7 +172,10 @@ async def test_there_is_a_limit_to_the_servers_of_a_zone() -> None:
         "example.org"
     )
     assert len(found.servers) == SERVERS_MAX
-    assert "ns1.example.org (10.0.0.39) exceeds the limit of 32 servers" in found.left_out
+    assert (
+        "ns1.example.org (10.0.0.39) is skipped because at most 32 servers are queried"
+        in found.left_out
+    )
 
 
 # -------------------------------------------------------------------------- the system's resolver
@@ -249,7 +252,9 @@ async def test_a_server_that_is_on_this_machine_is_not_asked_twice() -> None:
 async def test_dnsmasq_on_this_machine_is_a_resolver() -> None:
     """It forwards all questions, and answers as if it served the zone."""
     found = await guessing(Resolver(), Resolver(), "dnsmasq-2.90").find("example.org")
-    assert found == ZoneServers((), ("this machine (127.0.0.1) is a resolver",))
+    assert found == ZoneServers(
+        (), ("this machine (127.0.0.1) is a resolver, not an authoritative server",)
+    )
 
 
 async def test_unresolvable_hosts_and_documentation_addresses_are_skipped() -> None:

@@ -85,7 +85,7 @@ class HistoryQueries:
             found += (_Explained(**answer) for answer in others.told.values())
         if not found:
             raise not_kept or HistoryUnavailable(
-                f"no member's journal covers {name} at {to_time(at_wall)}"
+                f"no cluster member has journal data for {name} at {to_time(at_wall)}"
             )
         best = next((one for one in found if one.led), found[0])
         for one in found:
@@ -212,7 +212,9 @@ class HistoryQueries:
                     answer = _decompress_json(data) if data else None
                 # A leader that runs an older release responds in another format.
                 except (zlib.error, ValueError):
-                    silent[name] = "unreadable response; it may run another release"
+                    silent[name] = (
+                        "unreadable response; it may be running a different dnslb version"
+                    )
                     continue
                 if answer is not None:
                     told[name] = answer["told"]

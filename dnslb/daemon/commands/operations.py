@@ -144,8 +144,8 @@ class DaemonOperations:
             status, revision = self._status.value, self._status.revision
             if status.lease is None:
                 raise NoLeader(
-                    "this instance is no longer the leader; the override is stored: repeat the "
-                    "command"
+                    "the override was saved, but this instance is no longer the leader; "
+                    "repeat the command to keep waiting for DNS"
                 )
             found_wall = waiting.effective_wall(status, command, answer, self.began_wall)
             done_wall = found_wall and min(found_wall, done_wall or found_wall)

@@ -198,7 +198,7 @@ def why_stopped(status: Status, view: LoadBalancerView) -> str | None:
 
 
 def why_held(change: ChangeView) -> str:
-    return f"held as {change.id}, awaiting approval: {change.reason}"
+    return f"change {change.id} is held for approval: {change.reason}"
 
 
 def _why_not_deleted(status: Status, name: str) -> str | None:

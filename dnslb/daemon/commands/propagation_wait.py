@@ -166,7 +166,7 @@ def why_too_late(
     until = explanations.format_time(done_wall)
     late = f"{gone}, but resolvers may cache it until {until}"
     if is_over:
-        return f"{late}, after the drain expires: {_LONGER_FOR}"
+        return f"{late}, and the drain expires before then: {_LONGER_FOR}"
     return f"{late}: wait until then, or use a longer --timeout"
 
 

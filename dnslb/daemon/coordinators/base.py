@@ -142,8 +142,8 @@ class Coordinator:
         Raises `CommandRefused`.
         """
         raise CommandRefused(
-            "only a raft cluster has snapshots; see docs/operations/upgrading.md for backups of "
-            "this instance"
+            "snapshots require --election raft; to back up this instance, see "
+            "docs/operations/upgrading.md"
         )
 
     def share_report(self, report: Report) -> None:

@@ -124,8 +124,8 @@ class KubernetesCoordinator(Coordinator):
                 config.instance_id,
                 "this replica relies only on its own health checks: it treats endpoints that "
                 "it cannot reach as down, even if other replicas reach them",
-                "give all replicas the same reports: use --etcd, or agents that post to each "
-                "replica (docs/install/kubernetes.md)",
+                "give all replicas the same health reports: use --etcd, or run agents that "
+                "report to every replica (docs/install/kubernetes.md)",
             )
 
     async def leave(self, *, clean: bool) -> None:
@@ -152,8 +152,8 @@ class KubernetesCoordinator(Coordinator):
         leader, place = self._cluster.leader_name(), self._place
         if leader and leader != place.instance_id:
             raise CommandRefused(
-                f"this command must run on the leader, {leader}, which holds the Lease "
-                f"{place.subject}: kubectl exec -n {place.namespace} {leader} -- dnslbctl ...; "
-                "nothing was changed"
+                f"nothing was changed: this command must run on the leader, {leader} (holder "
+                f"of the Lease {place.subject}); use kubectl exec -n {place.namespace} "
+                f"{leader} -- dnslbctl ..."
             )
         return await self._daemon.perform(command, timeout_s)

@@ -88,7 +88,8 @@ class RaftCoordinator(Coordinator):
                 "warning",
                 "dry-run-voter",
                 config.instance_id,
-                f"{config.instance_id} is a voter, but does not vote during a dry run: {harm}",
+                f"{config.instance_id} is a Raft voter but does not vote during a dry run, so "
+                f"{harm}",
                 "start it without --dry-run, or do the dry run on an instance that is not a member",
             )
 

@@ -136,7 +136,7 @@ class Follower:
             PROVIDER_UNREACHABLE,
             instance,
             f"this member has handed over the leadership because {why}",
-            f"check the route, firewall and credentials on {instance}; this alert clears when a "
-            "probe from there succeeds",
+            f"check the route, firewall and credentials on {instance}; this alert clears when "
+            f"{instance} can reach the provider again",
             AlertFacts(server=next(filter(None, servers), "")),
         )

@@ -224,7 +224,10 @@ class Handover:
         try:
             successor = await self._successors.hand_over(member)
         except CommandRefused as refused:
-            text = f"{instance} failed to hand over the leadership ({refused}), and {why}"
+            text = (
+                f"{instance} tried to hand over the leadership because {why}; the handover failed: "
+                f"{refused}"
+            )
             self._context.note("transfer", text)
             return
         text = f"{instance} handed the leadership over to {successor} because {why}"

@@ -198,7 +198,7 @@ def _to_text(message: Notification, wall: float) -> str:
     for row in message.rows[:PROBLEMS_MAX]:
         lines += [f"{row.severity}: {row.sentence}", f"  {row.next}"]
     if (more := len(message.rows) - PROBLEMS_MAX) > 0:
-        lines.append(f"and {more} more: dnslbctl status")
+        lines.append(f"and {more} more; see dnslbctl status")
     return "\n".join(lines)
 
 

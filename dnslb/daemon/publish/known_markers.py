@@ -84,8 +84,8 @@ class EpochCheckingFence:
             await self._memory.record_marker(zone)
         except StoreError as error:
             raise ProviderTemporary(
-                f"The ownership marker of {zone} was taken, but the cluster could not record "
-                f"that yet: {error}"
+                f"The ownership marker of {zone} was claimed, but the claim could not be saved "
+                f"in the cluster state yet: {error}"
             ) from error
         return listed
 
@@ -110,12 +110,12 @@ class EpochCheckingFence:
         if held.epoch in (token.epoch, NOBODYS_EPOCH):
             return
         raise ProviderRefusal(
-            f"The ownership marker of {zone} has epoch {held.epoch} of {held.owner_id!r}, "
-            f"which is unknown to this cluster (epoch {token.epoch}): nothing is written. If "
-            "this member lost its data: run remove_server for it on the other members, move "
-            "its directory away, start it without --raft-bootstrap, then run add_voter. If "
-            "this cluster replaces the other one: stop that one, then run 'dnslb fence reset "
-            f"{zone} --config FILE'."
+            f"The ownership marker of {zone} (owner {held.owner_id!r}) has epoch {held.epoch}, "
+            f"but this cluster has epoch {token.epoch}, so another cluster wrote it: nothing "
+            "is written. If this member lost its data: run remove_server for it on the other "
+            "members, move its directory away, start it without --raft-bootstrap, then run "
+            "add_voter. If this cluster replaces the other one: stop the old cluster, then "
+            f"run 'dnslb fence reset {zone} --config FILE'."
         )
 
     async def reset(self, zone: str, *, only: FencingToken | None = None) -> None:
@@ -128,8 +128,8 @@ def _check_copy(zone: str, held: FencingToken | None, token: FencingToken, since
     raise FenceLost(
         f"The ownership marker of {zone} was taken by another process with this member's "
         "identity: a copy of its directory is in use elsewhere (a cloned machine, a restored "
-        "backup). This instance has stopped writing. Stop one of the two; to keep this one, "
-        f"run 'dnslb fence reset {zone} --config FILE'."
+        "backup). This instance has stopped writing. Stop one of the two processes; to keep "
+        f"this instance, run 'dnslb fence reset {zone} --config FILE'."
     )
 
 

@@ -256,10 +256,11 @@ class DuplicateZoneFence:
                 self._is_separate[plain] = await self._fence.read(zone) != token
             if not self._is_separate[plain]:
                 raise ProviderRefusal(
-                    f"The ownership marker of {plain} already belongs to this dnslb, so this "
-                    "seems to be the zone that another provider writes, or a copy of it: "
-                    "nothing is written here. For two views on one server, give each provider "
-                    "the address or key that selects its view, then restart dnslb."
+                    f"Nothing is written to {plain} through this provider: the zone already "
+                    "has this dnslb's ownership marker, so another configured provider "
+                    "probably writes the same zone, or this is a copy of that zone. For two "
+                    "views on one server, give each provider the address or key that selects "
+                    "its view, then restart dnslb."
                 )
             return await self._fence.take(zone, token, how)
 

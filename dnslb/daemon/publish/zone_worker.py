@@ -136,7 +136,7 @@ class WriteGate:
         if lease.token == self._barred:
             return "not sent: the leadership is being handed over"
         if not lease.is_valid_at(self._clock.now().boot + self._margin_s):
-            return "not sent: the lease expires too soon"
+            return "not sent: the lease could expire before the write finishes"
         return None
 
     def _paused(self, plan: Plan) -> str | None:
@@ -376,7 +376,9 @@ class ZoneWorker:
         after = {change.key: change.after for change in written.changes}
         waiting = (change for job in self._jobs if isinstance(job, Plan) for change in job.changes)
         if any(change.before != after.get(change.key, change.before) for change in waiting):
-            self._clear_slot("the plan is outdated: another write has finished since it was made")
+            self._clear_slot(
+                "not sent: another write finished after this update was planned, so it is outdated"
+            )
 
     async def run(self) -> None:
         """Run the zone's queued jobs until cancelled."""
@@ -407,7 +409,8 @@ class ZoneWorker:
                 self._drop_outdated(job)
             elif result.kind == "refused":
                 self._clear_slot(
-                    "the plan is outdated: a change has been refused since it was made"
+                    "not sent: an earlier change was refused after this update was planned, "
+                    "so it is outdated"
                 )
         elif isinstance(job, ReadZone):
             await self._read(job)
@@ -439,7 +442,9 @@ class ZoneWorker:
                 return MarkerClaimEnded(zone, token, names=listed)
         except ProviderError as error:
             return MarkerClaimEnded(zone, token, context.failure(error))
-        sentence = "taking the ownership marker was interrupted; its outcome is unknown"
+        sentence = (
+            "claiming the ownership marker was interrupted, so it may or may not have been written"
+        )
         return MarkerClaimEnded(zone, token, Failure("unknown", sentence, jitter=context.jitter()))
 
     async def _read_marker(self) -> MarkerRead:
@@ -450,7 +455,7 @@ class ZoneWorker:
                 return MarkerRead(self._zone, await context.fence.read(self._zone))
             except ProviderError as error:
                 return MarkerRead(self._zone, None, context.failure(error))
-        sentence = f"reading the marker took longer than {READ_S_MAX:g} s"
+        sentence = f"reading the ownership marker took longer than {READ_S_MAX:g} s"
         return MarkerRead(self._zone, None, Failure("temporary", sentence, jitter=context.jitter()))
 
     # ------------------------------------------------------------------------------- reading
@@ -466,7 +471,7 @@ class ZoneWorker:
             except ProviderError as error:
                 result = context.failure(error)
         if result is None:
-            sentence = f"reading took longer than {READ_S_MAX:g} s"
+            sentence = f"reading the zone took longer than {READ_S_MAX:g} s"
             result = Failure("temporary", sentence, jitter=context.jitter())
         context.tell(ZoneRead(ReadOutcome(self._zone, result)))
 
@@ -560,7 +565,9 @@ def _partial_failure(failure: Failure, writes: int) -> Failure:
     controller reread the zone.
     """
     kind: FailureKind = "unknown" if failure.kind == "gated" else failure.kind
-    sentence = f"partly written (batches completed: {writes}), then failed: {failure.sentence}"
+    sentence = (
+        f"the update was only partly written (batches completed: {writes}): {failure.sentence}"
+    )
     return replace(failure, kind=kind, sentence=sentence)
 
 

@@ -380,7 +380,10 @@ def _next_step(outage: _Outage, waiting: _HeldWithdrawals) -> tuple[str, AlertFa
         ids, more = waiting.ids[:_APPROVED_MAX], len(waiting.ids) - _APPROVED_MAX
         it = "it" if len(ids) == 1 else "them"
         step = legacy_text.approve_step(ids, f"or drop to reject {it}")
-        return f"{step}; then {more} more" if more > 0 else step, AlertFacts(held=tuple(ids))
+        return (
+            f"{step}; {more} more held {'change also needs' if more == 1 else 'changes also need'} "
+            "a decision"
+        ) if more > 0 else step, AlertFacts(held=tuple(ids))
     names = [*(outage.down or outage.names)]
     if len(names) == 1:
         return f"dnslbctl why {names[0]}", AlertFacts(name=names[0])

@@ -171,7 +171,7 @@ def agent_alerts(
             next_step = f"check the network on the host of agent {agent.name}"
             if reason := _unknown_vote_reason(agent):
                 text += f": {reason}"
-                next_step = f"fix that on the host of agent {agent.name}"
+                next_step = f"fix the reported problem on the host of agent {agent.name}"
             rows.append(StatusAlert.new("warning", "agent-suspect", agent.name, text, next_step))
     return rows
 
@@ -188,9 +188,8 @@ def startup_gate_alerts(
         return []  # Too few agents are reporting, and `agent_alerts` already has an alert for that.
     late = [agent.name for agent in fresh if agent.report and not agent.report.complete]
     step = (
-        "check the log and the load of "
-        f"{explanations.join_limited(late, 3) if late else 'the agents'}; the first round of "
-        "health checks has not finished"
+        "the first round of health checks has not finished; check the log and CPU load of "
+        f"{explanations.join_limited(late, 3) if late else 'the agents'}"
     )
     return [
         StatusAlert.new("critical", "gate-closed", "agents", f"failover is blocked: {why}", step)
@@ -209,7 +208,10 @@ def _agent_next_step(agent: AgentView, *, is_anchor_seen: bool) -> str:
         clocks = f"the clock of agent {agent.name}{' and of its healthd' * is_dated}"
         return f"compare {clocks} with this host's, and synchronize them with NTP"
     if agent.suspect:
-        return f"from the host of agent {agent.name}, test an endpoint that others report up"
+        return (
+            f"check whether the host of agent {agent.name} can reach an endpoint that other agents "
+            "report up"
+        )
     if agent.is_disregarded:
         step = f"check the network on the host of agent {agent.name}"
         return step if is_anchor_seen else f"check that the anchors are up; if so, {step}"
@@ -284,9 +286,14 @@ def held_change_alerts(questions: Iterable[HeldChange], settings: Settings) -> l
         severity: Severity = "critical" if question.kind == "withdrawal" else "warning"
         step = legacy_text.approve_step([id_], f"or dnslbctl drop {id_} to reject it")
         if question.kind == "configuration":
-            step = f"reload all voters with the same configuration; or {step}"
+            step = (
+                "reload all voters with the same configuration; to apply this change anyway, run "
+                f"{step}"
+            )
         elif question.kind == "wildcard":
-            step = f"first add any records that must keep resolving to the zone; or {step}"
+            step = (
+                f"add explicit records for anything that still needs the wildcard, then run {step}"
+            )
         rows.append(
             StatusAlert.new(severity, f"held-{question.kind}", id_, change.reason, step, facts)
         )
@@ -384,7 +391,10 @@ def propagation_alerts(zone: ZoneState, provider: str) -> list[StatusAlert]:
             f"zone {zone.name}: cannot verify that changes reach the name servers: "
             f"{zone.unverified}"
         )
-        step = "list the name servers to query in --verify-servers, or set it to off"
+        step = (
+            "list the name servers to query in --verify-servers, or disable verification with "
+            "--verify-servers off"
+        )
         rows.append(StatusAlert.new("info", "not-verified", zone.name, text, step))
     return rows
 
@@ -447,7 +457,10 @@ def released_name_alerts(
             step = f"dnslbctl release {name} to stop managing it"
         if (order := operator.deletions.get(name)) is not None:
             text = f"{order.by} requested deletion of the records of {name}; it is still pending"
-            step = f"to cancel it, for example if the zone is gone, run dnslbctl release {name}"
+            step = (
+                "to cancel the deletion (for example, if the zone no longer exists), run dnslbctl "
+                f"release {name}"
+            )
         rows.append(StatusAlert.new("warning", "released", name, text, step))
     return rows
 
@@ -547,10 +560,10 @@ def fenced_out_alert(why: str) -> StatusAlert:
         "resigned",
         "dnslb",
         f"this instance was fenced out and has stopped writing to DNS: {why}",
-        "stop this instance or the other writer. If they manage different names, give each "
-        "its own zone, or set bind-ownership (octoDNS: dnslb-ownership) to off in both. If "
-        "the other is permanently gone, run dnslb fence reset ZONE --config FILE, then "
-        "restart this instance",
+        "stop either this instance or the other writer. To run both for different names, give "
+        "each its own zone, or set bind-ownership (octoDNS: dnslb-ownership) to off in both. "
+        "If the other writer is permanently gone, run dnslb fence reset ZONE --config FILE, "
+        "then restart this instance",
     )
 
 
@@ -592,7 +605,7 @@ def drift_alert(key: RRsetKey, there: Sequence[str], wanted: Sequence[str]) -> S
         f"{key} was changed outside dnslb{explanations.describe_external_edit(there, wanted)}; "
         f"dnslb would publish {explanations.join_limited(wanted)} but does not restore it (drift = "
         "report)",
-        "fix the record manually, or set drift to restore",
+        "fix the record manually, or set drift = restore so that dnslb reverts such changes",
     )
 
 
@@ -611,8 +624,8 @@ def competing_writer_alert(key: RRsetKey, pause: Pause | None, *, dry_run: bool)
         "rival-writer",
         str(key),
         f"another writer keeps changing {key}; dnslb {how}",
-        f"find and stop the other writer, then {then}; or remove the name from one of the two "
-        "configurations",
+        f"find and stop the other writer, then {then}; if both must keep running, remove the "
+        "name from the configuration of one of them",
     )
 
 
@@ -633,8 +646,8 @@ def unsafe_plan_alert(zone: str, why: PlanRefused) -> StatusAlert:
         "warning",
         "plan-refused",
         zone,
-        f"plan not sent because it failed a safety check: {why}",
-        "report this as a bug; reload (SIGHUP) to plan again",
+        f"the DNS update was not sent because it failed an internal safety check: {why}",
+        "report this as a bug; reload (SIGHUP) to retry",
     )
 
 

@@ -157,7 +157,7 @@ class CheckDetector:
                     f"the servers of {lb.name} started to respond over HTTP; DNS is unchanged until"
                 )
                 return DetectionProblem(
-                    f"{text} that has lasted for {RELEARN_S:g} s", "no action needed"
+                    f"{text} they have done so for {RELEARN_S:g} s", "no action needed"
                 )
             if way is not None and (known is None or way.protocol != "tcp"):
                 self._news[lb.name] = _to_detected_check(way, seen)
@@ -321,7 +321,7 @@ def _changed_response_problem(
         return None
     answers = ", ".join(dict.fromkeys(str(one) for one in seen))
     return DetectionProblem(
-        f"all servers of {lb.name} respond ({answers}), but no longer as the auto-detected "
-        "check expects",
-        f"if that response is correct, run dnslbctl learn {lb.name}",
+        f"all servers of {lb.name} respond ({answers}), but the response no longer matches the "
+        "auto-detected health check",
+        f"if the new response is correct, run dnslbctl learn {lb.name}",
     )

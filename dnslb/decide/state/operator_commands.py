@@ -301,10 +301,16 @@ def _check_drains(found: list[Target], insist: bool, live: CommandContext) -> No
         return
     why = refusals[0]
     if len(possible) == 1:
-        why += f"; use --lb {live.settings.unambiguous_name(possible[0])} to drain it only there"
+        why += (
+            "; to drain it only where it is safe, use --lb "
+            f"{live.settings.unambiguous_name(possible[0])}"
+        )
     elif possible:
         names = [*map(live.settings.unambiguous_name, possible[:3]), *possible[3:]]
-        why += f"; use --lb NAME to drain it in only one of {explanations.join_limited(names, 3)}"
+        why += (
+            "; to drain it only where it is safe, use --lb with one of "
+            f"{explanations.join_limited(names, 3)}"
+        )
     raise CommandRefused(why)
 
 
@@ -387,9 +393,9 @@ def _already_clear(command: Command, live: CommandContext) -> AcceptedCommand:
         if order is not None and order.site is not None:
             only = f" --lb {live.settings.unambiguous_name(order.lb)}" if order.lb else ""
             raise CommandRefused(
-                f"no override to clear for {labels}{where}, but {order.endpoint} is "
-                f"{explanations.describe_override(order)}; to clear that, run dnslbctl{only} clear "
-                f"{order.endpoint}"
+                f"the override on {labels}{where} is site-wide: {order.endpoint} is "
+                f"{explanations.describe_override(order)}; to clear the whole site, run "
+                f"dnslbctl{only} clear {order.endpoint}"
             )
     sentence = f"no override to clear for {labels}{where}"
     return AcceptedCommand((), sentence, *_affected_names_and_addresses(found))
@@ -510,7 +516,10 @@ def _covering_pause(
 
 def _describe_wider_pause(pause: Pause) -> str:
     step = f"dnslbctl resume {pause.scope}".strip()
-    return f"by the pause of {pause.scope or 'all DNS updates'}; to end that, run {step}"
+    return (
+        f"because {f'updates for {pause.scope}' if pause.scope else 'all DNS updates'} are paused; "
+        f"to resume them, run {step}"
+    )
 
 
 def _resolve_held_changes(command: Command, live: CommandContext) -> list[HeldChange]:
@@ -525,13 +534,12 @@ def _resolve_held_changes(command: Command, live: CommandContext) -> list[HeldCh
             continue
         if held is None and not _HELD_ID.fullmatch(id_):
             raise CommandRefused(
-                f"{id_} matches no held change and nothing that awaits failback; see dnslbctl "
-                "changes"
+                f"{id_} matches no held change or pending failback; see dnslbctl changes"
             )
         if held is None:
             raise CommandRefused(
-                f"no held change has the id {id_}; it may have changed since it was listed, "
-                "see dnslbctl changes"
+                f"no held change has the id {id_}; the change may have been replaced, so run "
+                "dnslbctl changes for the current ids"
             )
         found.append(held)
     return found

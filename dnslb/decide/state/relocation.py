@@ -159,7 +159,9 @@ class RelocatedOwnership:
                 self._zones.assign_name(name, zone.name)
         if ours == known:
             return
-        rest = "records that changed since then" if ours else "its records"
-        before = "was last written with a different server, directory, account or key"
-        text = f"zone {zone.name} {before}; {rest} are treated as unmanaged"
+        rest = "records that have changed since that write" if ours else "its records"
+        before = (
+            "was last written using different provider settings (server, directory, account or key)"
+        )
+        text = f"zone {zone.name} {before}, so {rest} are treated as unmanaged"
         self._journal.log("place", text, now)

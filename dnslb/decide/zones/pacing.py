@@ -18,7 +18,10 @@ from dnslb.model.decision_settings import Settings
 from dnslb.model.rate_limit import CallLimits, Cost, RoutineBudget
 from dnslb.model.records import Change
 
-WAITS_FOR_BUDGET = "drift repair is delayed to stay within half of the provider's rate limit"
+WAITS_FOR_BUDGET = (
+    "reverting the external change is delayed, so that dnslb uses at most half of the provider's "
+    "rate limit"
+)
 _GRANT_S = 10.0
 _SCAN_RESERVE = 0.5
 """The share of the rate limit's burst allowance that periodic zone scans leave unused.

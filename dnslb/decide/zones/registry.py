@@ -276,10 +276,13 @@ class ZoneRegistry:
         name, result = plain_name(name), plain_name(result)
         step = f"add {result} to the zones of {asked.name} if that provider should manage it"
         if owner.name:
-            step = f"remove {name} from the zones of {asked.name}, or move {result} there"
+            step = (
+                f"remove {name} from the zones of {asked.name}, or assign {result} to {asked.name}"
+            )
         return Failure(
             "refused",
-            f"provider {asked.name} has it in zone {result}, which is assigned to {whose}: {step}",
+            f"provider {asked.name} hosts this name in zone {result}, but the configuration "
+            f"assigns that zone to {whose}: {step}",
         )
 
     def record_lookup_result(self, name: str, result: str | Failure | None, now: Now) -> bool:
