@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import cached_property
 
-from dnslb.model.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.loadbalancer import LoadBalancer
 from dnslb.model.monitor import HTTP_PROTOCOLS, Monitor
 from dnslb.model.names import plain_name
 
@@ -24,9 +24,12 @@ class _NamesByAddress:
 
     def __init__(self, loadbalancers: Iterable[LoadBalancer]) -> None:
         self._names: dict[str, dict[str, None]] = {}
-        visited = {one.address for lb in loadbalancers for one in _http_checks(lb)}
-        for lb in loadbalancers if visited else ():
-            for address in visited.intersection(lb.addresses):
+        # Most addresses have one name, which their explicit checks already know.
+        counts = Counter(address for lb in loadbalancers for address in lb.addresses)
+        self.addresses = {address for address, count in counts.items() if count > 1}
+        self.addresses.update(one.address for lb in loadbalancers for one in lb.visits.servers)
+        for lb in loadbalancers if self.addresses else ():
+            for address in self.addresses.intersection(lb.addresses):
                 self._names.setdefault(address, {})[plain_name(lb.name)] = None
 
     def of(self, name: str, address: str) -> dict[str, None]:
@@ -35,11 +38,6 @@ class _NamesByAddress:
             return names
         usual = (name, f"www.{name}", name.partition(".")[2])
         return {one: None for one in usual if one in names}
-
-
-def _http_checks(lb: LoadBalancer) -> list[Endpoint]:
-    checks = (*lb.endpoints, *lb.visits.checks, *lb.visits.asked)
-    return [one for one in checks if one.monitor.protocol in HTTP_PROTOCOLS]
 
 
 @dataclass(frozen=True)
@@ -82,8 +80,10 @@ class MonitorList:
                 if (slot := index.setdefault(asked.monitor, len(index))) == len(names):
                     slots.append(slot)
                     names.append({})
-            for one in _http_checks(lb):
-                names[index[one.monitor]].update(neighbours.of(plain_name(lb.name), one.address))
+            for one in (*lb.endpoints, *lb.visits.checks, *lb.visits.asked):
+                if one.address in neighbours.addresses and one.monitor.protocol in HTTP_PROTOCOLS:
+                    others = neighbours.of(plain_name(lb.name), one.address)
+                    names[index[one.monitor]].update(others)
         for anchor in anchors:
             if anchor not in index:
                 slots.append(len(index))
