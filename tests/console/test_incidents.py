@@ -66,7 +66,7 @@ def test_failed_endpoint_is_shown_with_explanation(live: Live, watch: Watch) -> 
 
 def test_agent_reporting_all_down_is_shown_with_repair_steps(live: Live, watch: Watch) -> None:
     live.servers.unheard = b"X-Member: m3\r\n"
-    watch.sees("ACTION REQUIRED", "m3 reports all endpoints down", "from the host of agent m3")
+    watch.sees("ACTION REQUIRED", "m3 reports all endpoints down", "the host of agent m3")
     watch.press(
         "x", "on m3 (localhost): test an endpoint that other agents report as up", "> curl -vk"
     )
