@@ -23,6 +23,7 @@ from textual.command import CommandPalette
 from textual.driver import Driver
 from textual.drivers.linux_driver import LinuxDriver
 from textual.events import DescendantFocus
+from textual.notifications import Notify, SeverityLevel
 from textual.screen import Screen
 from textual.timer import Timer
 from textual.widgets import Input
@@ -36,6 +37,7 @@ from dnslbctl.console.help import help_text
 from dnslbctl.console.pane_layout import PAINT_S, PaneLayout
 from dnslbctl.console.screens.page import Page
 from dnslbctl.console.screens.recovery_commands import Repair
+from dnslbctl.console.toasts import ToastNotification
 from dnslbctl.console.widgets.rowlist import CursorMoved, HeadingClicked, RowList, RowOpened
 from dnslbctl.output import sanitize
 from dnslbctl.viewmodel import Key
@@ -124,6 +126,19 @@ class Console(PaneLayout):
         failed = self._exception
         self.crash = failed.error if isinstance(failed, WorkerFailed) else failed
         self._close_messages_no_wait()
+
+    def notify(
+        self,
+        message: str,
+        *,
+        title: str = "",
+        severity: SeverityLevel = "information",
+        timeout: float | None = None,
+        markup: bool = True,
+    ) -> None:
+        """Show a toast as Textual does, but with a `ToastNotification`."""
+        timeout = self.NOTIFICATION_TIMEOUT if timeout is None else timeout
+        self.post_message(Notify(ToastNotification(message, title, severity, timeout, markup)))
 
     def check_action(self, action: str, parameters: tuple[object, ...]) -> bool | None:
         """Disable the main screen's keys while a form, a page or the filter input is open."""
