@@ -170,6 +170,7 @@ def test_test_write_changes_no_address_and_waits_for_the_end_of_a_pause() -> Non
     world.wait(60)
     (plan,) = world.applied
     assert [change.before == change.after for change in plan.changes] == [True]
+    assert world.status.changes == ()
 
 
 def test_names_with_the_same_blocker_share_one_back_off() -> None:
@@ -219,6 +220,19 @@ def test_refused_marker_is_critical_at_once(kind: str, severity: str) -> None:
     world.start()
     (row,) = [row for row in world.status.attention if row.kind == "zone-error"]
     assert row.severity == severity
+
+
+@pytest.mark.parametrize("step", ["fail_fence", "fail_read", "fail_write"])
+def test_zone_that_keeps_failing_is_critical_within_seconds(step: str) -> None:
+    marked = Capabilities(marked=True)
+    world = World(settings(balancer(NAMES[0], *pair(0)), capabilities=marked))
+    getattr(world, step).extend([Failure("temporary", "the signed copy is lagging")] * 100)
+    world.start()
+    world.vote_all("up")
+    for wait_s, severity in [(5, "warning"), (15, "critical")]:
+        world.wait(wait_s)
+        (row,) = [row for row in world.status.attention if row.kind == "zone-error"]
+        assert row.severity == severity
 
 
 @pytest.mark.parametrize("scope", [(), ("example.org",)], ids=["everything", "zone"])

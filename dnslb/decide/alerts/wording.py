@@ -55,8 +55,10 @@ _ENDS_SOON_S_MIN, _ENDS_SOON_S_MAX = 45.0, 3600.0
 The warning covers the last tenth of the override's duration, up to the maximum. If that is less
 than the minimum there is no warning: nobody could act in time, and the author still remembers.
 """
-_ZONE_CRITICAL_AFTER_S = 300.0
-"""A provider failure that lasts this many seconds becomes critical."""
+_ZONE_CRITICAL_AFTER_S = 15.0
+"""A provider failure that lasts this many seconds becomes critical, since no name in the zone can
+fail over. The delay only allows for the retries after a transient error.
+"""
 _RESTORED_S = 3600.0
 """How long an alert stays listed after dnslb has reverted an external change."""
 _SYNC = "fix the error; dnslb retries automatically, or run dnslbctl sync to retry now"
