@@ -205,6 +205,9 @@ class ChangeHistory:
         self.revision += 1
 
     def _add_done(self, rows: list[ChangeView]) -> None:
+        # The unchanged addresses of a test write are served even if the server never loads it, so
+        # it would be listed as published. The provider reports the result of its test.
+        rows = [row for row in rows if not row.is_test_write]
         self._done += rows
         self._unlisted += len(rows)
         del self._done[: -max(DONE_MAX, self._unlisted)]

@@ -375,7 +375,13 @@ class ChangeView:
     @property
     def is_serial_increment(self) -> bool:
         """Whether the RRset is rewritten unchanged, only to increment the zone's serial."""
-        return self.cause == "drift" and (self.before, self.ttl_before) == (self.after, self.ttl)
+        is_unchanged = (self.before, self.ttl_before) == (self.after, self.ttl)
+        return is_unchanged and self.cause in ("drift", "configuration")
+
+    @property
+    def is_test_write(self) -> bool:
+        """Whether this is the write of a reload test, which changes no address record."""
+        return self.is_serial_increment and self.cause == "configuration"
 
     @property
     def is_from_other_instance(self) -> bool:

@@ -137,7 +137,7 @@ def last_write(changes: Iterable[messages.Change], age: Callable[[str | None], s
 
     `age` formats how long ago a timestamp was.
     """
-    written = [change for change in changes if change["applied_at"]]
+    written = [one for one in changes if one["applied_at"] and not one.get("serial_only")]
     if not written:
         return []
     newest = max(written, key=lambda change: change["applied_at"] or "")

@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     from dnslb.api import messages
 
 ACTION_REQUIRED = "ACTION REQUIRED"
+_RELOAD_UNTESTED = "reload-untested"
 
 HEALTHY, DRY_RUN = "HEALTHY", "DRY RUN"
 """Headline labels that other code tests for.
@@ -40,6 +41,10 @@ def headline(status: messages.Status, members: Sequence[messages.Member] = ()) -
     lost = [member["id"] for member in voters_of(members) if is_unreachable(member)]
     if found.word == HEALTHY and lost:
         return Headline("DEGRADED", "warn", f"Unreachable voters: {', '.join(lost)}.")
+    kinds = {alert["kind"] for alert in status["attention"]}
+    if found.word == HEALTHY and _RELOAD_UNTESTED in kinds:
+        detail = "All names are healthy; it is not confirmed that name servers reload zone files."
+        return Headline("UNVERIFIED", "warn", detail)
     return found
 
 

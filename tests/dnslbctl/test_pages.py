@@ -18,7 +18,7 @@ from dnslb.model.readiness import Blocker
 from dnslb.model.records import RRsetKey
 from dnslb.model.status import NO_PROVIDER, Status, ZoneView
 from dnslbctl.output import Terminal, sanitize, time_left
-from dnslbctl.pages.changes import changes_page
+from dnslbctl.pages.changes import changes_page, last_write
 from dnslbctl.pages.endpoints import endpoints_page
 from dnslbctl.pages.headline import headline
 from dnslbctl.pages.members import members_page
@@ -173,6 +173,19 @@ def test_closed_startup_gate_is_not_healthy() -> None:
     live = lb("www.example.org", ep("tcp://192.0.2.1:80"))
     shown = status(picture(live, zones={live.zone: ANSWERED}, gate="nothing is withdrawn yet"))
     assert headline(shown).word == "STARTING"
+
+
+def test_untested_reload_is_not_healthy() -> None:
+    live = lb("www.example.org", ep("tcp://192.0.2.1:80"))
+    untested = row("info", "reload-untested", "zone files")
+    shown = status(picture(live, zones={live.zone: ANSWERED}, attention=(untested,)))
+    assert headline(shown).word == "UNVERIFIED"
+
+
+def test_serial_increment_is_not_shown_as_the_last_write() -> None:
+    written: Any = {"name": "www.example.org", "type": "A", "applied_at": AT, "published_at": None}
+    assert last_write([written], str)
+    assert last_write([written | {"serial_only": True}], str) == []
 
 
 def test_unreachable_voter_is_not_healthy() -> None:
