@@ -155,7 +155,10 @@ def to_bytes(saved: SavedState, *, was_stored: bool = False) -> bytes:
         # Skip the owned records: `_to_row` verified each one when it was first encoded.
         owned = saved.state.checkpoint.owned
         if not was_stored and _from_content(_contents.decode(content), owned) != saved:
-            raise StoreError("The state cannot be written: it would not decode to the same value.")
+            raise StoreError(
+                "The state was not saved because of an internal encoding error; please report "
+                "this bug."
+            )
     except (msgspec.MsgspecError, TypeError, ValueError, OverflowError) as e:
         raise StoreError(f"The state cannot be written as JSON: {e}.") from e
     number = 1 if stored.additions is msgspec.UNSET else FORMAT
@@ -275,7 +278,10 @@ def _to_content(saved: SavedState) -> _StateDocument:
 def _to_row(key: RRsetKey, owned: OwnedRRset) -> bytes:
     row = _encoder.encode((*key, owned))
     if _owned_row.decode(row) != (*key, owned):
-        raise StoreError(f"The state cannot be written: {key} would not decode to the same value.")
+        raise StoreError(
+            f"The state was not saved because of an internal error in encoding {key}; please "
+            "report this bug."
+        )
     return row
 
 

@@ -113,7 +113,7 @@ class StateDirectoryMonitor:
             "running; dnslb has restored its lock and the current state"
         )
         if kept is not None:
-            text += f". The file that it found there was saved as {kept}"
+            text += f". The replacement file was kept as {kept}"
         self._note("state-store", text)
 
     def _set_taken(self, is_taken: bool) -> None:
@@ -132,7 +132,7 @@ class StateDirectoryMonitor:
         if self._is_given_up:
             step += "; this instance resumes writing only after a restart"
         self._problem = f"the state directory {path} was removed or replaced {what}. {error}"
-        step += f". If you stop this instance before that, {self._restart_advice}"
+        step += f". If you must stop this instance before this is fixed, {self._restart_advice}"
         self._alerts.put("critical", STATE_DIRECTORY, str(path), self._problem, step)
 
 

@@ -138,7 +138,11 @@ class SharedPort:
             if not self._closing.is_set():
                 decided = await self._detect_protocol(stream, peer)
         if scope.cancelled_caught and not self._closing.is_set():
-            self._on_refused(RejectionReason.EVICTED, peer, "silent connection closed to make room")
+            self._on_refused(
+                RejectionReason.EVICTED,
+                peer,
+                "closed a connection that had sent no data, to make room for a new one",
+            )
         return decided
 
     # --------------------------------------------------------------------------- the first byte

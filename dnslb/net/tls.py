@@ -91,7 +91,7 @@ class CertificateNames:
         whose = repr(self.common_name) if self.common_name else "an unnamed peer"
         if MEMBER not in self.roles:
             having = f"role {', '.join(sorted(self.roles))}" if self.roles else "no role"
-            return f"the certificate of {whose} has {having}; member was expected"
+            return f"the certificate of {whose} has {having}, but the role member is required"
         if instance_id not in self.instances:
             ids = ", ".join(map(repr, sorted(self.instances))) or "no instance"
             return f"the certificate of {whose} is for {ids}, not for {instance_id!r}"
@@ -435,7 +435,7 @@ _SENTENCES = {
 # Reasons for rejecting the peer's certificate, by X509_V_ERR_* code (x509_vfy.h).
 _VERIFY_SENTENCES = {
     2: "its issuer is not in our CA file",
-    3: "our revocation list (CRL) is not from its issuer",
+    3: "our revocation list (CRL) is not from the CA that issued the certificate",
     9: "it is not valid yet (is a clock wrong?)",
     10: "it has expired",
     12: "our revocation list (CRL) has expired",
@@ -444,7 +444,7 @@ _VERIFY_SENTENCES = {
     20: "it comes from an unknown CA",
     21: "it comes from an unknown CA",
     23: "it has been revoked",
-    26: "it is not meant for this use (client or server)",
+    26: "it is not valid for this purpose (TLS client or server authentication)",
     62: "it is for another host name",
     64: "it is for another address",
 }

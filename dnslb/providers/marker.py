@@ -194,10 +194,9 @@ def check_can_acquire(
         return
     if listed and how.names and not set(listed) & set(how.names):
         raise FenceLost(
-            f"The ownership marker of {zone} is newer and lists "
-            f"{', '.join(sorted(listed)[:3])}, which is not configured here: another "
-            f"installation seems to use your owner id {held.owner_id!r}. The zone will not be "
-            "updated."
+            f"Another installation seems to use your owner id {held.owner_id!r}: the ownership "
+            f"marker of {zone} is newer than this instance's and lists names that are not "
+            f"configured here ({', '.join(sorted(listed)[:3])}). The zone will not be updated."
         )
     if is_single:
         raise FenceLost(

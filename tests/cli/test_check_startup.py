@@ -97,7 +97,7 @@ def test_mismatched_key_or_wrong_certificate_role_is_an_error(
     raft = ["-election=raft", "-raft-address=localhost:1", f"-raft-dir={tmp_path}"]
     (told,) = problems(*raft, f"-raft-ca={one.ca}", f"-raft-crt={one.cert}", f"-raft-key={one.key}")
     assert "--raft-crt: " in told
-    assert "has no role; member was expected" in told
+    assert "has no role, but the role member is required" in told
 
 
 def test_kubeconfig_without_a_context_is_an_error(problems: Problems, tmp_path: Path) -> None:

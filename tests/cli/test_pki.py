@@ -120,10 +120,10 @@ async def test_other_roles_are_identified_and_cannot_act_as_members(pki: Path, r
     assert names is not None
     assert names == CertificateNames("fra-2", (), (f"urn:dnslb:role:{role}",))
     assert names.why_not_member("fra-2") == (
-        f"the certificate of 'fra-2' has role {role}; member was expected"
+        f"the certificate of 'fra-2' has role {role}, but the role member is required"
     )
     _, _, theirs = await meet(server_context(other), client_context(member))
-    assert "it is not meant for this use" in theirs
+    assert "it is not valid for this purpose" in theirs
 
 
 # --------------------------------------------------------------------------- what is refused

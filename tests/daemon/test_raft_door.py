@@ -134,7 +134,10 @@ async def test_certificate_without_member_role_is_not_accepted_as_member(pki: Pa
             await stream.send_all(MAGIC)
             assert await stream.receive_some() == MAGIC
             await trio.aclose_forcefully(stream)
-            assert all(why and f"has role {role}; member was" in why for why in house.proofs[-1])
+            assert all(
+                why and f"has role {role}, but the role member is" in why
+                for why in house.proofs[-1]
+            )
     plain, _ = trio.testing.memory_stream_pair()
     assert house.door.verify_peer(plain, "fra-1") == "the stream is not encrypted"
 
@@ -248,7 +251,7 @@ async def test_missing_certificate_or_port_in_use_fails_startup(pki: Path, tmp_p
     ("name", "role", "hosts", "instance_id", "told"),
     [
         ("a", "member", ("127.0.0.1",), "b", "is for 'a', not for 'b'"),
-        ("c", "viewer", (), "c", "it is not meant for this use"),
+        ("c", "viewer", (), "c", "it is not valid for this purpose"),
         ("d", "member", ("192.0.2.1",), "d", "it is for another address"),
     ],
 )

@@ -418,12 +418,12 @@ def test_certificate_with_matching_instance_id_is_accepted_as_member() -> None:
         (
             replace(MEMBER, uris=("urn:dnslb:role:agent", "urn:dnslb:instance:fra-1")),
             "fra-1",
-            "the certificate of 'fra-1' has role agent; member was expected",
+            "the certificate of 'fra-1' has role agent, but the role member is required",
         ),
         (
             CertificateNames(),
             "fra-1",
-            "the certificate of an unnamed peer has no role; member was expected",
+            "the certificate of an unnamed peer has no role, but the role member is required",
         ),
     ],
 )

@@ -194,5 +194,5 @@ async def test_a_zone_that_was_deleted_is_an_error(stage: Stage) -> None:
 async def test_a_zone_that_is_listed_and_not_found_is_an_error(stage: Stage) -> None:
     await stage.provider.read(ZONE, frozenset({WWW}))
     stage.api.fail(status=404, method="GET")
-    with pytest.raises(ProviderTemporary, match="cannot find it there"):
+    with pytest.raises(ProviderTemporary, match="but reports it as missing"):
         await stage.provider.read(ZONE, frozenset({WWW}))

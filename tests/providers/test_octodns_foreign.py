@@ -33,13 +33,13 @@ def refusal(name: str, **settings: Any) -> str:
 
 def test_missing_package_or_class_error_says_what_to_install() -> None:
     assert refusal("octodns_nowhere.NowhereProvider") == (
-        "The package octodns_nowhere of the class octodns_nowhere.NowhereProvider is not "
-        f"installed: {PIP} 'dnslb[octodns]' octodns-nowhere."
+        "The octoDNS provider octodns_nowhere.NowhereProvider needs the package octodns_nowhere, "
+        f"which is not installed: {PIP} 'dnslb[octodns]' octodns-nowhere."
     )
     assert refusal("nowhere.X").endswith(f"is not installed: {PIP} 'dnslb[octodns]'.")
     assert refusal("octodns_bind.nowhere.X") == (
-        "The module octodns_bind.nowhere of the class octodns_bind.nowhere.X is not installed: "
-        f"{PIP} 'dnslb[octodns]' octodns-bind."
+        "The octoDNS provider octodns_bind.nowhere.X needs the module octodns_bind.nowhere, "
+        f"which is not installed: {PIP} 'dnslb[octodns]' octodns-bind."
     )
     assert refusal("octodns_bind.Rfc2137Provider") == (
         "The module octodns_bind has no class Rfc2137Provider; available: BindProvider, "
@@ -69,7 +69,7 @@ def test_missing_dependency_of_provider_class_is_named(
     (tmp_path / "octodns_needy.py").write_text("import boto17\n")
     monkeypatch.syspath_prepend(tmp_path)
     assert refusal("octodns_needy.X") == (
-        "The class octodns_needy.X needs the module boto17, which is not installed."
+        "The octoDNS provider octodns_needy.X needs the module boto17, which is not installed."
     )
 
 

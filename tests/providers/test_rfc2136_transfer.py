@@ -350,7 +350,7 @@ async def test_refused_transfer_is_logged_once_and_falls_back_to_queries(
             assert transfers(server) == 2
     (said,) = caplog.messages
     assert "allow-transfer" in said
-    assert "queried individually" in said
+    assert "queries the zone's names individually" in said
 
 
 async def test_few_names_in_a_large_zone_are_queried_instead_of_transferred(

@@ -169,7 +169,7 @@ async def test_serial_stays_ahead_of_what_was_served_before(file: Path) -> None:
 async def test_address_in_an_included_file_is_read_and_never_duplicated(file: Path) -> None:
     provider = provider_of(file)
     file.write_text(TEXT.replace("www 60 A 192.0.2.1\n", "$INCLUDE common\n"))
-    with pytest.raises(ProviderRefusal, match=r"'common' .* was not found .* an absolute path"):
+    with pytest.raises(ProviderRefusal, match=r"'common', .* was not found .* an absolute path"):
         await provider.read(ZONE, NAMES)
     common = file.parent.parent / "common"  # below the directory of `named`
     common.write_text("www 60 A 192.0.2.1\n")
@@ -341,7 +341,7 @@ async def test_serial_that_was_not_increased_raises_a_warning(
         await trio.sleep(10)
         ((severity, sentence),) = board.rows.values()
         assert severity == "warning"
-        assert "its serial is not above the previous 7" in sentence
+        assert "its SOA serial was not increased above 7" in sentence
         in_the_way.clear()
         await trio.sleep(10)
         assert board.rows == {}

@@ -59,7 +59,7 @@ def what_it_says(cluster: Cluster) -> None:
     for word in ("leader", "barrier", "snapshot", "shutdown"):
         done = cluster.ctl("m3", "--yes", "raft", word)
         assert done.returncode == 1, word
-        assert "m3 is a dry run and does not participate in its cluster" in done.stderr, word
+        assert "m3 runs with --dry-run, so it does not participate" in done.stderr, word
     assert "m1" in cluster.raft("m3", "get_configuration")
     done = cluster.ctl("m3", "drain", "192.0.2.1", "--reason", "x")
     assert "disabled in a dry run" in done.stderr

@@ -394,7 +394,10 @@ class KubernetesElector:
         if backs_off:
             pause_s, text = self._resignations.add(reason, now.mono)
         else:
-            pause_s, text = PAUSE_S_MIN, f"releasing the Lease for {PAUSE_S_MIN:g} s: {reason}"
+            pause_s, text = (
+                PAUSE_S_MIN,
+                f"releasing the Lease, and not competing for it for {PAUSE_S_MIN:g} s: {reason}",
+            )
         self._context.note("resigned", text)
         token = None if self._published is None else self._published.token
         self._contest.give_up(now.boot + pause_s)

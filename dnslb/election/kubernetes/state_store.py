@@ -548,9 +548,9 @@ class KubernetesStateStore:
         """
         await self._began_without_state.wait()
         sentence = (
-            f"{self._where} was missing or empty when this instance became the leader, but "
-            "this owner id has written DNS before: any earlier drains, forces and pauses are "
-            "lost"
+            f"{self._where} was missing or empty when this instance became the leader, "
+            "although this installation has written DNS before, so any earlier overrides "
+            "(drain, force, pause) are lost"
         )
         step = (
             "check dnslbctl overrides and dnslbctl changes, and reapply the missing "

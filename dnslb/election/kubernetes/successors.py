@@ -140,9 +140,15 @@ class LeaseSuccessors:
                 except KubernetesConflict:
                     await trio.sleep(0.05)
                 except KubernetesError as error:
-                    log.warning("cannot exchange provider probes through the Lease: %s", error)
+                    log.warning(
+                        "cannot use the Lease to check which instances can reach the DNS "
+                        "providers: %s",
+                        error,
+                    )
                     return
-        log.warning("cannot exchange provider probes through the Lease: timed out")
+        log.warning(
+            "cannot use the Lease to check which instances can reach the DNS providers: timed out"
+        )
 
 
 def _holder(lease: KubernetesObject) -> JsonValue:

@@ -93,8 +93,8 @@ class MembershipChanges:
                 if address != before.address and member_id in self._living():
                     raise CommandRefused(
                         f"{member_id} is running at {before.address}, and the instance at "
-                        f"{address} has the same id: give that one a different "
-                        "instance-identifier."
+                        f"{address} has the same id: give the instance at {address} a "
+                        "different instance-identifier."
                     )
                 raise CommandRefused(
                     f"{member_id} has a different state directory than the existing member "
@@ -160,7 +160,8 @@ class MembershipChanges:
                 await self._change(undone)
             return
         raise CommandRefused(
-            f"{failure} The rollback for {member_id} is not committed yet: check get_configuration."
+            f"{failure} Undoing the membership change for {member_id} is not committed yet: "
+            "check the result with get_configuration."
         )
 
     def _caught_up(self, member_id: str) -> bool:
@@ -255,8 +256,8 @@ class MembershipChanges:
         now = self._node.member.journal.configuration_index
         if previous_index not in (0, now):
             raise CommandRefused(
-                f"The configuration is at index {now}, not {previous_index}: check "
-                "get_configuration and try again."
+                f"The cluster membership is at index {now}, not at the given index "
+                f"{previous_index}: check get_configuration and try again."
             )
 
     def _living(self) -> frozenset[str]:
@@ -328,7 +329,8 @@ class AsyncOperations:
         self._prune()
         if self._nursery is None or len(self._kept) >= KEPT_MAX:
             raise CommandRefused(
-                f"{KEPT_MAX} commands are running or awaiting `forget`; try again later."
+                f"Too many raft commands ({KEPT_MAX}) are running or have not been cleared "
+                "with `forget`; try again later."
             )
         token = secrets.token_hex(8)
         one = self._kept[token] = _Operation(what, mono_s())

@@ -128,8 +128,8 @@ def no_leader_alert(
     member uses the "wan" timing profile.
     """
     sentence = (
-        f"{me} has no leader, so DNS is not updated unless one exists elsewhere. {reached} of "
-        f"{voters} voters reachable (quorum {needed})"
+        f"{me} has no leader, so DNS is not updated unless the other members have a leader. "
+        f"{reached} of {voters} voters reachable (quorum {needed})"
     )
     if missing:
         sentence += f". {_join_truncated(list(missing.values()), '; ')}"
@@ -162,8 +162,8 @@ def unstable_lease_alert(me: str, lease_s: float, *, is_wan: bool) -> AlertText:
     """Return the alert for a leader whose lease renewals keep arriving too late."""
     return AlertText(
         "critical",
-        f"the leader {me} cannot keep its lease, so DNS updates are delayed or blocked: a "
-        f"quorum must acknowledge each heartbeat within {lease_s:g} s",
+        f"the leader {me} keeps losing its lease because a quorum does not acknowledge its "
+        f"heartbeats within {lease_s:g} s, so DNS updates are delayed or blocked",
         f"a member or the network between the members is too slow: {_slow_cluster_step(is_wan)}",
     )
 
@@ -223,7 +223,7 @@ def missed_bootstrap_alert(me: str, address: str, there: str, cluster_id: str) -
     return AlertText(
         "warning",
         f"{there} already belongs to the cluster {cluster_id}, but {me} has an empty state "
-        "directory: it is waiting to be added, and does not vote until then",
+        f"directory, so {me} is waiting to be added to the cluster and does not vote yet",
         f"run on {there}: {replace_member_commands(me, me, address)}",
         AlertFacts(command=add_voter_command(me, address)),
     )

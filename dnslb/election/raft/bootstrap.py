@@ -99,7 +99,7 @@ class ClusterBootstrap:
             self._missing[peer] = str(refused).removesuffix(".")
             return
         if hello.command_version < self._node.member.settings.command_version:
-            self._missing[peer] = f"{peer} runs an older release"
+            self._missing[peer] = f"{peer} runs an older dnslb version"
             return
         self._missing.pop(peer, None)
         if hello.cluster_id:

@@ -512,7 +512,7 @@ class CloneDetector:
             if not has_run:
                 us = directory.identity().id
                 said = CloneCheckResult(
-                    True, f"this state directory lacks a later run of {us} that it has seen"
+                    True, f"{us} has since been started from another copy of this state directory"
                 )
             if said.passing:
                 self._on_name_conflict(peer)
@@ -545,7 +545,7 @@ class CloneDetector:
     ) -> None:
         why = verdict.objection
         if not said.has_run:
-            why = f"its state directory lacks the last known run of {peer}"
+            why = f"its state directory is an outdated copy, made before {peer} last started"
         elif verdict.passing:
             return
         sentence = f"rejected a clone of {peer} running at {theirs.address}: {why}"

@@ -392,7 +392,8 @@ class RaftElection:
             await trio.lowlevel.checkpoint()
             us = self.node.member.id
             raise CommandRefused(
-                f"{us} is a dry run and does not participate in its cluster; use another member"
+                f"{us} runs with --dry-run, so it does not participate in its cluster; run "
+                "this command on another member"
             )
         return await self._commands.execute(command)
 
@@ -445,7 +446,10 @@ class RaftElection:
             return await self.perform_here(command, timeout_s)
         reply = await self._forwarding.forward_operator_command(leader, command, timeout_s)
         if command.wait and reply.ok and not reply.waited:
-            why = f"the leader {leader} runs an older release and did not wait for DNS"
+            why = (
+                f"the leader {leader} runs an older dnslb version and did not wait for DNS to be "
+                "updated"
+            )
             return CommandReply(False, (*reply.sentences, why))
         return reply
 
@@ -486,14 +490,18 @@ class RaftElection:
         wanted = next_epoch(self._clock.now().wall, epoch)
         if wanted > EPOCH_MAX:
             raise StoreError(
-                f"the marker's epoch {epoch} is too high to exceed; remove the marker with "
-                f"'dnslb fence reset {zone} --config FILE'"
+                f"cannot take over {zone}: the epoch in its ownership marker ({epoch}) is too "
+                "high for dnslb to write a higher one; remove the marker with 'dnslb fence "
+                f"reset {zone} --config FILE'"
             )
         try:
             await self._membership.raise_epoch(wanted)
             await self.record_marker(zone)
         except CommandRefused as refused:
             raise StoreError(str(refused)) from refused
-        text = f"raised the cluster's epoch to {wanted}, above the ownership marker of {zone}"
+        text = (
+            f"raised the cluster's epoch to {wanted}, so that it can take over the ownership "
+            f"marker of {zone}"
+        )
         self._around.note("fence", text, epoch=wanted)
         self.node.step_down()

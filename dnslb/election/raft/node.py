@@ -239,8 +239,8 @@ class RaftNode:
         behind = self._members_lacking_version(version, spoken)
         if behind:
             raise CommandRefused(
-                f"{', '.join(behind)} has not announced support for command version {version}: "
-                "upgrade dnslb on all members first."
+                f"{', '.join(behind)} may be running a dnslb version too old for this change "
+                f"(command version {version}): upgrade dnslb on all members first."
             )
         return await self._propose(*(regular_command(one, version) for one in parts))
 

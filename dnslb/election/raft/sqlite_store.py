@@ -158,7 +158,7 @@ class SqliteStore:
             if version != FORMAT:
                 raise StoreError(
                     f"The Raft store {self.path} has format {version}, but this dnslb reads "
-                    f"format {FORMAT}: run the release that wrote it."
+                    f"format {FORMAT}: run the dnslb version that wrote it."
                 )
             [verdict] = ask("pragma quick_check(1)").fetchone()
             if verdict != "ok":

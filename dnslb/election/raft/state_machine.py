@@ -266,7 +266,8 @@ def to_bytes(changes: tuple[ReplicatedChange, ...], *, by: str, wall: float) -> 
         data = _encode(_Command(by, wall, listed))
         if from_bytes(data)[2] != changes:
             raise StoreError(
-                "The change cannot be replicated: it would not decode to the same value."
+                "The change was not saved because of an internal encoding error; please "
+                "report this bug."
             )
     except (InvalidValue, msgspec.MsgspecError, TypeError, ValueError, OverflowError) as e:
         raise StoreError(f"The change cannot be replicated: {e}.") from e
@@ -472,8 +473,8 @@ class RaftStateStore:
         )
         if teaches and (older := self._node.members_older_than(PLAIN_ADDRESSES_SINCE)):
             raise StoreError(
-                f"The dnslb release on {', '.join(older)} does not support auto-detected "
-                "checks: upgrade it."
+                "Auto-detected checks are not supported by the dnslb version on "
+                f"{', '.join(older)}: upgrade dnslb there."
             )
         wall = self._clock.now().wall
         for step in self._to_commands(changes, wall):

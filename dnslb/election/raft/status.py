@@ -289,9 +289,9 @@ class StoppedSibling:
     def why_not_bootstrapped(self, member_id: str) -> str:
         left = self.left
         return (
-            f"{member_id} does not bootstrap a cluster or update DNS: {left.directory} holds "
-            f"the stopped cluster member {left.id}, and this instance may be {left.id} under a "
-            "new name"
+            f"{member_id} will not bootstrap a cluster or update DNS, because it may be the "
+            f"stopped cluster member {left.id} under a new name: {left.directory} contains the "
+            f"state of {left.id}"
         )
 
 
@@ -561,7 +561,8 @@ class ClusterStatus:
         if ours is not None and ours.address != me.address and objection is None:
             rows[ADDRESS, me.id] = AlertText(
                 "warning",
-                f"--raft-address is {me.address}, but the cluster has {me.id} at {ours.address}",
+                f"--raft-address is {me.address}, but the other members expect {me.id} at "
+                f"{ours.address}",
                 self._step_to_new_address(ours.address),
                 NO_FACTS if member.leader is None else self._facts_to_add,
             )
@@ -612,7 +613,9 @@ class ClusterStatus:
         left = beside.left
         keep = f'if this is {left.id}, start it with instance-identifier = "{left.id}"'
         if not beside.founds:
-            sentence = f"{sentence}. {left.directory} holds the stopped member {left.id}"
+            sentence = (
+                f"{sentence}. {left.directory} contains the state of the stopped member {left.id}"
+            )
             return AlertText("info", sentence, f"{keep}; otherwise {step}", self._facts_to_add)
         step = f"{keep}; otherwise give {me.id} its own --raft-dir"
         return AlertText("critical", beside.why_not_bootstrapped(me.id), step)

@@ -376,7 +376,8 @@ class BulkRequest:
         """
         if self.sent or self.ended.is_set():
             raise ProviderTemporary(
-                f"The update of {member.write.zone} missed its bulk request and was not sent."
+                f"The update of {member.write.zone} was not sent: it was ready too late to be "
+                "included in the bulk request."
             )
         self._here.append(member)
         self.stop_waiting_for(member)

@@ -24,8 +24,7 @@ from dnslb.errors import (
 RECORD_MISSING, RECORD_PRESENT = "EF02021", "EF02022"
 _STALE = frozenset({RECORD_MISSING, RECORD_PRESENT})
 _ADVICE = {
-    "EF01000": "a value is missing or invalid; check --autodns-context, which also causes this "
-    "error",
+    "EF01000": "a value is missing or invalid; a wrong --autodns-context can also cause this error",
     RECORD_MISSING: "a record to be removed does not exist",
     RECORD_PRESENT: "a record to be added already exists",
 }

@@ -286,8 +286,8 @@ class _ZoneParser:
                     or (is_below and not _BELOW_NAME.isdisjoint(types))
                 ):
                     self.refused[name] = Blocker(
-                        f"{name} depends on the free text of {self._zone} at AutoDNS, which dnslb "
-                        f"does not change ({line.strip()[:60]!r})",
+                        f"{name} is affected by a free-text entry of {self._zone} at AutoDNS "
+                        f"({line.strip()[:60]!r}), and dnslb cannot change such entries",
                         "convert that line into a regular record",
                     )
 

@@ -98,8 +98,8 @@ class Rfc2136Fence:
         update.replace(marker_name(zone), "TXT", MARKER_TTL_S, [rdata])
         if not await self._try_update(zone, update):
             raise MarkerChanged(
-                f"Another instance acquired the ownership marker of {zone} at the same time; "
-                "it will be read again."
+                f"Another instance acquired the ownership marker of {zone} while this instance "
+                "was trying to; the marker will be read again."
             )
         self._seen[zone] = (token, rdata)
         self._on_written(zone, rdata)
@@ -182,8 +182,8 @@ class Rfc2136Fence:
         update.delete_rrset(marker_name(zone), "TXT")
         if not await self._try_update(zone, update):
             raise ProviderConflict(
-                f"The ownership marker of {zone} changed at the same time, so it was not "
-                "removed: an instance is still writing to this zone."
+                f"The ownership marker of {zone} was not removed, because it changed during "
+                "the attempt: an instance is still writing to this zone."
             )
 
     async def check(self, zone: str, token: FencingToken) -> None:

@@ -251,7 +251,9 @@ class Rfc2136Provider:
             return None
         except ProviderRefusal as refusal:
             if zone not in self._no_transfer:
-                log.warning("%s Until then, its names are queried individually.", refusal)
+                log.warning(
+                    "%s Until this is fixed, dnslb queries the zone's names individually.", refusal
+                )
             self._no_transfer[zone] = now_mono + TRANSFER_AGAIN_S
             return None
         except ProviderError as error:
@@ -292,8 +294,8 @@ class Rfc2136Provider:
             " and the ownership marker" if marked else ""
         )
         return (
-            f"the server lets {self._link.server.key_description} change {what} (BIND before "
-            "9.18.11 and PowerDNS reveal a rule for single names only at the first real "
+            f"the server lets {self._link.server.key_description} change {what} (on BIND "
+            "before 9.18.11 and on PowerDNS, per-name rules cannot be tested without a real "
             "change)"
         )
 
@@ -511,7 +513,8 @@ class PreparedUpdate:
         except MessageTooLarge as e:
             if len(changes) == 1:
                 raise ProviderRefusal(
-                    f"{changes[0].key} has too many addresses for one DNS message: use fewer."
+                    f"{changes[0].key} has too many addresses for one DNS message: configure "
+                    "fewer addresses."
                 ) from e
             half = len(changes) // 2
             return self._build_updates(changes[:half]) + self._build_updates(changes[half:])

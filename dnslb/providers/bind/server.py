@@ -258,7 +258,7 @@ def update_error(
 
 def transfer_error(server: PrimaryServer, zone: str, rcode: dns.rcode.Rcode) -> ProviderError:
     if rcode == dns.rcode.REFUSED:
-        named, where = "{ ADDRESS; }", ", where ADDRESS is this machine's"
+        named, where = "{ ADDRESS; }", ", where ADDRESS is this machine's IP address"
         if server.key:
             named, where = f'{{ key "{server.key.name}."; }}', ""
         return ProviderRefusal(

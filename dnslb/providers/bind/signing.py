@@ -37,10 +37,15 @@ async def signing_caveat(link: DnsServerClient, zone: str, *, marked: bool) -> C
     response = await link.query(partial(query, zone, "SOA", edns=True, dnssec=True))
     if response.find(zone, RRSIG) is None:
         return None
-    later = "tests it by writing the marker" if marked else "finds out only at its first change"
+    later = (
+        "tests this when it writes the ownership marker"
+        if marked
+        else "finds out only at its first change"
+    )
     return Caveat(
-        "the zone is signed, and whether the server has the private keys to sign a change was not "
-        f"tested: test it with 'dnslb check provider --canary NAME'; a running dnslb {later}",
+        "the zone uses DNSSEC, and this check did not test whether the server has the private "
+        "keys to sign changes. To test that, run 'dnslb check provider --canary NAME'; a "
+        f"running dnslb {later}",
         is_warning=True,
     )
 
@@ -75,8 +80,8 @@ class ServedMarkers:
         if zone not in self._unserved:
             return None
         return Blocker(
-            f"the server {self._link.server} accepts updates of {zone} but does not serve them, "
-            "as with inline-signing when the private DNSSEC keys are missing",
+            f"the server {self._link.server} accepts updates of {zone} but does not serve "
+            "them; with inline-signing, the private DNSSEC keys may be missing",
             "see the log of named; if it has 'no active private keys', restore the .private files "
             f"in the key-directory of {zone}, readable by named, and restart named",
         )

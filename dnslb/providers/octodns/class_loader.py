@@ -123,11 +123,11 @@ def load_class(name: str) -> Any:
         if missing == path or path.startswith(f"{missing}."):
             what = "module" if importlib.util.find_spec(package) else "package"
             raise ProviderRefusal(
-                f"The {what} {missing} of the class {name} is not installed: "
-                f"{_install_command(package)}."
+                f"The octoDNS provider {name} needs the {what} {missing}, which is not "
+                f"installed: {_install_command(package)}."
             ) from error
         raise ProviderRefusal(
-            f"The class {name} needs the module {missing}, which is not installed."
+            f"The octoDNS provider {name} needs the module {missing}, which is not installed."
         ) from error
     found = getattr(module, last, None)
     if found is None:

@@ -43,7 +43,7 @@ class ZonePlanner:
         # Check our settings too: some provider classes do not pass this one on to octoDNS.
         if self._settings.get("apply_disabled") or getattr(self._instance, "apply_disabled", False):
             return Blocker(
-                "apply_disabled is set, so the octoDNS class writes nothing",
+                "apply_disabled is set, so the octoDNS provider writes nothing",
                 "remove it from [octodns]",
             )
         return None
@@ -179,8 +179,8 @@ def _check_change(change: Any | None, edit: RRsetEdit) -> None:
             return  # Only the TTL differs, which the provider is allowed to override.
         raise WriteBlocked(
             Blocker(
-                f"octoDNS omits {edit.key} from its plan: the provider class does not support "
-                "the record type, or the record is marked as ignored",
+                f"octoDNS omits {edit.key} from its plan: the octoDNS provider does not "
+                "support the record type, or the record is marked as ignored",
                 "remove the 'ignored' flag, or remove these addresses from the configuration",
             )
         )
@@ -189,9 +189,9 @@ def _check_change(change: Any | None, edit: RRsetEdit) -> None:
     if (planned := _values(change.new)) != edit.values:
         raise WriteBlocked(
             Blocker(
-                f"the octoDNS class would write {', '.join(planned or ('nothing',))} for "
+                f"the octoDNS provider would write {', '.join(planned or ('nothing',))} for "
                 f"{edit.key} instead of {', '.join(edit.values or ('nothing',))}",
-                "check the settings of the class, or use another provider for this name",
+                "check the settings in [octodns], or use another provider for this name",
             )
         )
 

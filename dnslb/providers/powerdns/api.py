@@ -23,8 +23,8 @@ ADVICE = {
     "proxy",
 }
 HANG_UP_ADVICE = (
-    "PowerDNS closes connections from addresses that webserver-allow-from in pdns.conf does not "
-    "list: check that first"
+    "first check that webserver-allow-from in pdns.conf lists this machine: PowerDNS closes "
+    "connections from other addresses"
 )
 SEARCH_RESULTS_MAX = 10_000
 

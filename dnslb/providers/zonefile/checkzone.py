@@ -474,10 +474,13 @@ class BrokenFileMonitor:
         may_be_told = self._ask is None and first.depends_on_settings
         if may_be_told:
             sentence = (
-                f"named cannot load {path} with its default settings: {first}{more}. If so, it "
-                "will stop serving the whole zone at its next restart, if not sooner"
+                f"named cannot load {path} with its default settings: {first}{more}. If your "
+                "server uses those defaults, it will stop serving the whole zone at its next "
+                "restart, if not sooner"
             )
-            step += "; if your server is configured to accept this, list it in verify-servers"
+            step += (
+                "; if your server is configured to accept this, add the server to verify-servers"
+            )
         if self._check.command and not first.cure:
             command = ["named-checkzone", "-k", "fail", "-i", "local", zone, str(path)]
             step += f". To check the file: {shlex.join(command)}"
@@ -492,7 +495,9 @@ class BrokenFileMonitor:
                 f"Name servers cannot load {len(more)} more zone files, including that of {more[0]}"
             )
             rows["more"] = _AlertText(
-                "critical", sentence, "fix the zone files that are already listed to see the rest"
+                "critical",
+                sentence,
+                "fix the zone files named in the other alerts; the remaining files are then listed",
             )
         for subject in self._shown - rows.keys():
             alerts.clear(KIND, subject)

@@ -217,7 +217,7 @@ def read_included_file(path: Path, name: str) -> tuple[Path, tuple[int, ...], by
         )
         state = "is ambiguous" if found else "was not found"
         raise ProviderRefusal(
-            f"The file {name!r} that {path} includes {state} ({there}); use an absolute path "
+            f"The file {name!r}, included by {path}, {state} ({there}); use an absolute path "
             "in the $INCLUDE line, so that dnslb can check the file for managed names."
         )
     (file,) = found.values()
@@ -300,7 +300,10 @@ def _replaceable_status(snapshot: FileSnapshot) -> os.stat_result:
         raise WriteBlocked(Blocker(cause, f"{cure} so that dnslb can update it"))
     if not os.access(target.parent, os.W_OK | os.X_OK):
         cause = f"the dnslb user has no write permission for the directory {target.parent}"
-        fix = "grant it, because dnslb replaces zone files instead of editing them in place"
+        fix = (
+            "grant write permission on the directory, because dnslb replaces zone files instead "
+            "of editing them in place"
+        )
         raise WriteBlocked(Blocker(cause, fix))
     if (links := status.st_nlink) > 1:
         cause = f"the zone file {path} has {links} hard links, which replacing it would break"

@@ -139,7 +139,7 @@ def apply_plan(zone: ZoneText, plan: Plan, place: str, above: int | None = None)
     editor = ZoneTextEditor(zone, {change.key.name for change in plan.changes}, place)
     plan.check(editor.names)
     if plan.zone != zone.zone:
-        raise PlanRefused(f"{place} holds {zone.zone}, not {plan.zone}")
+        raise PlanRefused(f"{place} contains the zone {zone.zone}, not {plan.zone}")
     editor.check_file()
     entries = editor.edit(plan.changes).edited_entries()
     return zone._replace(entries=_with_raised_serial(zone, entries, place, above))

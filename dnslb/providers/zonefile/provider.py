@@ -357,7 +357,7 @@ class ZoneFileProvider:
                 names = ", ".join(sorted({key.name for key, _ in write.risky})[:3])
                 sentence = (
                     f"The name server did not load {self._path(zone)} after the change to "
-                    f"{names}, so dnslb rolls that change back: {why}."
+                    f"{names}, so dnslb is rolling back that change: {why}."
                 )
                 self._refusals.put(zone, write.risky, sentence)
                 return rollback_plan(plan, sentence)

@@ -260,11 +260,11 @@ class ReloadProbe:
             why = "no file-reload-command is set, and no server was found that serves the file"
             return why, "set verify-servers to the name server that reads the file"
         if test.stage is _Stage.WRITTEN:
-            why = "the test record is not served yet"
+            why = "no name server returns dnslb's test record yet"
             return why, f"wait; a server has {self.load_s_max:g} s to load the file"
         if self._dry_run:
             return "a dry run writes no test record", "run dnslb without --dry-run"
-        why = "no test record is written while the zone is paused or dnslb cannot change it"
+        why = "dnslb cannot write its test record while the zone is paused or cannot be changed"
         return why, "resume DNS updates, or resolve the other alerts of the zone"
 
 

@@ -195,8 +195,8 @@ class StaleSerialMonitor:
                         "warning",
                         KIND,
                         zone,
-                        f"{file} has changed, but its serial is not above the previous "
-                        f"{serial}: secondaries keep serving the old zone",
+                        f"{file} has changed, but its SOA serial was not increased above "
+                        f"{serial}, so secondary servers keep serving the old zone",
                         f"set the SOA serial in {file} above {serial}, and reload the zone",
                     )
 

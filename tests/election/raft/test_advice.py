@@ -108,7 +108,7 @@ async def test_leader_with_slow_acknowledgements_alerts_that_it_cannot_keep_its_
             daemon.member.node.transport.hang_up_all()
         await trio.sleep(20)
         row = "raft-slow", leader().name
-        assert "cannot keep its lease" in leader().rows[row]
+        assert "keeps losing its lease" in leader().rows[row]
         assert leader().severities[row] == "critical"
         assert 'set raft-profile = "wan" on all members' in leader().steps[row]
         for name, daemon in made.daemons.items():

@@ -112,8 +112,8 @@ async def test_duplicate_id_error_advises_a_new_id_if_the_member_is_running(
         made.daemons["d"] = RaftDaemon("c", tmp_path / "other", place="d")
         await made.open("d")
         assert await refused(a, "add_voter", "c", "d:1", "0") == (
-            "c is running at c:1, and the instance at d:1 has the same id: give that one a "
-            "different instance-identifier."
+            "c is running at c:1, and the instance at d:1 has the same id: give the instance at "
+            "d:1 a different instance-identifier."
         )
 
 
@@ -142,7 +142,7 @@ async def test_add_voter_changes_the_address_of_an_existing_member(
         index(await a.raft("add_voter", "b", "b2:1", "0"))
         assert [one.address for one in a.member.view().members] == ["a:1", "b2:1"]
         await trio.sleep(2)
-        assert "the cluster has b at b2:1" in made.daemons["b"].rows["raft-address", "b"]
+        assert "the other members expect b at b2:1" in made.daemons["b"].rows["raft-address", "b"]
 
 
 # ------------------------------------------------------------------------------------------- going

@@ -211,7 +211,7 @@ async def test_newer_command_version_is_refused_until_all_members_support_it(
 ) -> None:
     async with node_cluster("b") as (made, leader):
         assert leader.node is not None
-        with pytest.raises(CommandRefused, match=r"b has not announced .* version 2:"):
+        with pytest.raises(CommandRefused, match=r"b may be running .* version 2\):"):
             await leader.node.propose(b"new", version=2)
         for one in "ab":
             await made.stop(one)

@@ -90,8 +90,8 @@ async def test_unconfirmed_rollback_is_not_reported_as_done(
         with trio.fail_after(admin.CATCH_UP_S + 6):
             sentence = await refused(a, "add_voter", "c", "c:1", "0")
         assert sentence == (
-            "c did not catch up within 20 s. The rollback for c is not committed yet: check "
-            "get_configuration."
+            "c did not catch up within 20 s. Undoing the membership change for c is not committed "
+            "yet: check the result with get_configuration."
         )
         assert suffrages(a)["c"] == "nonvoter"
 

@@ -200,7 +200,7 @@ async def test_auto_detected_checks_are_stored_only_once_all_members_support_the
     )
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
         monkeypatch.setitem(a.member.node._versions, "b", DELTA_SINCE)
-        with pytest.raises(StoreError, match="on b does not support auto-detected checks"):
+        with pytest.raises(StoreError, match="not supported by the dnslb version on b:"):
             await a.member.store.propose((learned,))
         await a.member.store.propose((RecordAutoChecks({"www.example.org": None}),))
         monkeypatch.undo()
