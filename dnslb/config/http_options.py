@@ -121,9 +121,11 @@ def world_readable_files(headers: Iterable[tuple[str, SourcedValue]]) -> Iterato
 
 
 def secrets_in_headers(loadbalancers: Iterable[LoadBalancer]) -> set[Secret]:
-    """Return the secrets in all health check headers, which must be redacted from logs."""
+    """Return the secrets in health check headers and passwords, which logs must not show."""
     options = {e.monitor.http for lb in loadbalancers for e in lb.configured if e.monitor.http}
-    return secrets_in({header for one in options for header in one.headers})
+    passwords = {e.monitor.password for lb in loadbalancers for e in lb.configured}
+    found = secrets_in({header for one in options for header in one.headers})
+    return found | {Secret(one.value) for one in passwords if one is not None}
 
 
 def read_ca(path: Path) -> tuple[SourcedValue, str | None]:

@@ -39,6 +39,7 @@ from dnslb.model.http_options import METHODS
 from dnslb.model.loadbalancer import ADDRESSES_MAX, ALL_DOWN_POLICIES, FAILBACKS
 from dnslb.model.monitor import TEXT_LENGTH_MAX
 from dnslb.model.names import to_name
+from dnslb.model.services import ROLES
 from dnslb.model.sites import to_site
 
 
@@ -190,7 +191,7 @@ class RequestKeys:
         "password",
         SECRET,
         None,
-        "password for HTTP Basic authentication",
+        "password for HTTP Basic authentication or, with `role`, for Redis",
         "none",
     )
     token = Flag[Any](
@@ -242,6 +243,18 @@ class TcpKeys:
         None,
         "text that a `tcp` check must receive within the first 64 KiB",
         "none",
+    )
+
+
+class RedisKeys:
+    """Keys that apply only to ``redis://`` checks; they set fields of `Monitor`."""
+
+    role = Flag[Any](
+        "role",
+        choice(*ROLES),
+        None,
+        "the replication role that a `redis` endpoint must have to be healthy",
+        "any",
     )
 
 
@@ -418,6 +431,7 @@ LB_KEYS = flags_by_key(
     HttpCheckKeys,
     RequestKeys,
     TcpKeys,
+    RedisKeys,
     CommandKeys,
     PolicyKeys,
     EndpointKeys,

@@ -14,16 +14,22 @@ from dnslb.model.monitor_list import MonitorList
 def redact_settings(settings: Settings) -> Settings:
     """Return the settings without secrets, or the same object if they cannot contain any."""
     lbs = settings.loadbalancers
-    if all(one.monitor.http is None for lb in lbs for one in (*lb.endpoints, *lb.configured)):
+    if not any(
+        _may_have_secrets(one.monitor) for lb in lbs for one in (*lb.endpoints, *lb.configured)
+    ):
         return settings
     return replace(settings, loadbalancers=tuple(map(_loadbalancer, lbs)))
 
 
 def redact_monitors(monitors: MonitorList) -> MonitorList:
     """Return the monitor list without secrets, or the same object if it cannot contain any."""
-    if all(monitor.http is None for monitor in monitors.monitors):
+    if not any(map(_may_have_secrets, monitors.monitors)):
         return monitors
     return replace(monitors, monitors=tuple(map(_monitor, monitors.monitors)))
+
+
+def _may_have_secrets(monitor: Monitor) -> bool:
+    return monitor.http is not None or monitor.password is not None
 
 
 def _loadbalancer(lb: LoadBalancer) -> LoadBalancer:
@@ -49,7 +55,9 @@ def _endpoints(endpoints: tuple[Endpoint, ...]) -> tuple[Endpoint, ...]:
 
 
 def _monitor(monitor: Monitor) -> Monitor:
-    """Blank a monitor's HTTP header values and CA certificates. Its id does not change."""
+    """Blank a monitor's password, header values and CA certificates. Its id does not change."""
+    if monitor.password is not None:
+        return replace(monitor, password=SourcedValue(monitor.password.source, ""))
     http = monitor.http
     if http is None:
         return monitor

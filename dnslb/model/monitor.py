@@ -11,8 +11,8 @@ from typing import Literal, get_args
 from dnslb.errors import InvalidValue
 from dnslb.model.exec_check import EXEC, arguments_of, split_exec_url
 from dnslb.model.fingerprint import digest_of, record
-from dnslb.model.http_options import HttpOptions
-from dnslb.model.services import SERVICES, Service
+from dnslb.model.http_options import HttpOptions, SourcedValue
+from dnslb.model.services import ROLES, SERVICES, Role, Service
 
 Protocol = Literal["tcp", "http", "https", "dns", "tls", "exec", "none"]
 
@@ -90,6 +90,10 @@ class Monitor:
     """The text that a ``tcp`` check sends after connecting."""
     expect_text: str = ""
     """The text that a ``tcp`` check must receive."""
+    role: Role | None = None
+    """The replication role that a Redis server must have; None accepts any."""
+    password: SourcedValue | None = None
+    """The password with which a Redis check queries the role."""
 
     def __post_init__(self) -> None:
         if self.protocol not in PROTOCOLS:
@@ -144,6 +148,10 @@ class Monitor:
             )
         if self.service is not None and (self.protocol != "tcp" or self.service not in SERVICES):
             raise InvalidValue(f"{self.protocol} checks cannot speak {self.service!r}")
+        if self.role is not None and (self.service != "redis" or self.role not in ROLES):
+            raise InvalidValue(f"{self.kind} checks cannot require the role {self.role!r}")
+        if self.password is not None and self.role is None:
+            raise InvalidValue("a Redis check takes a password only together with a role")
         if self.has_script:
             if self.kind != "tcp":
                 raise InvalidValue(f"{self.kind} checks take neither send nor expect-text")
@@ -175,6 +183,8 @@ class Monitor:
             fields["dead_codes"] = self.dead_codes
         if self.has_script:
             fields["script"] = (self.send, self.expect_text)
+        if self.role is not None:
+            fields["role"] = (self.role, self.password)
         return record("Monitor", fields)
 
     @classmethod
@@ -260,7 +270,9 @@ class Monitor:
         http = () if self.http is None else (self.http,)
         dead = (self.dead_codes,) if self.dead_codes else ()
         script = (self.send, self.expect_text) if self.has_script else ()
-        return digest_of((*first, self.rise, self.fall, *held, *http, *dead, *script), 6).hex()
+        role = () if self.role is None else ((self.role, self.password),)
+        newer = (*held, *http, *dead, *script, *role)
+        return digest_of((*first, self.rise, self.fall, *newer), 6).hex()
 
     @property
     def is_go_compatible(self) -> bool:
@@ -273,6 +285,7 @@ class Monitor:
             and self.expect == (200, 299)
             and self.http is None
             and not self.has_script
+            and self.role is None
         )
 
     @property

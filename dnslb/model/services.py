@@ -11,6 +11,8 @@ from typing import Literal, get_args
 
 Service = Literal["imap", "ldap", "mqtt", "mysql", "postgres", "redis", "smtp", "ssh"]
 SERVICES: tuple[Service, ...] = get_args(Service)
+Role = Literal["primary", "replica"]
+ROLES: tuple[Role, ...] = get_args(Role)
 
 _BY_SCHEME: Mapping[str, Service] = {
     **{service: service for service in SERVICES},

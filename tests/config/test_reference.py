@@ -83,7 +83,15 @@ def test_the_example_shows_the_defaults() -> None:
     assert isinstance(example["lb"], dict)
     assert isinstance(example["guard"], dict)
     without_default = {"headers", "user", "password", "token", "body", "ca", "server-name"}
-    without_default |= {"dead-codes", "up-after", "path", "options-path", "send", "expect-text"}
+    without_default |= {
+        "dead-codes",
+        "up-after",
+        "path",
+        "options-path",
+        "send",
+        "expect-text",
+        "role",
+    }
     shown = {"endpoints", *LB_KEYS} - without_default
     assert set(example["lb"]["www.example.org"]) == shown
     assert set(example["guard"]) == set(GUARD_KEYS)

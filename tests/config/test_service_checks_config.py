@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import json
 
+import msgspec
 import pytest
 
+from dnslb.journal.redaction import redact_monitors
 from dnslb.model.health import DOWN, UP
 from dnslb.model.monitor_list import MonitorList
 from dnslb.model.services import SERVICES
@@ -78,3 +80,23 @@ def test_invalid_url_gets_one_error(loader: Loader, url: str, error: str) -> Non
 def test_send_without_a_tcp_check_is_reported(loader: Loader) -> None:
     warnings = loader.load(f'{LB}endpoints = ["redis://192.0.2.1"]\nsend = "x"').warnings
     assert "has no effect without a tcp:// check" in "".join(warnings)
+
+
+ROLE = 'endpoints = ["redis://192.0.2.1"]\nrole = "primary"\npassword = "hunter2"\n'
+
+
+def test_redis_password_reaches_new_agents_but_not_the_journal(loader: Loader) -> None:
+    sent = wire(loader, ROLE)
+    (entry,) = json.loads(sent.rich_body)
+    assert "url" not in entry
+    assert (entry["role"], entry["password"], sent.legacy_body) == ("primary", "hunter2", b"[]")
+    redacted = redact_monitors(sent.monitors)
+    assert b"hunter2" not in msgspec.json.encode(redacted)
+    assert redacted.ids == sent.monitors.ids
+
+
+def test_http_password_is_never_sent_to_redis(loader: Loader) -> None:
+    both = 'endpoints = ["redis://192.0.2.1", "http://192.0.2.1"]\npassword = "hunter2"\n'
+    assert wire(loader, f'{both}user = "a"').monitors.monitors[0].password is None
+    (problem,) = loader.problems(f'{LB}{both}role = "primary"')
+    assert problem.endswith("cannot be shared by role and HTTP checks")

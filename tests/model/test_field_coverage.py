@@ -26,6 +26,8 @@ HTTP = Monitor("http", HOST, 80, http=HttpOptions(body="ok"))
 COMMAND = Monitor("exec", HOST, 80, "/bin/true")
 TCP = Monitor("tcp", HOST, 6379)
 BASES = {
+    "Monitor.role": replace(TCP, service="redis"),
+    "Monitor.password": replace(TCP, service="redis", role="primary"),
     "Monitor.dead_codes": COMMAND,
     **dict.fromkeys(("Monitor.service", "Monitor.send", "Monitor.expect_text"), TCP),
 }
@@ -46,6 +48,8 @@ EXAMPLES: dict[str, object] = {
     "Monitor.http": None,
     "Monitor.dead_codes": (1,),
     "Monitor.service": "redis",
+    "Monitor.role": "primary",
+    "Monitor.password": SourcedValue("", "secret"),
     "Monitor.send": "version\r\n",
     "Monitor.expect_text": "VERSION",
     "HttpOptions.method": "POST",

@@ -164,6 +164,25 @@ async def test_silence_fails_only_after_a_completed_exchange(states: ServerState
         assert (await check("redis", port, states, 0.05)).reason.kind == "timeout"
 
 
+@pytest.mark.parametrize(
+    ("login", "role", "healthy"),
+    [
+        pytest.param(b"+OK\r\n", b"*3\r\n$6\r\nmaster\r\n:0\r\n*0\r\n", True, id="primary"),
+        pytest.param(b"+OK\r\n", b"*5\r\n$5\r\nslave\r\n", False, id="replica"),
+        pytest.param(b"-WRONGPASS invalid\r\n", b"", None, id="wrong-password"),
+        pytest.param(b"hi\r\n", b"", False, id="not-redis"),
+    ],
+)
+async def test_redis_role_must_match(login: bytes, role: bytes, healthy: bool | None) -> None:
+    requests = b"*2\r\n$4\r\nAUTH\r\n$2\r\npw\r\n", b"*1\r\n$4\r\nROLE\r\n"
+    script = Script(requests[0], login, requests[1], role)
+    async with endpoints.serving(script) as port:
+        password = SourcedValue("", "pw")
+        monitor = Monitor("tcp", HOST, port, service="redis", role="primary", password=password)
+        assert (await both_ways.check_without_task(monitor)).healthy is healthy
+    assert script.received == b"".join(requests[: 2 if role else 1])
+
+
 async def test_refused_mysql_login_is_not_repeated_until_its_time(states: ServerStates) -> None:
     script = Script(b"", MYSQL_GREETING, MYSQL_LOGIN, MYSQL_DENIED)
     async with endpoints.serving(script) as port:

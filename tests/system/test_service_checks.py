@@ -8,15 +8,16 @@ from contextlib import closing
 import pytest
 import trio
 
+from dnslb.model.http_options import SourcedValue
 from dnslb.model.monitor import Monitor
-from dnslb.model.services import service_named
+from dnslb.model.services import Role, service_named
 from dnslb.sources.prober.checks import mysql
 from dnslb.sources.prober.checks.http import TrustStore
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
 from dnslb.sources.prober.checks.service import ServerStates
 from dnslb.sources.prober.result import REFUSED, SUCCESS, CheckResult
 from tests.patience import PATIENCE_S
-from tests.system.service_servers import Server, running
+from tests.system.service_servers import Server, program, running
 
 pytestmark = pytest.mark.long
 
@@ -84,6 +85,34 @@ async def test_check_follows_the_state_of_the_server(scheme: str) -> None:
         await checker.until(CheckResult(False, REFUSED))
         server.start()
         await checker.until(SUCCESS)
+
+
+async def test_role_check_follows_a_redis_failover() -> None:
+    async def has(role: Role, password: str = "pw") -> bool | None:
+        secret = SourcedValue("", password)
+        monitor = Monitor(
+            "tcp",
+            "127.0.0.1",
+            server.port,
+            timeout_s=9,
+            service="redis",
+            role=role,
+            password=secret,
+        )
+        return (await check_once(monitor, CheckContext(TrustStore()))).healthy
+
+    async def command(*words: str) -> None:
+        cli = [program("redis-cli"), "-p", str(server.port), *words]
+        await trio.run_process(cli, capture_stdout=True)
+
+    with running("redis") as server, closing(Checker("redis", server)) as checker:
+        await checker.until(SUCCESS)
+        assert (await has("primary"), await has("replica")) == (True, False)
+        await command("replicaof", "127.0.0.1", str(server.port))
+        await command("config", "set", "requirepass", "pw")
+        assert (await has("primary"), await has("replica")) == (False, True)
+        assert await has("replica", "wrong") is None
+        assert await checker.check() == SUCCESS
 
 
 async def test_hung_mariadb_finds_no_aborted_handshakes_when_it_resumes() -> None:

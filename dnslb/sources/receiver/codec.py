@@ -29,7 +29,7 @@ from dnslb.model.monitor import Monitor
 from dnslb.model.monitor_list import MonitorList
 from dnslb.model.reason import Reason
 from dnslb.model.response_origin import OriginNote
-from dnslb.model.services import service_named
+from dnslb.model.services import Role, service_named
 
 MONITORS_TYPE = "application/vnd.dnslb.monitors+json"
 DOUBTS_TYPE = "application/vnd.dnslb.doubts+json"
@@ -115,7 +115,7 @@ class WireHttp(msgspec.Struct, frozen=True, omit_defaults=True):
 class RichMonitor(msgspec.Struct, frozen=True):
     """One entry of a monitor list in the rich format (`MONITORS_TYPE`). Times are in seconds.
 
-    If ``http`` or ``script`` is set, the URL is in ``check`` instead of ``url``. Older agents
+    With ``http``, ``script`` or ``role``, the URL is in ``check`` instead of ``url``. Older agents
     require ``url``, so they skip the entry rather than check it incorrectly. They ignore
     ``service``, and vote by connecting.
     """
@@ -135,6 +135,8 @@ class RichMonitor(msgspec.Struct, frozen=True):
     service: str | msgspec.UnsetType = msgspec.UNSET
     script: tuple[str, str] | msgspec.UnsetType = msgspec.UNSET
     """The text to send and the text to expect."""
+    role: Role | msgspec.UnsetType = msgspec.UNSET
+    password: str | msgspec.UnsetType = msgspec.UNSET
 
 
 AnyStatus = TypeVar("AnyStatus", LegacyStatus, RichStatus)
@@ -417,12 +419,14 @@ def _from_wire_http(wire: WireHttp, entry: int, cas: dict[int, str]) -> HttpOpti
 def _to_rich(
     monitor: Monitor, id_: str, names: tuple[str, ...], http: WireHttp | None
 ) -> RichMonitor:
-    is_basic = http is None and not monitor.has_script
+    is_basic = http is None and not monitor.has_script and monitor.role is None
     return RichMonitor(
         id=id_,
         url=monitor.url if is_basic else msgspec.UNSET,
         check=msgspec.UNSET if is_basic else monitor.url,
         service=monitor.service or msgspec.UNSET,
+        role=monitor.role or msgspec.UNSET,
+        password=msgspec.UNSET if monitor.password is None else monitor.password.value,
         script=(monitor.send, monitor.expect_text) if monitor.has_script else msgspec.UNSET,
         http=msgspec.UNSET if http is None else http,
         interval=monitor.interval_s,
@@ -496,7 +500,7 @@ def read_monitors(body: bytes, *, rich: bool, interval_s: float = 1.0) -> Fetche
 
 
 def _from_rich(item: RichMonitor, http: HttpOptions | None) -> Monitor:
-    url = item.url if http is None and not item.script else item.check
+    url = item.url if http is None and not (item.script or item.role) else item.check
     send, expect_text = item.script or ("", "")
     if url is msgspec.UNSET:
         raise InvalidValue("it has no URL")
@@ -511,6 +515,8 @@ def _from_rich(item: RichMonitor, http: HttpOptions | None) -> Monitor:
         hold=None if item.hold is msgspec.UNSET else item.hold,
         http=http,
         service=service_named(item.service or ""),  # for an unknown service, only connect
+        role=item.role or None,
+        password=SourcedValue("", item.password) if item.password else None,
         send=send,
         expect_text=expect_text,
     )

@@ -211,10 +211,13 @@ CHECK_TYPES: Mapping[Protocol | Service, CheckType] = {
     **{name: _service_type(name) for name in SERVICES},
 }
 _SCRIPTED_TCP = _task(lambda monitor, context: tcp_script.check(monitor, context.keeper))
+_REDIS_ROLE = _task(lambda monitor, context: redis.check_role(monitor, context.keeper))
 
 
 def check_type_of(monitor: Monitor) -> CheckType:
     """Return the implementation of a monitor's check."""
+    if monitor.role is not None:
+        return _REDIS_ROLE
     return _SCRIPTED_TCP if monitor.has_script else CHECK_TYPES[monitor.kind]
 
 
