@@ -196,3 +196,24 @@ async def test_marker_that_others_remove_is_written_again_without_an_alarm(
     site.marker, site.loads_at_once = None, True
     await site.run(200)
     assert (site.is_blocked, site.note, site.writes) == (False, "", 2)
+
+
+@pytest.mark.parametrize("loads_at_once", [True, False])
+async def test_pending_test_is_reported_within_seconds_unless_the_server_reloads(
+    autojump_clock: MockClock, loads_at_once: bool
+) -> None:
+    site = Site()
+    site.loads_at_once = loads_at_once
+    for elapsed_s in (2, 4, 6):
+        await site.run(2.001)
+        assert bool(site.note) == (elapsed_s == 6 and not loads_at_once)
+
+
+async def test_zone_is_reported_as_untested_until_its_removed_marker_is_written_again(
+    autojump_clock: MockClock,
+) -> None:
+    site = Site()
+    await site.run(3)
+    site.marker = None
+    await site.run(30)
+    assert "has not run yet" in site.note

@@ -39,7 +39,7 @@ QUERIES_AT_ONCE = 8
 FAILED_AGAIN_S = 10.0
 RESTART_S = 60.0
 """The wait before a test that could not start, or whose marker was removed, is tried again."""
-REPORT_AFTER_S = 10.0
+REPORT_AFTER_S = 3.0
 """A reload test that takes longer than this raises an ``info`` alert."""
 
 AskText = Callable[[str, str], Awaitable[Collection[ServedText]]]
@@ -74,6 +74,14 @@ class _Test:
     is_late: bool = False
     blocker: Blocker | None = None
     lacks_server: bool = False
+
+    @property
+    def is_pending(self) -> bool:
+        """Whether the test is running, or is waiting for its first or another attempt."""
+        if self.stage is not _Stage.UNTESTED:
+            return self.stage is not _Stage.PASSED
+        is_queued = self.due_mono == float("-inf")
+        return is_queued or (self.marker is not None and not self.lacks_server)
 
 
 class ReloadProbe:
@@ -243,8 +251,7 @@ class ReloadProbe:
             zone: test
             for zone, test in self._tests.items()
             if test.began_mono <= began_by and test.blocker is None
-            if test.stage in (_Stage.WANTED, _Stage.WRITTEN)
-            or (test.lacks_server and self.command is None)
+            if test.is_pending or (test.lacks_server and self.command is None)
         }
         if not unknown:
             alerts.clear(RELOAD_UNTESTED)
@@ -262,6 +269,8 @@ class ReloadProbe:
         if test.stage is _Stage.WRITTEN:
             why = "no name server returns dnslb's test record yet"
             return why, f"wait; a server has {self.load_s_max:g} s to load the file"
+        if test.stage is _Stage.UNTESTED and not self._dry_run:
+            return "the reload test has not run yet", "wait; dnslb starts it automatically"
         if self._dry_run:
             return "a dry run writes no test record", "run dnslb without --dry-run"
         why = "dnslb cannot write its test record while the zone is paused or cannot be changed"
