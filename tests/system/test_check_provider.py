@@ -125,9 +125,9 @@ def test_a_policy_that_would_refuse_is_seen_without_writing(
     check = Check(ground, tmp_path, capsys, WWW, f"api.{ZONE}")
     before = ground.version()
     (error,) = check.errors()
-    assert error.startswith(f"{ZONE}: api.{ZONE}: ")
-    assert "refuses to change" in error
-    assert f'update-policy {{ grant "dnslb-key." name api.{ZONE}. A AAAA; }}' in error
+    assert error.startswith(f"api.{ZONE}: cannot fail over: ")
+    assert f"refuses to change the A records of api.{ZONE}" in error
+    assert f'grant "dnslb-key." name api.{ZONE}. A AAAA;' in error
     assert ground.version() == before
 
 

@@ -13,6 +13,7 @@ from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.decide.alerts.readiness import names_by_blocker
 from dnslb.decide.explanations import missing_zone_next_step
 from dnslb.errors import ProviderError
+from dnslb.model.failover_rrsets import failover_rrsets
 from dnslb.model.long_ttl import long_ttl
 from dnslb.model.proxying import proxy_blockers
 from dnslb.model.records import Capabilities, RRsetKey, ZoneReading
@@ -49,6 +50,7 @@ class ReadOnlyProviderCheck:
         self._provider = publication.provider
         self._tell = tell
         self._policies = {lb.name: lb.policy for lb in config.loadbalancers}
+        self._rrsets = {lb.name: failover_rrsets(lb) for lb in config.loadbalancers}
 
     async def run(self) -> None:
         """Check the provider, and then each zone and its names, reporting every finding."""
@@ -104,8 +106,9 @@ class ReadOnlyProviderCheck:
             self._tell(ProviderFinding("warning", provider, sentence))
 
     async def _check_zone(self, zone: str, names: list[str]) -> None:
+        configured = frozenset(key for name in names for key in self._rrsets.get(name, ()))
         try:
-            reading = await self._provider.read(zone, frozenset(names))
+            reading = await self._provider.read(zone, frozenset(names), configured=configured)
         except ProviderError as error:
             self._tell(ProviderFinding("error", zone, str(error)))
             return

@@ -19,9 +19,9 @@ from dnslb.decide.zones.pacing import RateLimitPacer, RoutineWork
 from dnslb.decide.zones.schedule import NEVER, DueTimes, WorkQueue
 from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.decision_settings import NO_PROVIDER, Settings
+from dnslb.model.failover_rrsets import failover_rrsets
 from dnslb.model.instant import Now
 from dnslb.model.lease import FencingToken
-from dnslb.model.loadbalancer import LoadBalancer, rtype_of
 from dnslb.model.names import plain_name
 from dnslb.model.operator_commands import covering_scopes
 from dnslb.model.records import (
@@ -73,11 +73,6 @@ _DEFERRAL_S_MAX = 1.0
 """The longest wait that a provider may request before a lookup counts as failed."""
 _REQUESTS_PER_PASS = 50
 """The most zone requests that start in one pass."""
-
-
-def _rrsets_of(lb: LoadBalancer) -> set[RRsetKey]:
-    """Return an RRset for each address family among the endpoints and fallbacks of ``lb``."""
-    return {RRsetKey(lb.name, rtype_of(one)) for one in (*lb.addresses, *lb.policy.fallback)}
 
 
 class ZoneRegistry:
@@ -138,7 +133,7 @@ class ZoneRegistry:
             return
         for lb in settings.loadbalancers:
             old, zone = before.by_name.get(lb.name), self.of_owner.get(lb.name)
-            if zone is None or old is lb or (old and _rrsets_of(old) == _rrsets_of(lb)):
+            if zone is None or old is lb or (old and failover_rrsets(old) == failover_rrsets(lb)):
                 continue
             if settings.provider_of(zone).capabilities.probes_rrsets:
                 self.mark_possibly_changed([zone])
@@ -149,7 +144,7 @@ class ZoneRegistry:
         if not settings.provider_of(zone).capabilities.probes_rrsets:
             return frozenset()
         lbs = (settings.by_name[name] for name in names if name in settings.by_name)
-        return frozenset(key for lb in lbs for key in _rrsets_of(lb))
+        return frozenset(key for lb in lbs for key in failover_rrsets(lb))
 
     def _provider_state(self, name: str) -> _ProviderState:
         """Return the state of the provider that serves this name or zone."""

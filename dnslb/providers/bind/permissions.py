@@ -110,8 +110,9 @@ async def check_permission(
 ) -> None:
     """Check that the server would accept our updates to ``zone``, without changing anything.
 
-    Raises `ProviderError` for the first name that may not be written. With ``marked``, the
-    ownership marker is checked too.
+    Raises `ProviderError` for the first name at which neither A nor AAAA may be written. Which of
+    the two a name needs is checked by `denied_rrsets`. With ``marked``, the ownership marker is
+    checked too.
     """
     if marked and (error := await _probe_marker(link, zone, [marker_name(zone)])) is not None:
         try:
@@ -132,13 +133,14 @@ async def _probe_marker(
 
 
 async def _check_names(link: DnsServerClient, zone: str, names: Sequence[str]) -> None:
-    update = DynamicUpdate(zone)
-    for name in names:
-        for rtype, rdata in _NOWHERE.items():
+    for rtype, rdata in _NOWHERE.items():
+        update = DynamicUpdate(zone)
+        for name in names:
             update.delete_record(name, rtype, rdata)
-    error = await _send_probe(link, zone, update, names)
-    if error is None:
-        return
+        if (error := await _send_probe(link, zone, update, names)) is None:
+            return
+        if not isinstance(error, ProviderRefusal):
+            raise error
     if len(names) == 1:
         raise type(error)(f"{names[0]}: {error}") from error
     half = len(names) // 2

@@ -290,9 +290,8 @@ class Rfc2136Provider:
         marked = self._fence is not None
         async with self._link.guard_server_switch():
             await check_permission(self._link, zone, sorted(names), marked=marked)
-        what = "the A and AAAA records of all names" + (
-            " and the ownership marker" if marked else ""
-        )
+        what = "the address records of " + ("1 name" if len(names) == 1 else f"{len(names)} names")
+        what += " and the ownership marker" if marked else ""
         return (
             f"the server lets {self._link.server.key_description} change {what} (on BIND "
             "before 9.18.11 and on PowerDNS, per-name rules cannot be tested without a real "
@@ -528,10 +527,10 @@ class PreparedUpdate:
         marked = self._fence is not None
         names = {change.key.name for change in self._plan.changes} if rehearsed else ()
         if rehearsed and rcode == dns.rcode.REFUSED:
-            await self._raise_if_invalid_hostname(names)
+            await self._raise_if_invalid_hostname()
         raise update_error(server, zone, rcode, marked=marked, rehearsed=rehearsed, names=names)
 
-    async def _raise_if_invalid_hostname(self, names: Collection[str]) -> None:
+    async def _raise_if_invalid_hostname(self) -> None:
         """Raise a specific error if REFUSED was caused by an underscore in a name.
 
         BIND refuses addresses at invalid host names even if the key has permission to change them.
@@ -541,10 +540,12 @@ class PreparedUpdate:
         )
         if not odd:
             return
+        keys = sorted(change.key for change in self._plan.changes)
         try:
-            await check_permission(self._link, self._plan.zone, sorted(names), marked=False)
+            if await denied_rrsets(self._link, self._plan.zone, keys, marked=False):
+                return  # The cause is a missing permission, not the underscore.
         except ProviderError:
-            return  # The cause is a missing permission, not the underscore.
+            return  # The caller reports the refusal itself.
         raise invalid_hostname_error(self._link.server, self._plan.zone, odd)
 
     async def _raise_conflict(self, rcode: dns.rcode.Rcode) -> NoReturn:
