@@ -141,8 +141,9 @@ async def _check_names(link: DnsServerClient, zone: str, names: Sequence[str]) -
             return
         if not isinstance(error, ProviderRefusal):
             raise error
+        refusal = error
     if len(names) == 1:
-        raise type(error)(f"{names[0]}: {error}") from error
+        raise type(refusal)(f"{names[0]}: {refusal}") from refusal
     half = len(names) // 2
     await _check_names(link, zone, names[:half])
     await _check_names(link, zone, names[half:])
