@@ -114,7 +114,7 @@ def _split_line(line: str) -> list[str]:
     """Split the text before the cursor into the words after the program name."""
     for open_quote in ("", '"', "'"):
         try:
-            # The NUL keeps an empty last word after a space.
+            # Append a NUL, so that a line that ends in a space yields an empty last word.
             words = shlex.split(f"{line}\0{open_quote}")
         except ValueError:
             continue

@@ -77,7 +77,8 @@ def requested_help(argv: Sequence[str]) -> str | None:
     if page is None:
         return None
     if page is pages.RUN:
-        # The value of a flag, such as a password, may be "-h".
+        # Parse the flags instead of searching for "-h", which could be a flag's value, such as a
+        # password.
         has_flag = any(one.name in ("h", "help") for one in scan_arguments(rest, page.flags))
     else:
         has_flag = any(word in ("-h", "-help", "--help") for word in rest)

@@ -72,8 +72,9 @@ def run(argv: Sequence[str]) -> int:
     """Run the command in ``argv`` (without the program name), and return its exit code."""
     for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
         if getattr(sys, name) is None:
-            # The caller closed this stream (>&-). Otherwise the next file opened, such as the state
-            # file, would reuse its descriptor and receive whatever a library prints.
+            # dnslb was started with this stream closed (>&-), so point it at /dev/null. Otherwise
+            # the next file opened, such as the state file, would reuse its descriptor and receive
+            # whatever a library prints.
             setattr(sys, name, os.fdopen(os.open(os.devnull, os.O_RDWR), mode))
     for stream in (sys.stdout, sys.stderr):
         if hasattr(stream, "reconfigure"):

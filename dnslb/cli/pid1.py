@@ -37,7 +37,7 @@ def fork_and_act_as_init() -> None:
         came = signal.sigwaitinfo(blocked)
         if came.si_signo == signal.SIGCHLD:
             _reap(child)
-        elif came.si_code != _FROM_KERNEL:  # the child gets terminal signals directly
+        elif came.si_code != _FROM_KERNEL:  # Terminal signals already reach the child directly.
             os.kill(child, came.si_signo)
 
 

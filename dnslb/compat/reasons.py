@@ -34,7 +34,7 @@ _PHRASES: Mapping[ReasonKind, str] = {
     "other": "",  # The empty phrase must come last, because it matches any text.
 }
 _KINDS = {phrase: kind for kind, phrase in _PHRASES.items()}
-# Older releases show these as part of the detail.
+# The text for each failure cause. Older releases show it as part of the reason's detail.
 _CAUSE_PHRASES: Mapping[Cause, str] = {
     "client-certificate": "the server requires a client certificate",
     "intermediate-certificate": "its intermediate certificate is missing, or its CA is unknown",

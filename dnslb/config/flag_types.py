@@ -166,7 +166,7 @@ def whole_seconds(low: int, high: int) -> ValueKind[int]:
 
     def read(text: str) -> int:
         try:
-            seconds = round(parse_duration(text), 6)  # "1.1h" is not exact in binary
+            seconds = round(parse_duration(text), 6)  # Round, because "1.1h" is inexact as a float.
         except InvalidValue as error:
             raise ValueError from error
         if not low <= seconds <= high or seconds % 1:

@@ -110,7 +110,7 @@ class Secret:
         return isinstance(other, Secret) and other.reveal() == self.__text
 
     def __hash__(self) -> int:
-        return hash(Secret)  # constant, because the value can change
+        return hash(Secret)  # The hash is constant, because the secret's value can change.
 
     def __reduce__(self) -> NoReturn:
         raise TypeError("a secret cannot be copied or pickled")

@@ -88,7 +88,8 @@ class ControlServer:
 
 REMOTE_LIMITS = replace(
     LIMITS,
-    # Even if every remote client opens a watch stream, some remain for local consoles.
+    # Cap remote connections below the limit on watch streams, so that some streams always remain
+    # for local consoles.
     connections_max=WATCHERS_MAX * 3 // 4,
     connections_per_peer_max=WATCHERS_MAX // 2,
     bodies_bytes_max=1024 * 1024,

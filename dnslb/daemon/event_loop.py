@@ -184,7 +184,7 @@ class Mailbox:
         # The number of queued reports that were replaced by a newer one.
         self.coalesced = 0
         # The number of reports dropped because more than ``reporters_max`` agents had a report
-        # queued. That many agents cannot all be configured.
+        # queued. That many senders cannot all be configured agents.
         self.refused = 0
 
     def __len__(self) -> int:

@@ -552,8 +552,8 @@ def make_store_source(
         agents=agents,
         clock=clock,
         alerts=alerts,
-        # Monitors left out of the list in etcd need no warning if agents can report directly,
-        # because those agents get the full list.
+        # Monitors that are left out of the list in etcd need no warning if agents can connect to
+        # dnslb directly, because such agents get the full list.
         left_out="warning" if config.healthd is None else "info",
         login=Login(
             etcd.user,

@@ -28,8 +28,8 @@ from dnslb.net.file_access import SecretFile
 from dnslb.net.journald import JournaldFormatter, is_journald_stream
 
 LINE_LENGTH_MAX = 16_384
-# Masking a shorter secret would also mask ordinary words. The `Secret` type still keeps it out of
-# messages.
+# Secrets shorter than this are not masked in logs, because that would also mask ordinary words. The
+# `Secret` type still keeps them out of messages.
 MASKED_LENGTH_MIN = 6
 # The `_NOISY` libraries log headers and full URLs, including credentials; --dump-http logs a
 # redacted version to this logger instead.

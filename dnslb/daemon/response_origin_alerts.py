@@ -28,7 +28,7 @@ class ResponseOriginAlerts:
     def add_report(self, report: Report, agents: Collection[str]) -> None:
         """Update the warnings from a report, and forget agents that are not in ``agents``."""
         if not report.complete:
-            return  # a newly started agent has not seen all responses yet
+            return  # A newly started agent has not seen all responses yet.
         last = self._suspects.get(report.agent)
         if last is not None and last[0].origins is report.origins:
             indexes = last[1]

@@ -141,7 +141,7 @@ async def check_endpoints_once(loadbalancers: Sequence[LoadBalancer]) -> Endpoin
         names = () if is_options_check(monitor) else listed.names_of(listed.index_of[monitor])
         async with limit:
             context = CheckContext(trust, names, keeper)
-            # Stored first, because the time limit may cancel the closer look.
+            # Store the result now, because the time limit may cancel the diagnosis below.
             result = results[monitor] = await check_once(monitor, context)
             results[monitor] = await with_cause(monitor, result)
             responses[monitor] = await accepted_response(monitor, result, context)

@@ -65,7 +65,8 @@ class DemoWebServer:
     async def _handle_request(self, stream: trio.SocketStream) -> None:
         async with stream:
             with contextlib.suppress(trio.BrokenResourceError):
-                request = await stream.receive_some()  # the short request arrives in one read
+                # One read is enough, because a health check's request is short.
+                request = await stream.receive_some()
                 if not any(b"X-Agent: %d\r" % number in request for number in self.unreached_by):
                     await stream.send_all(_PAGE)
 

@@ -26,7 +26,7 @@ def run_daemon(
     settings are removed from it. If ``after`` is given, startup waits until that file exists.
     """
     _die_with_parent(parent)
-    os.setsid()  # only the demo gets Ctrl-C; it then stops its members
+    os.setsid()  # Keep Ctrl-C from reaching this member; the demo stops its members itself.
     gc.enable()
     nowhere = os.open(os.devnull, os.O_RDWR)
     told = os.open(log, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)

@@ -45,7 +45,8 @@ SEARCH_S_MAX = 60.0
 RATE_LIMIT_PAUSE_S = 1.1
 PAUSES_MAX = 8
 _GATEWAY_ERRORS = frozenset({502, 503, 504})
-# Proxies send these themselves, often with a page that cannot be recognized.
+# HTTP statuses that do not prove that the application responded: proxies also generate them, often
+# with a page that does not identify the proxy.
 _INCONCLUSIVE = frozenset({204, 301, 308, 400, 403, 421, 429})
 _ORIGIN_HEADERS = ("etag", "last-modified", "server", "content-length", "content-type", "via")
 _NGINX_ETAG = re.compile(r'(W/)?"[0-9a-f]{8}-[0-9a-f]+"')
@@ -100,7 +101,8 @@ async def find_application_check(
     with trio.move_on_after(SEARCH_S_MAX):
         for server in servers[:SEARCHED_SERVERS_MAX]:
             found = await search.search_on(server)
-            # Another server can only show more if the application of this one is down.
+            # Try the next server only if this one gave no usable check and its application seems to
+            # be down. Otherwise the next server would respond in the same way.
             if found.health or found.options or server not in search.failing:
                 break
         return replace(found, limits_rate=search.limits_rate)
@@ -137,7 +139,8 @@ class _Search:
             return ApplicationCheck(health, down=tuple(sorted(self._down)))
         options = await self._find_options_path(server, health)
         if self.limits_rate and options is not None:
-            # The daemon may send both requests at once, and would count the 503 as a failure.
+            # Drop the OPTIONS check on a rate-limited server: the daemon may send both checks at
+            # once, and would count the resulting 503 as a failure.
             options, self._obstacle = None, "rate-limit"
         if health is None and options is None:
             return ApplicationCheck(obstacle=self._obstacle)
@@ -160,7 +163,8 @@ class _Search:
             if _is_web_server(response):
                 self._obstacle = "not-application" if self._given_path else self._obstacle
                 continue
-            # nginx's `return 200` and HAProxy's `monitor-uri` ignore the method. So does PHP.
+            # Detect a fixed response by sending OPTIONS: nginx's `return 200` and HAProxy's
+            # `monitor-uri` respond the same to every method. However, so do PHP scripts.
             options = await self._probe(server, "OPTIONS", path)
             is_constant = options and (options.status, options.body) == (
                 response.status,
@@ -176,7 +180,8 @@ class _Search:
 
     async def _find_options_path(self, server: str, health: Evidence | None) -> Evidence | None:
         for path in (health.path, *OPTIONS_PATHS) if health else OPTIONS_PATHS:
-            # Apache's response to OPTIONS for a file is not recognizable, but that to GET is.
+            # Send GET first, to skip static files: Apache's response to GET identifies it as the
+            # web server, but its response to OPTIONS does not.
             page = await self._probe(server, "GET", path)
             if page is None or _is_web_server(page):
                 continue
@@ -201,7 +206,8 @@ class _Search:
                 response = await self._request(server, evidence.method, evidence.path)
                 if _matches(response, evidence):
                     return
-                # An application that reports itself unhealthy still responds to one of them.
+                # Count the server as down only if both GET and OPTIONS fail. An application that is
+                # running but reports itself unhealthy still responds to one of the two.
                 get = await self._request(server, "GET", evidence.path)
                 options = await self._request(server, "OPTIONS", evidence.path)
                 (down if _is_outage(get) and _is_outage(options) else differing).add(server)
@@ -307,8 +313,9 @@ def _is_from_application(response: ClientResponse) -> bool:
         or status in _INCONCLUSIVE
         or (status >= 500 and status != 501)
         or headers.get("www-authenticate", "").lower().startswith("basic")
-        # A redirect to a login service or to another name.
+        # An absolute redirect leads to a login service or to another host name.
         or "//" in headers.get("location", "")
-        # An application answers a CORS preflight only if there is an Origin header.
+        # A proxy sent this CORS response: an application sends one only if there is an Origin
+        # header.
         or (status == 200 and not response.body and "access-control-allow-methods" in headers)
     )

@@ -110,6 +110,6 @@ class AuthoritativeLookup:
         try:
             found = (await self._query(self._zone, "MX")).find(self._zone, MX)
         except DnslbError:
-            return False  # the result is only a hint, so ignore errors
+            return False  # The result is only a hint, so ignore errors.
         # The first two bytes of an MX record are its preference.
         return found is not None and name in (decode_name(r[2:]).lower() for r in found.rdatas)

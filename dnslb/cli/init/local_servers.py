@@ -145,7 +145,8 @@ def _installation(
 ) -> _Installation | None:
     """Find the configuration of a running server from its arguments."""
     options = dict(_options(words, program.letters_with_value))
-    # NSD has -t, too, but the paths in its configuration include the chroot.
+    # Apply the chroot (-t) only for named. NSD has -t too, but the paths in its configuration
+    # already include the chroot.
     chroot = Path(options.get("-t") or "/") if program.name == "named" else NO_CHROOT
     if not chroot.is_absolute():
         # A relative chroot path depends on the server's former working directory, so read its root

@@ -82,7 +82,7 @@ class WebProber:
         self._published = published
         self._trust = TrustStore()
         self._limit = trio.CapacityLimiter(AT_ONCE_MAX)
-        # The names on one server take turns, so that the search does not flood it.
+        # One lock per server, so that the searches for its names do not all hit it at once.
         self._turns: defaultdict[str, trio.Lock] = defaultdict(trio.Lock)
 
     async def prepare(self) -> None:

@@ -152,8 +152,8 @@ class ProviderProbes:
             return None
         probe = self._probes.get(provider)
         if probe is None or probe.publication is not publication:
-            # Assume at least three members: the first one starts probing before the others are
-            # added.
+            # Assume at least three members, because the bootstrap member starts probing before the
+            # others have joined.
             members = max(self._members(), 3)
             probe = self._probes[provider] = ProviderProbe(publication, members, self.nursery)
         return probe

@@ -164,7 +164,9 @@ class Delivery:
         except (InvalidValue, ValueError):
             is_whole = False
         if not is_whole:
-            return  # The files are being rewritten; keep the old values until the next failure.
+            # The secret files are being rewritten, so keep the old values until the next failed
+            # delivery.
+            return
         for one in config.secrets:
             mask_secret(one.reveal())
         self._config = config

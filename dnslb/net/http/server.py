@@ -202,7 +202,7 @@ def _evict_one(clients: dict[ClientState, None]) -> bool:
 async def _reject_busy(stream: trio.abc.Stream) -> None:
     """Reject a connection with a 503 response and close it.
 
-    TLS connections are closed without one.
+    A TLS connection is closed without a response.
     """
     if not isinstance(stream, trio.SSLStream):
         with trio.move_on_after(1), contextlib.suppress(*_GONE):

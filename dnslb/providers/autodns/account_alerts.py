@@ -20,7 +20,7 @@ from dnslb.providers.autodns.http import CONTEXT_HEADER, SESSION_HEADER, AutoDns
 from dnslb.providers.autodns.rate_limit import RequestPriority
 from dnslb.providers.autodns.responses import AutoDnsResponse
 
-# The logger name differs from the module path because it is visible in JSON logs.
+# Keep this logger name, although it differs from the module path: JSON logs show it.
 log = logging.getLogger("dnslb.providers.autodns.account")
 
 WARN_DAYS, CRITICAL_DAYS = 30, 7

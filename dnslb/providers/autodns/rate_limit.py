@@ -24,7 +24,7 @@ LAPSE_S = 2.0
 class RequestPriority(Enum):
     """The priority of a request, as seconds added to its arrival time; lower values go first."""
 
-    FINISH = -7200.0  # Writing a change that has already started, and reading it back.
+    FINISH = -7200.0  # Requests that finish a started change, or read it back.
     UNREAD = -3600.0  # The first read after acquiring a zone's marker; writes wait for it.
     CHANGE = 0.0  # The first request of a new DNS change.
     ROUTINE = 10.0  # Periodic reads, zone searches and the password check.

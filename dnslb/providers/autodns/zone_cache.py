@@ -20,7 +20,7 @@ from dnslb.providers.autodns.zone import metadata_of
 from dnslb.providers.service import PendingEdits, PlanWrite, ServiceSession, ZoneSession, ZoneWrite
 from dnslb.providers.service_zone import ZoneSnapshot
 
-# The logger name differs from the module path because it is visible in JSON logs.
+# Keep this logger name, although it differs from the module path: JSON logs show it.
 log = logging.getLogger("dnslb.providers.autodns.readings")
 
 _ONE_CALL = Cost(1)
@@ -190,11 +190,11 @@ class ZoneCache:
             except ProviderError as error:
                 why = str(error)
             if writes != self._writes.get(zone, 0):
-                return  # dnslb wrote the zone meanwhile, and will read it back again.
+                return  # Our own write overlapped this read, so the result proves nothing.
             log.warning("reading %s again: %s", zone, why)
             news.report_changed((zone,))
-        # Remove the zone from the queues even if it was not read because this instance no longer
-        # manages it. Whichever instance now writes the zone reads it itself.
+        # Dequeue the zone even if the read was skipped because this instance no longer manages it.
+        # The instance that took over reads the zone itself.
         if self._unconfirmed.get(zone) is write:
             self._unconfirmed.pop(zone, None)
         self._doubted.pop(zone, None)

@@ -137,9 +137,9 @@ class WatchedZone:
         ours = 0 <= ahead <= now - self.updates
         self.updates = self.updates + ahead if ours else before
         if before == self.updates_before:
-            # dnslb has completed no update since the previous poll, so the serial should include
-            # all of them. Count them as seen, so that an update that did not raise the serial
-            # cannot hide an external change later.
+            # dnslb has completed no update since the previous poll, so the serial should reflect
+            # all of our updates. Count them all as seen; otherwise an update that did not raise the
+            # serial could hide a later external change.
             self.updates = max(self.updates, before)
         self.serial, self.updates_before = serial, before
         return ours

@@ -20,7 +20,7 @@ from dnslb.net.dns.wire import (
 )
 
 _POINTER_MAX = 0x3FFF
-_TSIG_ROOM = 400  # the largest TSIG record: key name, algorithm name, MAC and fixed fields
+_TSIG_ROOM = 400  # Bytes reserved for the TSIG record: key name, algorithm, MAC and fixed fields.
 
 
 class MessageTooLarge(ValueError):
@@ -77,8 +77,9 @@ class DynamicUpdate:
         """Serialize the complete update. Raises `MessageTooLarge` if it does not fit."""
         conditions, changes, wire = self._written
         if not wire or (conditions, changes) != (len(self.prerequisites), len(self._changes)):
-            # Cached, as the size is checked before sending. Both lists only grow, so lengths
-            # suffice.
+            # Cache the encoded message, which is needed for the size check and again for sending.
+            # Prerequisites and changes are only ever appended, so their counts identify the
+            # content.
             wire = self._to_wire(0, self._changes)
             self._written = (len(self.prerequisites), len(self._changes), wire)
         return message_id.to_bytes(2, "big") + wire[2:]

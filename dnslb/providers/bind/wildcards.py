@@ -62,7 +62,8 @@ class WildcardFinder:
         """Return those of ``names`` that have records of any type, found by bisection."""
         if len(names) <= NAMES_AT_ONCE:
             unused = [Prerequisite(name, "ANY") for name in names]
-            # A server that does not evaluate our prerequisites would refuse our updates, too.
+            # If the server does not evaluate the prerequisites, treat the names as unused. That is
+            # harmless, because such a server would refuse our updates too.
             if not names or await self._reader.prerequisites_hold(self._zone, unused) is not False:
                 return set()
             if len(names) == 1:
@@ -79,8 +80,9 @@ class WildcardFinder:
             for (name, asked), response in zip(part, responses, strict=True):
                 codes = (one.rtype for one in response.answer if one.owner == encode_name(name))
                 rtypes = {dns.rdatatype.RdataType.to_text(code) for code in codes}
-                # A CNAME loop causes SERVFAIL, and a server may refuse ANY. Neither should fail the
-                # read, which the other names depend on.
+                # Tolerate an error response to an ANY query, which servers may refuse, or at a
+                # CNAME, where a loop causes SERVFAIL. Failing the read would block the zone's other
+                # names.
                 is_usable = response.rcode in (dns.rcode.NOERROR, dns.rcode.NXDOMAIN)
                 if not (is_usable or asked == "ANY" or "CNAME" in rtypes):
                     raise query_error(self._link.server, self._zone, response.rcode)

@@ -61,7 +61,7 @@ def convert_provider_errors(sentence: str, *, writes: bool = False) -> Iterator[
         yield
     except (DnslbError, ProviderClassError):
         raise
-    except (Exception, SystemExit) as error:  # third-party code may even call sys.exit()
+    except (Exception, SystemExit) as error:  # A provider class may even call sys.exit().
         kind: Kind = "unknown" if writes else _classify_error(error)
         raise ProviderClassError(TaskFailure(kind, sentence, _text(error))) from error
 

@@ -104,8 +104,8 @@ class PowerDnsZoneReader:
             reading = await self._read_by_name(names, shows_disabled=True)
             if not reading.wildcards:
                 return reading
-            # A wildcard does not answer for a name that has other names below it, and only the
-            # whole zone shows those.
+            # Read the whole zone to see where the wildcard applies: it does not cover a name that
+            # has other names below it, and a read by name would not show them.
             return await unless_malformed(self._read_whole_zone(names)) or reading
         whole = await unless_malformed(self._read_whole_zone(names))
         return whole or await self._read_by_name(names, shows_disabled=shows_disabled)

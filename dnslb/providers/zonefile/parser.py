@@ -39,8 +39,9 @@ _GENERIC_TYPES = {
 }
 _CLASSES = ("IN", "CLASS1")
 
-# These patterns avoid \s, which would match the bytes 0x85 and 0xA0 within UTF-8 names. They use
-# atomic groups, because possessive quantifiers on groups are broken in Python 3.11.2 (Debian 12).
+# The patterns below avoid \s, which would match the bytes 0x85 and 0xA0 within UTF-8 names. They
+# use atomic groups, because possessive quantifiers on groups are broken in Python 3.11.2 (Debian
+# 12).
 _QUOTED = r'"(?>(?:[^"\\\r\n]++|\\.)*)"'
 _GROUP = rf'\((?>(?:[^;()"\\]++|{_QUOTED}|\\.|;[^\n]*+)*)\)'
 _REST = rf'(?>(?:[^;()"\\\r\n]++|{_QUOTED}|\\[^\r\n]?+|;[^\n]*+|{_GROUP})*)(?:\r\n?+|\n|\Z)'
@@ -251,7 +252,7 @@ class _Scan:
         self._wanted = names if isinstance(names, _AnyName) else frozenset(wanted)
         self._text = ""
         self._after_generate = False
-        # The state of the current block of pass-through text.
+        # The fields below describe the current block of unmanaged text, which is copied unchanged.
         self._from = 0
         self._has_records = False
         self._borrowed_ttl: int | None = None

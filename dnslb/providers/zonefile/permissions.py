@@ -63,7 +63,7 @@ def find_denied_process(servers: Iterable[NamedProcess], file: Path) -> NamedPro
         target = Path(os.path.realpath(file, strict=True))
         for server in servers:
             if not all(_has_permission(server, parent, stat.S_IXOTH) for parent in target.parents):
-                continue  # A process that cannot enter the directory serves other files.
+                continue  # A `named` that cannot reach the directory does not serve this file.
             if _has_permission(server, target, stat.S_IROTH):
                 return None
             refused = server

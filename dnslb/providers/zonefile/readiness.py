@@ -38,5 +38,5 @@ def _trials(rrsets: Mapping[RRsetKey, RRset], cnames: Mapping[str, str]) -> Iter
             values = tuple(value for value in rrset.values if value != address)
             yield replace(trial, after=replace(rrset, values=values))
         if RRsetKey(key.name, "A" if key.rtype == "AAAA" else "AAAA") in rrsets:
-            # If one address family fails and the other does not, the whole RRset is removed.
+            # Also try deleting the RRset, as happens when only one address family fails.
             yield replace(trial, after=None)

@@ -53,7 +53,7 @@ def marker_in(text: ZoneText) -> ReloadMarker | None:
     try:
         return found and ReloadMarker(found[1], datetime.fromisoformat(found[2]).timestamp())
     except ValueError:
-        return None  # The date was edited; the next reload test writes a new marker.
+        return None  # Ignore a marker with a garbled date; the next reload test replaces it.
 
 
 def with_marker(text: ZoneText, marker: ReloadMarker, ttl: int) -> str:

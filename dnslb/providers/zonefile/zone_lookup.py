@@ -45,7 +45,7 @@ class BatchedZoneLookup:
                 if self._next is question:
                     self._next = None
                 question.is_over.set()
-        if name not in question.found:  # The task running the batch was cancelled.
+        if name not in question.found:  # The task that ran the batch was cancelled, so retry.
             return await self.find(name, find)
         if isinstance(found := question.found[name], ProviderError):
             raise found

@@ -36,9 +36,9 @@ class Route53Adapter(Adapter):
 
     def __init__(self, instance: Any) -> None:
         super().__init__(instance)
-        # Before each address change, octoDNS lists all health checks of the account and deletes
-        # those that it created for the name. Simple record sets have none. The call also needs an
-        # extra permission, whose absence would go unnoticed until a failover.
+        # Disable octoDNS's cleanup of Route 53 health checks, which lists all of the account's
+        # checks before each address change. Simple record sets have no checks to clean up, and the
+        # call needs an extra permission whose absence would go unnoticed until a failover.
         self.patch_method(instance, "_gc_health_checks", lambda record, new: None)
 
     def add_hidden_details(

@@ -16,13 +16,13 @@ from dnslb.providers.octodns.class_loader import method_implementer, short_name
 _CLOUDFLARE = {
     "min_ttl": 60,
     "retry_period": 1,
-    # The API sporadically returns 403 for a valid token.
+    # Retry once, because Cloudflare sporadically returns 403 for a valid token.
     "auth_error_retry_count": 1,
     "records_per_page": 5000,
     "timeout": 10,
 }
 DEFAULTS: dict[str, Mapping[str, object]] = {
-    # Page rules need a permission that a DNS token lacks.
+    # Turn off page rules: reading them needs a permission that a DNS-only API token lacks.
     "octodns_cloudflare.CloudflareProvider": {**_CLOUDFLARE, "pagerules": False},
     "octodns_cloudflare.CloudflareInternalProvider": _CLOUDFLARE,
     "octodns_desec.DesecProvider": {"retries": 2, "backoff": 1, "max_sleep": 5, "timeout": 5},
