@@ -306,7 +306,8 @@ def parse(words: Sequence[str]) -> Invocation:
     if "--help" in given or "--version" in given or not rest:
         return Invocation("", [], given)
     name, *rest = rest
-    if name in ("help", "version"):  # accepted as commands too, as in git and go
+    # Accept "help" and "version" as commands too, as git and go do.
+    if name in ("help", "version"):
         given[f"--{name}"] = ""
         return Invocation(_require_command(rest[0]).name if rest else "", [], given)
     if name == COMPLETE:
@@ -363,7 +364,7 @@ def _take_options(
             if stop:
                 return [*rest, *words]
             continue
-        if word.startswith("-o") and word[2:] in _FORMATS:  # -ojson, as with kubectl
+        if word.startswith("-o") and word[2:] in _FORMATS:  # Accept -ojson, as kubectl does.
             word = f"-o={word[2:]}"
         name, equals, value = word.partition("=")
         if (option := find_option(name, allowed)) is None:

@@ -61,7 +61,8 @@ def run_read_command(session: CommandSession) -> int:
     except OSError:
         if view.exit_code is None:
             raise
-        # Ignore the write error, because this command's result is its exit code.
+        # Ignore the failed write to standard output, because this command reports its result
+        # through its exit code.
         streams.discard_output()
     return view.exit_code or 0
 

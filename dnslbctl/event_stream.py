@@ -66,7 +66,8 @@ class EventPrinter:
         """The time from which to resume after reconnecting; "" until an event has been printed."""
         if not self._printed:
             return ""
-        # Timestamps are rounded, so other events of the same millisecond may be slightly older.
+        # Start a millisecond before the last printed event: timestamps are rounded, so other events
+        # of the same millisecond may be slightly older.
         return to_time(from_time(self._printed[-1]["at"]) - 0.001)
 
     def print(self, events: Iterable[dict[str, Any]]) -> None:

@@ -31,7 +31,8 @@ def still_cached(changes: Iterable[messages.Change], now_s: float) -> str:
     applied = (change for change in changes if change["applied_at"])
     for change in sorted(applied, key=lambda change: change["applied_at"] or ""):
         name, until = change["name"], change.get("cached_until")
-        # A response cached before an earlier change may have had a longer TTL.
+        # Keep the latest expiry: a response cached before an earlier change may have had a longer
+        # TTL.
         for key in ((name, address) for address in change["before"]):
             expires_s[key] = max(expires_s.get(key, 0.0), from_time(until) if until else 0.0)
         if change.get("failover_seconds") is not None:

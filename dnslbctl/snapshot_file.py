@@ -25,7 +25,7 @@ def save(path: str, response: Mapping[str, object]) -> str | None:
     except (ValueError, KeyError, TypeError) as error:
         raise Failed(f"the response is not a snapshot; {path} is unchanged") from error
     if "stale" not in response:
-        # Releases before 0.4.0 return whatever state the member has, even none.
+        # Refuse an empty snapshot, which releases before 0.4.0 return if the member has no state.
         if not has_content:
             raise Failed(
                 f"the member has no records or overrides; use another member. {path} is unchanged"
@@ -54,7 +54,8 @@ def _replace(path: str, data: bytes) -> None:
     except BaseException:
         os.unlink(part)
         raise
-    # Not every directory can be synced. A power cut then leaves the old file or the new one.
+    # Ignore errors, since not every directory can be synced. A power cut then leaves either the old
+    # file or the new one.
     with contextlib.suppress(OSError):
         parent = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
         try:

@@ -127,7 +127,7 @@ def without_ages(value: Any) -> Any:
             if key not in _RUNNING
             and not key.endswith("_seconds")
             # Ignore an endpoint's `history` (a string), which shifts every minute. Keep a load
-            # balancer's, which is a list of decisions.
+            # balancer's `history`, which is a list of decisions.
             and not (key == "history" and isinstance(one, str))
         }
     return [without_ages(one) for one in value] if isinstance(value, list) else value

@@ -302,7 +302,10 @@ class Config:
     secrets: tuple[Secret, ...] = field(default=(), repr=False)
     """All configured secrets, so that they can be redacted from output."""
     by_flag: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
-    """The value of each flag before computed defaults were applied. A reload compares these."""
+    """The value of each flag before computed defaults were applied.
+
+    A reload compares these values to find what changed.
+    """
 
     @cached_property
     def verify(self) -> VerifyConfig:

@@ -107,7 +107,7 @@ class ChangeHistory:
         self.revision = 0
 
     def record_plan(self, zone: str, plan: ZonePlan, blocked: str | None, now: Now) -> None:
-        """Replace the open changes of ``zone`` with those of a new plan.
+        """Replace the open changes of ``zone`` with the changes of a new plan.
 
         ``blocked`` is the reason why nothing can be sent now, or None.
         """
@@ -205,8 +205,8 @@ class ChangeHistory:
         self.revision += 1
 
     def _add_done(self, rows: list[ChangeView]) -> None:
-        # The unchanged addresses of a test write are served even if the server never loads it, so
-        # it would be listed as published. The provider reports the result of its test.
+        # Leave test writes out of the history; the provider reports their result. A test write
+        # changes no address, so it would look published even if the name server never loaded it.
         rows = [row for row in rows if not row.is_test_write]
         self._done += rows
         self._unlisted += len(rows)

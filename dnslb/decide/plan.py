@@ -546,8 +546,8 @@ class Planner:
         for name, approval in inputs.operator.deletions.items():
             owned = {k: o for k, o in decisions.owned.items() if k.name == name}
             # The deletion is finished if the name is configured again or has no records of ours.
-            # Records written to the previous server or account count, since they may still prove to
-            # be ours.
+            # Records that we wrote to a previous server or account still count as ours until their
+            # ownership is settled.
             if name in inputs.settings.by_name or not (owned or name in decisions.names()):
                 out.deleted_names.append(name)
                 continue

@@ -48,8 +48,8 @@ def lapsed_rejections(
         ):
             return True
         if kind == "configuration" and not writer.active_configuration.is_agreed:
-            # Only the member with the different configuration holds this change, and that member
-            # may become the leader again.
+            # Keep the rejection while the members' configurations differ. Only the member with the
+            # other configuration holds this change, and that member may become the leader again.
             return False
         return is_known(name, kind)
 

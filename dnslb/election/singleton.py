@@ -370,8 +370,8 @@ class StateFileStore:
 
     async def _mirror(self) -> None:
         async with self._turn:
-            # The state is already durable without the mirror. A disk error will surface at the next
-            # change.
+            # Ignore errors: the state is already durable without the mirror copy, and a disk error
+            # will surface at the next change.
             with contextlib.suppress(OSError):
                 await trio.to_thread.run_sync(self._file.mirror)
 

@@ -152,7 +152,8 @@ def to_bytes(saved: SavedState, *, was_stored: bool = False) -> bytes:
     try:
         stored = _to_content(saved)
         content = _encoder.encode(stored)
-        # Skip the owned records: `_to_row` verified each one when it was first encoded.
+        # Leave the owned records out of the round-trip check: `_to_row` verified each record when
+        # it was first encoded.
         owned = saved.state.checkpoint.owned
         if not was_stored and _from_content(_contents.decode(content), owned) != saved:
             raise StoreError(

@@ -79,7 +79,7 @@ from dnslb.model.records import (
 from dnslb.model.stored_state import ConfigDigests, StoredState
 from dnslb.model.wildcards import Wildcard
 
-# The logger's name differs from the module's, and is kept because JSON logs show it.
+# Keep this logger name, although it differs from the module path: JSON logs show it.
 log = logging.getLogger("dnslb.journal.inputs")
 
 _TO_LETTERS = bytes.maketrans(bytes((UNKNOWN, UP, DOWN)), b"?ud")
@@ -506,8 +506,8 @@ class EventReader:
             case WakeupLine():
                 return WokeEvent()
             case MonitorListLine(number, monitors):
-                # Reuse the settings' list if it is equal: the controller compares identical objects
-                # much faster.
+                # Reuse the settings' monitor list if it is equal, because the controller compares
+                # identical objects much faster.
                 own = self._settings.monitors
                 is_own = monitors == _raw(own)
                 self._lists[number] = own if is_own else _decode_cached(monitors, MonitorList)

@@ -19,7 +19,7 @@ from dnslb.journal.line_format import (
     from_bytes,
 )
 
-# The logger's name differs from the module's, and is kept because JSON logs show it.
+# Keep this logger name, although it differs from the module path: JSON logs show it.
 log = logging.getLogger("dnslb.journal.reading")
 
 

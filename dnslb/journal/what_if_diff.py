@@ -59,7 +59,8 @@ def compare(
     for ours, theirs in by_key.values():
         rows, others = _pair(sorted(ours, key=_wall), sorted(theirs, key=_wall), _before_and_after)
         rows, others = _match_merged_changes(rows, others)
-        # If the configurations list different addresses, match on what was added and removed.
+        # Pair the remaining changes by the addresses that they add and remove, since the two
+        # configurations may list different addresses.
         rows, others = _pair(rows, others, _difference)
         found += rows + others
     return sorted(found, key=_wall)

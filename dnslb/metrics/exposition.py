@@ -113,7 +113,7 @@ def _head(name: str, kind: str, help_: str) -> str:
     return f"# HELP {name} {help_.translate(_HELP_ESCAPES)}\n# TYPE {name} {kind}\n"
 
 
-@lru_cache(maxsize=16_384)  # several metrics share the same endpoint labels
+@lru_cache(maxsize=16_384)  # Cached, because several metrics share the same endpoint labels.
 def _labels(names: tuple[str, ...], values: tuple[str, ...]) -> str:
     if not names:
         return ""

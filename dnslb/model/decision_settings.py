@@ -162,8 +162,9 @@ class Settings:
 
     @cached_property
     def site_sizes(self) -> Mapping[str, int]:
-        """The number of addresses per site, with "" for those without one; empty if sites are
-        unused.
+        """The number of addresses per site; empty if sites are unused.
+
+        Addresses that have no site are counted under "".
         """
         sizes = Counter(lb.sites.get(a, "") for lb in self.loadbalancers for a in lb.addresses)
         return sizes if sizes.keys() - {""} else {}

@@ -24,7 +24,8 @@ class _NamesByAddress:
 
     def __init__(self, loadbalancers: Iterable[LoadBalancer]) -> None:
         self._names: dict[str, dict[str, None]] = {}
-        # Most addresses have one name, which their explicit checks already know.
+        # Track only the addresses that several names share or that use auto-detected checks. Any
+        # other address has one name, which its explicit check already knows.
         counts = Counter(address for lb in loadbalancers for address in lb.addresses)
         self.addresses = {address for address, count in counts.items() if count > 1}
         self.addresses.update(one.address for lb in loadbalancers for one in lb.visits.servers)

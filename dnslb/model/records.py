@@ -118,7 +118,7 @@ class Change:
     reason: str
     cause: Cause
     empties_because: str | None = None
-    """The justification for deleting the RRset. `Plan.check` rejects a deletion without one."""
+    """Why the RRset may be deleted. `Plan.check` rejects a deletion that gives no reason."""
     renews: bool = False
     """Whether the RRset is rewritten unchanged, to increment the zone's serial or as a test write.
     """

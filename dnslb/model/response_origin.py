@@ -27,7 +27,8 @@ SIGN_HEADERS = (
 _CACHE_STATUS = re.compile(r"x-.*cache.*|(cf-)?cache-status")
 _APPLICATION_CACHES = ("x-drupal-", "x-nextjs-", "x-symfony-", "x-rack-")
 """The header prefixes of caches that run inside the application, so that a hit does reach it."""
-# EXPIRED and REVALIDATED did reach the application, but show that the cache stores this page.
+# Matches the cache statuses that show that a cache stores this page. That includes EXPIRED and
+# REVALIDATED, although those requests did reach the application.
 _STORED = re.compile(r"(?<![a-z-])(hit|stale|updating|expired|revalidated)(?![a-z])", re.IGNORECASE)
 _STALE = re.compile(r"(?<![a-z=-])stale(?![a-z-])|\bhit;.*\bttl=-", re.IGNORECASE)
 _SECONDS = re.compile(r"0*[1-9][0-9]*")
@@ -100,10 +101,11 @@ def _is_file(headers: Mapping[str, str]) -> bool:
     tag = etag[1]
     if re.fullmatch(r"[0-9a-f]+(-[0-9a-f]+){1,2}", tag):
         numbers = [int(part, 16) for part in tag.split("-")]
-        # nginx: seconds, then the size. Apache: the size, then microseconds.
+        # A static file's ETag contains its modification time. nginx writes the time in seconds,
+        # then the size; Apache writes the size, then the time in microseconds.
         if numbers[0] == modified or numbers[-1] // 10**6 == modified:
             return True
-    # Caddy: seconds or nanoseconds in base 36, directly followed by the size.
+    # Caddy's ETag is the time in seconds or nanoseconds, in base 36, directly followed by the size.
     digits = tag.partition("-")[0]
     return any(
         len(digits) >= length and int(digits[:length], 36) // per_second == modified

@@ -25,7 +25,10 @@ _REASON = "readiness check"
 
 
 def trial_withdrawal(rrset: RRset) -> Change:
-    """Return a change that withdraws the RRset's first address, or replaces its only one."""
+    """Return a change that withdraws the RRset's first address, for a dry run.
+
+    If the RRset has only one address, the change replaces that address instead.
+    """
     others = (value for value in _STAND_INS[rrset.key.rtype] if value not in rrset.values)
     values = rrset.values[1:] or (next(others),)
     return Change(rrset.key, rrset, replace(rrset, values=values), _REASON, "health")
@@ -34,7 +37,7 @@ def trial_withdrawal(rrset: RRset) -> Change:
 def refused_changes(
     changes: Iterable[Change], plan: Callable[[Change], object]
 ) -> dict[RRsetKey, Blocker]:
-    """Plan each change separately, and return the blockers of those that ``plan`` refuses."""
+    """Pass each change to ``plan`` separately, and return a blocker for each refused change."""
     blockers = {}
     for change in changes:
         try:

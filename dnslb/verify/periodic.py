@@ -109,7 +109,8 @@ class PeriodicChecker:
         try:
             servers = (await self._watch.find(zone)).servers
         except NameServersUnknown:
-            # Skip the name. The failed name server lookup is reported when a write is verified.
+            # Skip the name. The failed lookup of its name servers is reported when the next write
+            # is verified.
             return
         wrong: set[RRsetKey] = set()
 

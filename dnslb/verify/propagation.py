@@ -465,8 +465,8 @@ class PropagationWatcher:
 
     async def _run_zone(self, watch: ZoneWatch) -> None:
         await watch.run()
-        # The watch has nothing left to verify, and no other task has run since it found that.
-        # Deleting it therefore loses no records; later ones get a new watch.
+        # The zone's watch has nothing left to verify, and no other task has run since it checked.
+        # Deleting the watch therefore loses no records; later records get a new watch.
         del self._zones[watch.zone]
 
     # ------------------------------------------------------------------- for the zones' watches
@@ -616,8 +616,8 @@ class ZoneWatch:
         """
         old, self._servers = self._servers, {}
         self._left_out = found.left_out
-        # If the primary has several addresses, they may be different machines, and only one was
-        # read.
+        # If the primary name server has several addresses, they may be different machines, and the
+        # zone was read from only one of them.
         has_one_key = sum(server.has_key for server in found.servers) == 1
         for server in found.servers:
             watch = old.get(server)

@@ -68,7 +68,10 @@ PALETTE = (
 """The entries of the command palette: action name, title and equivalent shell command."""
 
 PREVIEW_TIMEOUT_S = 1.0
-"""Seconds to wait for the daemon's preview of a command before its form opens without one."""
+"""Seconds to wait for the daemon's preview of a command.
+
+After that, the command's form opens without the preview.
+"""
 _SITE_ALERT_KINDS = ("site-down", "site-degraded", "site-overridden")
 READ_ONLY = "this console is read-only; restart it without --read-only to run commands"
 

@@ -122,7 +122,8 @@ class Console(PaneLayout):
         self.set_interval(VOTES_EVERY_S, self._refresh_votes)
 
     def _fatal_error(self) -> None:
-        # Textual's handler prints the local variables of every frame, which may contain secrets.
+        # Bypass Textual's error handler, which prints the local variables of every frame; they may
+        # contain secrets.
         failed = self._exception
         self.crash = failed.error if isinstance(failed, WorkerFailed) else failed
         self._close_messages_no_wait()

@@ -79,7 +79,7 @@ async def _in_thread(call: Callable[[], T]) -> T:
     future: asyncio.Future[T] = loop.create_future()
 
     def settle(set_outcome: Callable[[], None]) -> None:
-        if not future.done():  # a done future here means that the caller was cancelled
+        if not future.done():  # The future is already done if the caller was cancelled.
             set_outcome()
 
     def run() -> None:
@@ -89,7 +89,7 @@ async def _in_thread(call: Callable[[], T]) -> T:
             outcome = partial(future.set_exception, error)
         else:
             outcome = partial(future.set_result, result)
-        with suppress(RuntimeError):  # the event loop is already closed
+        with suppress(RuntimeError):  # Raised if the event loop is already closed.
             loop.call_soon_threadsafe(settle, outcome)
 
     threading.Thread(target=run, daemon=True).start()

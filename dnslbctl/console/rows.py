@@ -159,8 +159,8 @@ class RowFormatter(RenderContext):
             *self._votes(row),
             *self._history_cell(sparkline.parse_history(levels)),
             self.in_dns(lb, row),
-            # Hide the age if the endpoint has an override: it is the age of the health state, which
-            # may be much older than the override.
+            # Hide the age if the endpoint has an override. It is the age of the health state, and
+            # would be mistaken for the age of the override.
             (self.since(None if row.override else row.since), "dim"),
         )
 

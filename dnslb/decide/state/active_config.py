@@ -138,12 +138,12 @@ class ActiveConfiguration:
     def __init__(self) -> None:
         self._digest = ""
         self._printed: tuple[LoadBalancer, ...] = ()
-        # The digests of our load balancers, by name.
+        # The digest of each load balancer in this instance's configuration, by name.
         self._mine: dict[str, bytes] = {}
         self._agreed = ""
         self._stored = ConfigDigests()
         self._looked_at: tuple[object, ...] = ()
-        # The names for which our configuration is to become active.
+        # The names for which this instance's configuration is to become the active one.
         self._meant: set[str] = set()
         self._faulty: set[str] = set()
         """The names whose configuration here is invalid, so the active one stays in effect."""

@@ -47,7 +47,8 @@ def inherited_overrides(
     has_absent_provider = {plain_name(name) for name in owned if name not in settings.by_name}
     originals: dict[tuple[str, str], Override] = {}
     copies: dict[tuple[str, str], Override] = {}
-    # Oldest first, so that the newest wins, as if the provider had been present for each command.
+    # Apply the overrides oldest first, so that the newest wins, as if the new provider had been
+    # configured when each command was given.
     for override in sorted(overrides.values(), key=lambda one: one.created_wall):
         if override.kind == "force-up":
             continue
@@ -55,9 +56,9 @@ def inherited_overrides(
         present, decided = configured[plain], set(override.decided_for)
         must_record = False
         if not decided:
-            # Older releases stored no provider list with an override, so assume that it covers the
-            # current providers. If a provider is absent now, store that list: once the provider is
-            # added back, nothing else would show that it missed the override.
+            # Older releases did not store which providers an override covers, so assume the current
+            # ones. If a provider is absent now, store this list, so that the provider inherits the
+            # override when it is added back.
             decided = {p for p, name in present.items() if name in owned or name == override.lb}
             must_record = bool(decided) and plain in has_absent_provider
         heirs = {

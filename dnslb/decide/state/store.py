@@ -88,8 +88,8 @@ class WriteAheadState:
         self._places_changed: dict[str, str] = {}
         self._naming: dict[str, ZoneHolder] = {}
         self._naming_changed: dict[str, ZoneHolder | None] = {}
-        # By zone, the RRsets that were written to a different server or account, or under another
-        # owner id, and may no longer be ours.
+        # By zone, the RRsets whose ownership is in doubt, because they were written to a different
+        # server or account, or under another owner id.
         self._aside: dict[str, dict[RRsetKey, OwnedRRset]] = {}
         self._guard_version = self.guard.version
         self.version = 0
@@ -97,7 +97,7 @@ class WriteAheadState:
         self.names_revision = 0
         # The newest version that is durable.
         self.committed = 0
-        # Incremented when everything is replaced by the stored state.
+        # Incremented each time all decisions are replaced by the stored state.
         self.loads = 0
         self.emptied: set[str] = set()
         """The names from which an owned RRset was removed during this process's lifetime."""
@@ -198,8 +198,9 @@ class WriteAheadState:
             place = self._places.get(owned.zone, before) or here
             holder = of_closest_zone(plain_name(owned.zone), ended) if ended else None
             if place != here and holder is not None and holder.is_final:
-                # A single provider has replaced several named ones. Each of those had a marker with
-                # our owner id, so the marker cannot show which one remains. Forget the record.
+                # Forget the record: one provider has replaced several named providers. Each of them
+                # had an ownership marker with our owner id, so the marker cannot show which of them
+                # remains.
                 self._changed[key] = None
                 del self._owned[key]
                 self.names_revision += 1
@@ -536,8 +537,8 @@ class StoreClient:
         """
         changes = accepted.changes
         if self._inherited and self._upkeep is None and not self._commands:
-            # Store the inherited overrides first. Otherwise one that this command clears would be
-            # inherited again.
+            # Store the inherited overrides first. Otherwise an override that this command clears
+            # would be inherited again.
             changes = (SetOverrides(self._inherited), *changes)
         if accepted.forget:
             keys = [key for key in self.decisions.owned if key.name in accepted.forget]
@@ -702,7 +703,8 @@ class StoreClient:
             i for i, a in operator.approvals.items() if _is_approval_expired(a.created_wall, now)
         }
         settled = RemoveSettledEntries(tuple(sorted(ids)), tuple(sorted(self._spent_names)))
-        # A failed command is not retried, so commit an empty change to detect the store's recovery.
+        # After a store error, commit an empty change to detect when the store recovers, because a
+        # failed command is not retried.
         must_probe = self.error is not None and decisions.version == decisions.committed
         if settled.held_ids or settled.names or must_probe:
             changes.append(settled)

@@ -100,7 +100,8 @@ class ZoneRegistry:
         # When this instance last became the writer, and whether no other write was in flight then.
         self._alone_since_mono = float("-inf")
         self._is_calm = False
-        # The zones that changed, came due or were removed; a pass processes only these.
+        # The zones that changed, came due or were removed; the controller's next pass processes
+        # only these zones.
         self.news: set[str] = set()
         # The zones that may need a read or a marker claim.
         self.to_ask: set[str] = set()
@@ -433,8 +434,8 @@ class ZoneRegistry:
             ):
                 if zone.needs_marker_claim(token, now.mono):
                     zone.taking = token
-                    # The marker may not have room for all names, so list the unconfigured ones
-                    # first.
+                    # The ownership marker may not have room for all names, so list the names that
+                    # are no longer configured first.
                     names = sorted(members, key=lambda one: (one in settings.by_name, one))
                     actions.append(ClaimMarker(name, token, tuple(names)))
             elif zone.needs_reading(members, self._read_interval_s(zone), now.mono):

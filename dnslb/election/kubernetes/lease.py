@@ -230,7 +230,7 @@ class LeaseElection:
         self._jitter = jitter
         self._object: KubernetesObject | None = None
         self._must_look = True
-        # When the current version was first observed, on the boot clock.
+        # When the Lease's current version was first observed, on the boot clock.
         self.changed_at = -math.inf
         # When the observed Lease expires, so that we may acquire it.
         self._free_at = -math.inf
@@ -315,7 +315,8 @@ class LeaseElection:
         self._must_look = False
         if not self._is_ours(found, record):
             self._holding = None
-            # Forget unconfirmed writes based on any other version: they can no longer succeed.
+            # Forget our unconfirmed writes that were based on another version of the Lease: they
+            # can no longer succeed.
             self._own_writes = tuple(
                 m for m in self._own_writes if (m.uid, m.basis) == version_of(found)
             )

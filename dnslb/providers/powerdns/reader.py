@@ -139,7 +139,10 @@ class PowerDnsZoneReader:
         return self._build_reading(msgspec.structs.replace(zone, rrsets=rrsets), names)
 
     async def _read_name(self, name: str) -> tuple[ApiRRset, ...]:
-        """Return the RRsets at ``name``; if one is malformed, only those that affect addresses."""
+        """Return the RRsets at ``name``.
+
+        If any RRset is malformed, return only the RRsets that affect the name's addresses.
+        """
         if found := await unless_malformed(self._api.zone(self._id, self._zone, name)):
             return found.rrsets
         rrsets: list[ApiRRset] = []

@@ -221,7 +221,8 @@ class Probe:
         self.check_type = check_type_of(monitor)
         self.explained: Reason | None = None
         self.has_lived = self.was_explained = False
-        # When the last result came, the latest check was sent, and the vote last changed.
+        # In order: when the last result arrived, when the latest check was sent, and when the vote
+        # last changed.
         self.checked_at = self.asked_at = self.turned_at = now
         # The response time of the last check; None if there was no response.
         self.round_trip_s: float | None = None

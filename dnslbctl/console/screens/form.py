@@ -50,7 +50,8 @@ class FormScreen(OverlayScreen):
     """
 
     BINDINGS: ClassVar[list[BindingType]] = [
-        # Priority bindings move the focus before the next key is handled, however fast it follows.
+        # These bindings have priority, so that the focus moves before the next key is handled,
+        # however fast the user types.
         Binding("escape", "leave", priority=True),
         Binding("tab", "go(1)", priority=True),
         Binding("shift+tab", "go(-1)", priority=True),
@@ -136,15 +137,15 @@ class FormScreen(OverlayScreen):
             return
         name, value = found
         field = next(field for field in self.form.fields if field.name == name)
-        # The query is empty if the form was closed during the request.
+        # The widget lookup finds nothing if the form was closed during the request.
         for widget in self.query(f"#{name}").results(Input):
             if widget.value == field.value:
                 widget.value = value
 
     def reevaluate(self) -> None:
         """Evaluate the form and update the screen; called after each key and each state change."""
-        # A key event may arrive after the form has closed, and a state change while its widgets are
-        # being mounted or removed.
+        # Do nothing unless the form is fully shown. A key event may arrive after the form has
+        # closed, and a state change may arrive while its widgets are being mounted or removed.
         if self._state != "open" or not self._is_top_screen() or not self._is_fully_mounted():
             return
         found = self.judgement = self._judge(self.form, self.values())

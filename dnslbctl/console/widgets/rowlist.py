@@ -217,7 +217,8 @@ class RowList(Widget, can_focus=True):
         """Repaint the visible lines whose content changed."""
         self._base = None
         if self.size and self.size != self._room:
-            # Textual does not always send a resize event when a hidden widget is shown again.
+            # Handle the resize here, because Textual does not always send a resize event when a
+            # hidden widget is shown again.
             self.on_resize()
             return
         self._map_lines()

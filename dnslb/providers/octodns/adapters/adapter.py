@@ -68,7 +68,10 @@ class Adapter:
     def remember_attributes(
         self, name: str, present: Mapping[str, Attributes], proxied: bool = False
     ) -> None:
-        """Store the attributes of the ``present`` addresses, and keep those of withdrawn ones."""
+        """Store the attributes of the ``present`` addresses.
+
+        The stored attributes of withdrawn addresses are kept.
+        """
         if not present:
             return
         known = self.metadata.get(name, RecordMetadata()).attributes

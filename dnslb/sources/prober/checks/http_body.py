@@ -11,7 +11,8 @@ _WBITS = {"gzip": (31,), "x-gzip": (31,), "deflate": (15, -15)}
 _CHARSET = re.compile(r"""charset\s*=\s*["']?([\w-]+)""", re.IGNORECASE)
 _META = re.compile(r"<meta\s[^>]*", re.IGNORECASE)
 _META_BYTES_MAX = 1024
-# The server chooses the name, and some of Python's other codecs take quadratic time.
+# Only these charsets are decoded. The server chooses the charset, and some of Python's other codecs
+# take quadratic time.
 _WEB_CHARSETS = re.compile(
     r"iso-8859-[0-9]{1,2}|windows-125[0-8]|koi8-[ru]|shift[_-]jis|euc-(jp|kr)|iso-2022-jp"
     r"|gbk|gb18030|big5|utf-16[lb]e"
@@ -57,7 +58,7 @@ def to_utf8(body: bytes, content_type: str) -> bytes:
         return body
     try:
         return body.decode(charset, "replace").encode()
-    except LookupError:  # a gap in the ISO 8859 series
+    except LookupError:  # The ISO 8859 series has unassigned numbers.
         return body
 
 
@@ -68,6 +69,7 @@ def _is_utf8(body: bytes) -> bool:
     try:
         body.decode()
     except UnicodeDecodeError as error:
-        # The size limit may have cut the last character, which proves nothing by itself.
+        # The size limit may have cut the last character in half. Accept such a body as UTF-8 only
+        # if it has a complete non-ASCII character before the cut.
         return error.end == len(body) and not body[: error.start].isascii()
     return True

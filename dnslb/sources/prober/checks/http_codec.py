@@ -121,7 +121,8 @@ def _join_headers(lines: list[tuple[str, str]]) -> dict[str, str]:
     return {name: ", ".join(some) for name, some in values.items()}
 
 
-# Runs for every successful check, and a server's responses rarely differ in these parts.
+# Cached, because this runs for every successful check and a server's responses rarely differ in
+# these arguments.
 @lru_cache(4096)
 def _origin_sign(status: int, lines: bytes, page: bytes) -> OriginSign:
     headers = _join_headers(_parse_headers(lines))

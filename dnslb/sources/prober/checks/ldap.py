@@ -8,7 +8,8 @@ from dnslb.sources.prober.result import CheckFailed, failed
 _BIND = bytes.fromhex("300c 020101 6007 020103 0400 8000")
 _UNBIND = bytes.fromhex("3005 020102 4200")
 _SEQUENCE, _INTEGER, _BIND_RESPONSE, _ENUMERATED = 0x30, 0x02, 0x61, 0x0A
-# Any other result, such as a ban on anonymous binds, comes from a working server.
+# The LDAP result codes that fail the check. Any other result, such as a ban on anonymous binds,
+# comes from a working server.
 _FAILURES = {51: "busy", 52: "unavailable"}
 
 

@@ -17,7 +17,8 @@ from dnslb.sources.prober.result import CheckFailed
 EXPECTS_PROXY = Reason("other", cause="proxy-protocol")
 _LOCAL_HEADER = b"\r\n\r\n\0\r\nQUIT\n\x20\0\0\0"
 """A PROXY protocol v2 header with the command LOCAL, which is meant for health checks."""
-# A TLS handshake record, or a response other than those to a malformed request.
+# Matches a reply that shows that the server understood the request: a TLS handshake record, or any
+# HTTP status except 400, 501 and 505.
 _UNDERSTOOD = re.compile(rb"\x16\x03|HTTP/1\.[01] (?!400|501|505)")
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from dnslb.sources.prober.checks.connection import Connection, unexpected
 
 _LINES_MAX = 50
-# OpenSSH sends these lines when it throttles a client, which it may do to one that never logs in
-# (PerSourcePenalties, since 9.8). The daemon is running, and may well serve others.
+# OpenSSH sends these lines when it throttles a client, such as a check that never logs in
+# (PerSourcePenalties, since 9.8). sshd is then running, and may well serve other clients.
 _THROTTLED = (b"Not allowed at this time", b"Exceeded MaxStartups")
 
 

@@ -24,7 +24,8 @@ async def check(monitor: Monitor, trust: TrustStore, keeper: CheckServices | Non
         with await tcp.connect(monitor.host, monitor.port) as sock:
             if keeper is not None:
                 keeper.connected()
-            # The copy stays open for `close_politely`, whatever trio does with the stream.
+            # Use a duplicate of the socket, which stays open for `close_politely` whatever trio
+            # does with the stream.
             with trio.socket.from_stdlib_socket(sock.dup()) as copy:
                 stream = await http.handshake(
                     http.first_target(monitor),
@@ -34,7 +35,8 @@ async def check(monitor: Monitor, trust: TrustStore, keeper: CheckServices | Non
                     has_ca=ca is not None,
                 )
                 trust.note_certificate(monitor, stream.getpeercert())
-                # Send close_notify. Many servers close without one, which is no failure.
+                # Send a TLS close_notify. Many servers close without sending theirs, which is not a
+                # failure.
                 with contextlib.suppress(trio.BrokenResourceError):
                     await stream.aclose()
             await Connection(sock).close_politely(b"", until)
