@@ -59,8 +59,8 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
         return 0
     print(
         f"First stop all instances with owner id {held.owner_id!r}, or remove the names in "
-        f"{zone} from their configuration. A provider with fencing rejects their next write; "
-        "others may let one more write through."
+        f"{zone} from their configuration. Otherwise they may write to the zone once more, "
+        "unless the provider supports fencing."
     )
     typed = wanted[FROM_OWNER]
     if typed is None:
@@ -69,7 +69,10 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
         raise DnslbError(f"{typed!r} is not the zone's current owner id; nothing was changed")
     with_provider(config, lambda at, _: adopt_marker(config, zone, held, at), limit_s=WORK_S_MAX)
     print(f"{zone} now belongs to {config.owner_id!r}.")
-    print("A running dnslb claims the zone at its next retry; run 'dnslbctl sync' to retry now.")
+    print(
+        "A running dnslb starts updating the zone at its next retry; run 'dnslbctl sync' to retry "
+        "now."
+    )
     return 0
 
 
@@ -91,8 +94,8 @@ def _adopt_all(wanted: Arguments, environ: Mapping[str, str] | None) -> int:
         zones = survey.with_owner(owner.__eq__)
         print(f"Owner id {owner!r} holds {format_zone_count(zones)}: {format_zone_list(zones)}.")
     print(
-        "First stop all instances with that owner id. A provider with fencing rejects their "
-        "next write; others may let one more write through."
+        "First stop all instances with that owner id. Otherwise they may write to each zone "
+        "once more, unless the provider supports fencing."
     )
     typed = wanted[FROM_OWNER]
     if typed is None:
@@ -110,5 +113,5 @@ def _adopt_all(wanted: Arguments, environ: Mapping[str, str] | None) -> int:
             f"Zones that still belong to other owner ids: {left}. Repeat the command for each "
             "owner id."
         )
-    print("Run 'dnslbctl sync' to make a running dnslb claim them now.")
+    print("Run 'dnslbctl sync' to make a running dnslb start updating the adopted zones now.")
     return int(bool(survey.troubles or left) or done < len(theirs))

@@ -105,7 +105,7 @@ class CertificateAuthority:
         self._certificate = _load_certificate(cert)
         self._key = _load_key(key)
         if self._key.public_key() != self._certificate.public_key():
-            raise DnslbError(f"{key} does not match {cert}")
+            raise DnslbError(f"the private key {key} does not match the CA certificate {cert}")
         if not _is_ca(self._certificate):
             raise DnslbError(f"{cert} is not a CA certificate")
         self._ends = self._certificate.not_valid_after_utc
@@ -125,7 +125,8 @@ class CertificateAuthority:
         files = _files(self._directory, request.name, self._expiry_for(request))
         _refuse_to_overwrite(
             files,
-            "to renew it, move the old certificate and key away; otherwise choose another name",
+            "to renew the certificate, move the old certificate and key away; to issue a "
+            "separate certificate, choose another name",
         )
         _write_pair(files, self.issue_in_memory(request))
         return files

@@ -32,9 +32,9 @@ from dnslb.model.names import to_qualified_name
 USAGE = FENCE_RESET.usage
 AFTER_RESET = (
     "Without a marker, {} claimed by the next instance that writes there, whatever its owner "
-    "id. If two instances with the same owner id write there, the older writer is fenced out "
-    "at its next write. A single (non-clustered) instance stays fenced out until it is "
-    "restarted."
+    "id. Make sure that only the intended installation is running: if two instances with the "
+    "same owner id write there, the older writer is fenced out and stops updating DNS. A "
+    "single (non-clustered) instance then stays fenced out until it is restarted."
 )
 
 
@@ -44,7 +44,7 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
     Raises `DnslbError` if the operator does not confirm or the provider fails.
     """
     if argv[:1] != ["reset"]:
-        raise DnslbError(f"expected fence reset; usage: {USAGE}")
+        raise DnslbError(f"unknown or missing subcommand of 'dnslb fence'; usage: {USAGE}")
     wanted = parse_arguments(argv[1:], (YES, ALL), USAGE)
     if wants_all_zones(wanted, USAGE):
         return _reset_all(wanted, environ)
@@ -85,7 +85,7 @@ def _reset_all(wanted: Arguments, environ: Mapping[str, str] | None) -> int:
             "checked): there is nothing to reset."
         )
         return 0
-    print(f"{format_zone_count(ours)} with our ownership marker: {format_zone_list(ours)}.")
+    print(f"Found {format_zone_count(ours)} with our ownership marker: {format_zone_list(ours)}.")
     print(AFTER_RESET.format("a zone is"))
     if not wanted[YES]:
         typed = prompt_operator(

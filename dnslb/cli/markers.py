@@ -36,7 +36,8 @@ def require_fence(config: Config, publication: ProviderBundle) -> Fence:
     if publication.fence is None:
         setting = " with --bind-ownership off" if config.bind else ""
         raise DnslbError(
-            f"provider {config.provider_text} uses no ownership marker{setting}: nothing to change"
+            f"provider {config.provider_text} uses no ownership marker{setting}, so there is "
+            "no marker to adopt or reset"
         )
     return publication.fence
 
@@ -71,7 +72,10 @@ async def remove_marker(
     elif await read_marker(fence, zone) == shown:
         await fence.reset(zone)
     else:
-        raise ProviderConflict(f"the marker changed after it was shown; {zone} was not modified")
+        raise ProviderConflict(
+            f"the ownership marker changed while this command was running, so {zone} was not "
+            "modified; run the command again"
+        )
 
 
 # With --all, one confirmation covers exactly the zones that were listed. If one zone fails, the
@@ -106,7 +110,7 @@ class ZoneMarkers:
         marker".
         """
         if self.troubles:
-            raise DnslbError("not all markers could be read; nothing was changed")
+            raise DnslbError("not all markers could be read, so nothing was changed")
 
 
 def read_configured_markers(config: Config) -> ZoneMarkers:
@@ -207,7 +211,7 @@ def wants_all_zones(wanted: Arguments, usage: str) -> bool:
     if not wanted[ALL]:
         return False
     if wanted.words:
-        raise DnslbError(f"expected a zone or --all, found both; usage: {usage}")
+        raise DnslbError(f"give either a zone or --all, not both; usage: {usage}")
     return True
 
 

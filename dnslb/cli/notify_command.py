@@ -38,7 +38,8 @@ def run(argv: Sequence[str]) -> int:
         url = notify.heartbeat.reveal()
         run_async(lambda: _send_heartbeat(url, f"{notify.heartbeat_receiver}"))
         print(
-            f"heartbeat sent to {notify.heartbeat_receiver}, which now expects regular heartbeats"
+            f"heartbeat sent to {notify.heartbeat_receiver}, which now expects regular "
+            "heartbeats and may alert unless dnslb is running"
         )
     return 0
 

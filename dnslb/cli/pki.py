@@ -93,11 +93,14 @@ def _build_request(given: Arguments, name: str) -> CertificateRequest:
         raise DnslbError(f"--host is given {len(hosts)} times; the limit is {_HOSTS_MAX}")
     if role == "member" and not hosts:
         raise DnslbError(
-            "a member needs --host for each name or address that others use to reach it: the "
-            "host in its --raft-address, and the host in the agents' --upstream"
+            "a member needs --host for each name or address that others use to reach it. "
+            "Include the host in its --raft-address and the host in the agents' --upstream"
         )
     if role != "member" and hosts:
-        raise DnslbError(f"--host is only for members; role {role} gets a client certificate")
+        raise DnslbError(
+            f"--host is only for members; a certificate for role {role} needs no host name, so "
+            "omit it"
+        )
     return CertificateRequest(name, role, hosts, given[VALID_DAYS])
 
 

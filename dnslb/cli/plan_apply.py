@@ -119,8 +119,8 @@ async def apply_advice(config: Config, changes: Sequence[NetChange]) -> str | No
         if all(row["state"] != "held" for row in rows):
             return "the running dnslb applies these changes automatically"
         return (
-            "the running dnslb holds this plan for approval; to apply it, add --apply "
-            f"{plan_id(changes)}"
+            "the running dnslb holds this plan for approval; to apply it, repeat this command "
+            f"with --apply {plan_id(changes)}"
         )
     return None
 
@@ -198,15 +198,18 @@ def _check_leader(status: Status) -> None:
     leader = status["leader"]
     if status["dry_run"]:
         raise CommandRefused(
-            "the running dnslb is in dry-run mode and writes nothing; restart it without "
-            f"--dry-run, and {_ITSELF}"
+            "the running dnslb is in dry-run mode and writes nothing. If you restart it "
+            f"without --dry-run, {_ITSELF}"
         )
     if leader is None:
         raise CommandRefused(
             "there is no leader, so nothing was changed; see dnslbctl status, and try again"
         )
     if status["role"] != "leader" and status["election"] != "raft":
-        raise CommandRefused(f"nothing was changed: apply the plan on the leader, {leader['id']}")
+        raise CommandRefused(
+            "nothing was changed, because this instance is not the leader; apply the plan on the "
+            f"leader, {leader['id']}"
+        )
 
 
 def _blocking_pause(changes: Iterable[NetChange], status: Status) -> str | None:
@@ -310,7 +313,8 @@ async def explain_plan_difference(
     for name in names[:SHOWN_MAX]:
         if not await _daemon_has_same_endpoints(socket, config, name):
             return (
-                f"it has a different configuration for {name}; run dnslbctl reload to load this one"
+                f"it has a different configuration for {name}; run dnslbctl reload to make it "
+                "reread its configuration file"
             )
     return (
         "its settings or health check results may differ from this plan's; see dnslbctl why "

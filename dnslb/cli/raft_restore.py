@@ -34,14 +34,16 @@ def restore_snapshot(config: Config, path: Path, newest_marker: Callable[[], int
     directory = config.raft.directory
     if (directory / DATABASE_NAME).exists():
         raise DnslbError(
-            f"{directory} already contains a member's Raft state; move it away if that member "
-            "and its cluster are gone. Nothing was changed."
+            f"{directory} already contains a member's Raft state. If that member and its "
+            "cluster are permanently gone, move the directory away and try again. Nothing was "
+            "changed."
         )
     saved = state_codec.from_bytes(_read(path), str(path), "take another snapshot")
     if is_empty(saved.state):
         raise DnslbError(
-            f"--from {path}: the snapshot has no records or overrides; use another one, or "
-            "start a new cluster with --raft-bootstrap. Nothing was changed."
+            f"--from {path}: the snapshot has no records or overrides, so there is nothing to "
+            "restore. Use another snapshot, or start a new cluster with --raft-bootstrap. "
+            "Nothing was changed."
         )
     if config.dry_run:
         print(f"{path} can be restored. Nothing was changed (--dry-run).")
@@ -63,7 +65,7 @@ def restore_snapshot(config: Config, path: Path, newest_marker: Callable[[], int
     print(f"{us.id} is the only member of the new cluster {cluster_id}, epoch {epoch}.")
     records = len(saved.state.checkpoint.owned)
     print(f"Restored {plural(records, 'managed record')} and {plural(orders, 'override')}.")
-    print("Start it, and add the other members with dnslbctl raft add_voter.")
+    print("Start dnslb on this host, then add the other members with dnslbctl raft add_voter.")
     return 0
 
 

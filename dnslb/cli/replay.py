@@ -55,7 +55,10 @@ def _replay(directory: Path, settings: Settings | None, wanted: Arguments) -> in
     if wanted[SINCE] or not wanted[JOURNAL]:
         since_wall = _parse_since(wanted[SINCE] or _DEFAULT_SINCE)
     if begins_wall > since_wall:
-        print(f"dnslb: the journal begins at {to_time(begins_wall)}", file=sys.stderr)
+        print(
+            f"dnslb: the journal begins at {to_time(begins_wall)}, so the replay starts there",
+            file=sys.stderr,
+        )
         since_wall = begins_wall
     retold = simulate_what_if(past, settings, max(begins_wall, since_wall - _WARM_UP_S))
     real = [one for one in retold.real if (one.applied_wall or 0.0) > since_wall]
@@ -67,8 +70,8 @@ def _replay(directory: Path, settings: Settings | None, wanted: Arguments) -> in
         _print_comparison(rows, since_wall)
     if unseen := len(real) - len(known):
         print(
-            f"dnslb: {plural(unseen, 'change')} cannot be compared: this "
-            "instance was not running, or too few agents had reported yet",
+            f"dnslb: {plural(unseen, 'change')} cannot be compared: at the time, this instance "
+            "was not running, or too few agents had reported",
             file=sys.stderr,
         )
     return 2 if any(row.later_s is None for row in rows) else 0
@@ -120,8 +123,8 @@ def _replay_exactly(directory: Path) -> int:
         print(f"dnslb: skipped {file.path.name}: {file.why}", file=sys.stderr)
     if not count:
         raise DnslbError(
-            "--exact needs a journal that includes a daemon startup; omit it "
-            "to compare only the DNS changes"
+            "--exact needs a journal that includes a daemon startup; omit --exact to compare "
+            "only the DNS changes"
         )
     how = "apart from their wording" if is_reworded else "byte for byte"
     print(f"{plural(count, 'decision')} would have been the same, {how}")

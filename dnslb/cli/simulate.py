@@ -87,7 +87,10 @@ def _print_time_breakdown(outage: SimulatedOutage, written: DnsUpdateTime | None
         print(f"             {noticing.silent} if a host stops responding")
     print(f"  decision   {DurationRange(min(outage.decided_s), max(outage.decided_s))}")
     if written is None:
-        print("  DNS write  not included: this instance made no change in the last 24 hours")
+        print(
+            "  DNS write  not included: no DNS change by this instance in the last 24 hours to "
+            "measure"
+        )
     else:
         measured = plural(written.measured, "change")
         print(

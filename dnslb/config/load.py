@@ -67,8 +67,9 @@ def load_config(
     if POD_MARKER_VARIABLE in environ and not values.is_given(Config.election):
         findings.warn(
             "",
-            "if the daemon in this pod is configured with flags, repeat them here: kubectl "
-            "exec inherits only its environment variables, such as ELECTION",
+            "this command cannot see the flags of the daemon in this pod, because kubectl "
+            "exec inherits only environment variables, such as ELECTION. If the daemon is "
+            "configured with flags, repeat them here",
         )
     provider = read_provider(values, octodns, findings)
     findings.raise_if_fatal()
@@ -107,8 +108,8 @@ def _previous_member_id(values: SettingValues, name: str, findings: ProblemColle
         findings.warn(
             f"--{Config.instance_id.name}",
             f"the host name is now {name}, but {directory / earlier} belongs to member "
-            f"{earlier} at the same address, so this instance keeps the ID {earlier}; add "
-            f'{Config.instance_id.key} = "{earlier}" to its configuration',
+            f"{earlier} at the same address, so this instance keeps the ID {earlier}. To stop "
+            f'this warning, add {Config.instance_id.key} = "{earlier}" to its configuration',
         )
     return earlier
 

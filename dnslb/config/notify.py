@@ -121,10 +121,12 @@ def read_notify(
         findings.error(origin.place(), str(error))
         return None
     if config.command and config.webhook is not None:
-        findings.error(origin.place(), "expected either a command or a webhook, found both")
+        findings.error(origin.place(), "command and webhook are both set; keep only one of them")
         return None
     if not config.sends_alerts and config.heartbeat is None:
-        findings.error(origin.place(), "expected a command, a webhook or a heartbeat")
+        findings.error(
+            origin.place(), "no destination is configured; set command, webhook or heartbeat"
+        )
         return None
     if config.command:
         _check_command(config, origin, findings)

@@ -62,7 +62,10 @@ def find_errors(
         if not any(providers):
             yield (
                 place,
-                f"{what} require tables such as [provider.inside] whose zones contain this name",
+                (
+                    f"{what} require named providers, but none manages this name; add a table such "
+                    "as [provider.inside] whose zones contain it"
+                ),
             )
         elif not addresses:
             yield place, f"expected {what} ({', '.join(providers)}), found none"

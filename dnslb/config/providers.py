@@ -81,7 +81,10 @@ def read_providers(
         if (table := _read(name, given, origin.below(name), values, environ, findings))
     ]
     if values.is_given(Config.provider):
-        findings.warn(values.place(Config.provider), f"overrides all of {origin.place()}")
+        findings.warn(
+            values.place(Config.provider),
+            f"overrides all of {origin.place()}, so the providers in the file are ignored",
+        )
         return []
     _warn_of_top_level_settings(values, findings)
     if not tables:
@@ -269,8 +272,8 @@ def _check_distinct_destinations(
         owner = owners.setdefault(one.destination_digest, table.name)
         if owner != table.name and table.values.table is not None:
             sentence = (
-                f"writes to the same destination as provider {owner}; merge them into one table "
-                "with all zones"
+                f"writes to the same destination as provider {owner}; merge the two tables "
+                "into one that lists the zones of both"
             )
             findings.error(table.values.table.place(), sentence)
     findings.raise_if_fatal()

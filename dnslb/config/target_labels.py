@@ -134,7 +134,11 @@ class GroupReader:
         # Warn only for true and false: YAML 1.1 also reads "no" as a boolean, but it may mean
         # Norway.
         if node.kind == "bool" and site in ("true", "false"):
-            self._converted(node, f"site {text} is a boolean, used as the name {site!r}; quote it")
+            self._converted(
+                node,
+                f"site {text} is a boolean in YAML, and is used as the site name {site!r}; quote "
+                "it to stop this warning",
+            )
         return site
 
     def _converted_site(self, node: Node, text: str) -> str:

@@ -116,8 +116,8 @@ def _check_agents(values: SettingValues, findings: ProblemCollector) -> None:
             values.place(Config.agents),
             "cannot receive votes from "
             f"{', '.join(elsewhere[:3])}{' and others' if elsewhere[3:] else ''}: neither "
-            "--healthd-listen nor --etcd is set, and this instance is named "
-            f"{values[Config.instance_id]}",
+            "--healthd-listen nor --etcd is set. Set one of them for remote agents. If you "
+            f"meant this instance, its name is {values[Config.instance_id]}",
         )
 
 
@@ -164,7 +164,7 @@ def _check_verification(values: SettingValues, findings: ProblemCollector) -> No
     if VERIFY_OFF in servers and len(servers) > 1:
         findings.error(
             values.place(Config.verify_servers),
-            "expected either a list of servers or off, found both",
+            "off cannot be combined with a list of servers",
         )
 
 
@@ -184,7 +184,7 @@ def _check_raft(values: SettingValues, findings: ProblemCollector) -> None:
         findings.error(
             values.place(bind),
             f"{address} is not a loopback address and requires TLS: set --raft-ca, --raft-crt "
-            "and --raft-key, or --raft-insecure to run without TLS",
+            "and --raft-key. To run without TLS instead, set --raft-insecure",
         )
 
 
@@ -239,14 +239,14 @@ def _check_kubernetes(values: SettingValues, findings: ProblemCollector) -> None
     if renew * (1 + _CLOCK_DRIFT) >= lease:
         findings.error(
             values.place(KubernetesConfig.renew_deadline_s),
-            f"{format_duration(renew)} plus 10% for clock drift must be less than "
-            f"--k8s-lease-duration ({format_duration(lease)})",
+            f"{format_duration(renew)} is too long: with 10% added for clock drift, it must be "
+            f"less than --k8s-lease-duration ({format_duration(lease)})",
         )
     if retry * _RETRY_JITTER >= renew:
         findings.error(
             values.place(KubernetesConfig.retry_period_s),
-            f"{format_duration(retry)} times {_RETRY_JITTER} (for jitter) must be less than "
-            f"--k8s-renew-deadline ({format_duration(renew)})",
+            f"{format_duration(retry)} is too long: multiplied by {_RETRY_JITTER} for jitter, "
+            f"it must be less than --k8s-renew-deadline ({format_duration(renew)})",
         )
 
 
@@ -402,7 +402,8 @@ def _check_report_age(
         findings.warn(
             values.place(Config.report_max_age_s),
             f"{format_duration(age)} is not longer than the slowest health check (interval "
-            f"plus timeout: {format_duration(slowest)}); increase it",
+            f"plus timeout: {format_duration(slowest)}), so votes may expire between checks; "
+            "increase it",
         )
 
 
@@ -418,8 +419,9 @@ def _check_exec_quorum(
     if instance_id not in agents or (values[Config.election] == "singleton" and len(agents) > 1):
         findings.warn(
             values.place(Config.agents),
-            "the health of endpoints with exec checks will stay unknown: only dnslb instances "
-            "run exec checks, and they are not a majority of the agents",
+            "only dnslb instances run exec checks, and they are not a majority of the agents, "
+            "so the health of endpoints with exec checks will stay unknown and they will not "
+            "fail over",
         )
 
 

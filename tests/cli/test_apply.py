@@ -194,7 +194,7 @@ async def test_advice_depends_on_the_state_of_the_daemon(tmp_path: Path) -> None
     ours = net_changes([change_message(HELD)])
     same, other = (configured(tmp_path / "s", f"tcp://192.0.2.{i}:80") for i in (1, 2))
     async with running(tmp_path, picture(WWW, changes=(HELD,))) as daemon:
-        assert f"add --apply {plan_id(ours)}" in (await apply_advice(same, ours) or "")
+        assert f"with --apply {plan_id(ours)}" in (await apply_advice(same, ours) or "")
         daemon.show(replace(daemon.status.value, operator=paused("")))
         assert "to resume them: dnslbctl resume" in (await apply_advice(same, ours) or "")
         pending = replace(HELD, state="pending")
@@ -228,7 +228,7 @@ def test_plan_comes_from_the_running_daemon_when_agents_are_remote(
         assert shown.startswith(
             "www.example.org A  (zone example.org)\n    192.0.2.1\n  - 192.0.2.2\n"
         )
-        assert shown.endswith(f"add --apply {id_of(HELD)}\n")
+        assert shown.endswith(f"with --apply {id_of(HELD)}\n")
         with pytest.raises(DnslbError, match="plan 0123456789ab is out of date"):
             plan.run([*flags, "--apply", "0123456789ab"])
         assert plan.run([*flags, "--apply", id_of(HELD)]) == 0

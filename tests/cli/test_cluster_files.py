@@ -209,7 +209,7 @@ def test_invalid_input_gives_one_error_and_changes_nothing(
     [
         ("new x=127.0.0.1 -cfg dnslb.toml", "pki already belongs to a cluster (a, b, c)"),
         ("new a=127.0.0.1 -cfg dnslb.toml -dir other", "a.dnslb already exists"),
-        ("add a=127.0.0.1", "a is already in the cluster: use dnslb cluster renew a"),
+        ("add a=127.0.0.1", "To recreate its host file, run dnslb cluster renew a"),
         ("add d=127.0.0.1", "a and d have the same address"),
         ("add -agent d", "members do not accept reports from agents"),
         ("renew x", "unknown host 'x'; this cluster has a, b, c"),

@@ -172,7 +172,7 @@ def test_move_changes_only_the_address_and_outdates_the_old_file(
     assert "dnslbctl raft add_voter a 127.0.0.7:3648" in capsys.readouterr().out
     del before["raft-first-members"]
     assert settings(member / "dnslb.toml") == {**before, "raft-address": "127.0.0.7:3648"}
-    assert "Use the newest host file of a" in refused(folder, "old.dnslb", capsys)
+    assert "is the newest host file of a" in refused(folder, "old.dnslb", capsys)
     assert renew(member) == {"raft.crt", "raft.key"}
 
 

@@ -57,7 +57,10 @@ PLACE = ZoneLocation("example.org", "named on this machine", (NameServer("127.0.
             "--autodns-password: use env:NAME or file:PATH",
         ),
         (["www.example.org", "-o", "."], ". already exists; refusing to overwrite it"),
-        ([f"n{i}.example.org" for i in range(101)], "at most 100 names at once; 101 were given"),
+        (
+            [f"n{i}.example.org" for i in range(101)],
+            "at most 100 names at once, but 101 were given",
+        ),
     ],
 )
 def test_invalid_input_gives_a_clear_error(argv: list[str], told: str) -> None:

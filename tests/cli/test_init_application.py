@@ -166,7 +166,7 @@ def test_report_names_the_request_the_response_and_what_it_proves(way: AutoCheck
 
 @pytest.mark.parametrize(
     ("layout", "warning"),
-    [("single-page", "by a static file"), ("fixed-health", "same response to any method")],
+    [("single-page", "by a static file"), ("fixed-health", "same response to every HTTP method")],
 )
 def test_given_path_that_misses_the_application_is_reported(
     way: AutoCheck, layout: str, warning: str

@@ -331,7 +331,10 @@ def damage(pki: Path, how: str) -> None:
     ("how", "told"),
     [
         ("no key", "pki/ca.key cannot be read: No such file or directory"),
-        ("a key of another CA", "pki/ca.key does not match pki/ca.crt"),
+        (
+            "a key of another CA",
+            "the private key pki/ca.key does not match the CA certificate pki/ca.crt",
+        ),
         ("a key with a passphrase", "pki/ca.key is encrypted; store it without a passphrase"),
         ("junk for a key", "pki/ca.key contains no valid PEM private key"),
         ("junk for a certificate", "pki/ca.crt contains no valid PEM certificate"),

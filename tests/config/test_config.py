@@ -420,7 +420,7 @@ def test_verification_can_be_switched_off(loader: Loader) -> None:
     assert not config.verify.enabled
     assert config.unverified_reason(Capabilities(verifiable=True)) == "--verify-servers is off"
     assert loader.problems('verify-servers = ["off", "192.0.2.53"]') == [
-        "dnslb.toml:1: verify-servers: expected either a list of servers or off, found both"
+        "dnslb.toml:1: verify-servers: off cannot be combined with a list of servers"
     ]
 
 

@@ -234,11 +234,11 @@ class TestKubernetes:
             ([], None),
             (["-k8s-lease-duration=30", "-k8s-renew-deadline=15", "-k8s-retry-period=5"], None),
             (["-k8s-lease-duration=11.5"], "--k8s-lease-duration: expected whole seconds"),
-            (["-k8s-lease-duration=11"], "--k8s-renew-deadline: 10s plus 10% for clock drift"),
-            (["-k8s-renew-deadline=15"], "--k8s-renew-deadline: 15s plus 10% for clock drift"),
+            (["-k8s-lease-duration=11"], "--k8s-renew-deadline: 10s is too long: with 10% added"),
+            (["-k8s-renew-deadline=15"], "--k8s-renew-deadline: 15s is too long: with 10% added"),
             (
                 ["-k8s-retry-period=9"],
-                "--k8s-retry-period: 9s times 1.2 (for jitter) must be less than",
+                "--k8s-retry-period: 9s is too long: multiplied by 1.2 for jitter",
             ),
         ],
     )

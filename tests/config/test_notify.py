@@ -16,10 +16,13 @@ URL = "expected a URL such as https://host/path"
     ("table", "problem"),
     [
         ("notify = 1", "dnslb.toml:1: notify: expected a table [notify], found 1"),
-        ("[notify]", "dnslb.toml:1: notify: expected a command, a webhook or a heartbeat"),
+        (
+            "[notify]",
+            "dnslb.toml:1: notify: no destination is configured; set command, webhook or heartbeat",
+        ),
         (
             '[notify]\ncommand = "a"\nwebhook = "https://a"',
-            "dnslb.toml:1: notify: expected either a command or a webhook, found both",
+            "dnslb.toml:1: notify: command and webhook are both set; keep only one of them",
         ),
         (
             '[notify]\ncomand = "a"',

@@ -91,7 +91,7 @@ def test_two_providers_with_the_same_destination_are_rejected(
     (problem,) = loader.problems(toml)
     assert problem == (
         "dnslb.toml:5: provider.b: writes to the same destination as provider "
-        "internal; merge them into one table with all zones"
+        "internal; merge the two tables into one that lists the zones of both"
     )
 
 

@@ -109,7 +109,7 @@ def test_per_provider_addresses_require_provider_tables(loader: Loader) -> None:
     (problem,) = loader.problems(
         '[lb]\n"www.example.org" = [{ monitor = "tcp://10.0.0.1:80", address = { a = "::1" } }]\n'
     )
-    assert "per-provider addresses require tables such as [provider.inside]" in problem
+    assert "per-provider addresses require named providers" in problem
 
 
 def test_error_at_startup_freezes_the_name_in_every_view(loader: Loader, tables: str) -> None:

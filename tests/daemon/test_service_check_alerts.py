@@ -45,4 +45,4 @@ async def test_dnslb_check_warns_of_a_plain_tcp_check_on_mysql() -> None:
         monitor = Monitor("tcp", "127.0.0.1", port)
         lb = LoadBalancer("db.example.org", (Endpoint(monitor, monitor.host),))
         (notice,) = (await check_endpoints_once([lb])).notices
-    assert notice.sentence.endswith(f"(max_connect_errors); use mysql://127.0.0.1:{port}")
+    assert notice.sentence.endswith(f"never logs in, so use mysql://127.0.0.1:{port}")

@@ -229,12 +229,12 @@ def test_a_foreign_zone_and_a_dry_run_get_no_canary(check: Check) -> None:
     ground.set_marker(THEIRS)
     before = ground.version()
     errors = check.errors("--canary", CANARY)
-    assert "belongs to owner id 'them', so nothing is written there" in errors[-1]
+    assert "belongs to owner id 'them' (another installation), so the test record" in errors[-1]
     code, _ = check.text("--canary", CANARY, "-dry-run")
     assert code == 1
-    assert "-dry-run is set" in check.err
+    assert "cannot be combined with --dry-run" in check.err
     (error,) = check.errors("--canary", CANARY, "-dry-run", "-owner-id=them")
-    assert error.startswith(f"{CANARY}: --dry-run is set")
+    assert error.startswith(f"{CANARY}: --canary writes a test record")
     assert ground.version() == before
 
 
@@ -276,7 +276,8 @@ def test_refused_canary_ttl_is_reported_and_a_higher_one_is_tried(
     code, shown = check.json("--canary", CANARY)
     assert code == 0
     assert shown["canary"]["ttl_stands"] == 60
-    assert "a TTL of 1 s was refused: at least 30 s" in [f["sentence"] for f in shown["findings"]]
+    refused = "; a TTL of 1 s was refused: at least 30 s"
+    assert any(f["sentence"].endswith(refused) for f in shown["findings"])
 
 
 def test_a_canary_that_the_policy_refuses_says_so_once(
@@ -322,7 +323,8 @@ def test_failed_canary_cleanup_reports_the_leftover_records(
     sentences = [f["sentence"] for f in shown["findings"] if f["level"] == "error"]
     assert sentences[0] == "the disk is full"
     assert f"{CANARY} A 192.0.2.1 may be left in {ZONE}" in sentences[1]
-    assert "(the disk is full): remove it by hand" in sentences[1]
+    assert "could not be removed (the disk is full)" in sentences[1]
+    assert sentences[1].endswith("remove it by hand")
     assert f"'dnslb fence reset {ZONE} --config FILE'" in sentences[2]
     assert check.ground.values(CANARY) == {"192.0.2.1"}
 
@@ -349,7 +351,7 @@ def test_an_instance_that_takes_the_zone_meanwhile_keeps_it(
     monkeypatch.setattr(CanaryTest, "_try_fence", take)
     code, shown = check.json("--canary", CANARY)
     assert (code, shown["canary"]["left"]) == (1, None)
-    assert "a running dnslb has claimed the marker" in shown["findings"][-2]["sentence"]
+    assert "a running dnslb has claimed the zone" in shown["findings"][-2]["sentence"]
     assert check.ground.markers() == [OURS]
     assert check.ground.values(CANARY) == set()
 

@@ -105,7 +105,7 @@ def test_fence_reset_removes_the_marker_only_after_confirmation(
     assert verbs.run("fence", "reset", ZONE) == 1
     assert "has owner id 'tests'" in verbs.out
     assert (
-        "fenced out at its next write. A single (non-clustered) instance stays fenced out until"
+        "stops updating DNS. A single (non-clustered) instance then stays fenced out until"
         in verbs.out
     )
     assert "use --yes; nothing was changed" in verbs.err
@@ -135,7 +135,7 @@ def test_invalid_marker_can_be_reset_but_not_adopted(verbs: Verbs) -> None:
     [
         (["adopt"], "expected one zone, found nothing; usage: dnslb adopt ZONE"),
         (["adopt", ZONE, "other"], "expected one zone, found 'other'"),
-        (["adopt", ZONE, "--all"], "expected a zone or --all, found both"),
+        (["adopt", ZONE, "--all"], "give either a zone or --all, not both"),
         (["adopt", "--all"], "no load balancer is configured"),
         (["adopt", "a..b"], "'a..b' is not a valid DNS name"),
         (
@@ -144,8 +144,8 @@ def test_invalid_marker_can_be_reset_but_not_adopted(verbs: Verbs) -> None:
         ),
         (["adopt", "example.com"], "is not a zone at the provider: no zone contains that name"),
         (["adopt", ZONE, "--form", "x"], "unknown flag '--form'; did you mean --from?"),
-        (["fence"], "expected fence reset; usage: dnslb fence reset ZONE"),
-        (["fence", "rest", ZONE], "expected fence reset"),
+        (["fence"], "subcommand of 'dnslb fence'; usage: dnslb fence reset ZONE"),
+        (["fence", "rest", ZONE], "unknown or missing subcommand"),
         (["fence", "reset", "example.com", "--yes"], "is not a zone at the provider"),
     ],
 )
@@ -167,7 +167,7 @@ def test_commands_fail_for_a_provider_without_ownership_markers(
     assert "provider bind uses no ownership marker with --bind-ownership off" in verbs.err
     files = ["-provider=file", f"-file-dir={tmp_path}"]
     assert verbs.run("fence", "reset", ZONE, *files) == 1
-    assert "provider file uses no ownership marker: nothing to change" in verbs.err
+    assert "provider file uses no ownership marker, so there is no marker" in verbs.err
 
 
 ZONES = (ZONE, "example.net", "example.com")
@@ -252,7 +252,7 @@ def test_unread_zones_are_not_reported_as_needing_no_change(
     many.cfg.write_text(f'{many.cfg.read_text()}"www.example.edu" = ["tcp://192.0.2.1:80"]\n')
     assert many.run(*command, "--all") == 1
     assert "No zone" not in many.out
-    assert "not all markers could be read; nothing was changed" in many.err
+    assert "not all markers could be read, so nothing was changed" in many.err
 
 
 def test_help_prints_usage(capsys: Captured) -> None:

@@ -145,7 +145,7 @@ def test_a_canary_beside_a_daemon_disturbs_nobody(named: StartNamed, tmp_path: P
         markers = ground.markers()
         done = run(stage, "check", "provider", "--canary", f"canary.{ZONE}")
         assert done.returncode == 0, done.stdout + done.stderr
-        assert "a write with a wrong fencing token was refused" in done.stdout
+        assert "a test write that imitated a former leader was refused" in done.stdout
         assert "served by 127.0.0.1" in done.stdout
         assert ground.markers() == markers
         stage.endpoints[0].down()

@@ -191,7 +191,9 @@ def _summary(config: Config, trial: EndpointCheckSummary | None) -> list[tuple[s
         ("agents", _agents(config)),
         (
             "built-in checks",
-            "on" if config.local_agent else "off: this instance is not listed in agents",
+            "on"
+            if config.local_agent
+            else "off: this instance is not listed in agents, so it does not vote",
         ),
         *_providers(config),
         ("guard", _guard(config)),
@@ -229,8 +231,8 @@ def _describe_check_results(trial: EndpointCheckSummary, endpoints_total: int) -
     more = f"; {left} more skipped or timed out" if left else ""
     if trial.total < endpoints_total:
         return (
-            f"{trial.living} of {trial.tried} passed from this machine{more} (endpoints with the "
-            "same check count once; only network checks are run)"
+            f"{trial.living} of {trial.tried} passed from this machine{more} (a check shared "
+            "by several endpoints counts once; only network checks are run)"
         )
     return f"{trial.living} of {_count(trial.tried, 'endpoint')} healthy from this machine{more}"
 
@@ -241,8 +243,8 @@ def _describe_recovery_delay(names: Sequence[str]) -> str:
     Older documentation set it in an example, so some configurations have it unintentionally.
     """
     return (
-        f"{UP_AFTER_S:g} s, set by up-after for {join_limited(names, PLACES_SHOWN_MAX)}; without "
-        "up-after, a stable server is published as soon as it recovers"
+        f"{UP_AFTER_S:g} s, set by up-after for {join_limited(names, PLACES_SHOWN_MAX)}; "
+        "remove up-after to publish a previously stable server as soon as it recovers"
     )
 
 

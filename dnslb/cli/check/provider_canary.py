@@ -122,7 +122,9 @@ class CanaryTest:
     async def _find_zone(self) -> str:
         name, config = self._name, self._config
         if config.dry_run:
-            raise DnslbError("--dry-run is set, so no canary is written")
+            raise DnslbError(
+                "--canary writes a test record, so it cannot be combined with --dry-run"
+            )
         if name in {plain_name(lb.name) for lb in config.loadbalancers}:
             raise DnslbError(
                 f"--canary: {name} is a configured load balancer; choose an unused name"
@@ -159,8 +161,8 @@ class CanaryTest:
             await fence.take(self._zone, self._token)
         elif held.owner_id != self._config.owner_id:
             raise DnslbError(
-                f"--canary: {self._zone} belongs to owner id {held.owner_id!r}, so nothing is "
-                "written there"
+                f"--canary: {self._zone} belongs to owner id {held.owner_id!r} (another "
+                "installation), so the test record was not written"
             )
         else:
             self._token = held
@@ -185,7 +187,11 @@ class CanaryTest:
             refusal = error
         # If the write is rejected with the usual TTL too, the TTL was not the reason.
         took_s = await self._write(self._canary_rrset(ADDRESS, TTL_S_USUAL))
-        self._report("warning", f"a TTL of {TTL_S} s was refused: {refusal}")
+        self._report(
+            "warning",
+            f"the provider accepted the test record only with a TTL of {TTL_S_USUAL} s; a TTL of "
+            f"{TTL_S} s was refused: {refusal}",
+        )
         return took_s
 
     async def _wait_readable(self, began_mono: float) -> None:
@@ -215,7 +221,8 @@ class CanaryTest:
             self._record_result(
                 "fence",
                 "none",
-                "no ownership marker is used, so stale writers are not fenced out",
+                "no ownership marker is used, so nothing stops a former leader from "
+                "overwriting the new leader's changes",
                 "warning",
             )
             return
@@ -224,9 +231,18 @@ class CanaryTest:
             await self._write(self._canary_rrset(ANOTHER, self.measured["ttl_asked"]), stranger)
         except FenceLost:
             how = "holds" if capabilities.fenced else "compared"
-            when = "" if capabilities.fenced else " (by a check before the write, not atomically)"
+            when = (
+                ""
+                if capabilities.fenced
+                else (
+                    " (dnslb checks before writing, so one write by a former leader could still "
+                    "succeed)"
+                )
+            )
             self._record_result(
-                "fence", how, f"a write with a wrong fencing token was refused{when}"
+                "fence",
+                how,
+                f"fencing works: a test write that imitated a former leader was refused{when}",
             )
         except ProviderError as error:
             sentence = f"cannot tell whether fencing works: {error}"
@@ -235,7 +251,8 @@ class CanaryTest:
             self._record_result(
                 "fence",
                 "broken",
-                "fencing does not work: a write with a wrong token was accepted",
+                "fencing does not work: a test write that imitated a former leader was "
+                "accepted, so a former leader could overwrite DNS changes",
                 "error",
             )
 
@@ -277,7 +294,7 @@ class CanaryTest:
                 "error",
                 "no name server returned the test record within "
                 f"{self._config.verify.timeout_s:g} s (verify-timeout), so a failover would "
-                "not reach clients in that time either",
+                "take longer than that to reach clients",
             )
 
     async def _wait_served(
@@ -397,7 +414,9 @@ class CanaryTest:
         except ProviderConflict:
             # A daemon has claimed the marker in the meantime, so it must stay.
             self._report(
-                "ok", f"a running dnslb has claimed the marker of {self._zone}, so the marker stays"
+                "ok",
+                f"the ownership marker of {self._zone} was not removed, because a running "
+                "dnslb has claimed the zone during the test",
             )
         self._taken = None
 
@@ -406,15 +425,15 @@ class CanaryTest:
             self.measured["left"] = self._name
             self._report(
                 "error",
-                f"{self._key} {ADDRESS} may be left in {self._zone}, since it could not be "
-                f"removed ({self._why_left}): remove it by hand",
+                f"the test record could not be removed ({self._why_left}), so {self._key} "
+                f"{ADDRESS} may be left in {self._zone}: remove it by hand",
             )
         if self._taken is not None:
             self._report(
                 "error",
                 f"the canary's ownership marker (epoch {NOBODYS_EPOCH}) may be left in "
-                f"{self._zone}: dnslb claims it automatically, or remove it with 'dnslb fence "
-                f"reset {self._zone} --config FILE'",
+                f"{self._zone}. A running dnslb replaces it automatically. To remove it "
+                f"yourself, run 'dnslb fence reset {self._zone} --config FILE'",
             )
         if not self._stands and self._taken is None:
             self._report("ok", "the canary was cleaned up")

@@ -94,7 +94,10 @@ class ReadOnlyProviderCheck:
     def _report_fencing(self, capabilities: Capabilities) -> None:
         provider = self._config.provider_text
         if capabilities.fenced:
-            sentence = "fenced: each write checks the ownership marker atomically"
+            sentence = (
+                "fenced: each write checks the ownership marker atomically, so a former leader "
+                "cannot change DNS"
+            )
             self._tell(ProviderFinding("ok", provider, sentence))
         elif capabilities.shared:
             marker = "is checked only before each write" if capabilities.marked else "is not used"
@@ -190,19 +193,19 @@ async def check_marker_owner(fence: Fence, zone: str, owner_id: str | None) -> P
         sentence = f"the ownership marker is ours (epoch {held.epoch}, term {held.term})"
         return ProviderFinding("ok", zone, sentence)
     sentence = (
-        f"belongs to owner id {held.owner_id!r} (epoch {held.epoch}, term "
-        f"{held.term}), but ours is {owner_id!r}: dnslb will not write here "
-        f"until you run 'dnslb adopt {zone} --config FILE'"
+        f"belongs to owner id {held.owner_id!r} (epoch {held.epoch}, term {held.term}), but "
+        f"this configuration uses {owner_id!r}, so dnslb will not update the zone. To take it "
+        f"over, run 'dnslb adopt {zone} --config FILE'"
     )
     return ProviderFinding("error", zone, sentence)
 
 
 def _write_untested_finding(zone: str, *, is_marked: bool) -> ProviderFinding:
     """Return the finding that write permission cannot be tested without writing."""
-    untested = "write permission was not tested: use --canary NAME"
+    untested = "write permission was not tested (add --canary NAME to test it)"
     if is_marked:
         return ProviderFinding(
-            "ok", zone, f"{untested}; a running dnslb tests it by writing the marker"
+            "ok", zone, f"{untested}; a running dnslb tests it when it writes the ownership marker"
         )
     sentence = (
         f"{untested}; no ownership marker is written, so dnslb would not notice a missing "
@@ -222,10 +225,9 @@ def _existing_records_finding(reading: ZoneReading, name: str) -> ProviderFindin
     if (wildcard := reading.wildcards.get(name)) is not None:
         sentence = (
             f"is currently answered by the wildcard {wildcard.owner} "
-            f"({', '.join(wildcard.rtypes)}), which stops applying once the name has its own "
-            "record. dnslb therefore waits for approval before creating the record, and "
-            "cannot fail over until then. Run 'dnslb plan' to see what would be lost, then "
-            "'dnslbctl approve'"
+            f"({', '.join(wildcard.rtypes)}). Creating a record would stop the wildcard from "
+            "answering for this name, so dnslb waits for approval and cannot fail over until "
+            "then. Run 'dnslb plan' to see what would be lost, then 'dnslbctl approve'"
         )
         return ProviderFinding("warning", name, sentence)
     found = [reading.rrsets.get(RRsetKey(name, rtype)) for rtype in ("A", "AAAA")]

@@ -28,8 +28,9 @@ async def service_notices(results: Mapping[Monitor, CheckResult]) -> list[tuple[
         # MySQL greets late if its reverse lookup of the client's address is slow.
         if mysql.is_greeting(greeting) if greeting else monitor.port == MYSQL_PORT:
             notices[monitor] = (
-                "MySQL and MariaDB block a host after 100 connections without a login "
-                f"(max_connect_errors); use mysql://{monitor.host_port}"
+                "this looks like MySQL or MariaDB, which block a host after 100 connections "
+                "without a login (max_connect_errors). A tcp check never logs in, so use "
+                f"mysql://{monitor.host_port}"
             )
 
     with trio.move_on_after(LOOK_S_MAX):
@@ -38,7 +39,8 @@ async def service_notices(results: Mapping[Monitor, CheckResult]) -> list[tuple[
                 if result.reason.kind == "connect-only":
                     notices[monitor] = (
                         f"accepts connections, but the {monitor.service} exchange failed "
-                        f"({result.reason.detail}); until it succeeds, only the port is checked"
+                        f"({result.reason.detail}). Until that succeeds, only the port is "
+                        "checked, so a hung server would stay in DNS"
                     )
                 elif result.reason.kind == "login-refused":
                     notices[monitor] = (

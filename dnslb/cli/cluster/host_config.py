@@ -66,7 +66,10 @@ def read_shared_config(path: Path) -> tuple[str, dict[str, bytes]]:
                 "rename it"
             )
         if files.get(name, content) != content:
-            raise DnslbError(f"{path}: {value}: another secret is also named {name}: rename one")
+            raise DnslbError(
+                f"{path}: {value}: another secret is also named {name}, and all secrets are "
+                "installed in one directory: rename one of them"
+            )
         files[name] = content
         there = json.dumps(f"{FILE if prefix else ''}{ETC}/{SECRETS}/{name}")
         for quote in "\"'":
@@ -74,7 +77,10 @@ def read_shared_config(path: Path) -> tuple[str, dict[str, bytes]]:
     if any(
         _is_outside_secrets_directory(value) for value, _ in _secret_references(tomllib.loads(text))
     ):
-        raise DnslbError(f"{path}: write the paths of key files without escapes such as \\\\")
+        raise DnslbError(
+            f"{path}: cannot adapt the paths of key files for the cluster's hosts: write them "
+            "without escapes such as \\\\"
+        )
     return text, files
 
 
@@ -95,7 +101,7 @@ def validate_shared_config(path: Path, ours: Settings, members: Iterable[str]) -
     if silent and not ours.get("agents") and config.healthd is None:
         raise DnslbError(
             f"{path}: agents: {min(silent)} is not a member of this cluster, so it has no way "
-            "to send its votes: remove the agents key to let all members vote"
+            "to send its votes. Remove the agents key to let all members vote"
         )
 
 
@@ -179,7 +185,7 @@ def override_settings(text: str, ours: Settings, without: Sequence[str] = ()) ->
     if not is_right:
         keys = sorted({*ours, *removed} & tomllib.loads(text).keys())
         raise DnslbError(
-            "cannot rewrite the per-host settings in the configuration: write each as one line "
-            f"with an unquoted key ({', '.join(keys)})"
+            f"cannot rewrite the per-host settings in the configuration ({', '.join(keys)}). "
+            "Write each on one line, as key = value, with an unquoted key"
         )
     return result

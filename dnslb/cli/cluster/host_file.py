@@ -82,7 +82,8 @@ def read(path: Path) -> HostFile:
         ) from error
     if file.format != FORMAT or not all(map(_NAME.fullmatch, file.files)):
         raise DnslbError(
-            f"{path} was created by an incompatible release of dnslb: install that release here"
+            f"{path} was created by an incompatible release of dnslb: install the same dnslb "
+            "version here as on the machine that created the file"
         )
     if is_world_readable(path):
         raise DnslbError(

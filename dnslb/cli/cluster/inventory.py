@@ -49,7 +49,10 @@ class ClusterInventory(msgspec.Struct, frozen=True, kw_only=True):
         if len(self.members) > MEMBERS_MAX:
             raise DnslbError(f"a cluster has at most {MEMBERS_MAX} members")
         if twice := self.members.keys() & self.agents.keys():
-            raise DnslbError(f"{min(twice)} is given as a member and as an agent")
+            raise DnslbError(
+                f"{min(twice)} is given as a member and as an agent; each host can have only one "
+                "role"
+            )
         owners: dict[str, str] = {}
         for name, address in self.members.items():
             if (other := owners.setdefault(address, name)) != name:
@@ -92,7 +95,10 @@ class ClusterInventory(msgspec.Struct, frozen=True, kw_only=True):
 
         members, agents = others(self.members), others(self.agents)
         if not members:
-            raise DnslbError("a cluster needs at least one member: add the new one first")
+            raise DnslbError(
+                "a cluster needs at least one member: run dnslb cluster add before you remove the "
+                "last member"
+            )
         # Keep `voting` non-empty, because members accept reports from agents only if it is.
         voting = tuple(one for one in self.voting if one not in names) or (*members, *agents)
         return msgspec.structs.replace(
@@ -135,7 +141,10 @@ def parse_members(words: Sequence[str]) -> dict[str, str]:
     members = _parse_id_pairs(words, lambda text: host_port(RAFT_PORT).read(text), "fra-1=10.0.0.1")
     for name, address in members.items():
         if not address.port or address.host in UNSPECIFIED:
-            raise DnslbError(f"the other members cannot reach {name} at {address}")
+            raise DnslbError(
+                f"the other members cannot reach {name} at {address}: give a specific host address "
+                "and a non-zero port"
+            )
     return {name: str(address) for name, address in members.items()}
 
 

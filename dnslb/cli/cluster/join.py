@@ -89,8 +89,8 @@ def _check_clock(file: HostFile, path: Path) -> None:
     if now < file.made_wall - CLOCK_S_MAX:
         raise DnslbError(
             f"this host's clock is wrong: it shows {to_time(now)}, but {path} was created at "
-            f"{to_time(file.made_wall)}. Correct it (timedatectl): TLS and TSIG depend on it. "
-            "Nothing was changed."
+            f"{to_time(file.made_wall)}. TLS and TSIG need the correct time, so set the clock "
+            "with timedatectl. Nothing was changed."
         )
     if now >= file.ends_wall:
         raise DnslbError(
@@ -170,8 +170,8 @@ def _is_set_up(file: HostFile, etc: Path, settings: Settings, state: SiblingMemb
         )
     if not is_trusted:
         raise DnslbError(
-            f"{file.id} is a member of a different cluster: its CA is not the one in the host "
-            "file. If that cluster is permanently gone, stop dnslb here and move "
+            f"{file.id} is a member of a different cluster: this host and the host file have "
+            "different CAs. If the old cluster is permanently gone, stop dnslb here and move "
             f"{state.directory} away. Nothing was changed."
         )
     if not is_ours:
@@ -234,7 +234,10 @@ def _join_member(file: HostFile, places: InstallTarget) -> None:
     _print_installed_files(changed, update, etc)
     _start_member(file.id, places, changed)
     if has_moved:
-        print(f"Then record its new address: dnslbctl raft add_voter {file.id} {file.address}")
+        print(
+            f"Then give the cluster this member's new address: dnslbctl raft add_voter {file.id} "
+            f"{file.address}"
+        )
 
 
 def _start_member(member_id: str, places: InstallTarget, changed: list[Path]) -> None:

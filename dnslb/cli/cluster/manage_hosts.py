@@ -94,8 +94,8 @@ def add(
     if known := set(before.names) & {*members, *more}:
         name = min(known)
         raise DnslbError(
-            f"{name} is already in the cluster: use dnslb cluster renew {name} to recreate its "
-            f"host file, or dnslb cluster move {name}=HOST to change its address"
+            f"{name} is already in the cluster. To recreate its host file, run dnslb cluster "
+            f"renew {name}. To change its address, run dnslb cluster move {name}=HOST"
         )
     for other, address in before.members.items():
         if name := next((one for one in members if members[one] == address), ""):
@@ -121,7 +121,9 @@ def add(
         print(f"Then, on another member: dnslbctl raft add_voter {one} {address}")
     if before.voting:
         names = " and ".join((*members, *more))
-        print(f"To count their health checks, add {names} to `agents` on all members.")
+        print(
+            f"To let the new hosts vote on endpoint health, add {names} to `agents` on all members."
+        )
     if members:
         _print_agent_update_steps(hosts)
 
@@ -132,7 +134,7 @@ def renew(names: Sequence[str], settings: Path | None, directory: Path) -> None:
     hosts.require_known(names)
     _recreate_host_files(hosts, tuple(dict.fromkeys(names)) or hosts.names, settings, directory)
     print("The current certificates remain valid until they expire.")
-    print("On a host that is already set up, join replaces only the certificates.")
+    print("On a host that is already set up, dnslb cluster join replaces only the certificates.")
 
 
 def move(words: Sequence[str], settings: Path | None, directory: Path) -> None:
@@ -149,7 +151,9 @@ def move(words: Sequence[str], settings: Path | None, directory: Path) -> None:
     old = before.members
     moves = [f"{old[one]}={new}" for one, new in members.items() if old[one] != new]
     if len(before.members) > 1 and 2 * len(moves) >= len(before.members):
-        print("Moving these members at the same time loses the quorum. If you do so, add this line")
+        print(
+            "Moving these members at the same time loses the quorum. To restore it, add this line"
+        )
         print("to the top of dnslb.toml on every member, and restart all members:")
         print(f"  raft-moved = {json.dumps(moves)}")
     for one, address in members.items():
@@ -181,8 +185,8 @@ def remove(names: Sequence[str], directory: Path) -> None:
         if _host_file_path(name).exists():
             print(f"  here: delete {_host_file_path(name)}")
     print(
-        "Certificates stay valid until they expire. If a key may have leaked, see "
-        "docs/operations/security.md."
+        "The removed hosts' certificates stay valid until they expire. If a key may have "
+        "leaked, see docs/operations/security.md."
     )
     if hosts.members != before.members:
         _print_agent_update_steps(hosts)

@@ -156,9 +156,9 @@ def _check_certificate(file: HostFile, settings: Settings, etc: Path) -> None:
         except RefusedByPeers as error:
             raise DnslbError(
                 f"the new certificate is for {file.address}, but {etc / SETTINGS} has "
-                f"raft-address {address}. Use the newest host file of {file.id}. If you "
-                "changed its address by hand, create a new host file with dnslb cluster move "
-                f"{file.id}={address}. Nothing was changed."
+                f"raft-address {address}. Check that this is the newest host file of "
+                f"{file.id}. If you changed raft-address by hand, create a matching host file "
+                f"with dnslb cluster move {file.id}={address}. Nothing was changed."
             ) from error
         except TlsError as error:
             why = str(error).replace(f"{directory}/", "")

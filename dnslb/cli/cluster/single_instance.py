@@ -34,8 +34,8 @@ def release_zones(settings: Path, state: Path, service: SystemdService | None) -
     if was_running:
         if service is None or not service.is_running:
             raise DnslbError(
-                "a single dnslb instance is still running on this host: stop it so that the "
-                "cluster can replace it, then repeat this command. Nothing was changed."
+                "a single dnslb instance is still running on this host, and the cluster has "
+                "to replace it. Stop it, then repeat this command. Nothing was changed."
             )
         service.stop()
     try:
@@ -46,7 +46,7 @@ def release_zones(settings: Path, state: Path, service: SystemdService | None) -
         raise
     zones = f", and the cluster can now claim {', '.join(done)}" if done else ""
     print(
-        f"The single instance on this host is stopped{zones}. DNS stays unchanged until the "
+        f"The single instance on this host is stopped{zones}. There is no failover until the "
         "cluster has a leader."
     )
 

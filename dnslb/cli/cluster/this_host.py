@@ -48,9 +48,9 @@ def check_bindable(address: str, name: str, *, port_is_ours: bool) -> None:
             else:
                 return
     raise DnslbError(
-        f"this host does not have the address {host}: the host file is for {name}. Use this "
-        f"host's own file. If this is {name} behind NAT, add --listen with its local address. "
-        "Nothing was changed."
+        f"this host does not have the address {host}: the host file is for {name}. If this is "
+        f"another host, use its own host file. If this is {name} behind NAT, add --listen with "
+        "its local address. Nothing was changed."
     )
 
 

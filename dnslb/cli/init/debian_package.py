@@ -25,10 +25,11 @@ def check_zone_file_writable(file: Path) -> None:
     service = SystemdService("dnslb")
     if file.parent.stat().st_uid != service.file_ownership().user:
         raise LocalError(
-            f"the dnslb service has no permission to replace {file}. Either allow a TSIG key "
-            "to update the zone (docs/providers/bind.md), or move the file to a directory "
-            "owned by the user dnslb, such as /var/lib/bind/dnslb, and let that user reload "
-            "the zone (docs/providers/zone-files.md). Then run this again"
+            f"the dnslb service has no permission to replace {file}. Allow a TSIG key to "
+            "update the zone (docs/providers/bind.md), and run this again. Alternatively, "
+            "move the file to a directory owned by the user dnslb, such as "
+            "/var/lib/bind/dnslb, and let that user reload the zone "
+            "(docs/providers/zone-files.md)"
         )
 
 

@@ -66,7 +66,10 @@ def run(argv: Sequence[str]) -> int:
             f"expected at least one name, as in dnslb init www.example.org; usage: {USAGE}"
         )
     if len(given.words) > NAMES_MAX:
-        raise DnslbError(f"at most {NAMES_MAX} names at once; {len(given.words)} were given")
+        raise DnslbError(
+            f"too many names: init accepts at most {NAMES_MAX} names at once, but "
+            f"{len(given.words)} were given"
+        )
     wanted = tuple(dict.fromkeys(map(_parse_name_argument, given.words)))
     for name, count in Counter(one.name for one in wanted).items():
         if count > 1:
@@ -192,7 +195,7 @@ def _run_plan(text: str) -> int:
     """Run ``dnslb plan`` with the configuration ``text``, and return its exit code."""
     from dnslb.cli import plan  # noqa: PLC0415 - lazy: it needs the whole daemon
 
-    _print_to_stderr("dnslb plan with this configuration:")
+    _print_to_stderr("Running dnslb plan with this configuration:")
     with (
         tempfile.TemporaryDirectory(prefix="dnslb-init-") as directory,
         redirect_stdout(sys.stderr),

@@ -41,7 +41,7 @@ def prompt_for_addresses(site: SurveyedName) -> SurveyedName:
     if site.standing.addresses or site.standing.alias:
         return site
     while True:
-        given = _prompt(f"{describe_findings(site)} (or Enter):")
+        given = _prompt(f"{describe_findings(site)} (or press Enter to skip):")
         try:
             addresses = tuple(map(read_address, given.replace(",", " ").split()))
             return replace(site, standing=ExistingRecords(addresses))
@@ -61,8 +61,8 @@ def confirm_probe_findings(site: SurveyedName) -> SurveyedName:
     if site.visit is not None and (lost := site.visit.lost):
         left = tuple(one for one in site.standing.addresses if one not in lost)
         question = (
-            f"The same page is served for any host name by {join_limited(lost, 5)}, so {site.name} "
-            "may no longer be hosted there. Withdraw from DNS?"
+            f"{site.name} may no longer be hosted on {join_limited(lost, 5)}: the same page is "
+            "served there for any host name. Withdraw from DNS?"
         )
         if left and _confirms(question):
             standing = replace(site.standing, addresses=left)

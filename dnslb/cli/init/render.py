@@ -59,7 +59,10 @@ def render_config(sites: Sequence[SurveyedName], owner_id: str | None = None) ->
         install = f"pip install {octodns} {place.service.package}"
         lines += ["", *_comment(f"{install}, and set these variables:"), *octodns_lines(place)]
         if (kind := place.service.unsafe_write_behaviour) and ACCEPTS not in place.octodns:
-            lines += _comment(f"required, but read {HOW_CLASSES_WRITE} first:")
+            lines += _comment(
+                f"this provider requires the next line; read {HOW_CLASSES_WRITE} before you "
+                "uncomment it:"
+            )
             lines.append(f'# {ACCEPTS} = "{kind}"')
     lines += ["", "[lb]"]
     if (ttl := max(site.standing.ttl for site in sites)) > USUAL_TTL:
@@ -89,9 +92,9 @@ def _owner_id_lines(sites: Sequence[SurveyedName], chosen: str | None) -> Iterat
 def other_owner_warning(site: SurveyedName) -> str:
     """Return the warning that another dnslb already manages the site's zone."""
     return (
-        f"another dnslb already manages {site.place.zone} with owner id {site.owner_id}: if it "
-        "stays in use, add the names to its configuration instead of running this one; "
-        "addresses that it has withdrawn are missing here"
+        f"another dnslb already manages {site.place.zone} with owner id {site.owner_id}. If "
+        "that dnslb stays in use, add the names to its configuration instead of using this "
+        "file. Addresses that it has withdrawn from DNS are missing from this file"
     )
 
 
@@ -148,9 +151,9 @@ def describe_findings(site: SurveyedName) -> str:
     standing, name, visit = site.standing, site.name, site.visit
     if standing.alias:
         return (
-            f"{name} is a CNAME for {standing.alias}, so it cannot have address records: run "
-            f"dnslb init {standing.alias} if you own that name, or replace the CNAME with "
-            "address records"
+            f"{name} is a CNAME for {standing.alias}, so it cannot have address records. If "
+            f"you own that name, run dnslb init {standing.alias}; otherwise replace the CNAME "
+            "with address records"
         )
     if standing.proxy:
         return (
@@ -181,7 +184,10 @@ def describe_findings(site: SurveyedName) -> str:
             "hosted there"
         )
     if standing.wildcard:
-        text += f"; it currently resolves through {standing.wildcard}, and will get its own records"
+        text += (
+            f"; the name currently resolves through {standing.wildcard}, and will get its own "
+            "records"
+        )
     if visit.application is not None:
         text += f". {describe_application_check(visit.application)}"
     return text

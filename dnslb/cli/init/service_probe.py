@@ -78,16 +78,16 @@ class ServiceCheck:
 CONNECT = ServiceCheck(
     "tcp",
     "",
-    limitation="the check only connects, so a hung server would stay in DNS: set send and "
-    f"expect-text, or {EXEC_ADVICE}",
+    limitation="the check only connects, so a hung server would stay in DNS. To detect that, set "
+    f"send and expect-text, or {EXEC_ADVICE}",
 )
 DNS = ServiceCheck("dns", " with a DNS query")
 _IMAP = ServiceCheck("imap", " by its IMAP greeting", is_logged=True)
 _MYSQL = ServiceCheck(
     "mysql",
     " with a MySQL login",
-    limitation="a hung server is detected only within 5 minutes unless it has an account without "
-    "password or privileges: CREATE USER dnslb@'AGENT_ADDRESS'",
+    limitation="detecting a hung server can take 5 minutes. To detect it sooner, create an account "
+    "without password or privileges: CREATE USER dnslb@'AGENT_ADDRESS'",
 )
 _POSTGRES = ServiceCheck("postgres", " with a PostgreSQL startup message")
 _REDIS = ServiceCheck("redis", " with a Redis PING")
@@ -148,8 +148,8 @@ async def choose_check(name: str, addresses: Sequence[str], port: int) -> Servic
         if port in _SERVER_FIRST or port in _CLIENT_FIRST:
             return check_for_port(port)  # the servers may be down for now
         limitation = (
-            f"no server accepts TCP connections on port {port}: start them and run dnslb init "
-            f"again. {UDP_ADVICE}"
+            f"no server accepts TCP connections on port {port}: start the service and run "
+            f"dnslb init again. {UDP_ADVICE}"
         )
         return replace(CONNECT, limitation=limitation, is_usable=False)
     if port in _SERVER_FIRST:
@@ -174,8 +174,8 @@ async def _confirmed(
     # A TLS check would withdraw each server whose certificate this machine does not trust.
     if check.scheme == "tls" and (rejected := list(filter(_is_certificate_error, results))):
         limitation = (
-            f"the check only connects, because a TLS handshake failed ({rejected[0].message}): to "
-            "detect a hung server, use tls:// and set ca and server-name"
+            f"a TLS handshake failed ({rejected[0].message}), so the check only connects. "
+            "To detect a hung server, use tls:// and set ca and server-name"
         )
         return replace(CONNECT, limitation=limitation, is_logged=True)
     if SUCCESS not in results:

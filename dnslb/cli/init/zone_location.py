@@ -100,8 +100,9 @@ async def _local_zone_location(name: str, keepers: Sequence[LocalZone]) -> ZoneL
     if len({one.server for one in keepers}) > 1:
         both = " and ".join(sorted({one.server for one in keepers}))
         raise DnslbError(
-            f"{both} on this machine both serve {first.zone}: choose the one to update with "
-            f"{_HOW_TO_UPDATE}, or --provider file --file-dir DIRECTORY"
+            f"{both} on this machine both serve {first.zone}, so you must choose which to "
+            f"update. For dynamic updates, add {_HOW_TO_UPDATE}. To edit the zone file, add "
+            "--provider file --file-dir DIRECTORY"
         )
     if len(keepers) > 1:
         views = join_limited([one.view for one in keepers])
@@ -112,9 +113,9 @@ async def _local_zone_location(name: str, keepers: Sequence[LocalZone]) -> ZoneL
     if first.copied_from:
         raise DnslbError(
             f"{first.server} on this machine is only a secondary for {first.zone}, whose "
-            f"primary is {join_limited(first.copied_from, 3)}: run dnslb init there, or give the "
-            f"primary's TSIG key with --provider bind --bind-server {first.copied_from[0]} "
-            "--bind-key-file FILE"
+            f"primary is {join_limited(first.copied_from, 3)}. Run dnslb init on the primary. "
+            "To update the primary from here instead, give its TSIG key with --provider bind "
+            f"--bind-server {first.copied_from[0]} --bind-key-file FILE"
         )
     for path in first.keys or [first.file or Path()]:
         if not str(path).isprintable():
@@ -129,8 +130,8 @@ async def _local_zone_location(name: str, keepers: Sequence[LocalZone]) -> ZoneL
         why = "rewrites the zone file itself" if first.is_dynamic else "has no zone file for it"
         raise DnslbError(
             f"dnslb cannot update {first.zone}: no TSIG key is allowed to update it, and "
-            f"{first.server} {why}. Allow updates with a TSIG key (docs/providers/bind.md), "
-            "and run this again"
+            f"editing a zone file is not possible because {first.server} {why}. Allow updates "
+            "with a TSIG key (docs/providers/bind.md), and run this again"
         )
     settings = {
         "provider": "file",
@@ -216,9 +217,9 @@ async def _locate_by_dns(name: str, machine: LocalNameServers) -> ZoneLocation:
             )
         # The zone was added at run time or by a catalog zone, so no file lists it.
         missing = (
-            f"{zone} is served by this machine, but no configuration file lists it: give a "
-            "TSIG key that may update it, with --provider bind --bind-server 127.0.0.1 "
-            "--bind-key-file FILE"
+            f"{zone} is served by this machine, but dnslb found no name server configuration "
+            "that lists it. Give a TSIG key that may update the zone: --provider bind "
+            "--bind-server 127.0.0.1 --bind-key-file FILE"
         )
         return ZoneLocation(zone, "a name server on this machine", (HERE,), missing=missing)
     # Mention unreadable configurations: the zone may belong to a server that is down because of
@@ -237,10 +238,11 @@ async def _locate_by_dns(name: str, machine: LocalNameServers) -> ZoneLocation:
         )
     else:
         missing = (
-            f"the name servers of {zone} are {join_limited(hosts, 3)}. If they belong to a hosted "
-            "DNS service, look for its provider in docs/providers/octodns.md, or else delegate a "
-            "subzone to your own name server. If they are your own, specify the primary with "
-            f"{_HOW_TO_UPDATE}"
+            f"dnslb does not know how to update {zone}, whose name servers are "
+            f"{join_limited(hosts, 3)}. If they are your own, specify the primary with "
+            f"{_HOW_TO_UPDATE}. If they belong to a hosted DNS service, look for its provider "
+            "in docs/providers/octodns.md. If it has none, delegate a subzone to your own "
+            "name server"
         )
     return ZoneLocation(zone, join_limited(hosts, 3), servers, missing=missing + unread)
 
