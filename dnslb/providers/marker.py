@@ -103,14 +103,17 @@ def newest_token(zone: str, texts: Iterable[str]) -> FencingToken | None:
     Raises `ProviderRefusal` if a text cannot be parsed, or if the markers conflict so that the
     zone's owner is ambiguous.
     """
-    where = f"at {marker_name(zone)} ('dnslb fence reset {zone} --config FILE' removes it)"
+    where = f"at {marker_name(zone)}"
     tokens: set[FencingToken] = set()
     # Sort for a stable error message: 'fence reset' compares it, and servers shuffle records.
     for text in sorted(texts):
         try:
             tokens.add(parse_marker(text))
         except InvalidValue as error:
-            raise ProviderRefusal(f"Unexpected TXT record {where}: {error}.") from error
+            raise ProviderRefusal(
+                f"Unexpected TXT record {where}: {error}. If nothing else needs the record, remove "
+                f"it with 'dnslb fence reset {zone} --config FILE'."
+            ) from error
     if not tokens:
         return None
     held = max(tokens, key=lambda token: (token.epoch, token.term))
@@ -123,7 +126,8 @@ def newest_token(zone: str, texts: Iterable[str]) -> FencingToken | None:
         owners = " and ".join(sorted({token.owner_id for token in (held, *rivals)}))
         raise ProviderRefusal(
             f"Conflicting ownership markers {where}: several writers ({owners}) claim the "
-            "zone, so it will not be updated."
+            "zone, so it will not be updated. Stop the other writers, then remove the markers "
+            f"with 'dnslb fence reset {zone} --config FILE'."
         )
     return held
 
@@ -162,8 +166,9 @@ def check_can_write(zone: str, held: FencingToken | None, token: FencingToken) -
         )
     raise MarkerChanged(
         f"The ownership marker of {zone} was written by another dnslb process with owner id "
-        f"{held.owner_id!r} ({_describe_terms(held, token)}): this instance will reacquire it "
-        "before the next update, unless that process is newer."
+        f"{held.owner_id!r} ({_describe_terms(held, token)}). This instance will try to "
+        "reacquire the marker before its next update, and will stop writing if the other "
+        "process is newer."
     )
 
 
@@ -200,14 +205,14 @@ def check_can_acquire(
         )
     if is_single:
         raise FenceLost(
-            f"The ownership marker of {zone} was written by a dnslb process that this state "
-            "directory has no record of: a copy of the directory is in use elsewhere, or an "
-            "old backup was restored here. The zone will not be updated. "
+            f"The zone {zone} will not be updated: its ownership marker was written by a dnslb "
+            "process that this instance has no record of. Either another instance runs with a "
+            "copy of this state directory, or an old backup was restored here. "
             f"{_RESET.format(zone=zone)}"
         )
     raise FenceLost(
         f"The ownership marker of {zone} is held by another instance with owner id "
-        f"{held.owner_id!r} that is not older than this one ({_describe_terms(held, token)}): "
+        f"{held.owner_id!r} and the same or a newer term ({_describe_terms(held, token)}), so "
         f"the zone will not be updated. {_RESET.format(zone=zone)}"
     )
 
@@ -223,8 +228,9 @@ def check_can_reset(zone: str, held: FencingToken | None, only: FencingToken | N
     """
     if only is not None and held is not None and held != only:
         raise ProviderConflict(
-            f"The ownership marker of {zone} has changed in the meantime (owner id "
-            f"{held.owner_id!r}, epoch {held.epoch}, term {held.term}), so it was not removed."
+            f"The ownership marker of {zone} was not removed, because it has changed since it "
+            f"was read (it now has owner id {held.owner_id!r}, epoch {held.epoch}, term "
+            f"{held.term})."
         )
 
 

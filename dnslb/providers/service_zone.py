@@ -175,10 +175,14 @@ class ZoneSnapshot:
                 raise WriteBlocked(why, f"Nothing was written to {self.zone}: {why}.")
             if self.rrsets.get(change.key) != change.before:
                 raise ProviderConflict(
-                    f"{change.key} in {self.zone} has changed since it was read."
+                    f"{change.key} in {self.zone} has changed since it was read, so nothing "
+                    "was written."
                 )
             if after is not None and name in self.cnames:
-                raise ProviderConflict(f"{name} in {self.zone} has become a CNAME.")
+                raise ProviderConflict(
+                    f"{name} in {self.zone} has become a CNAME since it was read, so nothing was "
+                    "written."
+                )
             edit = self.edit(change.key, *((after.ttl, after.values) if after else (0, ())))
             edits.append(replace(edit, proxied=True) if change.proxied else edit)
         return edits
@@ -234,8 +238,8 @@ class ZoneSnapshot:
     ) -> OutcomeUnknown | ProviderConflict:
         if stand == [change.before for change in changes]:
             return OutcomeUnknown(
-                f"{self._who} accepted the update of {self.zone} but does not show it yet; the "
-                "zone will be read again."
+                f"{self._who} accepted the update of {self.zone} but still returns the old "
+                "records; the zone will be read again."
             )
         return ProviderConflict(
             f"{key} in {self.zone} differs from what dnslb just wrote: another writer is "

@@ -130,8 +130,8 @@ class DelegationChecker:
             DELEGATED,
             zone,
             elsewhere
-            and f"{zone} is delegated to {elsewhere}, so clients do not get the records that dnslb "
-            "writes",
+            and f"{zone} is delegated to {elsewhere}. Clients do not get the records that dnslb "
+            "writes, so failover has no effect",
             f"fix the delegation of {zone} at the registrar, or point dnslb at the provider "
             "that serves it",
         )

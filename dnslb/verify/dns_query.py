@@ -116,9 +116,7 @@ def to_serial(asked: Question, response: DnsResponse) -> int | QueryFailure:
         return silence
     found = response.find(asked.name, SOA)
     if found is None:
-        return QueryFailure(
-            "returns no SOA record for this zone, so it does not serve it", not_serving=True
-        )
+        return QueryFailure("does not serve this zone (it returns no SOA record)", not_serving=True)
     # An SOA record ends with five 32-bit numbers, the first of which is the serial.
     return int.from_bytes(found.rdatas[0][-20:-16], "big")
 

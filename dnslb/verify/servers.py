@@ -139,7 +139,9 @@ class ServerFinder:
                 left_out.append(f"{host} has no address")
             for address in addresses:
                 if _is_example(address):
-                    left_out.append(f"{host} resolves to {address}, {_FOR_EXAMPLES}")
+                    left_out.append(
+                        f"{host} is skipped because it resolves to {address}, {_FOR_EXAMPLES}"
+                    )
                 else:
                     server = NameServer(address, self._port, host, guessed=True)
                     servers.setdefault(address, server)
@@ -194,7 +196,9 @@ class ServerFinder:
                 left_out.append(f"{host} has no address")
             for address in addresses:
                 if not self._named and _is_example(address):
-                    left_out.append(f"{host} resolves to {address}, {_FOR_EXAMPLES}")
+                    left_out.append(
+                        f"{host} is skipped because it resolves to {address}, {_FOR_EXAMPLES}"
+                    )
                     continue
                 place = address, port
                 servers.setdefault(place, NameServer(address, port, name, place in has_key))

@@ -93,7 +93,7 @@ class FenceSuite:
         known = frozenset({first.nonce, second.nonce})
         await fence_of(bench).take(ZONE, first, Takeover(runs=frozenset({first.nonce})))
         await fence_of(bench).take(ZONE, second, Takeover(runs=known))
-        with pytest.raises(FenceLost, match="a copy of the directory"):
+        with pytest.raises(FenceLost, match="a copy of this state directory"):
             await fence_of(bench).take(
                 ZONE, copied, Takeover(runs=frozenset({first.nonce, copied.nonce}))
             )
@@ -142,7 +142,7 @@ class FenceSuite:
     async def test_conditional_reset_removes_only_the_expected_marker(
         self, bench: FenceBench
     ) -> None:
-        with pytest.raises(ProviderConflict, match="changed in the meantime"):
+        with pytest.raises(ProviderConflict, match="changed since it was read"):
             await fence_of(bench).reset(ZONE, only=NEXT)
         assert await fence_of(bench).read(ZONE) == TOKEN
         await fence_of(bench).reset(ZONE, only=TOKEN)

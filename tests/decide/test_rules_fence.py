@@ -107,7 +107,7 @@ def test_rule_2_2_marker_from_a_cloned_state_directory_fences_this_instance_out(
     assert len(world.resigned) == 1
     row = world.status.attention[0]
     assert (row.kind, row.severity) == ("resigned", "critical")
-    assert "a copy of the directory" in row.sentence
+    assert "a copy of this state directory" in row.sentence
     assert "dnslb fence reset ZONE --config FILE" in row.next
 
 

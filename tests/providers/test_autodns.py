@@ -164,7 +164,7 @@ async def test_write_missing_from_read_back_has_unknown_outcome(stage: Stage) ->
             stage.api.zones.by_key[ZONE, "a.ns14.net"] = zone
 
     stage.api.after = undo
-    with pytest.raises(OutcomeUnknown, match="does not show it yet"):
+    with pytest.raises(OutcomeUnknown, match="still returns the old records"):
         await prepared.send()
     await prepared.aclose()
 
@@ -238,7 +238,7 @@ async def test_legacy_main_address_is_read_but_blocks_writes_to_its_names(
         address = fields["main"]["address"]
         rtype = "AAAA" if ":" in address else "A"
         assert address in reading.rrsets[RRsetKey(name, rtype)].values
-        with pytest.raises(ProviderRefusal, match=r"legacy main address .* wwwInclude to false"):
+        with pytest.raises(ProviderRefusal, match=r"legacy 'main' setting .* wwwInclude to false"):
             await stage.write(a(name, "192.0.2.50"))
     await stage.write(a(API, "192.0.2.50"))
     assert stage.values("api") == ["192.0.2.50"]

@@ -138,7 +138,7 @@ def test_marker_of_known_or_older_run_can_be_taken_over(nonce: str) -> None:
 @pytest.mark.parametrize("nonce", ["r3.xx", "r4.xx", "r5.xx", "r99.xx"])
 def test_marker_from_cloned_state_directory_is_not_taken_over(nonce: str) -> None:
     alone = FencingToken("ours", 10, 0, next_run(RUNS, "dd"))
-    with pytest.raises(FenceLost, match=r"copy of the directory.*fence reset example\.org"):
+    with pytest.raises(FenceLost, match=r"copy of this state directory.*fence reset example\.org"):
         marker.check_can_acquire(
             ZONE, alone._replace(nonce=nonce), alone, Takeover(runs=frozenset(RUNS))
         )

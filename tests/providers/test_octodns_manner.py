@@ -31,7 +31,7 @@ def test_accepted_write_behaviour_also_allows_safer_behaviours(accepted: WriteBe
 
 
 def test_unknown_class_is_assumed_to_rewrite_the_whole_zone() -> None:
-    where = r"does not know how.*Review Y._apply in the package x;"
+    where = r"does not know how.*Review Y._apply in the package x\."
     for accepted in ("rrset", "gap"):
         with pytest.raises(ProviderRefusal, match=where):
             check_write_behaviour("x.Y", "x.Y", {}, accepted)
@@ -57,7 +57,7 @@ def test_refusal_explains_the_risk_and_the_setting_that_accepts_it() -> None:
     assert str(raised.value) == (
         "octodns_ovh.OvhProvider deletes a name's old records before it writes the new ones, "
         "so the name briefly has no address during each update, and resolvers may cache that "
-        'for hours. If you accept that, set dnslb-accept-writes = "gap" in [octodns].'
+        'for hours. To accept the risk, set dnslb-accept-writes = "gap" in [octodns].'
     )
 
 

@@ -246,7 +246,7 @@ async def test_invalid_response_body_is_a_temporary_error(serve: Serve, body: by
 
 
 async def test_write_missing_from_read_back_has_unknown_outcome(serve: Serve) -> None:
-    with pytest.raises(OutcomeUnknown, match="does not show it yet"):
+    with pytest.raises(OutcomeUnknown, match="still returns the old records"):
         await write(provider(await serve(b"PATCH", answer(204))), BEFORE, AFTER)
 
 

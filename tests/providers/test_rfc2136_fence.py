@@ -190,7 +190,7 @@ async def test_a_marker_that_changes_after_it_was_read_is_not_overwritten(
         fence, theirs = fence_of(provider), fence_of(rival)
         with monkeypatch.context() as once:
             gatecrash(fence, partial(theirs.take, ZONE, NEXT), once)
-            with pytest.raises(FenceLost, match="while this instance was trying to"):
+            with pytest.raises(FenceLost, match=r"acquired the ownership marker .* first"):
                 await fence.take(ZONE, later)
         gatecrash(fence, partial(theirs.take, ZONE, later), monkeypatch)
         with pytest.raises(ProviderConflict, match="was not removed"):

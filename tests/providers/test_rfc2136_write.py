@@ -64,7 +64,7 @@ async def test_two_hundred_changes_are_one_update(named: StartNamed, options: st
 async def test_more_than_a_batch_is_refused_before_anything_is_sent(named: StartNamed) -> None:
     server = named(NamedZone(ZONE))
     async with provider_on(server, takes=TOKEN) as provider:
-        with pytest.raises(ProviderRefusal, match="201 changes; the limit is 200"):
+        with pytest.raises(ProviderRefusal, match="201 changes, and the limit is 200"):
             await write(provider, *(a(name, "192.0.2.1") for name in names(BATCH_MAX + 1)))
 
 

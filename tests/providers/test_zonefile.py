@@ -648,8 +648,8 @@ async def test_failed_reload_raises_critical_alert_until_it_succeeds(
         await trio.testing.wait_all_tasks_blocked()
         (notice,) = await write(provider)
         assert (
-            "failed (exit code 1) for example.org; the new file is in place: the door is shut"
-            in notice
+            "failed (exit code 1) for example.org. The zone file was updated, but the name "
+            "server may still serve the old records. Command output: the door is shut" in notice
         )
         await until(lambda: bool(board.rows))
         assert list(board.rows.values()) == [("critical", notice)]

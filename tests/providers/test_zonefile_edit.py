@@ -175,7 +175,7 @@ def test_duplicate_lines_are_one_address() -> None:
         ("sub NS ns.example.net.\n", "sub", "below the NS record of sub.example.org"),
         ("sub DNAME example.net.\n", "www.sub", "below the DNAME record of sub.example.org"),
         ("@ ZONEMD 7 1 1 " + "00" * 48 + "\n", "www", "is signed .it has ZONEMD records"),
-        ("$GENERATE 1-2 w$ 60 A 192.0.2.$\n", "w1", r"comes from \$GENERATE; remove it there"),
+        ("$GENERATE 1-2 w$ 60 A 192.0.2.$\n", "w1", r"comes from \$GENERATE; remove the address"),
         ("$ORIGIN www\n$GENERATE 1-2 @ A 192.0.2.$\n", "www", r"comes from \$GENERATE"),
     ],
 )

@@ -34,7 +34,8 @@ def test_check_provider_fails_for_the_blocked_name_only(
     findings = json.loads(capsys.readouterr().out)["findings"]
     (error,) = [finding for finding in findings if finding["level"] == "error"]
     assert error["subject"] == "www.example.org"
-    assert "comes from the included file hosts; remove it there" in error["sentence"]
+    expected = "comes from the included file hosts, which dnslb cannot edit; remove the address"
+    assert expected in error["sentence"]
 
 
 def test_plan_shows_the_blocked_name_and_the_plan_of_init_fails(

@@ -83,8 +83,8 @@ async def test_zone_delegated_elsewhere_alerts_until_delegation_is_fixed(
 ) -> None:
     await trio.sleep(FIRST_S + 1)
     told = (
-        f"{ZONE} is delegated to ns1.elsewhere.test, which returns {OLD[0]} (TTL 60) for {key()}, "
-        "so clients do not get the records that dnslb writes"
+        f"{ZONE} is delegated to ns1.elsewhere.test, which returns {OLD[0]} (TTL 60) for {key()}. "
+        "Clients do not get the records that dnslb writes, so failover has no effect"
     )
     assert world.board.rows == {(DELEGATED, ZONE): ("warning", told)}
     world.parent = (f"{ZONE}. 60 IN NS NS1.example.org.",)

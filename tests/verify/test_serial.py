@@ -36,7 +36,7 @@ async def test_parent_zone_soa_is_not_used_as_serial(named: StartNamed) -> None:
     server = named(NamedZone(ZONE))
     (found,) = await asked(server.address).ask(f"inner.{ZONE}")
     assert found.serial is None
-    assert "no SOA record for this zone" in found.sentence
+    assert "it returns no SOA record" in found.sentence
 
 
 async def test_serial_lookup_without_name_servers_raises_error() -> None:

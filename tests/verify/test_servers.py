@@ -263,8 +263,8 @@ async def test_unresolvable_hosts_and_documentation_addresses_are_skipped() -> N
     assert await guessing(NS, addresses).find("example.org") == ZoneServers(
         (HERE,),
         (
-            f"ns1.example.org resolves to 192.0.2.53, {example}",
-            f"ns1.example.org resolves to 2001:db8::53, {example}",
+            f"ns1.example.org is skipped because it resolves to 192.0.2.53, {example}",
+            f"ns1.example.org is skipped because it resolves to 2001:db8::53, {example}",
             "ns2.example.net could not be looked up",
         ),
     )

@@ -89,8 +89,8 @@ def _zone_error(said: Iterable[AutoDnsResponse], zone: str) -> ProviderError | N
     if kinds == {"ERROR"}:
         return write_error(replace(results[0], status=400), f"updating {zone}")
     return OutcomeUnknown(
-        f"The AutoDNS response to a bulk update has no clear result for {zone}; the zone will "
-        "be read again."
+        f"AutoDNS did not report whether a bulk update succeeded for {zone}; the zone will be "
+        "read again to find out."
     )
 
 
@@ -376,8 +376,8 @@ class BulkRequest:
         """
         if self.sent or self.ended.is_set():
             raise ProviderTemporary(
-                f"The update of {member.write.zone} was not sent: it was ready too late to be "
-                "included in the bulk request."
+                f"The update of {member.write.zone} was not sent: it was ready too late for "
+                "the current bulk request to AutoDNS, and will be retried."
             )
         self._here.append(member)
         self.stop_waiting_for(member)
@@ -484,6 +484,7 @@ async def alert_on_bulk_refusal(refusal: Watchable[str | None], alerts: Alerts) 
                 "autodns",
                 "AutoDNS refuses bulk updates, so zones are updated one at a time: "
                 f"{refusal.value}",
-                "run 'dnslbctl reload' to try again, or turn off autodns-bulk and restart dnslb",
+                "run 'dnslbctl reload' to try bulk updates again; to stop using them, turn "
+                "off autodns-bulk and restart dnslb",
             )
         await refusal.wait_changed(revision)

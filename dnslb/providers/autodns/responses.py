@@ -197,8 +197,8 @@ def _common_error(answer: AutoDnsResponse, what: str) -> ProviderError | None:
         return ZoneMissing(f"{who} returned 'not found' while {what} ({answer}){advice}.")
     if 300 <= answer.status < 400:
         return ProviderRefusal(
-            f"{who} returned a redirect while {what} ({answer}), and dnslb does not "
-            "follow redirects with credentials: check --autodns-url."
+            f"{who} returned a redirect while {what} ({answer}). dnslb does not follow "
+            "redirects, to protect your credentials: check --autodns-url."
         )
     return None
 

@@ -251,8 +251,8 @@ class _ZoneParser:
             if name in self._names:
                 yield ServiceRecord(name, rtype, self._ttl(main.get("ttl")), address)
                 self.refused[name] = Blocker(
-                    f"{name} is served by the legacy main address {address} of {self._zone} at "
-                    "AutoDNS, which dnslb cannot change",
+                    f"{name} gets its address {address} from the legacy 'main' setting of "
+                    f"{self._zone} at AutoDNS, which dnslb cannot change",
                     "in the AutoDNS web interface, move that address into a record, clear "
                     "'main' and set wwwInclude to false",
                 )

@@ -246,8 +246,8 @@ class DnsServerClient:
         if found.name != server.key.name:
             # A key with another name may select another view, with different records.
             raise ProviderRefusal(
-                f"The key file now contains the key {found.name!r}: run 'dnslbctl reload' to "
-                f"use it. {refusal}"
+                f"The key file now contains the key {found.name!r}: run "
+                f"'dnslbctl reload' to use it. The previous key failed: {refusal}"
             ) from refusal
         self.switch_server(replace(server, key=found))
         self.raise_if_switched(server)

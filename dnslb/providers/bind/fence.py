@@ -98,8 +98,8 @@ class Rfc2136Fence:
         update.replace(marker_name(zone), "TXT", MARKER_TTL_S, [rdata])
         if not await self._try_update(zone, update):
             raise MarkerChanged(
-                f"Another instance acquired the ownership marker of {zone} while this instance "
-                "was trying to; the marker will be read again."
+                f"Another instance acquired the ownership marker of {zone} first; dnslb will "
+                "read the marker again to see which instance may write."
             )
         self._seen[zone] = (token, rdata)
         self._on_written(zone, rdata)
@@ -194,8 +194,8 @@ class Rfc2136Fence:
         marker.check_can_write(zone, await self.read(zone), token)
         if self.prerequisite(zone, token) != prerequisite:
             raise ProviderConflict(
-                f"The list of names in the ownership marker of {zone} has changed; nothing was "
-                "written, and the update will be retried."
+                f"The ownership marker of {zone} was modified since it was read (its list of "
+                "names differs), so nothing was written; the update will be retried."
             )
 
     def prerequisite(self, zone: str, token: FencingToken) -> Prerequisite:

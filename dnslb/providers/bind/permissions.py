@@ -98,7 +98,8 @@ async def _refusal(
         # Knot reports an ACL denial as an unknown key, but this key has just read the zone.
         return ProviderRefusal(
             f"The server {link.server} refuses updates of {zone} for "
-            f"{link.server.key_description}: allow them in the acl of the zone."
+            f"{link.server.key_description}: allow the action 'update' in the acl of the zone "
+            "(knot.conf)."
         )
     if error is None or isinstance(error, ProviderRefusal):
         return error
@@ -164,7 +165,8 @@ async def _send_probe(
         return None
     if rcode == dns.rcode.NOERROR:
         return ProviderTemporary(
-            f"The server {link.server} accepted an update of {zone} despite a failed "
-            "prerequisite: it violates RFC 2136 and is not safe to use with dnslb."
+            f"The server {link.server} is not safe to use with dnslb: it accepted a test "
+            f"update of {zone} despite a failed prerequisite. This violates RFC 2136, and "
+            "means that dnslb could overwrite changes made by others."
         )
     return update_error(link.server, zone, rcode, marked=marked, names=names)

@@ -227,7 +227,11 @@ class Rfc2136Provider:
             self._denied[zone] = await denied_rrsets(self._link, zone, sorted(keys), marked=marked)
         except ProviderError as error:
             # Do not fail the read: a failover may be waiting for these records.
-            log.warning("the readiness check of %s is incomplete: %s", zone, error)
+            log.warning(
+                "could not check whether dnslb may update %s; updates will still be attempted: %s",
+                zone,
+                error,
+            )
         return {key: one for key, one in self._denied.get(zone, {}).items() if key in keys}
 
     async def _read_records(self, zone: str, names: frozenset[str]) -> ObservedRecords:
@@ -257,7 +261,7 @@ class Rfc2136Provider:
             self._no_transfer[zone] = now_mono + TRANSFER_AGAIN_S
             return None
         except ProviderError as error:
-            log.info("%s Querying its names individually instead.", error)
+            log.info("%s dnslb is querying the zone's names individually instead.", error)
             return None
         self._no_transfer.pop(zone, None)
         return observed
@@ -270,8 +274,8 @@ class Rfc2136Provider:
         plan.check({change.key.name for change in plan.changes})
         if len(plan.changes) > BATCH_MAX:
             raise ProviderRefusal(
-                f"An update of {plan.zone} has {len(plan.changes)} changes; the limit is "
-                f"{BATCH_MAX}."
+                f"An update of {plan.zone} was not sent: it has {len(plan.changes)} changes, "
+                f"and the limit is {BATCH_MAX}."
             )
         elsewhere = self._elsewhere.get(plan.zone, {})
         for change in plan.changes:
@@ -293,9 +297,9 @@ class Rfc2136Provider:
         what = "the address records of " + ("1 name" if len(names) == 1 else f"{len(names)} names")
         what += " and the ownership marker" if marked else ""
         return (
-            f"the server lets {self._link.server.key_description} change {what} (on BIND "
-            "before 9.18.11 and on PowerDNS, per-name rules cannot be tested without a real "
-            "change)"
+            f"the server lets {self._link.server.key_description} change {what} (BIND before "
+            "9.18.11 and PowerDNS may still deny individual names; only a real change tests "
+            "that)"
         )
 
     async def caveat(self, zone: str) -> Caveat | None:
@@ -432,13 +436,18 @@ class PreparedUpdate:
             except MessageTooLarge:
                 answer = await checkout.query(self._existence_check(grown[:1]).to_dry_run_wire)
         except ProviderError as e:
-            return (f"Could not verify that {which} has all its addresses: {e}",)
+            return (
+                (
+                    f"The update was accepted, but dnslb could not verify that {which} has all its "
+                    f"addresses: {e}"
+                ),
+            )
         if answer.rcode in UNMET:
             raise ProviderRefusal(
                 f"The server {self._link.server} accepted the update of {self._plan.zone}, but "
-                f"{which} is missing addresses: either the zone's 'update-policy' has a limit "
-                "such as A(1) (change it to A), or another writer has just changed the "
-                "records."
+                f"{which} is missing addresses. If the zone's 'update-policy' limits the "
+                "number of records, as in A(1), change it to A. Otherwise, another writer has "
+                "just changed the records."
             )
         return ()
 

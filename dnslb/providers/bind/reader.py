@@ -175,8 +175,8 @@ def moved_name_message(name: str, zone: str, actual: str | None) -> str:
     """
     where = f"in the zone {actual}" if actual else "elsewhere"
     sentence = (
-        f"{name} is no longer in {zone} but {where}: nothing was written, and its zone will be "
-        "looked up again."
+        f"{name} is no longer in {zone} but {where}, so nothing was written; dnslb will look "
+        "up which zone to update."
     )
     if actual is None or not is_within(actual, zone):
         raise ProviderRefusal(sentence)
@@ -341,10 +341,10 @@ class PrimaryZoneReader:
                 await self._query_names(zone, observed, again)
             suspects = dict.fromkeys(prerequisite.name for prerequisite in false)
         raise ProviderTemporary(
-            f"The responses of the server {self._link.server} for {', '.join(list(suspects)[:3])} "
-            f"keep differing from the contents of {zone}: the records are changing constantly, or "
-            "the signed copy of the zone is lagging. If named logs 'no active private keys', "
-            "restore the DNSSEC keys of the zone and restart named."
+            f"Cannot read {', '.join(list(suspects)[:3])} reliably: the responses of the "
+            f"server {self._link.server} keep differing from its stored copy of {zone}. Either "
+            "the records are changing constantly, or DNSSEC signing is lagging. If named logs "
+            "'no active private keys', restore the DNSSEC keys of the zone and restart named."
         )
 
     async def prerequisites_hold(self, zone: str, prerequisites: list[Prerequisite]) -> bool | None:

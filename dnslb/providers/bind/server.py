@@ -350,8 +350,8 @@ def invalid_hostname_error(server: PrimaryServer, zone: str, name: str) -> Provi
 def delegation_error(server: PrimaryServer, name: str, cut: str, zone: str) -> ProviderRefusal:
     return ProviderRefusal(
         f"{name} is below the NS or DNAME record of {cut} in {zone}, so the server {server} "
-        f"does not serve it: set --bind-server to the primary of {cut}, or configure one "
-        "[provider.NAME] table for each of the two servers."
+        f"does not serve it. Set --bind-server to the primary of {cut}. If you manage names on "
+        "both servers, configure one [provider.NAME] table for each."
     )
 
 
@@ -375,12 +375,13 @@ def _refused_message(server: PrimaryServer, zone: str, policy: str, *, rehearsed
     advice = f"the zone in its named.conf needs 'update-policy {{ {policy} }};'"
     if rehearsed:
         return (
-            f"{who}, although it accepts updates in general: either {advice}, or a rule denies "
-            f"this name, or the zone was just frozen ('rndc thaw {zone}')."
+            f"{who}, although it accepts updates in general. Check whether {advice}, and "
+            "whether a rule denies this name. If the zone was just frozen, run 'rndc thaw "
+            f"{zone}'."
         )
     return (
-        f"{who}; check its log. Either {advice}, or the zone is frozen ('rndc thaw {zone}'), "
-        "or this server is a secondary, not the primary."
+        f"{who}; check its log. Possible causes: {advice}; the zone is frozen (run 'rndc thaw "
+        f"{zone}'); or this server is a secondary, not the primary."
     )
 
 

@@ -38,9 +38,9 @@ async def signing_caveat(link: DnsServerClient, zone: str, *, marked: bool) -> C
     if response.find(zone, RRSIG) is None:
         return None
     later = (
-        "tests this when it writes the ownership marker"
+        "tests signing when it writes the ownership marker"
         if marked
-        else "finds out only at its first change"
+        else "detects missing keys only at its first change"
     )
     return Caveat(
         "the zone uses DNSSEC, and this check did not test whether the server has the private "
@@ -82,8 +82,9 @@ class ServedMarkers:
         return Blocker(
             f"the server {self._link.server} accepts updates of {zone} but does not serve "
             "them; with inline-signing, the private DNSSEC keys may be missing",
-            "see the log of named; if it has 'no active private keys', restore the .private files "
-            f"in the key-directory of {zone}, readable by named, and restart named",
+            "check the log of named. If it shows 'no active private keys', restore the "
+            f".private files in the key-directory of {zone}, make them readable by named, and "
+            "restart named",
         )
 
     async def run(self, news: ZoneChangeListener) -> None:
@@ -99,7 +100,9 @@ class ServedMarkers:
                         await self._check(zones[at : at + PIPELINE_MAX])
             except ProviderError as error:
                 # The SOA polling raises the alert for a server that does not respond.
-                log.debug("the markers could not be queried: %s", error)
+                log.debug(
+                    "could not check whether the server serves the new ownership markers: %s", error
+                )
             news.report_changed(before ^ self._unserved)
 
     async def _check(self, zones: list[str]) -> None:

@@ -44,7 +44,7 @@ class ZonePlanner:
         if self._settings.get("apply_disabled") or getattr(self._instance, "apply_disabled", False):
             return Blocker(
                 "apply_disabled is set, so the octoDNS provider writes nothing",
-                "remove it from [octodns]",
+                "remove apply_disabled from [octodns]",
             )
         return None
 
@@ -120,7 +120,10 @@ class ZonePlanner:
             plan.raise_if_unsafe()
         except UnsafePlan as error:
             keys = " and ".join(key for key in THRESHOLDS if key in self._settings)
-            cause = f"octoDNS rejects a change of many names at once as unsafe ({error})"
+            cause = (
+                "octoDNS rejects the update as unsafe because it changes too many records at once "
+                f"({error})"
+            )
             raise WriteBlocked(Blocker(cause, f"remove {keys} from [octodns]")) from error
         return plan
 
@@ -167,7 +170,10 @@ class ZonePlanner:
         for change in () if whole is None else whole.changes:
             key = self._key(change.record)
             if key in wanted and ours.setdefault(key, change) is not change:
-                raise ProviderRefusal(f"octoDNS planned two changes to {key}: nothing was written.")
+                raise ProviderRefusal(
+                    f"octoDNS planned two changes to {key} where dnslb expected only one, so "
+                    "nothing was written."
+                )
         return ours
 
 
@@ -179,13 +185,16 @@ def _check_change(change: Any | None, edit: RRsetEdit) -> None:
             return  # Only the TTL differs, which the provider is allowed to override.
         raise WriteBlocked(
             Blocker(
-                f"octoDNS omits {edit.key} from its plan: the octoDNS provider does not "
+                f"octoDNS would skip the change to {edit.key}: the octoDNS provider does not "
                 "support the record type, or the record is marked as ignored",
-                "remove the 'ignored' flag, or remove these addresses from the configuration",
+                "if the record is marked as ignored, remove the 'ignored' flag; otherwise "
+                "remove these addresses from the configuration",
             )
         )
     if _values(change.existing) != before:
-        raise ProviderConflict(f"{edit.key} changed while its update was being planned.")
+        raise ProviderConflict(
+            f"{edit.key} changed while its update was being planned, so nothing was written."
+        )
     if (planned := _values(change.new)) != edit.values:
         raise WriteBlocked(
             Blocker(

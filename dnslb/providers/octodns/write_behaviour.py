@@ -88,8 +88,8 @@ def check_write_behaviour(
             package, _, kind = writer.partition(".")
             raise ProviderRefusal(
                 f"dnslb does not know how {name} writes; it might rewrite whole zones and lose "
-                f"concurrent changes. Review {kind}._apply in the package {package}; if you "
-                'accept its behaviour, set dnslb-accept-writes = "zone" in [octodns].'
+                f"concurrent changes. Review {kind}._apply in the package {package}. To accept "
+                'the risk, set dnslb-accept-writes = "zone" in [octodns].'
             )
         return
     if known.behaviour is None:
@@ -106,6 +106,6 @@ def check_write_behaviour(
             return
         hint = f' Setting {key} = "{value}" in [octodns] avoids this.'
     raise ProviderRefusal(
-        f"{name} {DANGER[known.behaviour]}.{hint} If you accept that, set dnslb-accept-writes = "
-        f'"{known.behaviour}" in [octodns].'
+        f"{name} {DANGER[known.behaviour]}.{hint} To accept the risk, set dnslb-accept-writes "
+        f'= "{known.behaviour}" in [octodns].'
     )

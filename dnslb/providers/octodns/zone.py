@@ -21,8 +21,8 @@ def to_contents(populated: Any, zone: str, names: Collection[str]) -> ZoneConten
             continue
         if getattr(record, "dynamic", None) or getattr(record, "geo", None):
             refused[name] = Blocker(
-                f"{name} {rtype} is a dynamic record, and dnslb will not replace its pools or "
-                "geo rules with plain addresses",
+                f"{name} {rtype} is a dynamic record in octoDNS (it has pools or geo rules), "
+                "which dnslb will not overwrite",
                 "delete that record, or remove the name from the configuration",
             )
         records += [

@@ -154,8 +154,8 @@ class PowerDnsService:
                 await self._api.notify(zone)
         except ProviderError as error:
             log.warning(
-                "secondary servers may not see the change until PowerDNS next checks its serials "
-                "(xfr-cycle-interval, 60 s by default): %s",
+                "PowerDNS accepted the change, but the request to send NOTIFY failed, so "
+                "secondary servers may lag by up to xfr-cycle-interval (60 s by default): %s",
                 error,
             )
 

@@ -69,9 +69,9 @@ async def _check_signing(api: PowerDnsApi, zone: ApiZone, settings_age_s_max: fl
         is_presigned = metadata.get("PRESIGNED") == "1"
     if is_presigned:
         raise ProviderRefusal(
-            f"{name} is presigned, so PowerDNS would not sign a change and DNSSEC validation would "
-            "fail: let dnslb write to the unsigned zone that the signer reads, or let PowerDNS "
-            "sign the zone."
+            f"{name} is presigned, so PowerDNS would not sign a change and DNSSEC validation "
+            "would fail. Either point dnslb at the unsigned zone that your signer reads, or "
+            "let PowerDNS sign the zone."
         )
     if zone.api_rectify:
         return
@@ -101,8 +101,9 @@ async def find_in_variants(
             holders.setdefault(key, []).append(variant)
     return {
         key: Blocker(
-            "dnslb does not change the address records in a zone variant "
-            f"({', '.join(holders[key])}), so clients of its views would keep a failed address",
+            "this name also has address records in a zone variant "
+            f"({', '.join(holders[key])}). dnslb does not update variants, so clients in those "
+            "PowerDNS views would get no failover",
             "let dnslb manage a name in a zone without variants, and make this name a CNAME to it",
         )
         for key in keys

@@ -465,7 +465,11 @@ class BrokenFileMonitor:
 
     def _alert_for(self, zone: str, path: Path, errors: list[ZoneError]) -> _AlertText:
         first = min(errors, key=lambda error: error.depends_on_settings)
-        more = f" (and {len(errors) - 1} more)" if len(errors) > 1 else ""
+        more = (
+            f" (and {len(errors) - 1} more error{'s' if len(errors) > 2 else ''})"
+            if len(errors) > 1
+            else ""
+        )
         sentence = (
             f"Name servers cannot load {path}: {first}{more}. They will stop serving the whole "
             "zone at their next restart, if not sooner"
@@ -497,7 +501,8 @@ class BrokenFileMonitor:
             rows["more"] = _AlertText(
                 "critical",
                 sentence,
-                "fix the zone files named in the other alerts; the remaining files are then listed",
+                "fix the zone files named in the other alerts first; dnslb will then report "
+                "the remaining files",
             )
         for subject in self._shown - rows.keys():
             alerts.clear(KIND, subject)

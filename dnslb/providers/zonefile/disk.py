@@ -217,8 +217,9 @@ def read_included_file(path: Path, name: str) -> tuple[Path, tuple[int, ...], by
         )
         state = "is ambiguous" if found else "was not found"
         raise ProviderRefusal(
-            f"The file {name!r}, included by {path}, {state} ({there}); use an absolute path "
-            "in the $INCLUDE line, so that dnslb can check the file for managed names."
+            f"The file {name!r}, included by {path}, {state} ({there}). Use an absolute path "
+            "in the $INCLUDE line, so that dnslb can check whether that file has records for "
+            "its load balancers."
         )
     (file,) = found.values()
     snapshot, data = _read_file(file, file, "included file")
@@ -328,7 +329,10 @@ def replace_if_unchanged(beside: Path, snapshot: FileSnapshot, data: bytes) -> F
     """
     current, _ = read_zone_file(snapshot.path)
     if (current.digest, current.target) != (snapshot.digest, snapshot.target):
-        raise ProviderConflict(f"The zone file {snapshot.path} was modified by another process.")
+        raise ProviderConflict(
+            f"The zone file {snapshot.path} was modified by another process during the update, so "
+            "dnslb did not overwrite it."
+        )
     with _convert_os_errors(f"The zone file {snapshot.path}"):
         os.rename(beside, snapshot.target)
     try:
@@ -475,13 +479,14 @@ def reject_dynamic_zone(path: Path, journal: Path, head: str, serial: int | None
         ) from e
     if last is None or serial is None or _DUMPED.match(head):
         raise ProviderRefusal(
-            f"{found}: the zone is dynamic, and named rewrites this file itself. {advice}"
+            f"{found}, so the zone appears to be dynamic: named rewrites this file itself, and "
+            f"dnslb cannot safely edit it. {advice}"
         )
     if is_newer(last, serial):
         raise ProviderRefusal(
-            f"{found} with changes up to serial {last}, but the file has serial {serial}: the "
-            f"zone appears to be dynamic. {advice} If it is static, give the file a serial "
-            f"above {last}."
+            f"{found} with changes up to serial {last}, but the file has serial {serial}. The "
+            f"zone appears to be dynamic, so dnslb will not edit the file. {advice} If the "
+            f"zone was always static, give the file a serial above {last}."
         )
 
 

@@ -205,8 +205,8 @@ class ZoneTextEditor:
             fix = "delete that record, or remove the name from the configuration"
             raise WriteBlocked(Blocker(cause, fix))
         if (by := self._made_by.get(key)) is not None:
-            cause = f"an address in {place} comes from {by}"
-            fix = "remove it there, and add it as a regular record to the zone file"
+            cause = f"an address in {place} comes from {by}, which dnslb cannot edit"
+            fix = "remove the address there, and add it as a regular record to the zone file"
             raise WriteBlocked(Blocker(cause, fix), f"{key} in {place} comes from {by}; {fix}")
 
     def _with_anchors(self, changes: Sequence[Change], *, append: bool) -> _LineEdits:
@@ -230,9 +230,10 @@ def _signed_file_blocker(rtype: str, place: str) -> Blocker:
     return Blocker(
         f"{place} is signed (it has {rtype} records), and editing it would invalidate the "
         "signatures",
-        'use provider = "bind" (dynamic updates), or restore the unsigned file and let the '
-        "name server sign without changing it (BIND: inline-signing yes; Knot: zonefile-sync: "
-        "-1, zonefile-load: difference-no-serial, journal-content: all)",
+        'use provider = "bind" (dynamic updates). Alternatively, restore the unsigned file '
+        "and let the name server sign the zone without rewriting the file. For BIND, set "
+        '"inline-signing yes". For Knot, set "zonefile-sync: -1", "zonefile-load: '
+        'difference-no-serial" and "journal-content: all"',
     )
 
 
@@ -324,7 +325,8 @@ class _LineEdits:
         made = parse_line(text, origin, zone.zone, self.place)
         if (made.owner, made.rtype, made.ttl, made.value) != (*key, ttl, value):
             raise ProviderRefusal(
-                f"{self.place}: the generated line {text.strip()!r} does not parse as {key} {value}"
+                f"{self.place} was not changed because of an internal error: the generated "
+                f"line {text.strip()!r} does not parse as {key} {value}; please report this bug"
             )
         return made._replace(stated_ttl=stated)
 
@@ -541,17 +543,18 @@ def reject_unloadable_rrset(
     if is_odd and CHECK_NAMES not in disabled_server_limits(text, changes):
         raise ProviderRefusal(
             f"{name} contains an underscore, and by default named refuses to load a zone with "
-            "an address at such a name. Choose another name or, if your server accepts it "
-            f"(check-names ignore), add the first such address to {place} yourself."
+            "an address at such a name. Choose another name. If your server accepts "
+            f"underscores (check-names ignore), add the first such address to {place} "
+            "yourself; dnslb will then accept them too."
         )
     had = 0 if before is None else len(before.values)
     is_long = had <= RECORDS_MAX < count and _MAX_RECORDS not in lifted
     if is_long and _MAX_RECORDS not in disabled_server_limits(text):
         raise ProviderRefusal(
             f"{after.key} would have {count} records, and by default named refuses to load a "
-            f"zone with more than {RECORDS_MAX} in one RRset. Use fewer addresses or, if your "
+            f"zone with more than {RECORDS_MAX} in one RRset. Use fewer addresses. If your "
             f"server accepts more (max-records-per-type), add the first {RECORDS_MAX + 1} to "
-            f"{place} yourself."
+            f"{place} yourself; dnslb will then allow more too."
         )
 
 

@@ -626,8 +626,9 @@ class ZoneFileProvider:
             new = self._parse(known.snapshot, text, plan.zone, revised.names)
             if new.text.records != revised.records:
                 raise ProviderRefusal(
-                    f"The edited {path} would not parse as intended, so the file was left "
-                    "unchanged; write each record of this name on its own simple line."
+                    f"dnslb cannot safely edit {path}: the result would not parse as intended, "
+                    "so the file was left unchanged. Put each address record of the load "
+                    "balancer on its own line, with an explicit name and TTL."
                 )
         if (directory := known.snapshot.target.parent) not in self._swept:
             self._swept.add(directory)
@@ -645,8 +646,8 @@ class ZoneFileProvider:
             await self._syncs.sync(snapshot.target.parent)
         except OSError as e:
             raise OutcomeUnknown(
-                f"The zone file {snapshot.path} was replaced, but its directory could not be "
-                f"synced: {e.strerror}."
+                f"The zone file {snapshot.path} was replaced, but the change may not survive a "
+                f"power failure, because its directory could not be synced: {e.strerror}."
             ) from e
 
     async def replace(self, write: PreparedZoneFile) -> WriteReceipt:

@@ -68,8 +68,11 @@ class ReloadCommand:
             if code is None
             else f"failed (exit code {code})"
         )
-        words = f": {said}" if said else "."
-        return f"The reload command {name!r} {how} for {zone}; the new file is in place{words}"
+        words = f". Command output: {said}" if said else "."
+        return (
+            f"The reload command {name!r} {how} for {zone}. The zone file was updated, but the "
+            f"name server may still serve the old records{words}"
+        )
 
 
 AT_ONCE_MAX = 8
@@ -258,8 +261,8 @@ class ReloadQueue:
         if len(failed) > 1:
             sentence = f"{sentence} In total, {len(failed)} zones are waiting for a reload."
         step = (
-            f"run the command manually as the dnslb user for {zone} and fix the error it "
-            "reports; dnslb keeps retrying"
+            f"run the reload command for {zone} manually as the dnslb user, and fix the error "
+            "it reports; dnslb keeps retrying"
         )
         alerts.put("critical", KIND, "file-reload-command", sentence, step)
 

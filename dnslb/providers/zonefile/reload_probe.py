@@ -235,8 +235,9 @@ class ReloadProbe:
         if self.command is None:
             return Blocker(
                 f"{cause}, and no file-reload-command is set",
-                'set file-reload-command, such as "rndc reload {zone}", and run dnslbctl reload; '
-                "if something else reloads the zone less often, raise verify-timeout",
+                'set file-reload-command, such as "rndc reload {zone}", and run dnslbctl '
+                "reload. If another tool, such as a cron job, reloads the zone, raise "
+                "verify-timeout above its interval instead",
             )
         return Blocker(
             cause,
@@ -268,11 +269,17 @@ class ReloadProbe:
             return why, "set verify-servers to the name server that reads the file"
         if test.stage is _Stage.WRITTEN:
             why = "no name server returns dnslb's test record yet"
-            return why, f"wait; a server has {self.load_s_max:g} s to load the file"
+            return why, (
+                f"wait for the test to finish; dnslb allows a server {self.load_s_max:g} s to load "
+                "the file"
+            )
         if test.stage is _Stage.UNTESTED and not self._dry_run:
             return "the reload test has not run yet", "wait; dnslb starts it automatically"
         if self._dry_run:
-            return "a dry run writes no test record", "run dnslb without --dry-run"
+            return (
+                "a dry run does not write the record that tests reloading",
+                "run dnslb without --dry-run",
+            )
         why = "dnslb cannot write its test record while the zone is paused or cannot be changed"
         return why, "resume DNS updates, or resolve the other alerts of the zone"
 
@@ -295,15 +302,15 @@ def _serves_file(server: ServedText, file: ProbedFile) -> bool:
 
 
 def _caveat(command: ReloadCommand | None, *, is_tested: bool) -> Caveat:
-    test = "dnslb tests it at startup"
+    test = "'dnslb run' does, at startup"
     if not is_tested:
-        test = "with verify-servers off, a running dnslb does not test it either"
-    unknown = f"zone reloading was not tested; {test}"
+        test = "with verify-servers off, 'dnslb run' does not test it either"
+    unknown = f"This command does not test reloading; {test}"
     if command is None:
         text = "no file-reload-command is set; most name servers need one to load a changed zone"
-        return Caveat(f"{text}. Reloading was not tested; {test}", is_warning=True)
+        return Caveat(f"{text}. {unknown}", is_warning=True)
     if shutil.which(command.program) is None:
         where = "" if os.sep in command.program else " in the PATH of this shell"
         text = f"file-reload-command: {command.program!r} is not an executable program{where}"
-        return Caveat(f"{text}; {unknown}", is_warning=True)
-    return Caveat(f"file-reload-command was not run, so {unknown}")
+        return Caveat(f"{text}. {unknown}", is_warning=True)
+    return Caveat(f"file-reload-command was not run. {unknown}")

@@ -252,10 +252,10 @@ class LoadedSerialMonitor:
                 NOT_LOADED,
                 zone,
                 f"{late.server} {late.sentence}, but {file} has serial {due.serial}: the "
-                "server has not loaded the file",
+                "server has not loaded the file, so it serves outdated records",
                 f"reload the zone. If that fails, run named-checkzone {zone} {file} or check "
-                "the server's log; until this is fixed, a restart of the server takes the "
-                "whole zone offline",
+                "the server's log. If the file is invalid, fix it first: a restart of the "
+                "server would take the whole zone offline",
             )
 
     def _clear(self, zone: str, alerts: Alerts) -> None:
