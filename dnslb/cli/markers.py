@@ -139,7 +139,7 @@ async def collect_markers(
     Raises `DnslbError` if this is the only provider and it uses no markers.
     """
     if config.provider_name and publication.fence is None:
-        return  # This provider uses no markers, which is not an error because another one may.
+        return  # Skip a provider that uses no markers; another configured provider may use them.
     fence = require_fence(config, publication)
     seen: set[str] = set()
     for name in names:

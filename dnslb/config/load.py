@@ -117,7 +117,7 @@ def _previous_member_id(values: SettingValues, name: str, findings: ProblemColle
 def _read_loadbalancers(
     values: SettingValues, environ: Mapping[str, str], findings: ProblemCollector, *, spares: bool
 ) -> tuple[tuple[LoadBalancer, ...], tuple[Problem, ...]]:
-    """Return the load balancers, and the errors of those that were marked as faulty."""
+    """Return the load balancers, and the errors of the load balancers marked as faulty."""
     defaults = _read_defaults(values, findings)
     reading = LoadBalancerReader(
         findings, environ, spares, providers_by_zone(values), defaults=defaults

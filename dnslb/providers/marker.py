@@ -24,7 +24,7 @@ from dnslb.model.names import marker_name, to_name
 
 TEXT_BYTES_MAX = 255
 """The maximum length of one string in a TXT record (RFC 1035 3.3)."""
-# At most 18 digits, so that the number fits a signed 64-bit integer in any other parser.
+# Numbers in a marker have at most 18 digits, so that other programs can parse them as int64.
 _NUMBER = "(0|[1-9][0-9]{0,17})"
 _TOKEN = re.compile(
     rf"dnslb owner=([A-Za-z0-9._~%-]+) epoch={_NUMBER} term={_NUMBER} nonce=([A-Za-z0-9._~%-]+)"
@@ -105,7 +105,8 @@ def newest_token(zone: str, texts: Iterable[str]) -> FencingToken | None:
     """
     where = f"at {marker_name(zone)}"
     tokens: set[FencingToken] = set()
-    # Sort for a stable error message: 'fence reset' compares it, and servers shuffle records.
+    # Sort the markers, because servers shuffle records and 'fence reset' compares this function's
+    # error message between reads.
     for text in sorted(texts):
         try:
             tokens.add(parse_marker(text))

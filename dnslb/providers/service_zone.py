@@ -213,7 +213,7 @@ class ZoneSnapshot:
         unready = self.contents.unready
         found = {} if unready is None else block_names(names, unready)
         for name, blocker in self.refused.items():
-            if name in names:  # Report it even if it has no addresses to withdraw yet.
+            if name in names:  # Report a blocked name even if it has no addresses yet.
                 found |= block_names([name], blocker)
         trials = self.trial_withdrawals(names)
         return found | refused_changes(trials, lambda change: self.edits([change]))

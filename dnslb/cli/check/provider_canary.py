@@ -70,7 +70,7 @@ class CanaryTest:
         self._zone = ""
         self._tell_finding = tell
         self._token = FencingToken(config.owner_id or "", NOBODYS_EPOCH, 0, secrets.token_hex(8))
-        # The marker that this test created and must remove, if any.
+        # The ownership marker that this test created and must remove, if any.
         self._taken: FencingToken | None = None
         # Whether the test record may exist.
         self._stands = False
@@ -185,7 +185,7 @@ class CanaryTest:
             return await self._write(self._canary_rrset(ADDRESS, TTL_S))
         except ProviderRefusal as error:
             refusal = error
-        # If the write is rejected with the usual TTL too, the TTL was not the reason.
+        # Retry with the usual TTL, to find out whether the short TTL caused the refusal.
         took_s = await self._write(self._canary_rrset(ADDRESS, TTL_S_USUAL))
         self._report(
             "warning",
@@ -392,7 +392,7 @@ class CanaryTest:
 
     async def _remove(self) -> None:
         if (rrset := await self._read()) is None and self._unsure:
-            # An interrupted write may still take effect.
+            # Wait before cleaning up, because an interrupted write may still take effect.
             await trio.sleep(max(SETTLE_S, self._provider.capabilities.write_s_max))
             rrset = await self._read()
         if rrset is None:

@@ -23,7 +23,7 @@ _TABLE = re.compile(r"\s*\[")
 _KEYS = frozenset(
     [
         "bind-key-file",
-        "ca",  # a health check's CA bundle
+        "ca",  # The CA bundle of a health check.
         "etcd-ca",
         "etcd-crt",
         "etcd-key",

@@ -105,8 +105,8 @@ class ClusterInventory(msgspec.Struct, frozen=True, kw_only=True):
             self,
             members=members,
             agents=agents,
-            # With a shortened bootstrap list, members that lost their disks could bootstrap a
-            # second cluster.
+            # Drop the whole bootstrap list if one of its members is removed. With a shortened list,
+            # members that lost their disks could bootstrap a second cluster.
             first=self.first if all(one in members for one in self.first) else (),
             voting=voting if self.voting else (),
             former_addresses=others(self.former_addresses),

@@ -1,7 +1,9 @@
-"""``dnslb cluster join FILE``: installs a host file on this host, and starts the service.
+"""``dnslb cluster join FILE``: sets up this machine as a cluster member or agent, and starts the
+service.
 
-All checks run before anything is changed. The command can be repeated: `renewal` decides what
-changes on a host that is already set up.
+FILE is this machine's host file, a bundle of its configuration and private keys. All checks run
+before anything is changed. The command can be repeated: the `renewal` module decides what changes
+on a machine that is already set up.
 """
 
 from __future__ import annotations
@@ -220,8 +222,8 @@ def _join_member(file: HostFile, places: InstallTarget) -> None:
         not settings and renewal.trusts_cluster_ca(etc / CA_FILES["member"], file)
     )
     update = renewal.plan_member_renewal(file, etc, text) if is_renewal else InstallPlan(file.files)
-    # Check the address first: if the file is on the wrong host, we must not advise moving a
-    # directory away.
+    # Check the address first. If the host file was copied to the wrong machine, the next check
+    # would wrongly advise moving another member's directory away.
     _check_addresses(file, tomllib.loads(text), roots)
     _check_no_other_member(file, there)
     if not is_set_up:

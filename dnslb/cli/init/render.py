@@ -118,8 +118,9 @@ def _check_keys(site: SurveyedName) -> dict[str, object]:
     if found := site.visit and site.visit.application:
         keys |= {"path": found.health.path} if found.health else {}
         keys |= {"options-path": found.options.path} if found.options else {}
-        # By default, a second check follows at once to confirm a recovery, and to test whether the
-        # server can spare an idle connection. It would get a 503.
+        # Turn off the extra requests that a rate-limited server would answer with 503. By default,
+        # a second check follows at once to confirm a recovery, and to test whether the server can
+        # spare an idle connection.
         keys |= {"rise": 1, "hold": False} if found.limits_rate else {}
     return keys
 

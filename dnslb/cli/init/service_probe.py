@@ -146,14 +146,15 @@ async def choose_check(name: str, addresses: Sequence[str], port: int) -> Servic
             return found
     if not reachable:
         if port in _SERVER_FIRST or port in _CLIENT_FIRST:
-            return check_for_port(port)  # the servers may be down for now
+            # Guess from the port: the servers may only be down for now.
+            return check_for_port(port)
         limitation = (
             f"no server accepts TCP connections on port {port}: start the service and run "
             f"dnslb init again. {UDP_ADVICE}"
         )
         return replace(CONNECT, limitation=limitation, is_usable=False)
     if port in _SERVER_FIRST:
-        return _SERVER_FIRST[port]  # the greeting may be slow
+        return _SERVER_FIRST[port]  # Trust the well-known port: the greeting may just be slow.
     if any(greetings):
         return CONNECT
     return await _confirmed(_CLIENT_FIRST.get(port, _TLS), name, reachable, port)

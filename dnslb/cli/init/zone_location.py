@@ -257,7 +257,7 @@ def hosted_service_location(
     place = ZoneLocation(
         zone, service.title, servers, settings, octodns=service.arguments, service=service
     )
-    with suppress(DnslbError):  # `dnslb plan` reports the error later
+    with suppress(DnslbError):  # Ignore invalid settings here; `dnslb plan` reports them later.
         return replace(
             place, config=_load("\n".join([*provider_toml_lines([place]), *octodns_lines(place)]))
         )

@@ -199,7 +199,7 @@ class BulkWriteScheduler:
     async def prepare(self, write: ZoneWrite, known: ZoneSnapshot | None = None) -> PreparedWrite:
         """Wait until a batch has room for ``write``, and return the prepared write.
 
-        ``known`` is a current snapshot of the zone; without one, the zone is read first.
+        ``known`` is a current snapshot of the zone. If it is None, the zone is read first.
         """
         member = QueuedZoneWrite(
             write, None if known is None else PendingEdits(known, write.edits(known))

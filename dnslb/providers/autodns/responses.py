@@ -177,7 +177,7 @@ def write_error(answer: AutoDnsResponse, what: str) -> ProviderError | None:
 
 def _common_error(answer: AutoDnsResponse, what: str) -> ProviderError | None:
     """Return the error for statuses that mean "nothing changed" for reads and writes alike."""
-    # As far as is known, every response from AutoDNS itself has a JSON envelope.
+    # Without a JSON envelope, the response may be a proxy's: AutoDNS is not known to omit it.
     who = "AutoDNS" if answer.kind else "AutoDNS, or a proxy in front of it,"
     if answer.status == 429:
         return RateLimited(

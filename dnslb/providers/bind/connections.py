@@ -85,7 +85,7 @@ class DnsConnection:
         self._messages = MessageStream(stream)
         # Whether the connection is reusable: no exchange is unfinished and no data is unread.
         self.clean = True
-        # Whether it has been used before, in which case the server may have closed it since.
+        # Whether the connection was used before, in which case the server may have closed it since.
         self.worn = False
         self.idle_since_mono = 0.0
 
@@ -347,7 +347,7 @@ class ConnectionCheckout:
     """Exclusive use of one pooled connection, from `open` until `aclose`."""
 
     def __init__(self, link: DnsServerClient) -> None:
-        # Whether the server responded on this connection recently, so that it is known to be alive.
+        # Whether the connection is known to be open, because the server responded on it recently.
         self.is_lively = False
         self._link = link
         self._connection: DnsConnection | None = None
@@ -463,7 +463,8 @@ class ConnectionCheckout:
                 "unknown; the zone will be read again."
             ) from e
         except (BadMessage, ProviderError) as e:
-            # Key errors are unsigned and could be forged, so the update may have been applied.
+            # A response that rejects our TSIG key is unsigned and could be forged, so it does not
+            # prove that the update failed.
             connection.clean = False
             raise OutcomeUnknown(
                 f"The server {link.server} sent an invalid response to an update ({e}). The "
@@ -515,6 +516,7 @@ def _root_cause_text(error: BaseException) -> str:
     if isinstance(cause, BaseExceptionGroup | OSError):
         return _root_cause_text(cause)
     if isinstance(error, OSError) and error.strerror:
-        # Use the bare OS text: trio prepends the address, which our message already has.
+        # Use the OS error text alone: trio's text adds the server address, which the caller's
+        # message already has.
         return os.strerror(error.errno) if error.errno and error.errno > 0 else error.strerror
     return str(error) or type(error).__name__

@@ -81,8 +81,8 @@ class Rfc2136Fence:
         names = how.names if self._watch and len(how.names) <= NAMES_ALONG_MAX else ()
         listed = await self._take_fast_path(zone, token, how, names)
         if listed is None and names:
-            # Retry for the marker alone. The checks on the managed names can fail harmlessly,
-            # because of a wildcard or a signed zone that lags behind.
+            # Retry without the prerequisites on the managed names. A wildcard, or a signed zone
+            # that lags behind, can make them fail although the marker can be claimed.
             listed = await self._take_fast_path(zone, token, how, ())
         if listed is not None:
             return listed
@@ -226,7 +226,8 @@ class Rfc2136Fence:
         """Send ``update``; return True if it was applied and False if a prerequisite failed."""
         link = self._link
         async with link.updates, link.checkout() as checkout:
-            # Send the prerequisites alone first, to detect a dead connection at no risk.
+            # Send only the update's prerequisites first. If the connection turns out to be broken,
+            # the zone is then certain to be unchanged.
             answer = await checkout.query(update.to_dry_run_wire)
             rehearsed = answer.rcode == dns.rcode.NOERROR
             if rehearsed:
@@ -234,7 +235,8 @@ class Rfc2136Fence:
         rcode = answer.rcode
         if rcode == dns.rcode.NOERROR or rcode in UNMET:
             return rcode == dns.rcode.NOERROR
-        # If the prerequisites alone were accepted, the key only lacks permission for the marker.
+        # If the server accepted the prerequisites alone, it refused only the write to the ownership
+        # marker, so name that record in the error.
         names = [marker_name(zone)] if rehearsed else []
         raise update_error(link.server, zone, rcode, marked=True, rehearsed=rehearsed, names=names)
 

@@ -32,7 +32,8 @@ SEARCH_PROBES_MAX = 128
 """The maximum number of probes per read for locating denied RRsets, since the server logs each
 refusal. Any that are not found are reported once the first ones have been fixed.
 """
-# Probes remove these records, which never exist: documentation addresses and an invalid marker.
+# A permission probe asks the server to delete these records. That changes nothing, because they
+# never exist: they are documentation addresses and an invalid ownership marker.
 _NOWHERE = {"A": address_rdata("192.0.2.255"), "AAAA": address_rdata("2001:db8::ffff")}
 _NO_MARKER = text_rdata("dnslb asks whether it may write here")
 

@@ -280,7 +280,8 @@ class Rfc2136Provider:
         elsewhere = self._elsewhere.get(plan.zone, {})
         for change in plan.changes:
             if why := elsewhere.get(change.key.name):
-                # BIND would accept the update, but keep answering from the other zone.
+                # The name belongs to another zone. BIND would accept the update, but keep answering
+                # queries from that other zone.
                 raise ProviderRefusal(why)
         write = PreparedUpdate(self._link, self._fence, plan, token)
         await write.prepare()

@@ -99,7 +99,7 @@ class ServedMarkers:
                     if not self._link.has_waiting_updates:
                         await self._check(zones[at : at + PIPELINE_MAX])
             except ProviderError as error:
-                # The SOA polling raises the alert for a server that does not respond.
+                # Only log the error: the SOA poller already alerts on an unresponsive server.
                 log.debug(
                     "could not check whether the server serves the new ownership markers: %s", error
                 )

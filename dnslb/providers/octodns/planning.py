@@ -40,7 +40,8 @@ class ZonePlanner:
     @property
     def blocker(self) -> Blocker | None:
         """The setting that blocks all writes to the zone, or None."""
-        # Check our settings too: some provider classes do not pass this one on to octoDNS.
+        # Look for `apply_disabled` in our settings too: some provider classes do not pass it on to
+        # octoDNS's base class.
         if self._settings.get("apply_disabled") or getattr(self._instance, "apply_disabled", False):
             return Blocker(
                 "apply_disabled is set, so the octoDNS provider writes nothing",
@@ -114,7 +115,8 @@ class ZonePlanner:
         from octodns.provider.plan import Plan, UnsafePlan  # noqa: PLC0415 - lazy, as above
 
         thresholds = {key: self._settings.get(key, 1.0) for key in THRESHOLDS}
-        # The zone is known to exist, whatever the class reports: it must not try to create it.
+        # Pass exists=True whatever the provider class reported, so that it never tries to create
+        # the zone.
         plan = Plan(existing, desired, list(changes), True, **thresholds)
         try:
             plan.raise_if_unsafe()

@@ -31,7 +31,7 @@ from dnslb.providers.powerdns.readiness import check_zone, find_in_variants
 from dnslb.providers.service import ServiceProvider
 from dnslb.providers.service_zone import RRsetEdit, ServiceRecord, ZoneContents
 
-# The logger name differs from the module path because it is visible in JSON logs.
+# Keep this logger name, although it differs from the module path: JSON logs show it.
 log = logging.getLogger("dnslb.providers.powerdns")
 
 SETTINGS_AGE_S_MAX = 5.0
@@ -97,7 +97,8 @@ class PowerDnsService:
         try:
             reading = await reader.read(names)
         except ProviderRefusal:
-            # This lookup raises a clearer error if the zone was deleted.
+            # Look up the zone's id again, bypassing the cache: if the zone was deleted, that raises
+            # a clearer error.
             await self._id_of(zone, 0.0)
             raise
         unready = await check_zone(self._api, reading.zone, SETTINGS_AGE_S_MAX)
@@ -143,8 +144,8 @@ class PowerDnsService:
             return
         await self._notify(read)
         if read.soa_edit_api.upper() == "EPOCH":
-            # The serial is the Unix time, so a second change within this second would not raise
-            # it, and a secondary that has already transferred the first would miss the second.
+            # Wait a second, because the zone's serial is the Unix time. A second change within the
+            # same second would not raise the serial, so secondaries could miss that change.
             await trio.sleep(1)
 
     async def _notify(self, zone: ApiZone) -> None:
@@ -171,7 +172,8 @@ def _patch_entry(edit: RRsetEdit, old: ApiRRset | None) -> dict[str, object]:
     records = [ApiRecordContent(value) for value in values]
     ttl = edit.ttl
     if old is not None:
-        # PowerDNS rejects duplicates, so a disabled record that is to be published is enabled.
+        # Keep the disabled records, except those whose address is now published: PowerDNS rejects
+        # duplicates.
         records += [
             one
             for one in old.records

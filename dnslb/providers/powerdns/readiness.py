@@ -76,8 +76,8 @@ async def _check_signing(api: PowerDnsApi, zone: ApiZone, settings_age_s_max: fl
     if zone.api_rectify:
         return
     settings = await api.settings.get(settings_age_s_max)
-    # Rectifying in a second call is no substitute: resolvers would cache the wrong NSEC records
-    # that are served in between.
+    # Refuse a zone that PowerDNS does not rectify (update its NSEC data) on each API write.
+    # Rectifying in a second call would let resolvers cache wrong NSEC records in between.
     if "API-RECTIFY" in (metadata or {}) or settings.get("default-api-rectify", "yes") in _OFF:
         raise ProviderRefusal(
             f"{name} is signed, but PowerDNS does not rectify it after a change through the API, "

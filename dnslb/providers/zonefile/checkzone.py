@@ -33,8 +33,8 @@ from dnslb.providers.zonefile.versions import Zones
 
 AT_ONCE_MAX = 2
 TIMEOUT_S = 10.0
-# Matches the location prefix of a BIND error line, so that it can be removed. For $GENERATE the
-# prefix contains a memory address, which differs between runs.
+# Matches the source and line prefix of a BIND error message, so that it can be removed. For
+# $GENERATE the prefix contains a memory address, which differs between runs.
 _PLACE = re.compile(r"^(?:dns_\w+: |zone \S+: |\$GENERATE: )?(?:buffer-\w+:\d+: )?(?::(\d+): )?")
 _NO_REASON = re.compile(
     r"loading from master file|not loaded due to errors|loaded serial|OK$"
@@ -282,7 +282,7 @@ def _check_with_own_parser(
     found: dict[str, list[ZoneError]] = {}
     for zone, file in files.items():
         if file.size <= OWN_BYTES_MAX:
-            # Skip an unreadable file: the next read of its records reports that.
+            # Skip an unreadable file: the provider reports the error when it next reads the zone.
             with contextlib.suppress(ProviderError):
                 _, data = disk.read_zone_file(file.path)
                 include = partial(_included, file.path)
@@ -369,14 +369,15 @@ class BrokenFileMonitor:
         self._look = look
         self._ask = ask
         self._clock = clock
-        # New zones are queued here, because other threads cannot read the event loop's clock.
+        # Other threads queue zones here, and the event loop assigns their due times, because only
+        # it can read its clock.
         self._new: dict[str, int | None] = {}
         self._due_mono: dict[str, float] = {}
-        # By zone: the serial before the last external edit. A server that still returns it has not
-        # loaded the edited file.
+        # Each zone's serial before the last external edit. A name server that still returns this
+        # serial has not loaded the edited file.
         self._serial_before: dict[str, int | None] = {}
-        # By zone: the serial that servers may have loaded before the file found at startup got its
-        # errors. Serving it does not prove that they accept the file.
+        # Each zone's serial as found at startup. Name servers may have loaded that serial before
+        # errors were added to the file, so serving it does not prove that the file loads.
         self._first_serial: dict[str, int | None] = {}
         self._rows: dict[str, _AlertText] = {}
         self._shown: set[str] = set()

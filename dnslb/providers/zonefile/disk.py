@@ -256,14 +256,16 @@ def check_replaceable(snapshot: FileSnapshot) -> None:
         status = _replaceable_status(snapshot)
         space = os.statvfs(directory)
         free_blocks = space.f_bfree if os.geteuid() == 0 else space.f_bavail
-        # Some network file systems report a total of zero blocks.
+        # Skip the free-space check if the total is zero blocks, as some network file systems
+        # report.
         if space.f_blocks and free_blocks * space.f_frsize < status.st_size:
             cause = (
                 f"the file system of {directory} has no space for a new version of the zone file"
             )
             raise WriteBlocked(Blocker(cause, "free some disk space"))
         try:
-            # O_TMPFILE creates an invisible file that disappears when it is closed.
+            # Test that a file can be created in the directory. An O_TMPFILE file has no name and
+            # disappears when it is closed.
             descriptor = os.open(directory, os.O_WRONLY | os.O_TMPFILE | os.O_CLOEXEC, 0o600)
         except OSError as e:
             if e.errno != errno.EOPNOTSUPP:
@@ -294,7 +296,8 @@ def _replaceable_status(snapshot: FileSnapshot) -> os.stat_result:
     path, target = snapshot.path, snapshot.target
     status = os.stat(target)
     if not os.access(target, os.W_OK):
-        # The new file must keep this owner, and only root can chown to another user.
+        # If another user owns the file, advise chown rather than chmod: the replacement file must
+        # keep the owner, and only root can give a file to another user.
         is_theirs = os.geteuid() not in (0, status.st_uid)
         cure = "make the dnslb user its owner (chown)" if is_theirs else "make it writable"
         cause = f"the zone file {path} is read-only for the dnslb user"
@@ -513,7 +516,7 @@ class DirectorySync:
         batch = self._open.setdefault(directory, _Sync())
         with trio.CancelScope(shield=True):
             async with self._turns.setdefault(directory, trio.Lock()):
-                # The first waiting task performs the fsync for the whole batch.
+                # The first task to get here runs one fsync for all tasks in the batch.
                 if not batch.has_ended:
                     del self._open[directory]
                     try:

@@ -177,7 +177,8 @@ class ZoneTextEditor:
         try:
             return self._with_anchors(changes, append=False)
         except ProviderRefusal:
-            # Retry with new lines at the end of the file, where no record can inherit from them.
+            # Retry with the new lines at the end of the file, where no later record can inherit
+            # their owner name or TTL.
             return self._with_anchors(changes, append=True)
 
     def line_of(self, position: int) -> int:
@@ -492,7 +493,9 @@ def disabled_server_limits(text: str, changes: Collection[Change] = ()) -> froze
 
 
 def limits_no_longer_exceeded(plan: Plan) -> frozenset[str]:
-    """Return the limits of `named` that records exceed before ``plan`` but not after it."""
+    """Return the BIND limits (check-names, records per type) for which ``plan`` removes a
+    violation.
+    """
     passed = set()
     for change in plan.changes:
         before, after = (len(one.values) if one else 0 for one in (change.before, change.after))

@@ -196,19 +196,19 @@ class ZoneFileProvider:
         self._ignored = StaleSerialMonitor(
             self._zones, self._blocking_serial, self._path, self._clock
         )
-        # By zone: the changes that a server might have rejected (new or deleted RRsets, new TTLs)
-        # but has loaded since the last external edit.
+        # For each zone, the risky changes (new or deleted RRsets, new TTLs) that a name server has
+        # loaded since the last external edit, and is thus known to accept.
         self._proven: dict[str, frozenset[RiskyChange]] = {}
         self._to_review: dict[str, PreparedZoneFile] = {}
         self._swept: set[Path] = set()
         self._replacing: set[str] = set()
         self._unreadable: set[str] = set()
-        # The zones whose externally modified file was cached while looking up a name's zone. The
-        # controller has not seen the change yet, so the file watcher must still report it.
+        # The zones with an external edit that only a zone lookup has seen so far. The file watcher
+        # must still report these edits to the controller, although the cache is current.
         self._unread: set[str] = set()
-        # Reading is CPU-bound, so few threads are used, leaving time for the event loop. Writing
-        # waits for the disk, which syncs many files as fast as one; but hundreds of threads would
-        # starve the event loop.
+        # Parsing is CPU-bound, so it gets few threads, which leaves time for the event loop.
+        # Writing gets more, because the disk syncs many files as fast as one, but not hundreds,
+        # which would starve the event loop.
         self._readers = trio.CapacityLimiter(2)
         self._revising = threading.Semaphore(2)
         self._writers = trio.CapacityLimiter(32)
@@ -276,7 +276,8 @@ class ZoneFileProvider:
         """
         self._broken.pause_for_write()
         wall = self._clock.now().wall
-        # Edit and write in one thread, since a thread switch costs as much as either step.
+        # Edit the text and write the temporary file in one thread call, since handing work to a
+        # thread costs as much as either step.
         prepared = await trio.to_thread.run_sync(
             self._write_temp_file, plan, wall, limiter=self._writers
         )
@@ -308,7 +309,8 @@ class ZoneFileProvider:
             raise ProviderConflict(f"{path} has changed since it was read; reading it again")
         newest = self._versions.newest_serial(zone)
         raised = apply_plan(known.text, replace(plan, changes=()), path, newest)
-        # Reuse a TTL that is already in the file, because the servers are known to accept it.
+        # Give the reload test's marker a TTL that the file already uses, because the name servers
+        # are known to accept that TTL.
         ttl = min(rrset.ttl for rrset in present.values())
         return self._parse(known.snapshot, with_marker(raised, marker, ttl), zone, raised.names)
 
@@ -439,7 +441,8 @@ class ZoneFileProvider:
         if known is None or not known.snapshot.is_unmodified():
             if known is not None:
                 self._unread.add(zone)
-            # Parse for this name now: most zones have only one, and are read right afterwards.
+            # Parse the file for this name now, so that the read that follows finds it cached. Most
+            # zones have only one managed name.
             known = self._load(zone, frozenset({name}), wall)
         if cut := delegation_above(known.text, name):
             raise ProviderRefusal(
@@ -595,7 +598,11 @@ class ZoneFileProvider:
     def _blockers(
         self, known: _CachedFile, editor: ZoneTextEditor, names: frozenset[str]
     ) -> Mapping[RRsetKey, Blocker]:
-        """Run the readiness check. Its text part is cached until the file or ``names`` change."""
+        """Return the RRsets that could not fail over, each with the reason.
+
+        The check of the file's contents is cached until the file or ``names`` change. The check
+        that the file can be replaced on disk runs every time.
+        """
         zone, digest = known.text.zone, known.digest
         tried = self._tried.get(zone)
         if tried is None or (tried.digest, tried.names) != (digest, names):
@@ -667,7 +674,8 @@ class ZoneFileProvider:
             raise
         finally:
             self._replacing.discard(zone)
-        # Without a command, the server has to notice the new file by itself.
+        # Without a reload command, the name server must notice the new file by itself, so use the
+        # reload test's time limit.
         self._record_version(known, OURS_S if self._reloads.command else self._probe.load_s_max)
         if write.marker is not None:
             self._probe.note_written(zone, write.marker)
@@ -690,13 +698,13 @@ class PreparedZoneFile:
     ) -> None:
         self._provider = provider
         self.plan = plan
-        # The new text, together with the snapshot of the old file.
+        # The edited zone text, with the snapshot of the file that it will replace.
         self.known = known
         self.data = data
         # The temporary file; None once it has been renamed.
         self.beside: Path | None = beside
         self.risky: frozenset[RiskyChange] = frozenset()
-        # The local servers that had loaded the old version, with their serials.
+        # The local name servers that had loaded the file before this write, with their serials.
         self.judges: Serials = {}
         self.marker: ReloadMarker | None = None
 

@@ -151,7 +151,8 @@ class ReloadQueue:
         self._due[zone] = batch
         try:
             async with self._turns:
-                # The first waiting task runs the command; if it is cancelled, the next one does.
+                # The first task in the batch runs the reload command for all of them. If that task
+                # is cancelled, the next one takes over.
                 if not batch.has_ended:
                     if self._open.get(key) is batch:
                         del self._open[key]
@@ -279,7 +280,7 @@ def _is_gone(file: Path) -> bool:
     except FileNotFoundError:
         return True
     except OSError:
-        pass  # An inaccessible file may still be readable for the reload command.
+        pass  # The reload command may be able to read a file that dnslb cannot.
     return False
 
 

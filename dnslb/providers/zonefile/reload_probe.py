@@ -167,7 +167,8 @@ class ReloadProbe:
         zones = () if self._news is None else self._news.zones()
         self._tests = {zone: before.get(zone) or _Test(mono) for zone in zones}
         due = [(zone, test) for zone, test in self._tests.items() if test.due_mono <= mono]
-        # Start with zones never tried, so that zones without a server cannot starve them.
+        # Put zones that were never tested first, so that retries for zones without a name server
+        # cannot starve them.
         due.sort(key=lambda pair: pair[1].due_mono)
         untested = [zone for zone, test in due if test.stage is _Stage.UNTESTED]
         written = [zone for zone, test in due if test.stage is _Stage.WRITTEN]

@@ -199,7 +199,8 @@ class LoadedSerialMonitor:
         self._due: dict[str, _Due] = {}
         self._expected: dict[str, int] = {}
         self._told: set[str] = set()
-        # New serials are queued here, because other threads cannot read the event loop's clock.
+        # Other threads queue new serials here, and the event loop assigns their due times, because
+        # only it can read its clock.
         self._new: dict[str, tuple[int, float]] = {}
 
     def expect(self, zone: str, serial: int, within_s: float) -> None:
