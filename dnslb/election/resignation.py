@@ -38,5 +38,7 @@ class ResignationBackoff:
         is_calm = mono - self._last_at > 2 * PAUSE_S_MAX
         self._count, self._last_at = 1 if is_calm else self._count + 1, mono
         pause_s = _PAUSES.delay_s(self._count, 0.0)
-        text = f"gave up the lease; not writing DNS for {pause_s:.0f} s: {reason}"
+        text = (
+            f"gave up the lease, so this instance will not update DNS for {pause_s:.0f} s: {reason}"
+        )
         return pause_s, text

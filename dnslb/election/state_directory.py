@@ -90,8 +90,9 @@ def _make_directory(directory: Path, mode: int) -> None:
 
 def _unusable(path: Path, error: OSError) -> LocalError:
     return LocalError(
-        f"The state directory {path} cannot be used: {error.strerror}; choose another with "
-        "--state-dir (with Raft: --raft-dir), or make the user that runs dnslb its owner."
+        f"The state directory {path} cannot be used: {error.strerror}. Make the user that runs "
+        "dnslb its owner, or choose another directory with --state-dir (with Raft: "
+        "--raft-dir)."
     )
 
 

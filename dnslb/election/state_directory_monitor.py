@@ -102,7 +102,9 @@ class StateDirectoryMonitor:
         path = self._directory.path
         if self.is_taken and await self._files.is_replaced():
             self._is_given_up = True
-            raise LocalError("That process has stored its own state there.", in_use=True)
+            raise LocalError(
+                "The other process has stored its own state in the directory.", in_use=True
+            )
         await trio.to_thread.run_sync(self._directory.lock_again)
         kept = await self._files.rewrite()
         self._problem = None
@@ -113,7 +115,7 @@ class StateDirectoryMonitor:
             "running; dnslb has restored its lock and the current state"
         )
         if kept is not None:
-            text += f". The replacement file was kept as {kept}"
+            text += f". The file that had replaced dnslb's own was kept as {kept}"
         self._note("state-store", text)
 
     def _set_taken(self, is_taken: bool) -> None:
@@ -125,7 +127,7 @@ class StateDirectoryMonitor:
         path = self._directory.path
         if self.is_taken:
             what = "and another process has locked it, so this instance has stopped writing to DNS"
-            step = "stop one of the two processes"
+            step = "stop either this instance or the other process"
         else:
             what = "and the state cannot be written there, so a restart would lose it"
             step = f"make {path} available and writable again; dnslb then rewrites the state"

@@ -273,7 +273,10 @@ def test_directory_that_is_not_a_member_store_is_refused(verb: Verb) -> None:
     (other / DATABASE_NAME).write_bytes(before)
     shutil.copytree(verb.raft_dir / "a", verb.raft_dir / "y")
     assert verb.run(*BOTH, one="y") == 1
-    assert "y is not a member of the cluster in its own log (members: a, b, c)" in verb.err
+    assert (
+        "y is not a member of the cluster stored in this state directory (members: a, b, c)"
+        in verb.err
+    )
 
 
 def test_a_damaged_store_is_refused_with_advice(verb: Verb) -> None:

@@ -74,7 +74,7 @@ class Cluster:
         self._check_index(previous_index)
         taken = [m for m in self.view.members if m.address == address and m.id != id]
         if taken:
-            raise CommandRefused(f"{address} is the address of {taken[0].id}")
+            raise CommandRefused(f"{address} is already the address of the member {taken[0].id}")
         new = MemberView(
             id, address, suffrage, "follower", False, "0.1.0", "abcdef0123", 0.1, 0, 0, True
         )

@@ -11,7 +11,7 @@ def test_resignation_back_off_doubles_up_to_a_limit_and_resets_when_stable() -> 
     for _ in range(2000):
         pause_s, sentence = resignations.add("another writer holds the fence", mono)
         assert sentence.endswith(
-            f"not writing DNS for {pause_s:.0f} s: another writer holds the fence"
+            f"not update DNS for {pause_s:.0f} s: another writer holds the fence"
         )
         pauses.append(pause_s)
         mono += pause_s

@@ -36,7 +36,7 @@ KINDS: list[tuple[DnslbError, str]] = [
     (KubernetesTemporary("nothing listens there."), "network path to it, and TLS"),
     (KubernetesOutcomeUnknown("the line broke."), "network path to it, and TLS"),
     (KubernetesThrottled("429."), "load on the API server"),
-    (KubernetesInvalidResponse("of no use."), "a proxy may"),
+    (KubernetesInvalidResponse("of no use."), "a proxy or another server may"),
     (KubernetesRefusal("no credentials."), "credentials in the kubeconfig"),
     (KubernetesRefusal("401.", 401), "credentials in the kubeconfig"),
     (KubernetesRefusal("403.", 403), ROLE),

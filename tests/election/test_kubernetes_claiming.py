@@ -132,7 +132,9 @@ async def test_resignation_back_off_resets_after_a_stable_period(
             await wait_holder(a, within_s=60)
             await trio.sleep(calm_s)
             await a.elector.resign("tried")
-        waits = [note.split()[9] for note in a.notes if note.startswith("resigned")]
+        waits = [
+            note.split(" for ")[1].split()[0] for note in a.notes if note.startswith("resigned")
+        ]
         assert waits == ["10", "20", "10"]
 
 

@@ -81,7 +81,9 @@ async def test_only_the_version_that_was_read_is_replaced(kube: Namespace) -> No
     async with real_client(kube) as client:
         made = await client.create(ObjectKind.LEASE, NAME, SPEC)
         await client.replace(made, {**SPEC, "leaseTransitions": 4})
-        with pytest.raises(KubernetesConflict, match=f"409 for the update of Lease {kube.name}/"):
+        with pytest.raises(
+            KubernetesConflict, match=f"409 for the request to update Lease {kube.name}/"
+        ):
             await client.replace(made, SPEC)
         with pytest.raises(KubernetesConflict, match="already exists"):
             await client.create(ObjectKind.LEASE, NAME, SPEC)
@@ -160,7 +162,9 @@ async def test_refused_connection_is_a_temporary_error_not_an_unknown_outcome(
     async with serving(tmp_path) as world:
         server = "https://127.0.0.1:1"
         client = world.client(world.place.kubeconfig("x", {"token": "t"}, server=server))
-        with pytest.raises(KubernetesTemporary, match="No response to the get of Lease dns/dnslb"):
+        with pytest.raises(
+            KubernetesTemporary, match="No response to the request to get Lease dns/dnslb"
+        ):
             await client.read(ObjectKind.LEASE, NAME)
         with pytest.raises(KubernetesTemporary) as caught:
             await client.create(ObjectKind.LEASE, NAME, SPEC)

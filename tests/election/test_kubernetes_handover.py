@@ -62,7 +62,7 @@ async def test_holder_writes_again_after_the_lease_lapsed_during_a_handover(auto
     async with holding(MemoryServer()) as a:
         a.door.is_cut_off, a.workers.busy_s = True, 3.0
         await trio.sleep(8)
-        with pytest.raises(CommandRefused, match="lost in the meantime"):
+        with pytest.raises(CommandRefused, match="lost the Lease before"):
             await a.elector.hand_over("b_n1")
         a.door.is_cut_off = False
         await wait_holder(a, within_s=10)

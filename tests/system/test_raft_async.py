@@ -9,7 +9,7 @@ from collections.abc import Callable
 from tests.patience import looks
 from tests.system.raft_stage import Cluster
 
-UNKNOWN = "a token is valid only on the member that issued it"
+UNKNOWN = "A token is valid only on the member that issued it"
 
 
 class Typed:
@@ -76,9 +76,9 @@ def what_is_typed_wrong(typed: Typed) -> None:
         assert "at most 1000 characters" in typed.refused("m1", word, "f" * 5000)
         assert f"Usage: dnslbctl raft {word} " in typed.refused("m1", word, code=2)
         assert f"Usage: dnslbctl raft {word} " in typed.refused("m1", word, "a", "b", code=2)
-        assert "--async is for commands that change" in typed.refused("m1", "--async", word, "a")
+        assert "does not support --async" in typed.refused("m1", "--async", word, "a")
     for word in ("leader", "state", "verify_leader"):
-        assert "--async is for commands that change" in typed.refused("m1", "--async", word)
+        assert "does not support --async" in typed.refused("m1", "--async", word)
     done = typed.cluster.ctl("m1", "status", "--async")
     assert done.returncode == 2
     assert "unknown option '--async' for status" in done.stderr

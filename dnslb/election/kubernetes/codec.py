@@ -163,7 +163,7 @@ class ApiRequest:
         return f"{collection}/{quote(self.name, safe='')}"
 
     def __str__(self) -> str:
-        return f"{self.verb} of {self.kind.value} {self.namespace}/{self.name}"
+        return f"request to {self.verb} {self.kind.value} {self.namespace}/{self.name}"
 
 
 class ApiResponse(NamedTuple):
@@ -392,7 +392,8 @@ def _advice(call: ApiRequest, status: int) -> str:
     resource = _RESOURCES[call.kind]
     if status == 401:
         return (
-            "It rejects dnslb's token or client certificate; dnslb reloads them for each attempt."
+            "It rejects dnslb's token or client certificate. Renew the credentials; dnslb "
+            "reloads them without a restart."
         )
     if status == 403:
         group = resource.api_version.rpartition("/")[0]

@@ -133,8 +133,9 @@ def decode_configmap(found: KubernetesObject, where: str, namespace: str) -> Cla
     """Decode the ConfigMap. Raises `StoreError` if it is corrupt or has a newer format."""
     target = f"-n {namespace} configmap {found.name}"
     way_out = (
-        f"inspect it with `kubectl get {target} -o yaml`, then restore it from a backup, or "
-        f"stop all instances and run `kubectl delete {target}` to start with an empty state"
+        f"inspect it with `kubectl get {target} -o yaml`, then restore it from a backup. To "
+        "start with an empty state instead, stop all instances and run `kubectl delete "
+        f"{target}`"
     )
     state, claim = _payload_text(found.payload, STATE), _payload_text(found.payload, CLAIM)
     packed = _payload_text(found.payload, PACKED)
@@ -143,7 +144,8 @@ def decode_configmap(found: KubernetesObject, where: str, namespace: str) -> Cla
         return ClaimedState(saved, _parse_claim(claim, where, way_out))
     if state is None:
         raise StoreError(
-            f"{where} has no {STATE}. dnslb never resets its state automatically; {way_out}."
+            f"{where} has no {STATE}, so dnslb cannot load its state. dnslb never resets its "
+            f"state automatically; {way_out}."
         )
     saved = from_bytes(state.encode(), where, way_out)
     additions = _payload_text(found.payload, ADDITIONS)
@@ -198,7 +200,9 @@ def _parse_claim(text: str | None, where: str, way_out: str) -> Claim | None:
         case [uid, term, nonce] if uid and nonce and term.isascii() and term.isdigit():
             return Claim(uid, int(term), nonce)
         case _:
-            raise StoreError(f"The claim in {where} is malformed; {way_out}.")
+            raise StoreError(
+                f"The record of the current leader (the claim) in {where} is malformed; {way_out}."
+            )
 
 
 def _payload_text(payload: Mapping[str, object], key: str) -> str | None:

@@ -341,7 +341,9 @@ class WatchLines:
         while chunk := self._response.read1(_CHUNK_BYTES, decode_content=False):
             *lines, self._rest = (self._rest + chunk).split(b"\n")
             if len(self._rest) > BYTES_MAX:
-                raise KubernetesInvalidResponse(f"The {self._call} returned an oversized line.")
+                raise KubernetesInvalidResponse(
+                    f"The response to the {self._call} contains a line that exceeds the size limit."
+                )
             if found := [line for line in lines if line.strip()]:
                 return found
         return None

@@ -172,7 +172,10 @@ class KubernetesElector:
         if trouble is None:
             self._context.alerts.clear(STUCK)
             return
-        sentence = f"no instance can acquire the Lease {where}: {trouble}"
+        sentence = (
+            f"no instance can acquire the Lease {where}, so there is no leader and no failover: "
+            f"{trouble}"
+        )
         step = f"kubectl delete lease {self._identity.name} -n {self._identity.namespace}"
         self._context.alerts.put("critical", STUCK, where, sentence, step)
 
@@ -229,7 +232,9 @@ class KubernetesElector:
             deadline = self._clock.now().mono + self._contest.timing.deadline_s
             while not await self._claim_once(holding):
                 if self._clock.now().mono > deadline:
-                    await self.step_aside("this instance cannot claim the state ConfigMap")
+                    await self.step_aside(
+                        "this instance cannot register as the leader in the state ConfigMap"
+                    )
                     break
                 await trio.sleep(self._contest.timing.retry_s / 2)
             self._publish_lease()
@@ -244,7 +249,8 @@ class KubernetesElector:
                 )
             if scope.cancelled_caught:
                 raise KubernetesOutcomeUnknown(
-                    f"Claiming the ConfigMap timed out after {within_s:g} s."
+                    "Registering as the leader in the state ConfigMap timed out after "
+                    f"{within_s:g} s."
                 )
         except (StoreError, KubernetesOutcomeUnknown) as error:
             if not self._still_holds(holding):
@@ -340,7 +346,8 @@ class KubernetesElector:
                 self._context.on_error()
                 if isinstance(error, KubernetesRefusal):
                     sentence = (
-                        f"the Lease cannot be watched, so a leader change takes longer: {error}"
+                        "the Lease cannot be watched, so this instance polls it and takes "
+                        f"over more slowly when the leader stops: {error}"
                     )
                     step = next_step(error, self._identity.namespace)
                     self._context.alerts.put(
@@ -396,7 +403,10 @@ class KubernetesElector:
         else:
             pause_s, text = (
                 PAUSE_S_MIN,
-                f"releasing the Lease, and not competing for it for {PAUSE_S_MIN:g} s: {reason}",
+                (
+                    "releasing the Lease so that another instance can take over; this instance "
+                    f"will not try to acquire it for {PAUSE_S_MIN:g} s: {reason}"
+                ),
             )
         self._context.note("resigned", text)
         token = None if self._published is None else self._published.token
@@ -420,7 +430,7 @@ class KubernetesElector:
                 # Unblock the writers: a late renewal may still continue this term with the same
                 # fencing token.
                 self._context.workers.resume(lease.token)
-            raise CommandRefused("the Lease was lost in the meantime")
+            raise CommandRefused("this instance lost the Lease before it could hand it over")
         contest.give_up(self._clock.now().boot + contest.timing.duration_s, successor)
         self._publish_lease()
         contest.allow_release()
@@ -460,8 +470,8 @@ _WITHOUT_LEASE = (
     "another instance holds it"
 )
 _DONE = {
-    "create": "created the missing Lease {where}, without a holder yet",
+    "create": "created the missing Lease {where}; no instance is the leader yet",
     "acquire": "acquired the Lease {where}",
-    "renew": "renewed the Lease {where} after a gap; this instance is still the leader",
+    "renew": "renewed the Lease {where} later than scheduled; this instance is still the leader",
     "release": "released the Lease {where}",
 }

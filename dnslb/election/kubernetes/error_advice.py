@@ -40,8 +40,9 @@ def next_step(error: DnslbError, namespace: str) -> str:
     match error:
         case KubernetesAdmissionRefusal():
             return (
-                "remove the restriction that the API server reports, such as a quota (kubectl "
-                f"describe resourcequota -n {namespace}) or an admission policy"
+                "the API server's error names a restriction, such as a quota or an admission "
+                "policy; remove it (to list quotas: kubectl describe resourcequota -n "
+                "{namespace})"
             )
         case StoreImmutable(name=name):
             return (
@@ -55,13 +56,16 @@ def next_step(error: DnslbError, namespace: str) -> str:
         case KubernetesTemporary():
             return "check the API server, the network path to it, and TLS"
         case KubernetesInvalidResponse():
-            return "check the API server's URL: a proxy may be responding instead"
+            return (
+                "check the API server's URL: a proxy or another server may be responding in its "
+                "place"
+            )
         case StoreError(__cause__=KubernetesError() as cause):
             return next_step(cause, namespace)
         case StoreError():
             return (
-                f"follow the advice in the error; kubectl get configmap -n {namespace} -o yaml "
-                "--show-managed-fields shows who changed the ConfigMap last"
+                "follow the advice in the error. To see who last changed the ConfigMap, run "
+                f"kubectl get configmap -n {namespace} -o yaml --show-managed-fields"
             )
     return "check the API server"
 
@@ -125,7 +129,7 @@ def credentials_advice(kubeconfig: Path, words: list[str]) -> str:
         became = f": {why}" if why else ""
         return f"Its credential plugin {command} failed{became}. {_BY_HAND}, and check its output."
     if "exec" in user:
-        return "Its exec section has no command."
+        return "It configures a credential plugin (`exec`) without a `command`."
     if "auth-provider" in user:
         name = one_line(str(_mapping(user["auth-provider"]).get("name", ""))).rstrip(".")
         return (
@@ -133,7 +137,7 @@ def credentials_advice(kubeconfig: Path, words: list[str]) -> str:
             "get lease`, or replace it with an exec plugin."
         )
     return (
-        "The user of its current context needs a token, a client certificate (for https), a "
+        "Give the user in its current context a token, a client certificate (for https), a "
         "username and password, or a credential plugin."
     )
 

@@ -215,7 +215,9 @@ class KubernetesStateStore:
             except KubernetesError as error:
                 failures += 1
                 sentence = f"{self._where} cannot be watched: {error}"
-                step = self._next_step(error, f"dnslb polls it every {RETRY_S:g} s until then")
+                step = self._next_step(
+                    error, f"until this is fixed, dnslb polls the ConfigMap every {RETRY_S:g} s"
+                )
                 self._watch_alert = ("warning", sentence, step)
                 self._set_alert(self._alert)
                 self._check_soon()
@@ -285,7 +287,7 @@ class KubernetesStateStore:
                 except KubernetesConflict:
                     continue
                 return seen.loss is not None
-            raise StoreError("Another client keeps changing it.")
+            raise StoreError("Another Kubernetes client keeps changing the ConfigMap.")
         raise KubernetesTemporary(f"No response from the API server within {CHECK_S_MAX:g} s.")
 
     async def _probe_write_access(self, seen: _LastSeen) -> None:
@@ -321,7 +323,9 @@ class KubernetesStateStore:
                 )
             else:
                 step = self._next_step(
-                    error, "dnslb reads it again when this instance becomes the leader"
+                    error,
+                    "this instance is not the leader, and will read the ConfigMap again when "
+                    "it takes over",
                 )
                 self._set_alert(("warning", f"{self._where} cannot be read: {error}", step))
             return
@@ -329,7 +333,10 @@ class KubernetesStateStore:
         sentence = f"{self._where} {problem}, so overrides are rejected and {_STAYS}: {error}"
         meanwhile = "dnslb keeps retrying"
         if loss:
-            meanwhile += "; do not restart this instance, which has the state in memory"
+            meanwhile += (
+                "; do not restart this instance, because its memory may hold the only copy of the "
+                "state"
+            )
         self._set_alert(("critical", sentence, self._next_step(error, meanwhile)))
         # Hand over only if that can help. No successor can write an immutable ConfigMap, and if the
         # stored state was lost, this instance may have the only copy.
@@ -461,8 +468,8 @@ class KubernetesStateStore:
                 raise StoreError(f"{self._where} is unchanged: another client keeps changing it.")
             self._probe_soon()
             raise StoreUncertain(
-                f"{self._where} may or may not have been updated: the lease expired before the "
-                "API server responded."
+                f"{self._where} may or may not have been updated: this instance lost the Lease "
+                "before the API server responded."
             )
 
     def _require_claim(self) -> tuple[Claim, float]:

@@ -141,13 +141,14 @@ class LeaseSuccessors:
                     await trio.sleep(0.05)
                 except KubernetesError as error:
                     log.warning(
-                        "cannot use the Lease to check which instances can reach the DNS "
-                        "providers: %s",
+                        "cannot find out which instances can reach the DNS providers, because "
+                        "the Lease that they report to cannot be read or updated: %s",
                         error,
                     )
                     return
         log.warning(
-            "cannot use the Lease to check which instances can reach the DNS providers: timed out"
+            "cannot find out which instances can reach the DNS providers, because a request "
+            "for the Lease that they report to timed out"
         )
 
 

@@ -35,9 +35,10 @@ def why_not_electable(voters: Collection[str], living: Collection[str]) -> str |
     if len(there) >= needed:
         return None
     return (
-        f"the cluster would have {len(voters)} voters with a quorum of {needed}, but only "
-        f"{len(there)} can be reached ({', '.join(there) or 'none'}): start the others, or "
-        "remove the permanently lost ones first."
+        f"after this change, the cluster would have {len(voters)} voters with a quorum of "
+        f"{needed}, but only {len(there)} can be reached ({', '.join(there) or 'none'}), so no "
+        "leader could be elected. First start the other voters, or remove those that are "
+        "permanently lost."
     )
 
 
@@ -77,7 +78,8 @@ class MembershipChanges:
             before = self._configuration.find(member_id)
             if before is not None and before.suffrage == "voter" and suffrage == "nonvoter":
                 raise CommandRefused(
-                    f"{member_id} is a voter: use demote_voter to make it a non-voter."
+                    f"{member_id} is already a voter. To make it a non-voter, run `dnslbctl "
+                    f"raft demote_voter {member_id}`."
                 )
             try:
                 wanted = await self._probe_member(member_id, address, suffrage)
@@ -97,8 +99,9 @@ class MembershipChanges:
                         "different instance-identifier."
                     )
                 raise CommandRefused(
-                    f"{member_id} has a different state directory than the existing member "
-                    f"with that id: run remove_server {member_id} first, then add it."
+                    f"{member_id} is already a member, but now runs with a different state "
+                    f"directory. Run `dnslbctl raft remove_server {member_id}` first, then add "
+                    "it again."
                 )
             if suffrage == "nonvoter" or (before is not None and before.suffrage == "voter"):
                 return await self._change(self._configuration.with_member(wanted))
@@ -112,12 +115,24 @@ class MembershipChanges:
             if own is not None and self._configuration.voters == {us.id} and suffrage == "voter":
                 return _validated_member(member_id, address, suffrage, own.incarnation)
             if own is None or (own.address, own.suffrage) != (address, suffrage):
-                raise CommandRefused(f"{member_id} is the leader: transfer the leadership first.")
+                raise CommandRefused(
+                    f"{member_id} is the leader, so it cannot change its own membership. Run "
+                    "`dnslbctl raft leadership_transfer` first."
+                )
             return own
         taken = [one.id for one in self._configuration.members if one.address == address]
         if taken and taken != [member_id]:
-            gone = "" if taken[0] in self._living() else f": run remove_server {taken[0]} first"
-            raise CommandRefused(f"{address} is the address of {taken[0]}{gone}.")
+            gone = (
+                ""
+                if taken[0] in self._living()
+                else (
+                    ", which is not responding. To replace it, run `dnslbctl raft remove_server "
+                    f"{taken[0]}` first"
+                )
+            )
+            raise CommandRefused(
+                f"{address} is already the address of the member {taken[0]}{gone}."
+            )
         _validated_member(
             member_id, address, suffrage, "0"
         )  # Validate the id and address before connecting.
@@ -128,14 +143,14 @@ class MembershipChanges:
             )
         if hello.cluster_id not in ("", us.cluster_id):
             raise CommandRefused(
-                f"{member_id} belongs to cluster {hello.cluster_id}, not to {us.cluster_id}: "
-                "to add it here, first stop it, move its state directory away, and start it "
-                "without --raft-bootstrap."
+                f"{member_id} belongs to cluster {hello.cluster_id}, not to this cluster "
+                f"({us.cluster_id}). Before you add it, stop it, move its state directory "
+                "away, and start it without --raft-bootstrap."
             )
         return _validated_member(member_id, address, suffrage, hello.incarnation)
 
     async def _promote(self, before: RaftServer | None, voter: RaftServer, timeout_s: float) -> int:
-        failure = f"{voter.id} did not catch up within {timeout_s:g} s."
+        failure = f"{voter.id} did not catch up with the leader's log within {timeout_s:g} s."
         silent = replace(voter, suffrage="nonvoter")
         self.staged |= {voter.id}
         try:
@@ -160,8 +175,9 @@ class MembershipChanges:
                 await self._change(undone)
             return
         raise CommandRefused(
-            f"{failure} Undoing the membership change for {member_id} is not committed yet: "
-            "check the result with get_configuration."
+            f"{failure} dnslb tried to undo the membership change for {member_id}, but a "
+            "quorum has not confirmed that yet. Check the membership with `dnslbctl raft "
+            "get_configuration`."
         )
 
     def _caught_up(self, member_id: str) -> bool:
@@ -256,8 +272,9 @@ class MembershipChanges:
         now = self._node.member.journal.configuration_index
         if previous_index not in (0, now):
             raise CommandRefused(
-                f"The cluster membership is at index {now}, not at the given index "
-                f"{previous_index}: check get_configuration and try again."
+                f"Nothing was changed: you gave the previous index {previous_index}, but the "
+                f"cluster membership is at index {now}. Review it with `dnslbctl raft "
+                "get_configuration` and try again."
             )
 
     def _living(self) -> frozenset[str]:
@@ -272,7 +289,8 @@ class MembershipChanges:
         finished = await await_outcome(self._node, lambda: self._node.propose_configuration(new))
         if finished is None or finished.outcome != "applied":
             raise CommandRefused(
-                "Leadership was lost during the change; check get_configuration for the result."
+                "Leadership was lost during the membership change, so it may or may not have "
+                "been applied. Check with `dnslbctl raft get_configuration`."
             )
         return finished.index
 
@@ -329,8 +347,8 @@ class AsyncOperations:
         self._prune()
         if self._nursery is None or len(self._kept) >= KEPT_MAX:
             raise CommandRefused(
-                f"Too many raft commands ({KEPT_MAX}) are running or have not been cleared "
-                "with `forget`; try again later."
+                f"Too many raft commands ({KEPT_MAX}) are running or have stored results. Try "
+                "again later, or discard finished ones with `dnslbctl raft forget TOKEN`."
             )
         token = secrets.token_hex(8)
         one = self._kept[token] = _Operation(what, mono_s())
@@ -356,8 +374,9 @@ class AsyncOperations:
         one = self._kept.get(token)
         if one is None:
             raise CommandRefused(
-                f"unknown operation token {token[:40]!r}: a token is valid only on the member "
-                "that issued it, for an hour or until `forget`"
+                f"unknown operation token {token[:40]!r}. A token is valid only on the member "
+                "that issued it, and expires after an hour or when you run `dnslbctl raft "
+                "forget`"
             )
         await one.over.wait()
         if one.end is None:
@@ -375,7 +394,9 @@ class AsyncOperations:
         if one is None:
             raise CommandRefused(f"unknown operation token {token[:40]!r}")
         if not one.over.is_set():
-            raise CommandRefused(f"{one.what} is still running; await {token} first")
+            raise CommandRefused(
+                f"{one.what} is still running; wait for it first with `dnslbctl raft await {token}`"
+            )
         del self._kept[token]
 
     def _prune(self) -> None:
@@ -476,7 +497,10 @@ class RaftCommands:
         if given != ARGUMENTS[name]:
             raise CommandRefused(f"{name} takes {ARGUMENTS[name]} arguments, not {given}")
         if command.background and name not in MUTATING_COMMANDS:
-            raise CommandRefused(f"--async is for commands that change something, not for {name}")
+            raise CommandRefused(
+                f"{name} does not support --async, which applies only to commands that change "
+                "something"
+            )
 
     async def _route_to_leader(self, command: ClusterCommand) -> ClusterReply:
         leader = await self.forwarding.find_leader()
@@ -563,7 +587,10 @@ class RaftCommands:
                 raise CommandRefused(f"apply_log takes at most {OPAQUE_BYTES_MAX} bytes")
         finished = await await_outcome(self.node, lambda: self.node.propose_opaque(data))
         if finished is None or finished.outcome != "applied":
-            raise CommandRefused("leadership was lost before the entry was committed")
+            raise CommandRefused(
+                "leadership was lost before a quorum confirmed the log entry, so it may or may "
+                "not have been applied"
+            )
         return _index_reply(finished.index)
 
     async def _transfer(self, command: ClusterCommand) -> ClusterReply:
@@ -573,7 +600,7 @@ class RaftCommands:
             known = member.configuration.find(target)
             if known is None:
                 raise CommandRefused(
-                    f"{target} is not a member; get_configuration lists the members."
+                    f"{target} is not a member; `dnslbctl members` lists the members."
                 )
             if known.address != address:
                 raise CommandRefused(f"the address of {target} is {known.address}, not {address}")
@@ -619,7 +646,10 @@ class RaftCommands:
         if member.role != "leader":
             raise CommandRefused(f"{member.id} is no longer the leader")
         if not await self.node.verify_leader(member.settings.timings.election_s_max):
-            raise CommandRefused(f"no quorum confirmed {member.id} as the leader")
+            raise CommandRefused(
+                f"{member.id} may no longer be the leader: a quorum of voters did not confirm its "
+                "leadership"
+            )
         return OK
 
     def _configuration(self) -> ClusterReply:

@@ -102,8 +102,8 @@ def unreachable_member_alert(
         )
     if copy_runs:
         step = (
-            f"start {member_id} on its original state directory: the running process is only a "
-            f"clone of {member_id}"
+            f"the running process is a clone of {member_id}, started from a copy of its state "
+            f"directory; stop it, and start {member_id} on its original state directory"
         )
     return AlertText(
         "warning", f"{member_id} at {address} is not responding to the leader: {why}", step
@@ -142,8 +142,9 @@ def no_leader_alert(
             step = f"start {_format_choice(list(missing), few)} with {own}"
         too_many = voters - needed + 1
         step += (
-            f". Only if {too_many} voter{'s are' if too_many > 1 else ' is'} permanently lost, "
-            "run dnslb raft recover --config FILE --dry-run"
+            f". As a last resort, if {too_many} voter{'s are' if too_many > 1 else ' is'} "
+            "permanently lost, preview a recovery with dnslb raft recover --config FILE "
+            "--dry-run"
         )
     elif missing:
         step = (
@@ -152,8 +153,8 @@ def no_leader_alert(
         )
     else:
         step = (
-            "wait for the election; if this persists, the disks or the network are too slow: "
-            f"{_slow_cluster_step(is_wan)}"
+            "wait for the election to finish. If no leader is elected, the disks or the "
+            f"network are too slow: {_slow_cluster_step(is_wan)}"
         )
     return AlertText("critical", sentence, step)
 
@@ -162,8 +163,8 @@ def unstable_lease_alert(me: str, lease_s: float, *, is_wan: bool) -> AlertText:
     """Return the alert for a leader whose lease renewals keep arriving too late."""
     return AlertText(
         "critical",
-        f"the leader {me} keeps losing its lease because a quorum does not acknowledge its "
-        f"heartbeats within {lease_s:g} s, so DNS updates are delayed or blocked",
+        f"a quorum does not acknowledge heartbeats within {lease_s:g} s, so the leader {me} "
+        "keeps losing its lease. DNS updates are delayed or blocked",
         f"a member or the network between the members is too slow: {_slow_cluster_step(is_wan)}",
     )
 
@@ -195,10 +196,11 @@ def no_failure_tolerance_alert(
     return AlertText(
         "warning",
         f"failure tolerance 0: if {' or '.join(needed)} fails, no leader can be elected and "
-        f"DNS updates stop, because no other voter reaches a quorum ({majority} of {voters}). "
-        f"Not connected: {_join_truncated(unreached, ', ')}",
-        "start the members that are down, or replace those that are permanently lost; check "
-        "that the running ones reach each other at the addresses in dnslbctl members",
+        f"DNS updates stop. No other voter is connected to a quorum ({majority} of {voters} "
+        f"voters). Not connected: {_join_truncated(unreached, ', ')}",
+        "start the members that are down, and replace any that are permanently lost. Then "
+        "check that all members can reach each other at the addresses that dnslbctl members "
+        "lists",
     )
 
 
@@ -222,8 +224,8 @@ def missed_bootstrap_alert(me: str, address: str, there: str, cluster_id: str) -
     """Return the alert for an empty initial member whose peers have already formed a cluster."""
     return AlertText(
         "warning",
-        f"{there} already belongs to the cluster {cluster_id}, but {me} has an empty state "
-        f"directory, so {me} is waiting to be added to the cluster and does not vote yet",
+        f"{me} has an empty state directory, but {there} already belongs to the cluster "
+        f"{cluster_id}. {me} is waiting to be added to the cluster and does not vote yet",
         f"run on {there}: {replace_member_commands(me, me, address)}",
         AlertFacts(command=add_voter_command(me, address)),
     )
@@ -234,8 +236,9 @@ def bootstrap_incomplete_alert(without_vote: Sequence[str]) -> AlertText:
     names, command = " and ".join(without_vote), f"{RAFT} remove_server {without_vote[0]}"
     return AlertText(
         "info",
-        f"bootstrap is waiting for {names} to catch up and vote; DNS is not updated until then",
-        f"start dnslb on {names}; or, to bootstrap without {without_vote[0]}, run: {command}",
+        f"bootstrap is waiting for {names} to catch up with the leader and join the voters; "
+        "DNS is not updated until then",
+        f"start dnslb on {names}. To bootstrap without {without_vote[0]} instead, run: {command}",
         AlertFacts(command=command),
     )
 

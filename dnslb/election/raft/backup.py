@@ -39,7 +39,11 @@ async def take_backup(
     """
     stale = await _why_stale(node, execute)
     if is_empty(machine.state):
-        why = f" ({stale}); use another member" if stale else ": the cluster has stored nothing yet"
+        why = (
+            f" and may be out of date ({stale}); take the snapshot on another member"
+            if stale
+            else ", because the cluster has stored nothing yet"
+        )
         raise CommandRefused(
             f"no snapshot was taken: {node.member.id} has no records or overrides{why}"
         )

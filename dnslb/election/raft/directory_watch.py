@@ -18,8 +18,8 @@ from dnslb.election.state_directory_monitor import CHECK_EVERY_S, StateDirectory
 from dnslb.errors import CommandRefused
 
 RESTART_ADVICE = (
-    "first run dnslbctl raft snapshot save FILE; a member that starts with an empty directory must "
-    "be removed from its cluster and added again"
+    "first back up the state with dnslbctl raft snapshot save FILE. A member that restarts "
+    "with an empty directory must be removed from its cluster and added again"
 )
 
 

@@ -223,7 +223,10 @@ class RaftElector:
         deadline = self._clock.now().mono + CATCH_UP_S
         while True:
             if not self._is_leader_in(term):
-                raise CommandRefused("Leadership was lost during the transfer.")
+                raise CommandRefused(
+                    "This member lost the leadership before it could transfer it; `dnslbctl "
+                    "status` shows the current leader."
+                )
             member.freeze_proposals("A leadership transfer is in progress; try again.")
             try:
                 return self._node.transfer_leadership(target)

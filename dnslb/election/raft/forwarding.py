@@ -111,7 +111,8 @@ class LeaderForwarding:
                 await self._node.wait_event()
         if (words := self._node.removed_members.get(member.id)) is not None:
             raise NoLeader(
-                f"{member.id} was removed from its cluster {words}; use a current member"
+                f"{member.id} was removed from its cluster {words}; run this command on a "
+                "current member"
             )
         raise NoLeader(f"{member.id} knows of no leader (term {member.term}); nothing was changed")
 
@@ -271,7 +272,8 @@ class LeaderForwarding:
                 data = await self._leader.read_here(ask.path, ask.parameters)
                 if len(data) > READ_BYTES_MAX:
                     raise CommandRefused(
-                        f"the response is too large to forward: query {member.id} directly"
+                        "the response is too large to forward between members; run the "
+                        f"command directly on {member.id}"
                     )
                 return LeaderReply(ask.ticket, read=data)
             reply = await self._leader.perform_here(ask.command, ask.timeout_s)
@@ -304,7 +306,9 @@ Answer = TypeVar("Answer")
 def _require_reply(leader: str, answer: Answer | None) -> Answer:
     """Return ``answer``, or raise `CommandRefused` if the reply was of the wrong type (None)."""
     if answer is None:
-        raise CommandRefused(f"{leader} sent a response of the wrong type.")
+        raise CommandRefused(
+            f"{leader} sent an unexpected response; it may be running a different dnslb version."
+        )
     return answer
 
 

@@ -54,7 +54,9 @@ class RaftTimings:
         for field in fields(self):
             value = getattr(self, field.name)
             if not (math.isfinite(value) and value > 0):
-                raise InvalidValue(f"{field.name} must be a number of seconds above 0, not {value}")
+                raise InvalidValue(
+                    f"invalid {field.name} {value}: must be a positive number of seconds"
+                )
         if self.lease_s > LEASE_S_MAX:
             raise InvalidValue(
                 f"lease_s = {self.lease_s:g} exceeds the maximum of {LEASE_S_MAX:g} s"
@@ -217,8 +219,8 @@ class LeaseState(Struct, frozen=True):
         """
         if term <= self.term:
             raise InvalidValue(
-                f"{self.member} was a candidate in term {self.term}, so it cannot be one in term "
-                f"{term}"
+                f"{self.member} cannot start an election for term {term}: it was already a "
+                f"candidate in term {self.term}"
             )
         inherits = release is not None and release.term == term - 1
         waits_until = self.promised_until
@@ -242,7 +244,10 @@ class LeaseState(Struct, frozen=True):
         if not self.standing or term != self.term:
             return self
         if not (0 <= left_s <= PROMISE_S_MAX):
-            raise InvalidValue(f"a vote carries an invalid lease promise of {left_s} s")
+            raise InvalidValue(
+                f"invalid vote from another member: it reports {left_s} s left on the previous "
+                "leader's lease"
+            )
         if self.inherits:
             return self
         return replace(self, waits_until=max(self.waits_until, at + left_s))
@@ -329,6 +334,6 @@ class LeaseState(Struct, frozen=True):
 def _validated_lease_s(value: float) -> float:
     if not (0 < value <= LEASE_S_MAX):
         raise InvalidValue(
-            f"a lease must last more than 0 and at most {LEASE_S_MAX:g} s, not {value}"
+            f"invalid lease duration {value:g} s: must be positive and at most {LEASE_S_MAX:g} s"
         )
     return value

@@ -41,14 +41,17 @@ class RaftServer:
     def __post_init__(self) -> None:
         if not _ID.fullmatch(self.id):
             raise InvalidValue(
-                f"a member id must be 1 to 128 letters, digits, '.', '_' or '-', not {self.id!r}"
+                f"invalid member id {self.id!r}: must be 1 to 128 letters, digits, '.', '_' or '-'"
             )
         host, _, port = self.address.rpartition(":")
         plausible = host and port.isascii() and port.isdigit() and 0 < int(port) < 65536
         if not plausible or len(self.address) > ADDRESS_LENGTH_MAX:
-            raise InvalidValue(f"a member address must be host:port, not {self.address!r}")
+            raise InvalidValue(f"invalid member address {self.address!r}: must be host:port")
         if not _TOKEN.fullmatch(self.incarnation):
-            raise InvalidValue(f"an incarnation must be hexadecimal, not {self.incarnation!r}")
+            raise InvalidValue(
+                f"invalid state directory id (incarnation) {self.incarnation!r}: must be "
+                "hexadecimal"
+            )
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,9 +73,9 @@ class RaftConfiguration:
         if not self.members and not self.cluster_id:
             return
         if not _TOKEN.fullmatch(self.cluster_id):
-            raise InvalidValue(f"a cluster id must be hexadecimal, not {self.cluster_id!r}")
+            raise InvalidValue(f"invalid cluster id {self.cluster_id!r}: must be hexadecimal")
         if not 0 < self.epoch < 2**63:
-            raise InvalidValue(f"an epoch must be a number above 0, not {self.epoch}")
+            raise InvalidValue(f"invalid cluster epoch {self.epoch}: must be a number above 0")
         if len(self.members) > MEMBERS_MAX:
             raise InvalidValue(f"a cluster can have at most {MEMBERS_MAX} members")
         if list(self.members) != sorted(self.members):
@@ -127,21 +130,24 @@ def why_change_refused(change: ConfigurationChange, *, leader: str) -> str | Non
     """
     old, new = change.old, change.new
     if new == old:
-        return "The configuration would not change."
+        return "The cluster already has this membership."
     if new.cluster_id != old.cluster_id:
         return "The cluster id cannot be changed."
     if new.epoch < old.epoch:
-        return f"The epoch cannot go below {old.epoch}."
+        return f"The cluster's epoch cannot be lowered from {old.epoch}."
     if len(old.voters ^ new.voters) > 1:
         return "Only one voter can be added or removed at a time."
     if leader not in new.voters:
-        return f"{leader} is the leader: transfer the leadership first."
+        return (
+            f"{leader} is the leader, so it must remain a voter. Run `dnslbctl raft "
+            "leadership_transfer` first."
+        )
     for member in new.members:
         before = old.find(member.id)
         if before is not None and before.incarnation != member.incarnation:
             return (
-                f"{member.id} has a different state directory than the existing member with "
-                "that id: remove it first, then add it."
+                f"{member.id} is already a member, but now runs with a different state "
+                "directory. Remove it first, then add it again."
             )
     return None
 
@@ -167,7 +173,7 @@ def to_bytes(change: ConfigurationChange) -> bytes:
 
 def from_bytes(data: bytes) -> ConfigurationChange:
     """Decode a configuration change. Raises `InvalidValue` if the data is malformed."""
-    return decode(_changes, data, "invalid configuration change")
+    return decode(_changes, data, "invalid membership change")
 
 
 BOOTSTRAP_EPOCH = 1

@@ -447,8 +447,8 @@ class RaftElection:
         reply = await self._forwarding.forward_operator_command(leader, command, timeout_s)
         if command.wait and reply.ok and not reply.waited:
             why = (
-                f"the leader {leader} runs an older dnslb version and did not wait for DNS to be "
-                "updated"
+                f"the leader {leader} accepted the command, but runs an older dnslb version "
+                "and did not wait for DNS to be updated"
             )
             return CommandReply(False, (*reply.sentences, why))
         return reply
@@ -490,9 +490,9 @@ class RaftElection:
         wanted = next_epoch(self._clock.now().wall, epoch)
         if wanted > EPOCH_MAX:
             raise StoreError(
-                f"cannot take over {zone}: the epoch in its ownership marker ({epoch}) is too "
-                "high for dnslb to write a higher one; remove the marker with 'dnslb fence "
-                f"reset {zone} --config FILE'"
+                f"cannot take over {zone}: the epoch in its ownership marker ({epoch}) is so "
+                "high that dnslb cannot exceed it. Remove the marker with 'dnslb fence reset "
+                f"{zone} --config FILE'"
             )
         try:
             await self._membership.raise_epoch(wanted)

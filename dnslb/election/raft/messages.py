@@ -188,5 +188,5 @@ def from_bytes(data: bytes) -> Message:
     if isinstance(message, AppendEntries):
         for entry in message.entries:
             if not 0 < len(entry.command) <= COMMAND_BYTES_MAX:
-                raise InvalidValue("a command is empty or too long")
+                raise InvalidValue("invalid Raft message: a log entry is empty or too long")
     return message

@@ -214,7 +214,7 @@ def from_bytes(data: bytes) -> PeerMessage:
     elif isinstance(message, ClusterProgress):
         ages = tuple(row.age_s or 0.0 for row in message.rows)
     if not all(map(math.isfinite, ages)):
-        raise InvalidValue("an age is not a finite number of seconds")
+        raise InvalidValue("invalid peer message: an age is not a finite number of seconds")
     return message
 
 

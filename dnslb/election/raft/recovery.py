@@ -52,8 +52,9 @@ def inspect_lost_cluster(journal: RaftLog, member_id: str) -> LostCluster:
     newest, hard_state = journal.configuration, journal.hard_state
     if not newest.cluster_id:
         raise CommandRefused(
-            f"{member_id} does not belong to a cluster yet, so there is nothing to recover: "
-            "add it to one with add_voter, or create one with --raft-bootstrap."
+            f"{member_id} does not belong to a cluster yet, so there is nothing to recover. To "
+            "add it to an existing cluster, use `dnslbctl raft add_voter`. To create a new "
+            "cluster, start it with --raft-bootstrap."
         )
     known: dict[str, RaftServer] = {}
     for configuration in _configurations(journal):
@@ -61,14 +62,14 @@ def inspect_lost_cluster(journal: RaftLog, member_id: str) -> LostCluster:
     us = known.pop(member_id, None)
     if us is None:
         raise CommandRefused(
-            f"{member_id} is not a member of the cluster in its own log (members: "
-            f"{', '.join(known)}): check --instance-id and --raft-dir, or recover a member "
-            "that was not removed."
+            f"{member_id} is not a member of the cluster stored in this state directory "
+            f"(members: {', '.join(known)}). Check --instance-id and --raft-dir. If "
+            f"{member_id} was removed, run the recovery on another member."
         )
     if newest.voters == {member_id}:
         raise CommandRefused(
-            f"{member_id} is the only voter of cluster {newest.cluster_id}, so it has a quorum "
-            "by itself: start it. There is nothing to recover."
+            f"There is nothing to recover: {member_id} is the only voter of cluster "
+            f"{newest.cluster_id}, so it has a quorum by itself. Start it normally."
         )
     others = tuple(known[one] for one in sorted(known))
     return LostCluster(

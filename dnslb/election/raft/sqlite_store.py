@@ -129,8 +129,8 @@ class SqliteStore:
             if mode != "wal":
                 raise StoreError(
                     f"The Raft store {self.path} is on a file system that does not support "
-                    f"SQLite's write-ahead log (journal mode {mode}): choose another with "
-                    "--raft-dir."
+                    f"SQLite's write-ahead log (journal mode {mode}). Set --raft-dir to a "
+                    "directory on another file system."
                 )
             ask("pragma synchronous = full")
             ask("pragma cell_size_check = on")
@@ -266,7 +266,10 @@ class SqliteStore:
                 if Path(f"{new.path}-wal").exists():
                     # A leftover WAL file is the only sign that closing failed to merge it into the
                     # database.
-                    raise StoreError(f"{self.path} cannot be written completely.")
+                    raise StoreError(
+                        f"{self.path} cannot be written completely; check the disk and its free "
+                        "space."
+                    )
                 kept = _set_aside(self.path)
                 os.rename(new.path, self.path)
             sync_directory(directory)
@@ -476,7 +479,8 @@ def _advice() -> str:
     return (
         "dnslb never resets the store automatically, because it may hold a vote or the only "
         "copy of committed entries. If the other members have a leader, run 'dnslbctl raft "
-        "remove_server NAME' on one of them, move this directory away, and restart; dnslbctl "
-        "status then shows how to add the member again. Otherwise restore a backup of the "
-        "whole directory, but only if this member has not run since that backup."
+        "remove_server NAME' on one of them, move this directory away, and restart this "
+        "member; dnslbctl status then shows how to add it again. If they have no leader, "
+        "restore a backup of the whole directory. A backup is safe only if this member has "
+        "not run since it was taken."
     )

@@ -329,7 +329,10 @@ class ReplicatedStateMachine:
             self.language = max(self.language, version_needed(changes))
             parts = (*before, part) if part.number > 1 else (part,)
             if part.number != len(parts) or part.count != parts[0].count:
-                raise InvalidValue("the earlier parts of a split command are missing")
+                raise InvalidValue(
+                    "a large change was split over several Raft log entries, and its earlier "
+                    "parts are missing"
+                )
             if part.number < part.count:
                 self._parts = parts
                 return self.state
@@ -340,10 +343,14 @@ class ReplicatedStateMachine:
             if isinstance(change, RecordMarkers):
                 marked |= frozenset(change.zones)
             elif isinstance(change, CommandPart):
-                raise InvalidValue("a part of a split command is mixed with other changes")
+                raise InvalidValue(
+                    "a Raft log entry mixes one part of a large, split change with other changes"
+                )
             elif isinstance(change, DecisionStep):
                 if change.since_wall != self.composed_wall:
-                    raise InvalidValue("the diff is not based on the latest decision")
+                    raise InvalidValue(
+                        "the change was computed from an outdated version of the replicated state"
+                    )
                 state = replace(state, checkpoint=change.apply(state.checkpoint))
                 decided, anchor_age_s = True, change.anchor_age_s
             else:
@@ -473,8 +480,8 @@ class RaftStateStore:
         )
         if teaches and (older := self._node.members_older_than(PLAIN_ADDRESSES_SINCE)):
             raise StoreError(
-                "Auto-detected checks are not supported by the dnslb version on "
-                f"{', '.join(older)}: upgrade dnslb there."
+                "Auto-detected checks cannot be saved, because the dnslb version on "
+                f"{', '.join(older)} is too old to support them: upgrade dnslb there."
             )
         wall = self._clock.now().wall
         for step in self._to_commands(changes, wall):
@@ -516,7 +523,10 @@ class RaftStateStore:
                 "been applied."
             )
         if finished.outcome == "replaced":
-            raise StoreError("A new leader discarded the change, so nothing was changed.")
+            raise StoreError(
+                "The leader changed before a quorum had confirmed the change, so nothing was "
+                "changed."
+            )
         if finished.outcome == "unknown":
             raise StoreUncertain(
                 "The change may or may not have been applied: check before you retry."

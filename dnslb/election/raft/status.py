@@ -289,9 +289,9 @@ class StoppedSibling:
     def why_not_bootstrapped(self, member_id: str) -> str:
         left = self.left
         return (
-            f"{member_id} will not bootstrap a cluster or update DNS, because it may be the "
-            f"stopped cluster member {left.id} under a new name: {left.directory} contains the "
-            f"state of {left.id}"
+            f"{left.directory} contains the state of the stopped cluster member {left.id}, and "
+            f"{member_id} may be that member under a new name. {member_id} therefore will not "
+            "bootstrap a cluster or update DNS"
         )
 
 
@@ -530,8 +530,8 @@ class ClusterStatus:
                 rows[WAITING, me.id] = waiting
         elif (taken_out := self._removals.own_removal_message) is not None:
             step = (
-                "stop it and move its state directory away; or, to add it again, run on a "
-                f"current member: {self._command_to_add}"
+                "to retire this member, stop it and move its state directory away. To add it "
+                f"again, run on a current member: {self._command_to_add}"
             )
             rows[REMOVED, me.id] = AlertText("warning", taken_out, step, self._facts_to_add)
         elif member.leader is None and now - self._leader_lost_at > self._leaderless_s():
@@ -624,9 +624,9 @@ class ClusterStatus:
         me, member = self._me, self._node.member
         if member.leader is None:
             return (
-                "there is no leader to record the new address: if other members have also "
-                f'moved, start each one with raft-moved = ["{old}={me.address}", ...], listing '
-                "every member that moved"
+                "there is no leader to record the new address. If other members have also "
+                f'moved, list all moves in raft-moved = ["{old}={me.address}", ...] on each '
+                "moved member, and restart it"
             )
         # The leader cannot change its own address while there are other voters.
         is_alone = member.configuration.voters == {me.id}
@@ -677,8 +677,8 @@ class ClusterStatus:
                 )
         for peer, (_, sentence) in self._copies.items():
             step = (
-                f"stop the clone, not the real {peer}; do not use remove_server, which would "
-                f"remove the real {peer}"
+                f"stop the clone, and leave the real {peer} running. Do not use remove_server, "
+                f"which would remove the real {peer}"
             )
             rows[COPY, peer] = AlertText("warning", sentence, step)
         for peer, (_, failure) in self._refusals.items():

@@ -330,7 +330,7 @@ class Transport:
             elif stream is None and isinstance(e, trio.BrokenResourceError):
                 step, why = (
                     enable_peer_tls_step(peer, address),
-                    "it closes connections that start with TLS",
+                    "it closed the connection during the TLS handshake",
                 )
             failure = ConnectionFailure(
                 f"{where} cannot be reached: {why}.",

@@ -63,7 +63,10 @@ async def test_node_that_does_not_catch_up_is_removed_again(
 
         admin = administration(leader)
         monkeypatch.setattr(admin, "_caught_up", lambda _: False)
-        with pytest.raises(CommandRefused, match=r"c did not catch up within 3 s\. The members"):
+        with pytest.raises(
+            CommandRefused,
+            match=r"c did not catch up with the leader's log within 3 s\. The members",
+        ):
             await admin.add("c", "c:1", "voter", timeout_s=3)
         assert leader.member.configuration.find("c") is None
         assert leader.member.configuration.voters == {"a", "b"}
@@ -72,8 +75,8 @@ async def test_node_that_does_not_catch_up_is_removed_again(
 @pytest.mark.parametrize(
     ("member_id", "address", "sentence"),
     [
-        ("c", "b:1", "b:1 is the address of b"),
-        ("a", "z:1", "a is the leader: transfer the leadership first"),
+        ("c", "b:1", "b:1 is already the address of the member b"),
+        ("a", "z:1", "a is the leader, so it cannot change its own membership"),
         ("z", "c:1", "This is c, not z"),
     ],
 )
@@ -93,7 +96,7 @@ async def test_add_of_an_existing_member_id_with_a_new_state_directory_is_refuse
         await made.stop("c")
         made.places["c"] = RunningNode("c", MemoryStore("ee"))
         await made.start("c")
-        with pytest.raises(CommandRefused, match="remove_server c first"):
+        with pytest.raises(CommandRefused, match="remove_server c` first"):
             await add(made, leader, "c")
         await administration(leader).remove("c")
         await add(made, leader, "c")
@@ -106,7 +109,9 @@ async def test_a_member_of_another_cluster_is_refused(autojump_clock: Clock) -> 
         journal = other.member.journal
         assert journal.hard_state.cluster_id == "c1"
         journal.hard_state = replace(journal.hard_state, cluster_id="c2")
-        with pytest.raises(CommandRefused, match="z belongs to cluster c2, not to c1"):
+        with pytest.raises(
+            CommandRefused, match=r"z belongs to cluster c2, not to this cluster \(c1"
+        ):
             await administration(leader).add("z", "z:1", "voter")
 
 
@@ -127,7 +132,7 @@ async def test_membership_change_with_a_stale_previous_index_is_refused(
     async with node_cluster("b", "c") as (_, leader):
         await trio.sleep(1)
         admin, now = administration(leader), leader.member.journal.configuration_index
-        with pytest.raises(CommandRefused, match=f"at index {now}, not 2"):
+        with pytest.raises(CommandRefused, match=rf"index 2, but .* at index {now}"):
             await admin.demote("b", previous_index=2)
         index = await admin.demote("b", previous_index=now)
         assert leader.member.configuration.voters == {"a", "c"}
@@ -169,5 +174,6 @@ def test_quorum_check_reports_voters_quorum_and_reachable_members() -> None:
     refusal = why_not_electable("abcd", "ab")
     assert refusal is not None
     assert refusal.startswith(
-        "the cluster would have 4 voters with a quorum of 3, but only 2 can be reached (a, b)"
+        "after this change, the cluster would have 4 voters with a quorum of 3, but only 2 can be "
+        "reached (a, b)"
     )

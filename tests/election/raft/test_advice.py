@@ -35,7 +35,7 @@ async def test_advice_for_a_new_node_at_the_address_of_a_failed_member_works(
         await made.open("c")
         await trio.sleep(3)
         assert "This is d, not c" in a.rows["raft-refused", "c"]
-        with pytest.raises(CommandRefused, match="remove_server c first"):
+        with pytest.raises(CommandRefused, match="remove_server c` first"):
             await a.raft("add_voter", "d", "c:1", "0")
         await follow(a, a.steps["raft-refused", "c"])
         await trio.sleep(3)
@@ -70,7 +70,7 @@ def test_no_leader_advice_names_the_members_to_restart() -> None:
     assert step(1, 2, "b").startswith("restart b,")
     assert step(1, 5, "b", "c", "d", "e").startswith("restart 2 of b, c, d, e,")
     assert step(1, 4, "b", "c", "d").startswith("restart 2 of b, c, d,")
-    assert "Only if 2 voters are permanently lost" in step(1, 4, "b", "c", "d")
+    assert "As a last resort, if 2 voters are permanently lost" in step(1, 4, "b", "c", "d")
     assert "raft recover" not in step(2, 3, "c")
     assert step(2, 3, "c") == "fix the network between a and c, which may be the leader"
     assert "raft-profile" in step(3, 3)
@@ -78,7 +78,7 @@ def test_no_leader_advice_names_the_members_to_restart() -> None:
     assert lost.startswith("restart c,")
     lost = alert_text.no_leader_alert("a", 1, 2, 2, {"b": ""}, replaced=["b"]).step
     assert lost.startswith(
-        "start b with its original state directory. Only if 1 voter is permanently"
+        "start b with its original state directory. As a last resort, if 1 voter is permanently"
     )
     four = dict.fromkeys("bcde", "")
     lost = alert_text.no_leader_alert("a", 1, 5, 3, four, replaced=["b", "c", "d"]).step

@@ -45,5 +45,7 @@ async def test_empty_state_is_refused(autojump_clock: MockClock, tmp_path: Path)
         with pytest.raises(CommandRefused, match="the cluster has stored nothing yet"):
             await backup(a)
         await pause(a, "old")
-        with pytest.raises(CommandRefused, match=r"is waiting to be added.*use another member"):
+        with pytest.raises(
+            CommandRefused, match=r"is waiting to be added.*take the snapshot on another member"
+        ):
             await backup(await cluster.open("b"))

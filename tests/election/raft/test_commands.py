@@ -64,7 +64,7 @@ async def test_a_nonvoter_is_added_promoted_and_demoted(
         assert suffrages(a)["c"] == "nonvoter"
         index(await a.raft("add_voter", "c", "c:1", "0"))
         assert suffrages(a)["c"] == "voter"
-        assert "use demote_voter" in await refused(a, "add_nonvoter", "c", "c:1", "0")
+        assert "dnslbctl raft demote_voter" in await refused(a, "add_nonvoter", "c", "c:1", "0")
         first = index(await a.raft("demote_voter", "c", "0"))
         assert suffrages(a)["c"] == "nonvoter"
         assert index(await a.raft("demote_voter", "c", "0")) == first
@@ -78,7 +78,9 @@ async def test_unreachable_or_misidentified_node_is_not_added(
         assert "c:1 cannot be reached" in await refused(a, "add_voter", "c", "c:1", "0")
         await made.open("d")
         assert "This is d, not c" in await refused(a, "add_voter", "c", "d:1", "0")
-        assert "b:1 is the address of b" in await refused(a, "add_voter", "c", "b:1", "0")
+        assert "b:1 is already the address of the member b" in await refused(
+            a, "add_voter", "c", "b:1", "0"
+        )
         assert "host:port" in await refused(a, "add_voter", "c", "nowhere", "0")
         assert "a whole number" in await refused(a, "add_voter", "d", "d:1", "-1")
         assert "is at index" in await refused(a, "add_voter", "d", "d:1", "99")
@@ -99,7 +101,7 @@ async def test_add_of_an_existing_member_id_with_a_new_state_directory_is_refuse
         index(await a.raft("add_voter", "c", "c:1", "0"))
         c.directory.rename(tmp_path / "lost")
         await made.open("c")
-        assert "remove_server c first" in await refused(a, "add_voter", "c", "c:1", "0")
+        assert "remove_server c` first" in await refused(a, "add_voter", "c", "c:1", "0")
         index(await a.raft("remove_server", "c", "0"))
         index(await a.raft("add_voter", "c", "c:1", "0"))
         assert suffrages(a)["c"] == "voter"
@@ -126,7 +128,7 @@ async def test_node_that_does_not_catch_up_is_removed_again(
         began = trio.current_time()
         sentence = await refused(a, "add_voter", "c", "c:1", "0")
         assert trio.current_time() - began >= admin.CATCH_UP_S
-        assert "c did not catch up within 20 s." in sentence
+        assert "c did not catch up with the leader's log within 20 s." in sentence
         assert sentence.endswith("The membership is unchanged.")
         assert suffrages(a) == {"a": "voter", "b": "voter"}
         assert a.events[-1][0] == "raft-refused"
@@ -155,8 +157,9 @@ async def test_change_that_would_lose_quorum_is_refused_with_the_voter_counts(
         await made.shut(made.daemons["c"])
         await trio.sleep(2)
         assert await refused(a, "remove_server", "b", "0") == (
-            "the cluster would have 2 voters with a quorum of 2, but only 1 can be reached (a): "
-            "start the others, or remove the permanently lost ones first."
+            "after this change, the cluster would have 2 voters with a quorum of 2, but only 1 can "
+            "be reached (a), so no leader could be elected. "
+            "First start the other voters, or remove those that are permanently lost."
         )
         assert "a quorum of 2" in await refused(a, "demote_voter", "b", "0")
         assert "d is not a member" in await refused(a, "remove_server", "d", "0")
@@ -242,7 +245,7 @@ async def test_async_gives_a_token_that_can_be_awaited_and_forgotten(
         assert suffrages(a)["c"] == "voter"
         assert (await b.raft("forget", token)).lines == ("ok",)
         assert "unknown operation token" in await refused(b, "await", token)
-        with pytest.raises(CommandRefused, match="--async is for commands that change"):
+        with pytest.raises(CommandRefused, match="does not support --async"):
             await b.raft("stats", background=True)
 
 
@@ -306,7 +309,7 @@ async def test_a_member_that_is_alone_records_its_new_address(
         await a.raft("add_voter", "a", "a:1", "0")
         await made.open("b")
         await a.raft("add_voter", "b", "b:1", "0")
-        assert "transfer the leadership" in await refused(a, "add_voter", "a", "elsewhere:1", "0")
+        assert "raft leadership_transfer" in await refused(a, "add_voter", "a", "elsewhere:1", "0")
 
 
 @pytest.mark.parametrize("lost", ["a", "b"])

@@ -151,7 +151,7 @@ def test_delta_based_on_an_outdated_decision_is_refused() -> None:
     machine = started(memory())
     late = machine.as_diff(RecordDecisions({}, memory(9)))
     recorded(machine, RecordDecisions({}, memory(8)), 58.0)
-    with pytest.raises(InvalidValue, match="not based on the latest decision"):
+    with pytest.raises(InvalidValue, match="computed from an outdated version"):
         machine.apply(5, to_bytes((late,), by="a", wall=59.0))
     assert now(machine) == memory(8)
 

@@ -30,7 +30,7 @@ def test_1_only_one_membership_change_can_be_in_progress() -> None:
     stage = Stage("abc")
     stage.lead("b")
     change = stage.member.propose_configuration
-    with pytest.raises(CommandRefused, match="has not committed an entry yet"):
+    with pytest.raises(CommandRefused, match="cannot change the membership yet"):
         change(configuration("abc", "d"), stage.now)
     stage.answer("b")
     stage.took(change(configuration("abc", "d"), stage.now)[1])

@@ -216,7 +216,7 @@ async def test_transfer_to_an_unreachable_member_fails_and_keeps_the_lease(
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
         made.isolate(made.daemons["c"])
         await trio.sleep(1)
-        with pytest.raises(CommandRefused, match="c is not a connected voter"):
+        with pytest.raises(CommandRefused, match="c cannot take over"):
             await a.member.elector.hand_over("c")
         assert a.rested == ["rest 1", "resume 1"]
         assert a.lease is not None

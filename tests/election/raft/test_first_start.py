@@ -101,7 +101,7 @@ async def test_member_that_lost_its_disk_waits_to_be_added(
         await trio.sleep(30)
         a = made.daemons["a"]
         assert a.member.view().leader is None
-        assert a.rows[WAITING, "a"].startswith(f"b already belongs to the cluster {cluster}")
+        assert f"b already belongs to the cluster {cluster}" in a.rows[WAITING, "a"]
         assert "remove_server a; then dnslbctl raft add_voter a a:1" in a.steps[WAITING, "a"]
         leader = await made.wait_lease(but="a")
         # One of three, and a knows nothing any more.
@@ -153,7 +153,9 @@ async def test_host_that_fails_during_bootstrap_can_be_left_out(
         made.isolate(made.daemons["c"])
         await trio.sleep(10)
         assert not writers(made)
-        assert a.rows[WAITING, "a"].startswith("bootstrap is waiting for c to catch up and vote")
+        assert a.rows[WAITING, "a"].startswith(
+            "bootstrap is waiting for c to catch up with the leader"
+        )
         leader = next(one for one in made.daemons.values() if one.member.view().role == "leader")
         await leader.raft("remove_server", "c", "0")
         assert (await made.wait_lease()).name in {"a", "b"}

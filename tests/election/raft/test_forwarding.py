@@ -54,7 +54,7 @@ async def test_read_requests_reach_the_leader_from_any_member(
         b = made.daemons["b"].member
         assert await b.read("/v1/changes", {"all": "1"}) == b"a /v1/changes {'all': '1'}"
         assert await a.member.read("/v1/changes", {}) is None
-        with pytest.raises(CommandRefused, match="too large to forward: query a directly"):
+        with pytest.raises(CommandRefused, match=r"too large to forward.*directly on a"):
             await b.read("huge", {})
         for name in "ac":
             await made.shut(made.daemons[name])

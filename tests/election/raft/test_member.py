@@ -172,7 +172,7 @@ def test_1_5_leader_steps_down_if_its_transfer_does_not_complete() -> None:
 
 @pytest.mark.parametrize(
     ("target", "sentence"),
-    [("c", "log index 0 of 3"), ("d", "not a connected voter"), ("a", "not a connected voter")],
+    [("c", "log index 0 of 3"), ("d", "must be another voter"), ("a", "must be another voter")],
 )
 def test_transfer_to_an_ineligible_member_is_refused(target: str, sentence: str) -> None:
     stage = leading()
@@ -394,7 +394,7 @@ def test_downgraded_member_stops_at_an_unsupported_command_version() -> None:
     known = RaftEntry(regular_command(b"known", 2), 3, 1)
     newer = RaftEntry(regular_command(b"newer", 3), 4, 1)
     stage.call("b", 1, 2, 0, known, newer, commit=3)
-    with pytest.raises(StoreError, match="version 3, but this dnslb supports only up to 2"):
+    with pytest.raises(StoreError, match="version 3; this dnslb supports only up to 2"):
         stage.call("b", 1, 4, 1, commit=4)
     assert stage.machine.lines == [b"known"]
     with pytest.raises(StoreError, match="This member has stopped"):

@@ -87,16 +87,16 @@ def test_invalid_cluster_configuration_is_rejected(
 @pytest.mark.parametrize(
     ("new", "sentence"),
     [
-        (THREE, "would not change"),
+        (THREE, "already has this membership"),
         (replace(THREE, cluster_id="ef"), "cluster id cannot be changed"),
-        (replace(THREE, epoch=6), "cannot go below 7"),
+        (replace(THREE, epoch=6), "cannot be lowered from 7"),
         (
             THREE.with_member(replace(C, suffrage="voter")).without("b"),
             "Only one voter can be added or removed at a time",
         ),
-        (THREE.without("a"), "transfer the leadership first"),
-        (THREE.with_member(replace(A, suffrage="nonvoter")), "transfer the leadership first"),
-        (THREE.with_member(replace(C, incarnation="dd")), "remove it first"),
+        (THREE.without("a"), "must remain a voter"),
+        (THREE.with_member(replace(A, suffrage="nonvoter")), "must remain a voter"),
+        (THREE.with_member(replace(C, incarnation="dd")), "Remove it first"),
     ],
 )
 def test_disallowed_membership_change_is_refused_with_a_reason(

@@ -109,9 +109,13 @@ async def test_recovered_cluster_and_surviving_old_cluster_refuse_each_other(
         assert alone.node.transport.peers == frozenset()
         old = MembershipChanges(leader.node, leader.clock)
         await old.remove("c")
-        with pytest.raises(CommandRefused, match="c belongs to cluster c2, not to c1"):
+        with pytest.raises(
+            CommandRefused, match=r"c belongs to cluster c2, not to this cluster \(c1"
+        ):
             await old.add("c", "c:1", "voter")
-        with pytest.raises(CommandRefused, match="a belongs to cluster c1, not to c2"):
+        with pytest.raises(
+            CommandRefused, match=r"a belongs to cluster c1, not to this cluster \(c2"
+        ):
             await MembershipChanges(alone.node, alone.clock).add("a", "a:1", "voter")
         store = alone.store  # type: ignore[assignment]
         await made.stop("c")

@@ -49,7 +49,9 @@ async def test_failed_promotion_leaves_a_nonvoter_at_its_old_address(
         await a.raft("add_nonvoter", "c", "c:1", "0")
         never_catches_up(a, monkeypatch)
         sentence = await refused(a, "add_voter", "c", address, "0")
-        assert sentence == "c did not catch up within 20 s. The membership is unchanged."
+        assert sentence == (
+            "c did not catch up with the leader's log within 20 s. The membership is unchanged."
+        )
         assert suffrages(a) == {"a": "voter", "b": "voter", "c": "nonvoter"}
         assert places(a)["c"] == "c:1"
 
@@ -90,8 +92,9 @@ async def test_unconfirmed_rollback_is_not_reported_as_done(
         with trio.fail_after(admin.CATCH_UP_S + 6):
             sentence = await refused(a, "add_voter", "c", "c:1", "0")
         assert sentence == (
-            "c did not catch up within 20 s. Undoing the membership change for c is not committed "
-            "yet: check the result with get_configuration."
+            "c did not catch up with the leader's log within 20 s. dnslb tried to undo the "
+            "membership change for c, but a quorum has not confirmed that "
+            "yet. Check the membership with `dnslbctl raft get_configuration`."
         )
         assert suffrages(a)["c"] == "nonvoter"
 

@@ -182,7 +182,7 @@ def test_incomplete_split_command_has_no_effect() -> None:
     machine.apply(4, to_bytes(CHANGES, by="n2", wall=2.0))
     state = machine.state
     for part in parts[1:]:
-        with pytest.raises(InvalidValue, match="earlier parts of a split command are missing"):
+        with pytest.raises(InvalidValue, match="its earlier parts are missing"):
             machine.apply(5, part)
     assert machine.state == state
     # A new leader says it from the beginning, whatever was left of the first try.
@@ -200,7 +200,7 @@ async def test_auto_detected_checks_are_stored_only_once_all_members_support_the
     )
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
         monkeypatch.setitem(a.member.node._versions, "b", DELTA_SINCE)
-        with pytest.raises(StoreError, match="not supported by the dnslb version on b:"):
+        with pytest.raises(StoreError, match="the dnslb version on b is too old"):
             await a.member.store.propose((learned,))
         await a.member.store.propose((RecordAutoChecks({"www.example.org": None}),))
         monkeypatch.undo()
