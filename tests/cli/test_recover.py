@@ -305,7 +305,8 @@ def test_full_disk_leaves_the_old_state_intact(raft_dir: Path) -> None:
     """The system refuses to let a file grow, as a full disk does."""
     program = "import sys; from dnslb.cli.main import run; sys.exit(run(sys.argv[1:]))"
     where = ["-instance-id", "a", "-raft-address", "127.0.0.1:3648", "-raft-dir", str(raft_dir)]
-    command = [sys.executable, "-c", program, "raft", "recover", "-election", "raft", *where]
+    # Without -B, the file size limit would truncate .pyc files and break later imports.
+    command = [sys.executable, "-Bc", program, "raft", "recover", "-election", "raft", *where]
     old = read(raft_dir)
     done = subprocess.run(
         [*command, *BOTH],
