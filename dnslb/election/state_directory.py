@@ -32,7 +32,8 @@ def _give_to_owner(descriptor: int, directory: Path) -> None:
     # Skip hard links: an attacker could link a file from elsewhere to have root chown it.
     is_ours = made.st_uid == 0 and (stat.S_ISDIR(made.st_mode) or made.st_nlink == 1)
     if is_ours and owner.st_uid != 0:
-        # In a user namespace, that user may not exist; then no service runs as that user either.
+        # Ignore a failure: in a user namespace the directory's owner may not exist, and then no
+        # service runs as that user either.
         with contextlib.suppress(OSError):
             os.fchown(descriptor, owner.st_uid, owner.st_gid)
 

@@ -76,7 +76,7 @@ from dnslb.net.clock import boot_s
 from dnslb.net.http.proxy import proxy_for
 from dnslb.net.tls import trust_as_curl_does
 
-# The logger name differs from the module path because it is visible in JSON logs.
+# Keep this logger name, although it differs from the module path: JSON logs show it.
 log = logging.getLogger("dnslb.election.kubernetes.api_server")
 # The kubernetes package is only partly typed.
 _load_in_cluster: Callable[..., Any] = InClusterConfigLoader
@@ -112,7 +112,7 @@ class ApiServerConnection:
     def __init__(self, kubeconfig: Path | None, service_account: Path = SERVICE_ACCOUNT) -> None:
         self._configuration = configuration = Configuration()
         configuration.socket_options = _SOCKET_OPTIONS
-        # Ignore the package's proxy detection; dnslb's own `proxy_for` is applied below.
+        # Ignore the kubernetes package's proxy detection; dnslb's own `proxy_for` is applied below.
         configuration.proxy, configuration.no_proxy = None, ""
         self._kubeconfig = kubeconfig
         self._where = f"The kubeconfig {kubeconfig}" if kubeconfig else _POD
@@ -137,7 +137,8 @@ class ApiServerConnection:
             self._pool = _install_connection_classes(RESTClientObject(configuration).pool_manager)
             headers = self._headers()
         except Exception as e:
-            # The package passes on any exception from YAML, base64, TLS or its own lookups.
+            # The kubernetes package can raise any exception from YAML, base64, TLS or its own
+            # lookups.
             raise ConfigError(self._config_error_message(e)) from e
         is_plain = self.server.startswith("http://")
         gave_some = "authorization" in headers or configuration.cert_file
@@ -363,7 +364,8 @@ class WatchLines:
             if not self._is_read:
                 self._response.close()
                 return
-        # The exception that shutdown raises depends on what the reading thread is doing.
+        # Which exception `shutdown` raises depends on what the reading thread is doing, so suppress
+        # all of them.
         with suppress(OSError, ValueError, RuntimeError, HTTPError, AttributeError):
             self._response.shutdown()
 

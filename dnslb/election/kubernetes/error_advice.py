@@ -89,7 +89,8 @@ class _RootLogCapture(threading.local):
 
 
 _capture = _RootLogCapture()
-# A filter on the logger, unlike one on its handlers, does not see records from dnslb's loggers.
+# Attach the filter to the root logger, not to its handlers, so that it does not capture records
+# that propagate from dnslb's own loggers.
 logging.getLogger().addFilter(_capture.filter)
 
 

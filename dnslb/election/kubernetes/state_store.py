@@ -384,7 +384,8 @@ class KubernetesStateStore:
         if self._claim is None:
             is_current = not stored.predates(known)
         else:
-            # A newer state under our own claim is a write of ours whose response was lost.
+            # If the ConfigMap still has our claim but a newer state, we wrote that state and the
+            # response was lost.
             is_late = stored.saved.saved_wall > known.saved.saved_wall
             is_current = stored == known or (stored.claim == self._claim and is_late)
         return _LastSeen(stored, found) if is_current else _LastSeen(known, found, "replaced")

@@ -505,7 +505,7 @@ class CloneDetector:
                 )
             said = await _exchange(stream, reader, verdict)
             if not said.has_run or verdict.objection:
-                # The peer is a clone, so its opinion on whether we are one does not count.
+                # The peer is a clone, so ignore its opinion on whether this process is a clone.
                 self.mark_unreachable(peer)
                 self._report_clone(peer, theirs, verdict, said)
                 return None
@@ -536,8 +536,8 @@ class CloneDetector:
             return None
         finally:
             if not has_begun:
-                # The peer's acceptance ends with this connection: it may accept another process
-                # next.
+                # The peer accepted this process only for the life of this connection, so forget its
+                # answer. It may accept another process next.
                 self.forget_verdict(peer)
 
     def _report_clone(

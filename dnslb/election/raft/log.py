@@ -94,7 +94,7 @@ class RaftConfiguration:
         return frozenset(one.id for one in self.members if one.suffrage == "voter")
 
     def find(self, member_id: str) -> RaftServer | None:
-        for one in self.members:  # Called for every message; a generator would take twice as long.
+        for one in self.members:  # A plain loop, for speed: this runs for every message.
             if one.id == member_id:
                 return one
         return None

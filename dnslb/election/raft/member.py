@@ -136,8 +136,8 @@ class RaftElection:
     def _bootstrap(self, options: MemberOptions) -> None:
         """Bootstrap a cluster if requested.
 
-        This is refused if a sibling directory holds a member that may be this one under an earlier
-        name.
+        A new member refuses if a directory next to its own holds the Raft state of a stopped
+        member. That state may be its own, from before it was renamed.
         """
         is_new = not self._journal.hard_state.cluster_id
         left = last_stopped_sibling(options.directory) if is_new else None

@@ -343,7 +343,8 @@ class ReportRelay:
     ) -> Report:
         if one.places is None or one.placed is not ours:
             theirs = {id_: index for index, id_ in enumerate(one.ids)}
-            # A member of an older release has one monitor for a service check and its TCP twin.
+            # Fall back on the plain monitor id: a member on an older release has a single monitor
+            # for a service check and the TCP check of the same port.
             one.places = tuple(
                 theirs.get(id_, theirs.get(monitor.id))
                 for id_, monitor in zip(ours.ids, ours.monitors, strict=True)

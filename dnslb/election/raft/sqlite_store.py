@@ -366,9 +366,9 @@ class SqliteStore:
 
 
 def why_no_store(directory: Path) -> str | None:
-    """Return why the directory is not a Raft member's, without modifying it.
+    """Return why the directory is not a Raft member's state directory, without modifying it.
 
-    Returns None if it is one, or if only opening the store would tell.
+    Return None if it holds a member's state, or if only opening the store would tell.
     """
     path = directory / DATABASE_NAME
     if not path.is_file():

@@ -301,8 +301,8 @@ class ReplicatedStateMachine:
         self.state = StoredState()
         # The zones whose ownership markers have held a token of this cluster.
         self.marked: frozenset[str] = frozenset()
-        # The highest command version ever used. All members supported it at that time, and so must
-        # any member added later.
+        # The highest command version that the cluster has ever used. All members supported that
+        # version at the time, and members added later must support it too.
         self.language = 1
         # Incremented on every change of the state.
         self.version = 0
@@ -374,7 +374,8 @@ class ReplicatedStateMachine:
         # These values are immutable, so another thread can safely encode them.
         saved = SavedState(self.state, guard_wall=self.composed_wall)
         marked, language = self.marked, self.language
-        # Releases that support only versions 1 and 2 cannot read a snapshot with these fields.
+        # Omit the newer fields until the cluster uses a command version above 2, because older
+        # releases cannot read a snapshot that has them.
         new = (self._parts, self.anchor_age_s) if language > 2 else ()
         return lambda: _encode((state_codec.to_bytes(saved), sorted(marked), language, *new))
 

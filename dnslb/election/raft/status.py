@@ -332,7 +332,7 @@ class ClusterStatus:
         self._leader_alerts: tuple[str, _AlertRows] = ("", {})
         # By peer: the alerts sent last, and whether their facts were included.
         self._sent_alerts: dict[str, tuple[tuple[StatusAlert, ...], bool]] = {}
-        # This member's own alerts, which the others also show while it is the leader.
+        # This member's own alerts. While it is the leader, the other members show them too.
         self.alerts: Sequence[StatusAlert] = ()
         self._software: dict[str, SoftwareInfo] = {}
         self._refusals: dict[str, tuple[float, ConnectionFailure]] = {}
@@ -758,7 +758,8 @@ class ClusterStatus:
             is_wan=self._is_wan,
         )
         if is_left_behind:
-            # The others may have formed a new cluster, so do not advise reviving this one.
+            # The other members may have formed a new cluster, so do not advise reviving the old
+            # one.
             return row._replace(step=alert_text.OTHER_CLUSTER)
         if untrusted and len(reached) + len(untrusted) >= needed:
             certificates = alert_text.check_certificates_step(" and ".join(untrusted))
