@@ -121,7 +121,9 @@ class UpstreamSession:
         for problem in announced.problems[:PROBLEMS_NAMED_MAX]:
             log.warning("%s: %s", self.name, problem)
         if (more := len(announced.problems) - PROBLEMS_NAMED_MAX) > 0:
-            log.warning("%s: %d more monitors are not checked", self.name, more)
+            log.warning(
+                "%s: this agent skips %d more health checks that it cannot run", self.name, more
+            )
         return True
 
     def find(self, ids: Sequence[str]) -> list[Monitor]:
@@ -356,8 +358,8 @@ class ResolvedUpstream:
 
     def _left_out_sentence(self) -> str:
         return (
-            f"{self.url}: not reporting to {self._left_out} more addresses: the limit is "
-            f"{ADDRESSES_MAX} per host name"
+            f"{self.url}: this agent reports to at most {ADDRESSES_MAX} addresses per host "
+            f"name, so {self._left_out} more addresses get no reports"
         )
 
     def _note_failure(self, error: NotResolved) -> None:
@@ -439,7 +441,10 @@ class HealthAgent:
         """Return the status of all upstreams in one line."""
         stand = [link.status_line() for link in self._links]
         stand += [line for fan in self._fans for line in fan.status_lines()]
-        return "; ".join(line for line in stand if line) or "no upstream has responded yet"
+        return (
+            "; ".join(line for line in stand if line)
+            or "no dnslb instance has responded to this agent yet"
+        )
 
     async def _deliver(self, report: Report) -> None:
         self._newest.set(report)

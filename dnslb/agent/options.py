@@ -97,8 +97,8 @@ class Options:
         "upstream-mode",
         choice("first", "all").with_placeholder("MODE"),
         "first",
-        "first: use upstreams in order, failing over to the next (default)\nall: report to "
-        "every upstream, at every address of its host",
+        "first: report to the first upstream that works (default)\nall: report to every "
+        "upstream, at every address of its host",
     )
     name: Flag[str] = Flag(
         "name", AGENT, "", "agent name; must match its certificate (default: host name)"
@@ -110,13 +110,13 @@ class Options:
         "interval",
         _seconds(0.1, 3600),
         1.0,
-        "seconds between checks, unless the upstream sets it (default 1)",
+        "seconds between health checks, unless dnslb sets an interval (default 1)",
     )
     sync_interval_s: Flag[float] = Flag(
         "sync-interval",
         _seconds(1, 86400),
         30.0,
-        "seconds between fetches of the monitor list (default 30)",
+        "seconds between downloads of the list of health checks (default 30)",
     )
     keep_alive_s: Flag[float] = Flag(
         "keep-alive",

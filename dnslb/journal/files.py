@@ -138,7 +138,10 @@ class JournalFileWriter:
         older = list_journal_files(self._directory)[:-1]
         while not self._has_room():
             if not older:
-                why = "the disk is almost full; the remaining space is reserved for dnslb's state"
+                why = (
+                    "the disk is almost full, and dnslb reserves the remaining space for saving "
+                    "its state"
+                )
                 raise OSError(errno.ENOSPC, why)
             older.pop(0).unlink()
 

@@ -46,7 +46,8 @@ class JournalArchive:
         since_wall = self.unwritten_since_wall
         if since_wall is not None and wall > since_wall:
             raise HistoryUnavailable(
-                f"journal writes have been failing since {to_time(since_wall)}"
+                f"no history is available after {to_time(since_wall)}, because journal writes "
+                "have been failing since then"
             )
         files = all_files(self.directory)
         earlier = [file for file in files if file.began.wall <= wall]
@@ -64,7 +65,10 @@ class JournalArchive:
         else:
             if earlier[-1].is_last_known and wall > picture.now.wall + _PAUSE_S:
                 then = to_time(picture.now.wall)
-                raise HistoryUnavailable(f"the journal file after {then} cannot be read")
+                raise HistoryUnavailable(
+                    f"no history is available after {then}, because the next journal file cannot "
+                    "be read"
+                )
             if earlier[-1] is not files[-1]:
                 self._check_running(picture, wall, files[len(earlier)])
         return picture
@@ -104,7 +108,10 @@ class JournalArchive:
                 names = picture.settings.by_name.keys()
                 if names and len(known) >= len(names) and names <= known and not picture.repeats:
                     return picture.now.wall
-        raise HistoryUnavailable("the journal has not yet recorded the DNS records of all names")
+        raise HistoryUnavailable(
+            "the simulation cannot start, because the journal has not yet recorded the DNS "
+            "records of all names"
+        )
 
     def oldest_time(self) -> float:
         """Return the time at which the journal starts, or infinity if there is no journal."""

@@ -167,8 +167,9 @@ class JournalRecorder:
             "journal",
             str(self._directory),
             f"the journal cannot be written, so its history will have a gap: {why}",
-            "check the free space and permissions of the journal directory; dnslb retries "
-            "every minute, and recreates the directory if it is missing",
+            "check the free space and permissions of the journal directory. Failover is not "
+            "affected; dnslb retries every minute, and recreates the directory if it is "
+            "missing",
         )
 
     async def _start_file(self, *, first: bool) -> None:

@@ -215,7 +215,9 @@ class Simulation:
                 waiting.append(DeadlineReached())
             for action in self._controller.step(_pop_event(waiting), self.now):
                 waiting.extend(self._carry_out(action))
-        raise RuntimeError("the simulation does not converge; this is a bug in dnslb")
+        raise RuntimeError(
+            "the simulation did not finish because of an internal error; please report this bug"
+        )
 
     def _carry_out(self, action: Action) -> Iterator[Event]:
         match action:

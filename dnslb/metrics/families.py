@@ -82,7 +82,7 @@ class Counters:
     )
     etcd_sync_ms: Histogram = field(
         default_factory=lambda: _sync_ms(
-            "etcdcontroller_etcd_sync_time", "Time that reading statuses from etcd takes, in ms."
+            "etcdcontroller_etcd_sync_time", "Time taken to read agent reports from etcd, in ms."
         )
     )
     etcd_monitor_sync_ms: Histogram = field(
@@ -94,7 +94,7 @@ class Counters:
     decided_to_applied_s: Histogram = field(
         default_factory=lambda: Histogram(
             "dnslb_decision_to_applied_seconds",
-            "Time from a decision to the provider's acceptance of it.",
+            "Time from dnslb deciding on a DNS change until the provider accepts it.",
             SECONDS_BOUNDS,
         )
     )
@@ -328,7 +328,7 @@ _PROCESS: tuple[_Metric[_ProcessScrape], ...] = (
     ),
     _gauge(
         "process_virtual_memory_bytes",
-        "Virtual memory.",
+        "Virtual memory size of this process, in bytes.",
         lambda s: process.memory_bytes(resident=False),
     ),
     _gauge(
@@ -338,7 +338,7 @@ _PROCESS: tuple[_Metric[_ProcessScrape], ...] = (
     ),
     _gauge(
         "process_resident_memory_bytes",
-        "Memory in RAM.",
+        "Resident memory size of this process, in bytes.",
         lambda s: process.memory_bytes(resident=True),
     ),
     _gauge("process_start_time_seconds", "When this process started.", lambda s: s.started_wall),
@@ -346,7 +346,8 @@ _PROCESS: tuple[_Metric[_ProcessScrape], ...] = (
 _CHECKS: tuple[_Metric[_ProcessScrape], ...] = (
     _gauge(
         "dnslb_held_connections",
-        "Idle connections that the built-in checks keep open to detect a server failure.",
+        "Idle connections that the built-in agent keeps open to endpoints, to detect failures "
+        "sooner.",
         lambda s: s.counters.checks().held,
     ),
     _counter(
@@ -370,28 +371,32 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     ),
     _counter(
         "dnscontroller_lb_updates_total",
-        "Changes to the set of healthy endpoints.",
+        "Number of times that a load balancer's set of healthy endpoints changed.",
         lambda s: s.total("living_changes"),
     ),
     _counter(
         "dnscontroller_zone_updates_by_name",
-        "Writes by zone.",
+        "DNS updates written to the provider, by zone.",
         lambda s: by_label(s.status.counters, "writes"),
         by=("zone",),
     ),
     lambda s: s.counters.dns_sync_ms,
-    _counter("etcdcontroller_errors_etcd", "Errors at etcd.", lambda s: s.counters.etcd_errors),
+    _counter(
+        "etcdcontroller_errors_etcd",
+        "Failed etcd reads and writes.",
+        lambda s: s.counters.etcd_errors,
+    ),
     lambda s: s.counters.etcd_sync_ms,
     lambda s: s.counters.etcd_monitor_sync_ms,
     _gauge("etcdcontroller_agents_total", "Configured agents.", lambda s: len(s.agents)),
     _gauge(
         "etcdcontroller_agents_up",
-        "Agents whose report is fresh.",
+        "Agents whose last report is recent enough for their votes to count.",
         lambda s: sum(agent.fresh for agent in s.agents),
     ),
     _gauge(
         "etcdcontroller_agents_down",
-        "Agents without a fresh report.",
+        "Agents that have no recent report, so their votes do not count.",
         lambda s: sum(not agent.fresh for agent in s.agents),
     ),
     _gauge(
@@ -404,7 +409,7 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     ),
     _gauge(
         "etcdcontroller_agent_healthy_endpoints",
-        "Monitors that are up in the agent's latest report; 0 if it is stale.",
+        "Health checks that pass in the agent's latest report; 0 if that report has expired.",
         lambda s: {a.name: a.healthy if a.fresh else 0 for a in s.agents},
         by=("agent",),
     ),
@@ -435,13 +440,13 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     ),
     _gauge(
         "dnslb_lb_dead_endpoints",
-        "Endpoints that the agents report as down, excluding those removed by an override.",
+        "Endpoints that the agents report as down, not counting those drained or forced down.",
         lambda s: {lb.name: lb.dead for lb in s.lbs},
         by=("lb",),
     ),
     _gauge(
         "dnslb_endpoint_up",
-        "1 if a majority of agents reports the endpoint as up, 0 if as down.",
+        "1 if a majority of agents reports the endpoint as up, 0 if a majority reports it as down.",
         _endpoints_up,
         by=_ENDPOINT,
     ),
@@ -477,13 +482,13 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     ),
     _gauge(
         "dnslb_published_addresses",
-        "Addresses in DNS as last read or written; absent while never read.",
+        "Number of addresses in the load balancer's DNS records; absent until dnslb has read them.",
         lambda s: {lb.name: len(lb.published) for lb in s.lbs if lb.published is not None},
         by=("lb",),
     ),
     _gauge(
         "dnslb_site_addresses",
-        "Addresses per site: all, healthy (living) and unhealthy (dead).",
+        "Addresses per site. The state label is all, living (healthy) or dead (unhealthy).",
         lambda s: {
             (site.name, state): count
             for site in s.status.sites
@@ -497,21 +502,33 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     ),
     _gauge(
         "dnslb_frozen",
-        "1 for a load balancer that is frozen by an evaluation or configuration error.",
+        "1 if dnslb has stopped updating this load balancer because of a configuration or "
+        "internal error.",
         lambda s: {lb.name: 1 for lb in s.lbs if lb.frozen is not None},
         by=("lb",),
     ),
-    _gauge("dnslb_verdicts", "Monitors by health state.", _verdicts, by=("verdict",)),
-    _gauge("dnslb_votes", "Votes that count, by agent.", _votes, by=("agent", "vote")),
+    _gauge(
+        "dnslb_verdicts",
+        "Number of health checks that are up, down or unknown, by majority vote of the agents.",
+        _verdicts,
+        by=("verdict",),
+    ),
+    _gauge(
+        "dnslb_votes",
+        "Number of up, down and unknown votes in each agent's report; absent if the report has "
+        "expired.",
+        _votes,
+        by=("agent", "vote"),
+    ),
     _gauge(
         "dnslb_agent_suspect",
-        "1 for an agent that sees everything down while others do not.",
+        "1 for an agent that reports all or most endpoints as down while the others do not.",
         lambda s: {agent.name: agent.suspect for agent in s.agents},
         by=("agent",),
     ),
     _gauge(
         "dnslb_changes",
-        "Unfinished changes, by state.",
+        "DNS changes that are not yet applied, by state (pending, held or applying).",
         lambda s: _count((change.state for change in s.status.changes), CHANGE_STATES),
         by=("state",),
     ),
@@ -522,12 +539,21 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     ),
     _gauge(
         "dnslb_change_oldest_timestamp_seconds",
-        "When the oldest change in this state was decided; absent when there is none.",
+        "Unix time at which the oldest DNS change in this state was created; absent if there "
+        "is none.",
         _oldest_changes,
         by=("state",),
     ),
-    _gauge("dnslb_paused", "Active pauses.", lambda s: len(s.status.operator.pauses)),
-    _gauge("dnslb_overrides", "Active overrides.", lambda s: len(s.status.operator.overrides)),
+    _gauge(
+        "dnslb_paused",
+        "Number of operator pauses that currently stop DNS updates.",
+        lambda s: len(s.status.operator.pauses),
+    ),
+    _gauge(
+        "dnslb_overrides",
+        "Number of active drain, force-up and force-down overrides.",
+        lambda s: len(s.status.operator.overrides),
+    ),
     _gauge(
         "dnslb_attention",
         "Firing alerts, by severity.",
@@ -542,8 +568,8 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     ),
     _gauge(
         "dnslb_outages",
-        "Outages (groups of endpoints that failed together). `dnslb_attention` counts their "
-        "effects.",
+        "Current outages (groups of endpoints that failed together). The alerts that they "
+        "cause are counted in `dnslb_attention`.",
         lambda s: _count(
             (row.severity for row in s.status.attention if row.kind == OUTAGE), SEVERITIES
         ),
@@ -551,7 +577,7 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     ),
     _gauge(
         "dnslb_gate_closed",
-        "1 while the startup gate blocks DNS writes.",
+        "1 while dnslb is starting up and does not update DNS yet.",
         lambda s: s.status.gate is not None,
     ),
     _gauge(
@@ -574,13 +600,15 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     ),
     _gauge(
         "dnslb_zone_down",
-        "1 while nothing can be read or written in the zone; 0 if only some names fail.",
+        "1 while provider calls fail for the whole zone, so it has no failover; 0 if no names "
+        "or only some fail.",
         lambda s: {z.name: z.failures > 0 and not z.refused for z in s.zones},
         by=("zone",),
     ),
     _gauge(
         "dnslb_zone_server_lagging",
-        "Written RRsets that the name server does not serve yet; absent if none.",
+        "Record sets that dnslb has updated but this name server does not serve yet; absent "
+        "if none.",
         lambda s: {
             (z.name, lag.server): lag.count for z in s.zones for lag in z.lagging if lag.is_fault
         },
@@ -588,7 +616,7 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     ),
     _gauge(
         "dnslb_zone_server_lag_seconds",
-        "Age of the oldest written RRset that the name server does not serve yet.",
+        "Age of the oldest DNS update that this name server does not serve yet.",
         lambda s: {
             (z.name, lag.server): max(s.now.wall - lag.since_wall, 0.0)
             for z in s.zones
@@ -599,23 +627,34 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     ),
     _gauge(
         "dnslb_zone_unverified",
-        "1 if verification is enabled but none of the zone's name servers can be queried.",
+        "1 if dnslb cannot verify that updates are published, because it can query none of "
+        "the zone's name servers.",
         lambda s: {z.name: 1 for z in s.zones if z.is_verified and z.unverified is not None},
         by=("zone",),
     ),
-    _gauge("dnslb_leader", "1 on the instance that leads.", lambda s: s.cluster.role == "leader"),
+    _gauge(
+        "dnslb_leader", "1 if this instance is the leader.", lambda s: s.cluster.role == "leader"
+    ),
     _gauge(
         "dnslb_leader_known",
-        "1 while this instance knows a leader.",
+        "1 if this instance knows which instance is the leader.",
         lambda s: s.cluster.leader is not None,
     ),
-    _gauge("dnslb_lease_held", "1 while this instance may write.", _lease_held),
+    _gauge(
+        "dnslb_lease_held",
+        "1 while this instance holds the lease (the right to update DNS).",
+        _lease_held,
+    ),
     _gauge(
         "dnslb_lease_remaining_seconds",
         "How long the lease is still valid.",
         _lease_remaining_s,
     ),
-    _gauge("dnslb_term", "The term of the cluster.", lambda s: s.cluster.term),
+    _gauge(
+        "dnslb_term",
+        "The current election term, which increases with each new leader.",
+        lambda s: s.cluster.term,
+    ),
     _gauge("dnslb_members", "Members of the cluster.", lambda s: len(s.cluster.members)),
     lambda s: s.counters.decided_to_applied_s,
     lambda s: s.counters.applied_to_published_s,
@@ -630,12 +669,12 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     ),
     _counter(
         "dnslb_kubernetes_errors_total",
-        "Failed reads and writes of the Lease at the API server.",
+        "Failed reads and writes of the leader election Lease at the Kubernetes API server.",
         lambda s: s.counters.kubernetes_errors,
     ),
     _counter(
         "dnslb_loop_stalls_total",
-        "Stalls of the event loop above 100 ms.",
+        "Number of times that dnslb's event loop was blocked for more than 100 ms.",
         lambda s: s.total("loop_stalls"),
     ),
     _gauge(
@@ -646,7 +685,7 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     *_CHECKS,
     _counter(
         "dnslb_refused_total",
-        "Clients not served, by listener and reason.",
+        "Incoming connections and requests that dnslb rejected or closed, by listener and reason.",
         lambda s: s.counters.refused,
         by=("listener", "reason"),
     ),

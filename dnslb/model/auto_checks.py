@@ -315,8 +315,8 @@ def describe_check(name: str, way: AutoCheck, path: str = "/") -> str:
     """Return the event log message that describes the auto-detected check of ``name``."""
     if way.protocol == "tcp":
         return (
-            f"{name} uses a TCP check on port {way.port} only: its HTTP responses cannot be "
-            "evaluated"
+            f"{name} uses a TCP check on port {way.port} only, because dnslb cannot tell from "
+            "its HTTP responses whether it is healthy"
         )
     also = f"; status {way.status} counts as healthy" if way.status != 200 else ""
     also += f"; a redirect to {way.leads_to} counts as healthy" if way.leads_to else ""
@@ -501,7 +501,7 @@ def detection_failure_advice(seen: Iterable[DetectionResult]) -> str:
     if "certificate" in kinds:
         return 'configure the CA that signed their certificate: ca = "/path/to/ca.pem"'
     if any(one.problem and one.problem.status for one in seen):
-        return "correct path, or set expect to the status code of a healthy server"
+        return "set path to a page that works, or set expect to the status code of a healthy server"
     if any(one.is_unverifiable_response for one in seen):
         return "no action is needed if a TCP check of the port is sufficient"
     host = seen[0].host if seen else "192.0.2.1"

@@ -11,10 +11,19 @@ def cause_advice(cause: Cause, host_port: str) -> str:
     """Return how to fix a check of ``host_port`` that fails because of ``cause``."""
     match cause:
         case "client-certificate":
-            return f"exempt the checked path from it, or check only the port: tcp://{host_port}"
+            return (
+                "allow the checked path without a client certificate, or check only the port: "
+                f"tcp://{host_port}"
+            )
         case "intermediate-certificate":
-            return "serve the full chain (fullchain.pem), or set ca to the CA that signed it"
+            return (
+                "serve the full chain (fullchain.pem), or set ca to the CA that signed the "
+                "certificate"
+            )
         case "proxy-protocol":
-            return f"check a port without it, or only the connection: tcp://{host_port}"
+            return (
+                "check a port that does not use the PROXY protocol, or use a TCP check: "
+                f"tcp://{host_port}"
+            )
         case _:
             assert_never(cause)

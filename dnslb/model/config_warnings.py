@@ -45,7 +45,8 @@ def find_config_warnings(
         if place in names and published:
             yield ConfigWarning(
                 "circular-check",
-                f"the health check of {published[0]} for {lb.name} connects to {place}, which "
-                "dnslb itself publishes, so it may reach a different server",
+                f"the health check of {published[0]} for {lb.name} connects to {place}. dnslb "
+                "itself changes the addresses of that name, so the check may reach a "
+                "different server",
                 f"set monitor to the server's own address instead of {place}",
             )

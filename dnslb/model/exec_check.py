@@ -40,7 +40,9 @@ def arguments_of(command: str, host: str, port: int) -> tuple[str, ...]:
             "printable"
         )
     if "{port}" in command and not port:
-        raise InvalidValue(f"{{port}} is used, but no port is given: expected {EXPECTED_COMMAND}")
+        raise InvalidValue(
+            f"the command uses {{port}}, but the endpoint has no port: expected {EXPECTED_COMMAND}"
+        )
     try:
         arguments = shlex.split(command)
     except ValueError as error:

@@ -79,7 +79,9 @@ class HttpOptions:
         if len(self.body) > BODY_LENGTH_MAX:
             raise InvalidValue(f"body has more than {BODY_LENGTH_MAX} characters")
         if self.body and self.method == "HEAD":
-            raise InvalidValue("body cannot be used with HEAD, whose response has no body")
+            raise InvalidValue(
+                "body cannot be used with method HEAD, because a HEAD response has no body to match"
+            )
         if (expression := self.expression) is not None:
             if not expression:
                 raise InvalidValue(f"the regular expression after {EXPRESSION} is empty")

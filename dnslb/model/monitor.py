@@ -105,7 +105,7 @@ class Monitor:
         if self.protocol == EXEC:
             arguments_of(self.path, self.host, self.port)
         if not (0 if self.protocol == EXEC else 1) <= self.port <= 65535:
-            raise InvalidValue(f"port {self.port} is not between 1 and 65535")
+            raise InvalidValue(f"invalid port {self.port}: must be between 1 and 65535")
         if self.path and self.protocol not in (*HTTP_PROTOCOLS, EXEC, "dns"):
             raise InvalidValue(f"{self.protocol} checks do not support a path")
         if (
@@ -118,16 +118,20 @@ class Monitor:
                 "characters, starting with / and without spaces"
             )
         if not 0.1 <= self.interval_s <= 3600:
-            raise InvalidValue(f"interval {self.interval_s:g} is not between 0.1 and 3600 seconds")
+            raise InvalidValue(
+                f"invalid interval {self.interval_s:g}: must be between 0.1 and 3600 seconds"
+            )
         if not 0.01 <= self.timeout_s <= 60:
-            raise InvalidValue(f"timeout {self.timeout_s:g} is not between 0.01 and 60 seconds")
+            raise InvalidValue(
+                f"invalid timeout {self.timeout_s:g}: must be between 0.01 and 60 seconds"
+            )
         if self.host_header is not None and not _HEADER_VALUE.fullmatch(self.host_header):
             raise InvalidValue(f"host-header {self.host_header[:80]!r} is not a host name")
         if not _are_status_ranges(self.expect):
             raise InvalidValue(f"expect {list(self.expect)} is not a range of HTTP status codes")
         for key, count in (("rise", self.rise), ("fall", self.fall)):
             if not 1 <= count <= 100:
-                raise InvalidValue(f"{key} {count} is not between 1 and 100")
+                raise InvalidValue(f"invalid {key} {count}: must be between 1 and 100")
         if self.hold is None:
             object.__setattr__(self, "hold", self.holds_by_default)
         if self.http is not None:
@@ -138,23 +142,32 @@ class Monitor:
         if self.dead_codes and self.protocol != EXEC:
             raise InvalidValue(f"{self.protocol} checks do not support exit codes")
         if self.dead_codes and not all(1 <= code <= 255 for code in self.dead_codes):
-            raise InvalidValue(f"dead-codes {list(self.dead_codes)} are not between 1 and 255")
+            raise InvalidValue(
+                f"invalid dead-codes {list(self.dead_codes)}: each exit code must be between 1 and "
+                "255"
+            )
         self._validate_exchange()
 
     def _validate_exchange(self) -> None:
         if self.protocol == "dns" and self.path and not _QUERY_PATH.fullmatch(self.path):
             raise InvalidValue(
-                f"expected a name to query after the slash, found {self.path[:80]!r}"
+                "invalid DNS check: expected the name to query after the slash, got "
+                f"{self.path[:80]!r}"
             )
         if self.service is not None and (self.protocol != "tcp" or self.service not in SERVICES):
-            raise InvalidValue(f"{self.protocol} checks cannot speak {self.service!r}")
+            raise InvalidValue(
+                f"{self.protocol} checks do not support the service {self.service!r}"
+            )
         if self.role is not None and (self.service != "redis" or self.role not in ROLES):
             raise InvalidValue(f"{self.kind} checks cannot require the role {self.role!r}")
         if self.password is not None and self.role is None:
-            raise InvalidValue("a Redis check takes a password only together with a role")
+            raise InvalidValue(
+                "a Redis check uses password only to query the role; set role too, or remove "
+                "password"
+            )
         if self.has_script:
             if self.kind != "tcp":
-                raise InvalidValue(f"{self.kind} checks take neither send nor expect-text")
+                raise InvalidValue(f"{self.kind} checks do not support send or expect-text")
             if max(len(self.send), len(self.expect_text)) > TEXT_LENGTH_MAX:
                 raise InvalidValue(f"send or expect-text exceeds {TEXT_LENGTH_MAX} characters")
 

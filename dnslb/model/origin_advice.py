@@ -27,7 +27,10 @@ def origin_advice(note: OriginNote, *, is_auto_detected: bool) -> str:
     """Return how to make a check reach the application."""
     if note in ("cache", "stale"):
         if is_auto_detected:
-            return 'set options-path = "/" to add a request that caches always forward'
+            return (
+                'set options-path = "/" to also check with an OPTIONS request, which bypasses '
+                "caches"
+            )
         return "exclude the checked path from caching, or check a path that is not cached"
     if is_auto_detected:
         return 'unless the site is static, set path to a page of the application, such as "/health"'

@@ -28,7 +28,8 @@ def proxy_blockers(proxied: Iterable[LoadBalancer]) -> dict[RRsetKey, Blocker]:
             blockers |= {RRsetKey(lb.name, t): last_proxied_record(lb.name) for t in lb.rtypes}
         for address in filter(_is_private, (*lb.addresses, *lb.policy.fallback)):
             blockers[RRsetKey(lb.name, rtype_of(address))] = Blocker(
-                f"it is proxied, and the proxy does not accept the private address {address}",
+                "the record is proxied, and the provider's proxy does not accept the private "
+                f"address {address}",
                 "configure the public address of that endpoint, or turn the proxy off",
             )
     return blockers
@@ -42,7 +43,7 @@ def _is_private(address: str) -> bool:
 def last_proxied_record(name: str) -> Blocker:
     """Return the blocker for deleting a proxied name's last record and its proxy setting."""
     return Blocker(
-        f"removing the last record of {name} would lose its proxy setting, and a later record "
-        "could expose the origin server",
+        f"removing the last record of {name} would lose its proxy setting, so the record could "
+        "later be recreated unproxied and expose the origin server",
         'set when-all-down to a value other than "none" for this name',
     )

@@ -44,7 +44,8 @@ _TEXTS: Mapping[ReasonKind, str] = {
     "certificate": "certificate: ",
     "warning": "exit 1 (warning)",
     "connect-only": "accepts connections, but has never completed the protocol exchange: ",
-    "login-refused": "the check's login is refused, so it is repeated only every 5 minutes",
+    "login-refused": "the server rejects the check's login, so dnslb retries the login only "
+    "every 5 minutes",
     "not-checked": "not checked: ",
 }
 

@@ -48,7 +48,10 @@ class BackgroundCall(Generic[T]):
         if self._error is not None:
             raise self._error
         if not self._results:
-            why = "file access timed out (hung mount, or pipe without a writer?)"
+            why = (
+                "file access timed out; check for a hung mount, or a named pipe that nothing "
+                "writes to"
+            )
             raise TimeoutError(errno.ETIMEDOUT, why)
         return self._results[0]
 

@@ -211,10 +211,14 @@ def _make_directory(directory: Path, gid: int | None) -> None:
         raise ListenError(f"{directory} is not a directory")
     if found.st_uid not in {os.geteuid(), 0}:
         raise ListenError(
-            f"{directory} belongs to user {found.st_uid}, not to this daemon's user or root"
+            f"{directory} belongs to user {found.st_uid}, so it is unsafe for the control "
+            "socket; it must belong to the user that runs dnslb, or to root"
         )
     if found.st_mode & stat.S_IWOTH and not found.st_mode & stat.S_ISVTX:
-        raise ListenError(f"{directory} is world-writable; run chmod o-w on it")
+        raise ListenError(
+            f"{directory} is world-writable, so it is unsafe for the control socket; run chmod o-w "
+            "on it"
+        )
     if gid is not None and found.st_uid == os.geteuid():
         _grant_group_access(directory, found, gid)
 

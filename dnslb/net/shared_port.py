@@ -22,7 +22,7 @@ from dnslb.net.tls import accept_tls, describe_handshake_error
 
 HTTP_FIRST = bytes(range(ord("A"), ord("Z") + 1))
 TLS_FIRST = b"\x16"  # The first byte of a TLS handshake (RFC 8446 5.1).
-_NO_HTTP2 = "it uses gRPC or HTTP/2, which this port does not support"
+_NO_HTTP2 = "the client uses gRPC or HTTP/2, which this port does not support"
 _GONE = (trio.BrokenResourceError, trio.ClosedResourceError, OSError)
 
 
@@ -161,7 +161,9 @@ class SharedPort:
         except _GONE:
             return None
         if in_time.cancelled_caught:
-            self._on_refused(RejectionReason.HEADER_TIMEOUT, peer, "it connected but sent no data")
+            self._on_refused(
+                RejectionReason.HEADER_TIMEOUT, peer, "the client connected but sent no data"
+            )
             return None
         if not received:
             return None  # The client sent nothing, as in a TCP health check.
@@ -174,7 +176,7 @@ class SharedPort:
         if first in self._others_first:
             return self._others, stream, received, peer
         what = "TLS on a plaintext port" if first == TLS_FIRST else "an unknown protocol"
-        self._on_refused(RejectionReason.UNSUPPORTED, peer, f"it uses {what}")
+        self._on_refused(RejectionReason.UNSUPPORTED, peer, f"the client uses {what}")
         return None
 
     async def _shake_hands(

@@ -61,7 +61,7 @@ async def run_command(
                 start_new_session=True,
             )
         if starting.cancelled_caught:
-            raise TimeoutError("it did not start in time")
+            raise TimeoutError("the command did not start in time")
         code = await _wait_ended(process, timeout_s, grace_s)
         return SubprocessResult(code, _output_tail(output))
 

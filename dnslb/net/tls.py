@@ -233,7 +233,10 @@ def _load(context: ssl.SSLContext, files: TlsFiles) -> ssl.SSLContext:
     if files.cert is not None:
         _load_pair(context, files.cert, files.key or files.cert)
     elif files.key is not None:
-        raise TlsError(f"{files.key}: a key without a certificate file", file=files.key)
+        raise TlsError(
+            f"{files.key}: this private key was given without a certificate file; specify both",
+            file=files.key,
+        )
     return context
 
 
@@ -256,7 +259,10 @@ def _load_pair(context: ssl.SSLContext, cert: Path, key: Path) -> None:
             raise TlsError(
                 f"{cert}: the certificate's key or signature is too weak", file=cert
             ) from error
-        raise TlsError(f"{cert} and {key}: damaged, or not a certificate and its key") from error
+        raise TlsError(
+            f"cannot load {cert} and {key}: the files are damaged, or are not a certificate and "
+            "its private key"
+        ) from error
     except OSError as error:
         raise TlsError(f"{cert} or {key} cannot be read: {error.strerror}") from error
 
@@ -415,7 +421,7 @@ class TlsListener(trio.abc.Listener["trio.SSLStream[trio.SocketStream]"]):
 _SENTENCES = {
     "PEER_DID_NOT_RETURN_A_CERTIFICATE": "the peer presented no certificate",
     "TLSV1_ALERT_UNKNOWN_CA": "the peer rejected our certificate (unknown CA)",
-    "TLSV13_ALERT_CERTIFICATE_REQUIRED": "the peer requires a certificate and got none",
+    "TLSV13_ALERT_CERTIFICATE_REQUIRED": "the peer requires a certificate, but we presented none",
     "SSLV3_ALERT_CERTIFICATE_EXPIRED": "the peer rejected our certificate (expired)",
     "SSLV3_ALERT_CERTIFICATE_REVOKED": "the peer rejected our certificate (revoked)",
     "SSLV3_ALERT_BAD_CERTIFICATE": "the peer rejected our certificate (bad certificate)",

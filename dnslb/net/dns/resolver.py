@@ -226,7 +226,10 @@ class SystemResolver:
                             why = f"{server} returned {error}"
                             servers.remove(server)
                         except (OSError, trio.BrokenResourceError, BadMessage) as error:
-                            why = f"no response from {server}: {str(error) or 'connection lost'}"
+                            why = (
+                                f"no valid response from {server}: "
+                                f"{str(error) or 'connection lost'}"
+                            )
                             servers.remove(server)
                 if servers:
                     await trio.sleep(pause_s)

@@ -125,13 +125,13 @@ def decompress_name(
             target = (size & 0x3F) << 8 | message[at + 1]
             # Allow only backward pointers, to a limited depth, to rule out loops (RFC 1035 4.1.4).
             if target >= start or depth > _POINTERS_MAX:
-                raise BadMessage("a name has an invalid compression pointer")
+                raise BadMessage("a name in the response has an invalid compression pointer")
             tail = suffixes.get(target)
             if tail is None:
                 tail = suffixes[target] = decompress_name(message, target, suffixes, depth + 1)[0]
             return (_joined(parts, tail) if parts else tail), at + 2
         if size > 63:
-            raise BadMessage("a name is malformed")
+            raise BadMessage("a name in the response is malformed")
         parts.append(message[at : at + size + 1])
         at += size + 1
     return _joined(parts, b"\0"), at + 1
@@ -140,7 +140,7 @@ def decompress_name(
 def _joined(labels: list[bytes], tail: bytes) -> bytes:
     name = b"".join(labels) + tail
     if len(name) > NAME_BYTES_MAX:
-        raise BadMessage("a name is too long")
+        raise BadMessage("a name in the response is too long")
     return name
 
 
@@ -285,7 +285,7 @@ class DnsMessageReader:
                 at = name_end(wire, at) + QUESTION.size
             self.end = at
         except (IndexError, struct.error) as e:
-            raise BadMessage("it is malformed") from e
+            raise BadMessage("the response is malformed") from e
 
     def check_is_response_to(self, request: DnsRequest, *, is_transfer: bool = False) -> None:
         """Raise `BadMessage` unless this message is a response to ``request``.
@@ -308,7 +308,7 @@ class DnsMessageReader:
             else:
                 is_ours = is_transfer or self.rcode in _MAY_LACK_QUESTION
         if not is_ours:
-            raise BadMessage("it does not match the request")
+            raise BadMessage("the response does not match the request")
 
     def records(self) -> Iterator[Record]:
         """Yield the records of the answer and authority sections."""
@@ -320,15 +320,15 @@ class DnsMessageReader:
                     owner, at = decompress_name(wire, at, suffixes)
                     rtype, rclass, ttl, size = RECORD.unpack_from(wire, at)
                     if self._rclass not in (rclass, None):
-                        raise BadMessage("it has a record of another class")
+                        raise BadMessage("the response has a record whose DNS class is not IN")
                     start = at + RECORD.size
                     at = start + size
                     yield section, owner.lower(), rtype, ttl if ttl <= _TTL_MAX else 0, start, at
             self._read_additional(at, others)
         except (IndexError, struct.error) as e:
-            raise BadMessage("it is malformed") from e
+            raise BadMessage("the response is malformed") from e
         if self.end > len(wire):
-            raise BadMessage("it is malformed")
+            raise BadMessage("the response is malformed")
 
     def _read_additional(self, at: int, count: int) -> None:
         """Scan the additional section for the TSIG record and the extended rcode."""
@@ -341,7 +341,9 @@ class DnsMessageReader:
                 self.rcode |= ttl >> 24 << 4
             elif rtype == _TSIG:
                 if (left, rclass, ttl) != (1, ANY, 0):
-                    raise BadMessage("its signature is malformed, or not at its end")
+                    raise BadMessage(
+                        "the response's TSIG signature is malformed or is not the last record"
+                    )
                 owner = decompress_name(wire, start, {})[0]
                 self.tsig = Tsig(owner.lower(), start, at, at + size)
             at += size
@@ -351,14 +353,14 @@ class DnsMessageReader:
         """Validate and return a record's data, with any names in it decompressed."""
         wire = self.wire
         if end > len(wire):
-            raise BadMessage("it is malformed")
+            raise BadMessage("the response is malformed")
         size = end - at
         if (names_in := _NAMES_IN.get(rtype)) is None:
             if size == _ADDRESS_BYTES.get(rtype, size) and (
                 rtype != TXT or _is_text(wire, at, end)
             ):
                 return wire[at:end]
-            raise BadMessage("it is malformed")
+            raise BadMessage("the response is malformed")
         before, names, behind = names_in
         parts = [wire[at : at + before]]
         at += before
@@ -367,9 +369,9 @@ class DnsMessageReader:
                 name, at = decompress_name(wire, at, self._suffixes)
                 parts.append(name)
         except IndexError as e:
-            raise BadMessage("it is malformed") from e
+            raise BadMessage("the response is malformed") from e
         if at + behind != end:
-            raise BadMessage("it is malformed")
+            raise BadMessage("the response is malformed")
         return b"".join([*parts, wire[at:end]])
 
 
@@ -410,21 +412,21 @@ class TsigVerifier:
         signer, tsig, wire = self._signer, message.tsig, message.wire
         if signer is None:
             if tsig is not None:
-                raise BadMessage("a TSIG with an unknown key was received")
+                raise BadMessage("the response is signed with an unknown key")
             return None
         if tsig is None:
             self._unsigned += 1
             if self._is_first or self._unsigned > UNSIGNED_MAX:
-                raise NotSigned("it is not signed")
+                raise NotSigned("the response is not signed")
             if is_last:
-                raise NotSigned("its last message is not signed")
+                raise NotSigned("the last message of the response is not signed")
             if self._context is None:
                 self._context = hmac.new(signer.secret, _sized(self._mac), signer.digest)
             self._context.update(wire)
             return None
         algorithm, times, mac, original_id, error = _tsig_data(wire, tsig)
         if tsig.owner != signer.name:
-            raise BadMessage("a TSIG with an unknown key was received")
+            raise BadMessage("the response is signed with an unknown key")
         if code := int.from_bytes(error[:2], "big"):
             raise TsigRejected(_TSIG_ERRORS.get(code, "TSIG error"))
         count = int.from_bytes(wire[10:12], "big") - 1
@@ -439,11 +441,11 @@ class TsigVerifier:
             self._context.update(signed)
             expected = self._context.digest()
         if algorithm != signer.algorithm or not hmac.compare_digest(expected, mac):
-            raise BadMessage("its TSIG signature fails to verify")
+            raise BadMessage("the response's TSIG signature fails to verify")
         signed_wall, fudge = int.from_bytes(times[:6], "big"), int.from_bytes(times[6:], "big")
         # Compare with the request's signing time: the local clock may have jumped since then.
         if abs(signed_wall - self._wall) > fudge:
-            raise BadMessage("its TSIG timestamp is outside the allowed clock skew")
+            raise BadMessage("the response's TSIG timestamp is outside the allowed clock skew")
         self._mac, self._context, self._is_first, self._unsigned = mac, None, False, 0
         return signed_wall
 
@@ -460,9 +462,9 @@ def _tsig_data(wire: bytes, tsig: Tsig) -> tuple[bytes, bytes, bytes, bytes, byt
         mac_end = mac_at + int.from_bytes(wire[mac_at - 2 : mac_at], "big")
         other = int.from_bytes(wire[mac_end + 4 : mac_end + 6], "big")
     except IndexError as e:
-        raise BadMessage("its signature is malformed") from e
+        raise BadMessage("the response's TSIG signature is malformed") from e
     if mac_end + 6 + other != tsig.end:
-        raise BadMessage("its signature is malformed")
+        raise BadMessage("the response's TSIG signature is malformed")
     times, original_id = wire[at : at + 8], wire[mac_end : mac_end + 2]
     return algorithm.lower(), times, wire[mac_at:mac_end], original_id, wire[mac_end + 2 : tsig.end]
 
@@ -521,7 +523,7 @@ def parse_response(
             rdatas.setdefault(key, {})[message.rdata(rtype, at, end)] = None
     signed_at = TsigVerifier(request).check(message)
     if message.end != len(wire) and not ignore_trailing:
-        raise BadMessage("it has trailing bytes")
+        raise BadMessage("the response has trailing bytes")
     sections: dict[int, list[ParsedRRset]] = {ANSWER: [], AUTHORITY: []}
     for key, found in rdatas.items():
         sections[key[0]].append(ParsedRRset(key[1], key[2], ttls[key], tuple(found)))

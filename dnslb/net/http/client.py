@@ -232,7 +232,10 @@ class HttpClient:
             sentence = "the proxy URL in the environment is invalid"
             raise HttpFailure(sentence, by_proxy=True) from error
         except ImportError as error:
-            sentence = "the SOCKS proxy set in the environment requires the socksio package"
+            sentence = (
+                "cannot use the SOCKS proxy set in the environment; install the Python package "
+                "socksio"
+            )
             raise HttpFailure(sentence, by_proxy=True) from error
 
 
@@ -361,7 +364,7 @@ class HttpExchange:
         try:
             yield
         except _WouldConnect as error:
-            sentence = "the server closed the connection before the request"
+            sentence = "the server closed the connection before the request was sent"
             raise self.failure(HttpFailure, sentence) from error
         except httpx.TimeoutException as error:
             limit_s = self._request.extensions["timeout"]["connect"]

@@ -430,7 +430,7 @@ class HttpServerConnection:
         ):
             # A proxy may have framed this request differently (request smuggling; RFC 9112 6.1).
             raise RequestRejected(
-                RejectionReason.MALFORMED, 400, "The length of the body is ambiguous."
+                RejectionReason.MALFORMED, 400, "The request headers give conflicting body lengths."
             )
         if headers.get("expect", "100-continue").lower() != "100-continue":
             raise RequestRejected(RejectionReason.UNSUPPORTED, 417, "Unsupported Expect header.")
@@ -568,7 +568,7 @@ class HttpServerConnection:
                     "the client disconnected before the response was sent"
                 ) from error
         if in_time.cancelled_caught:
-            sentence = f"the client read nothing for {self._limits.send_s:g} s"
+            sentence = f"the client stopped reading the response for {self._limits.send_s:g} s"
             self._visit.report_rejection(RejectionReason.SEND_TIMEOUT, sentence)
             raise Disconnected
 

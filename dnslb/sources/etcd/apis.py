@@ -108,7 +108,7 @@ class EtcdV2:
         except EtcdResponseTooLarge:
             return None
         if not answer.body:
-            raise SourceError(f"{url}: a long poll ended without an event")
+            raise SourceError(f"{url}: etcd ended a watch request without reporting a change")
         held = v2_reading(answer, key).held
         # Return None for a change from before the poll began, which may already be superseded, so
         # that the caller reads the key.
@@ -208,7 +208,7 @@ class EtcdV3:
                         self._record_event(key, _WatchedValue(news.header.revision))
                 for held in news.held():
                     self._record_event(held.key, _WatchedValue(held.index, held))
-        raise SourceError(f"{url}: the watch ended")
+        raise SourceError(f"{url}: the etcd watch ended unexpectedly")
 
     def _record_event(self, key: str, told: _WatchedValue) -> None:
         if told.index > self._told[key].value.index:

@@ -285,9 +285,9 @@ class IdleConnections(Generic[K]):
         if not self._was_full:
             self._was_full = True
             log.warning(
-                "idle connections are limited to %d, so failures of the other endpoints are "
-                "detected later. Raise the open file limit (LimitNOFILE) to four times the "
-                "number of endpoints",
+                "dnslb can keep idle connections to only %d endpoints, so it detects failures "
+                "of the others more slowly. Raise the open file limit (LimitNOFILE) to four "
+                "times the number of endpoints",
                 self._count_max,
             )
 

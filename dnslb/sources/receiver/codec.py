@@ -60,7 +60,9 @@ with the longest message that dnslb keeps.
 YEAR_10000 = 253_402_300_800
 """The Unix time that no certificate's expiry can exceed (RFC 5280 4.1.2.5)."""
 
-CONTRADICTION = Reason("other", "this agent's statuses contradict each other")
+CONTRADICTION = Reason(
+    "other", "this agent reported the endpoint as both up and down, so its vote is ignored"
+)
 UNPRINTABLE = Reason("other", "(message omitted)")
 # Sanitizing a message is slow, so only this many per report are sanitized; the rest are dropped.
 CLEANED_MAX = 200
@@ -503,7 +505,7 @@ def _from_rich(item: RichMonitor, http: HttpOptions | None) -> Monitor:
     url = item.url if http is None and not (item.script or item.role) else item.check
     send, expect_text = item.script or ("", "")
     if url is msgspec.UNSET:
-        raise InvalidValue("it has no URL")
+        raise InvalidValue("the entry has no URL")
     return Monitor.from_url(
         url,
         interval_s=item.interval,

@@ -199,7 +199,8 @@ class AgentPosts:
             self._counts["coalesced"] += 1
         if turn.waiting >= WAITING_MAX:
             raise PostRateExceeded(
-                f"more than {POSTS_PER_S:g} reports per second: the newest is kept; retry later"
+                f"this agent sends more than {POSTS_PER_S:g} reports per second, so only its "
+                "newest report is kept; retry later"
             )
         turn.waiting += 1
         await turn.done.wait()
@@ -453,10 +454,12 @@ class HealthdReceiver:
                 name,
                 request.peer,
                 f"reports as agent {shown}, which is not listed in `agents`",
-                "add it to `agents` in the configuration, or stop that process",
+                "add the agent to `agents` in the configuration file, or stop that process",
             )
             raise self._refusal(
-                "not_configured", 403, f"Agent {_ascii(shown)} is not configured here."
+                "not_configured",
+                403,
+                f"Agent {_ascii(shown)} is not listed in `agents` in dnslb's configuration.",
             )
         self._refused.accepted(name, request.peer.limit_key)
         return name
@@ -481,7 +484,8 @@ class HealthdReceiver:
         if wire.left_out:
             self._warn(
                 ("left out", posts.agent, wire),
-                "agent %s supports only the legacy monitor list, which omits %d monitors: %s",
+                "agent %s supports only the legacy monitor list, so it does not run or vote "
+                "on %d health checks: %s",
                 posts.agent,
                 len(wire.left_out),
                 join_truncated(wire.left_out),

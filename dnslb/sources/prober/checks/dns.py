@@ -78,4 +78,4 @@ def _evaluate(data: bytes, request: wire.DnsRequest, name: str) -> CheckResult:
         wire.AUTHORITATIVE | wire.TRUNCATED | _RECURSION_AVAILABLE
     ):
         return SUCCESS
-    return failed(f"the query for {name} returned only a referral")
+    return failed(f"the query for {name} returned only a referral to other name servers")

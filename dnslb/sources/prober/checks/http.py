@@ -564,7 +564,7 @@ async def handshake(
             stream, context, server_hostname=place.host, https_compatible=True
         )
     except (ValueError, UnicodeError) as error:
-        text = f"{place.host!r} cannot be a TLS server name"
+        text = f"{place.host!r} is not a valid TLS server name"
         raise CheckFailed(not_checked(text)) from error
     try:
         await encrypted.do_handshake()

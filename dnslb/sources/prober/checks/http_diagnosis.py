@@ -64,9 +64,9 @@ async def explain(
         for attempt, settings in _attempts(monitor, names):
             with trio.move_on_after(monitor.timeout_s):
                 if (await http.check(attempt, trust, names)).healthy:
-                    return f"{asked}; it succeeds with {' and '.join(settings)}"
+                    return f"{asked}; the check passes with {' and '.join(settings)}"
     if why == NOT_HTTP.reason:
-        return f"{asked}; it succeeds with tcp://{monitor.host_port}"
+        return f"{asked}; to check only the port, use tcp://{monitor.host_port}"
     words = ""
     with trio.move_on_after(monitor.timeout_s):
         words = await _body_excerpt(monitor, trust)

@@ -59,7 +59,7 @@ def _failure(line: bytes) -> CheckFailed:
     code = error[1].decode()
     if error[1] in _LOGIN_ERRORS:  # the role is unknown, which is not the same as wrong
         return CheckFailed(
-            not_checked(f"Redis refuses to report its role ({code}); check password")
+            not_checked(f"Redis refuses to report its role ({code}); check the password setting")
         )
     return CheckFailed(failed(f"Redis responded with the error {code}"))
 
