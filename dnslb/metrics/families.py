@@ -577,7 +577,7 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     ),
     _gauge(
         "dnslb_gate_closed",
-        "1 while dnslb is starting up and does not update DNS yet.",
+        "1 while DNS updates wait for startup, or for the previous leader's writes to finish.",
         lambda s: s.status.gate is not None,
     ),
     _gauge(

@@ -174,7 +174,7 @@ async def test_unsupported_monitors_are_logged(
     assert upstream.said == ["-------U"]
     warnings = [one.getMessage() for one in caplog.records if one.levelno >= logging.WARNING]
     assert len(warnings) == 6
-    assert warnings[-1] == "https://a/: 2 more monitors are not checked"
+    assert warnings[-1] == "https://a/: this agent skips 2 more health checks that it cannot run"
 
 
 # ------------------------------------------------------------------------------------- the end

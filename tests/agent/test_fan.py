@@ -217,7 +217,10 @@ async def test_the_number_of_addresses_is_bounded(
     assert list(replicas.opened) == many[:ADDRESSES_MAX]
     assert {len(made) for made in replicas.opened.values()} == {1}
     assert warnings(caplog) == [
-        "https://lb/: not reporting to 3 more addresses: the limit is 16 per host name"
+        (
+            "https://lb/: this agent reports to at most 16 addresses per host name, so 3 more "
+            "addresses get no reports"
+        )
     ]
     assert stage.agent.status_line().endswith(warnings(caplog)[0])
     # Who leaves makes room.

@@ -97,7 +97,7 @@ async def test_signal_stops_agent_with_exit_code_0(
     assert lines[-1]["msg"] == f"agent fra-1 is stopping: {number.name}"
     with supervisor:
         told = [supervisor.recv(1000) for _ in range(2)]
-        assert told[0] == b"READY=1\nSTATUS=no upstream has responded yet"
+        assert told[0] == b"READY=1\nSTATUS=no dnslb instance has responded to this agent yet"
         while not told[-1].startswith(b"STOPPING=1"):
             told.append(supervisor.recv(1000))
     nursery.cancel_scope.cancel()

@@ -110,7 +110,10 @@ def refuse_once(sock: socket.socket, context: ssl.SSLContext) -> None:
 @pytest.mark.parametrize(
     ("files", "pattern"),
     [
-        (no_certificate, "the peer (requires a certificate and got none|accepted none of .*)"),
+        (
+            no_certificate,
+            "the peer (requires a certificate, but we presented none|accepted none of .*)",
+        ),
         (foreign_certificate, r"the peer rejected our certificate \(unknown CA\)"),
         (expired_certificate, r"the peer rejected our certificate \(expired\)"),
     ],

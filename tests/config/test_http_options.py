@@ -43,7 +43,7 @@ def test_example_in_the_health_check_guide_loads(loader: Loader) -> None:
         ('method = "PUT"', ".method: expected GET, HEAD, OPTIONS or POST, found 'PUT'"),
         (
             'method = "HEAD"\nbody = "x"',
-            ": body cannot be used with HEAD, whose response has no body",
+            ": body cannot be used with method HEAD, because a HEAD response has no body to match",
         ),
         ("headers = 5", ".headers: expected a list, found 5"),
         (

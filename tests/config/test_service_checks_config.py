@@ -70,7 +70,7 @@ def test_dns_and_tls_checks_reach_agents_but_not_the_go_agent(loader: Loader) ->
 
 @pytest.mark.parametrize(
     ("url", "error"),
-    [("dns://192.0.2.1/a..example", "a name to query"), ("tls://192.0.2.1", "port")],
+    [("dns://192.0.2.1/a..example", "the name to query"), ("tls://192.0.2.1", "port")],
 )
 def test_invalid_url_gets_one_error(loader: Loader, url: str, error: str) -> None:
     (problem,) = loader.problems(f'{LB}endpoints = ["{url}"]')

@@ -61,7 +61,7 @@ def test_misspelled_path_is_reported_and_leaves_dns_unchanged() -> None:
     assert world.dns(WWW) == (A, B)
     (alert,) = [one for one in world.status.attention if one.kind == "visitors"]
     assert "404" in alert.sentence
-    assert alert.next.startswith("correct path")
+    assert alert.next.startswith("set path to a page that works")
 
 
 def test_adding_a_path_keeps_drains_and_the_detected_check() -> None:

@@ -75,7 +75,7 @@ def test_proxy_setting_of_a_deleted_name_survives_a_restart(last_seen: set[str])
     [
         (balancer(WWW, A, B), None),
         (balancer(WWW, A, "10.0.0.2"), "does not accept the private address 10.0.0.2"),
-        (balancer(WWW, A, B, when_all_down="none"), "could expose the origin server"),
+        (balancer(WWW, A, B, when_all_down="none"), "and expose the origin server"),
     ],
 )
 def test_config_incompatible_with_the_proxy_raises_a_critical_alert(

@@ -38,7 +38,7 @@ def test_reading_pipe_without_writer_times_out(tmp_path: Path) -> None:
     with pytest.raises(TimeoutError) as caught:
         read_file(tmp_path / "pipe", 5)
     assert time.monotonic() - begun < 5
-    assert "pipe without a writer" in str(caught.value.strerror)
+    assert "named pipe that nothing writes to" in str(caught.value.strerror)
 
 
 def test_function_error_is_propagated_and_not_reported_as_timeout() -> None:

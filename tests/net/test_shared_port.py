@@ -106,11 +106,11 @@ async def test_single_byte_is_enough_to_select_protocol(autojump_clock: MockCloc
 @pytest.mark.parametrize(
     ("sent", "sentence"),
     [
-        (b"\x16\x03\x01\x02\x00", "it uses TLS on a plaintext port"),
-        (b"get / HTTP/1.1\r\n", "it uses an unknown protocol"),
-        (b"\xff", "it uses an unknown protocol"),
-        (b"\x01", "it uses an unknown protocol"),
-        (b"@[`", "it uses an unknown protocol"),
+        (b"\x16\x03\x01\x02\x00", "the client uses TLS on a plaintext port"),
+        (b"get / HTTP/1.1\r\n", "the client uses an unknown protocol"),
+        (b"\xff", "the client uses an unknown protocol"),
+        (b"\x01", "the client uses an unknown protocol"),
+        (b"@[`", "the client uses an unknown protocol"),
     ],
 )
 async def test_unknown_first_byte_closes_connection(
@@ -130,7 +130,9 @@ async def test_connection_without_data_times_out(autojump_clock: MockClock) -> N
     async with trio.open_nursery() as nursery:
         assert await read_all(port.connect(nursery)) == b""
     assert trio.current_time() == FEW.first_byte_s
-    assert port.refusals == [(RejectionReason.HEADER_TIMEOUT, ONE, "it connected but sent no data")]
+    assert port.refusals == [
+        (RejectionReason.HEADER_TIMEOUT, ONE, "the client connected but sent no data")
+    ]
 
 
 async def test_connect_and_close_is_not_reported_as_refusal(autojump_clock: MockClock) -> None:
@@ -268,7 +270,7 @@ async def test_rejected_tls_client_receives_the_reason(
         (
             TlsFiles(ca=trusting.ca),
             "the peer presented no certificate",
-            "the peer requires a certificate and got none",
+            "the peer requires a certificate, but we presented none",
         ),
     ):
         port = Port(PATIENT, context)

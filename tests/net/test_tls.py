@@ -261,7 +261,7 @@ def test_missing_ca_or_certificate_is_rejected(server_files: TlsFiles) -> None:
         server_context(replace(server_files, ca=None))
     with pytest.raises(TlsError, match="needs a certificate"):
         server_context(replace(server_files, cert=None))
-    with pytest.raises(TlsError, match="key without a certificate"):
+    with pytest.raises(TlsError, match="key was given without a certificate"):
         client_context(replace(server_files, cert=None))
 
 

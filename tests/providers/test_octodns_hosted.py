@@ -200,7 +200,7 @@ async def test_last_proxied_record_is_removed_only_by_a_release(
     cf: HostedBench[Cloudflare],
 ) -> None:
     cf.api.add(WWW, ONE, proxied=True)
-    with pytest.raises(ProviderRefusal, match="could expose the origin server"):
+    with pytest.raises(ProviderRefusal, match="and expose the origin server"):
         await cf.publish(WWW)
     key = RRsetKey(WWW, "A")
     release = Change(key, (await cf.read()).rrsets[key], None, "a test", "release", "released")

@@ -141,7 +141,7 @@ async def test_unsigned_transfer_is_rejected_when_a_key_is_configured(named: Sta
     recorded = await record(server, key=None)
     assert recorded.read(recorded.messages).done
     recorded.request = replace(recorded.request, signer=KEY.signer)
-    with pytest.raises(BadMessage, match="it is not signed"):
+    with pytest.raises(BadMessage, match="the response is not signed"):
         recorded.read(recorded.messages)
 
 
@@ -149,7 +149,7 @@ async def test_transfer_with_unsigned_last_message_is_rejected(named: StartNamed
     recorded = await record(named(NamedZone(ZONE, SMALLER)))
     *before, last = recorded.messages
     bare = last[:10] + b"\0\0" + last[12 : last.rindex(b"\x09dnslb-key\0")]
-    with pytest.raises(BadMessage, match="its last message is not signed"):
+    with pytest.raises(BadMessage, match="last message of the response is not signed"):
         recorded.read([*before, bare])
 
 
@@ -218,7 +218,10 @@ def test_not_each_message_has_to_be_signed() -> None:
         for damaged in (changed, [messages[0], *messages[2:]]):
             with pytest.raises(BadMessage):
                 Recorded(request, []).read(damaged)
-    for signed, why in ({1, 4}, "it is not signed"), ({0, 3}, "its last message is not signed"):
+    for signed, why in (
+        ({1, 4}, "the response is not signed"),
+        ({0, 3}, "last message of the response is not signed"),
+    ):
         with pytest.raises(BadMessage, match=why):
             Recorded(request, []).read(made(*sections, request=request, signed=signed))
 

@@ -78,7 +78,7 @@ async def test_advice_names_setting_that_makes_check_pass(
         monitor = Monitor("http", "127.0.0.1", port)
         assert await explained(monitor) == (
             f"status code is `404` at http://127.0.0.1:{port}/healthz; "
-            f"it succeeds with {help_.format(port=port)}"
+            f"the check passes with {help_.format(port=port)}"
         )
 
 
@@ -93,7 +93,7 @@ async def test_advice_suggests_https_and_host_header_from_certificate(
     async with endpoints.serving(serving(lambda *_: GOOD), context) as port:
         said = await explained(Monitor(protocol, "127.0.0.1", port, "/"), trust)
     place = "" if protocol == "https" else f"https://127.0.0.1:{port}/ and "
-    assert said.endswith(f'; it succeeds with {place}host-header = "www.example.org"')
+    assert said.endswith(f'; the check passes with {place}host-header = "www.example.org"')
 
 
 async def test_advice_suggests_plain_http_unless_headers_are_configured() -> None:
@@ -113,7 +113,7 @@ async def test_advice_suggests_tcp_check_for_non_http_server() -> None:
     async with endpoints.serving(serve) as port:
         said = await explained(Monitor("http", "127.0.0.1", port))
     assert said.startswith(NOT_HTTP.message)
-    assert said.endswith(f"; it succeeds with tcp://127.0.0.1:{port}")
+    assert said.endswith(f"; to check only the port, use tcp://127.0.0.1:{port}")
 
 
 @pytest.mark.parametrize(

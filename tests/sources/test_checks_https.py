@@ -145,7 +145,7 @@ async def test_disconnect_before_response_fails_check(
 async def test_host_header_invalid_as_server_name_yields_unknown(trust: TrustStore) -> None:
     result = await checked(trust, AUTHORITY.issue_cert("127.0.0.1"), ".example.org")
     assert result.healthy is None
-    assert result.message == "not checked: '.example.org' cannot be a TLS server name"
+    assert result.message == "not checked: '.example.org' is not a valid TLS server name"
 
 
 def test_unreadable_ca_file_yields_unknown(tmp_path: Path) -> None:

@@ -242,7 +242,12 @@ async def test_tls_check_verifies_the_certificate(name: str, kind: str) -> None:
     [
         ("", dns.rcode.REFUSED, 0, "success"),
         ("/a.example", dns.rcode.NOERROR, dns.flags.AA, "success"),
-        ("/a.example", dns.rcode.NOERROR, 0, "the query for a.example returned only a referral"),
+        (
+            "/a.example",
+            dns.rcode.NOERROR,
+            0,
+            "the query for a.example returned only a referral to other name servers",
+        ),
         ("/a.example", dns.rcode.SERVFAIL, 0, "the query for a.example returned SERVFAIL"),
     ],
 )

@@ -129,7 +129,7 @@ async def test_a_poll_that_ends_without_an_event_is_a_failure() -> None:
         return ClientResponse(200, HEAD, b"")
 
     http = Scripted(lambda method, path, content: v2_value("old"), poll)
-    with pytest.raises(SourceError, match="ended without an event"):
+    with pytest.raises(SourceError, match="without reporting a change"):
         await EtcdV2(as_http(http), NOBODY).wait(URL, "ams", 7)
 
 

@@ -100,7 +100,8 @@ async def test_monitors_omitted_for_legacy_agent_are_logged_once(
         await client.get("")
     (record,) = caplog.records
     assert record.getMessage() == (
-        "agent fra-1 supports only the legacy monitor list, which omits 1 monitors: "
+        "agent fra-1 supports only the legacy monitor list, so it does not run or vote on "
+        "1 health checks: "
         "tcp://[2001:db8::1]:443"
     )
 

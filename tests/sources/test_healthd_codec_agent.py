@@ -163,7 +163,9 @@ def test_unsupported_entry_does_not_affect_other_entries() -> None:
     assert json.loads(body)[0] == BLANK
     body = b'[{"id":"a","url":"tcp://10.0.0.2:443","rise":0},{"id":"b","url":"tcp://10.0.0.2:443"}]'
     announced = read_monitors(body, rich=True)
-    assert announced.problems == ("monitor 1 is not checked: rise 0 is not between 1 and 100",)
+    assert announced.problems == (
+        "monitor 1 is not checked: invalid rise 0: must be between 1 and 100",
+    )
     assert [entry["id"] for entry in json.loads(write_statuses(announced, bytes([UP]), {}))] == [
         "b"
     ]

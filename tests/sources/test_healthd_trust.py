@@ -101,7 +101,9 @@ async def test_unconfigured_agent_is_rejected(stage: Stage, name: str) -> None:
         for _ in range(3):
             answer = await client.post("", json=[status(HTTP, False)])
             assert answer.status_code == 403
-            assert answer.text == f"Agent {name} is not configured here.\n"
+            assert (
+                answer.text == f"Agent {name} is not listed in `agents` in dnslb's configuration.\n"
+            )
         (alert,) = stage.alerts._rows.values()
         assert f"reports as agent {name}, which is not listed in `agents`" in alert.sentence
         stage.agents = stage.agents | {name}

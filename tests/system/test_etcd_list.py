@@ -110,8 +110,8 @@ async def test_v2_is_preferred_and_keys_in_both_stores_raise_an_alert(etcd: Star
         await b.wait_live()
         assert b.source.api == "v2"
         await b.wait(lambda: "etcd-both" in b.rows)
-        assert "etcd's v3 store also has statuses from ams, fra" in b.rows["etcd-both"]
-        assert "only those in its v2 store are used" in b.rows["etcd-both"]
+        assert "reports from ams, fra in etcd's v3 store are ignored" in b.rows["etcd-both"]
+        assert "dnslb reads only the v2 store" in b.rows["etcd-both"]
         assert b.votes("ams") == "up up"
         assert b.votes("fra") == "-"
         await b.put_list()
@@ -131,7 +131,7 @@ async def test_explicit_v3_is_used_and_v2_only_keys_raise_an_alert(etcd: StartEt
         await b.wait_votes("ams", "down down")
         await b.wait(lambda: "etcd-both" in b.rows)
         # The statuses of ams in both are no news to whoever has chosen.
-        assert "etcd's v2 store also has statuses from fra" in b.rows["etcd-both"]
+        assert "reports from fra in etcd's v2 store are ignored" in b.rows["etcd-both"]
 
 
 async def test_v2_without_a_gateway_is_enough(etcd: StartEtcd) -> None:
@@ -161,7 +161,7 @@ async def test_v3_is_used_only_when_no_endpoint_serves_v2(etcd: StartEtcd) -> No
         assert b.source.api == "v2"
         await trio.to_thread.run_sync(having.stop)
         await b.wait(lambda: "etcd" in b.rows)
-        assert "the other etcd endpoints could not be checked" in b.rows["etcd"]
+        assert "querying another etcd endpoint failed" in b.rows["etcd"]
         assert b.votes("ams") == "up up"
 
 

@@ -211,7 +211,7 @@ async def test_missed_reports_are_read_after_an_etcd_restart(
         await b.wait_votes("ams", "up up")
         await trio.to_thread.run_sync(server.stop, number)
         await b.wait(lambda: "etcd" in b.rows)
-        assert f"report another way: {server.url}: " in b.rows["etcd"]
+        assert f"cannot read reports from etcd ({server.url}: " in b.rows["etcd"]
         assert len(b.reports) == 1
         await trio.to_thread.run_sync(server.start)
         store.report("fra", {A: False, B: True})

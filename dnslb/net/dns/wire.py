@@ -320,7 +320,7 @@ class DnsMessageReader:
                     owner, at = decompress_name(wire, at, suffixes)
                     rtype, rclass, ttl, size = RECORD.unpack_from(wire, at)
                     if self._rclass not in (rclass, None):
-                        raise BadMessage("the response has a record whose DNS class is not IN")
+                        raise BadMessage("the response has a record of an unexpected DNS class")
                     start = at + RECORD.size
                     at = start + size
                     yield section, owner.lower(), rtype, ttl if ttl <= _TTL_MAX else 0, start, at
