@@ -39,7 +39,10 @@ def test_example_in_the_health_check_guide_loads(loader: Loader) -> None:
             '"exec://192.0.2.1"',
             "'exec://192.0.2.1' is not a valid exec check: expected exec:",
         ),
-        ('"exec://192.0.2.1/bin/x {port}"', "but the endpoint has no port: expected exec:"),
+        (
+            '"exec://192.0.2.1/bin/x {port}"',
+            "the command uses {port}, but the endpoint has no port",
+        ),
         (
             '"exec://192.0.2.1/bin/x \'a"',
             'cannot parse the command "/bin/x \'a": No closing quotation',

@@ -331,7 +331,7 @@ def test_min_published_is_a_number_or_a_share(loader: Loader) -> None:
         ("{ monitor = 5 }", 'expected monitor = "protocol://address:port", found 5'),
         ('{ monitor = "tcp://192.0.2.1:1", address = 5 }', "expected address to be an IP address"),
         ('{ monitor = "tcp://192.0.2.1:1", address = "x" }', "'x' is not an IPv4 or IPv6 address"),
-        ('{ monitor = "tcp://192.0.2.1:1", priority = -1 }', "priority -1: must be between 0 and"),
+        ('{ monitor = "tcp://192.0.2.1:1", priority = -1 }', "invalid priority -1: must be"),
         ('{ monitor = "tcp://192.0.2.1:1", priority = true }', "expected priority to be a whole"),
         ('{ monitor = "tcp://192.0.2.1:1", site = 1 }', "expected site to be a site name"),
         ('{ monitor = "tcp://192.0.2.1:1", site = "" }', "invalid site name"),

@@ -189,10 +189,10 @@ async def test_response_that_does_not_match_the_request_is_discarded(
 ) -> None:
     peer.behave = behave
     link = peer.link()
-    with pytest.raises(ProviderTemporary, match="it does not match the request"):
+    with pytest.raises(ProviderTemporary, match="response does not match the request"):
         await link.query(ASK)
     async with link.checkout() as checkout:
-        with pytest.raises(OutcomeUnknown, match="it does not match the request"):
+        with pytest.raises(OutcomeUnknown, match="response does not match the request"):
             await checkout.send_update(link.sign(UPDATE))
     assert (link.idle_count, peer.updates) == (0, 1)
 

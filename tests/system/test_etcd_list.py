@@ -211,7 +211,7 @@ async def test_permission_denied_alert_names_the_missing_permission(etcd: StartE
     async with bench(server.url, user="dnslb", password="geheim-2") as b:
         await b.wait_row("etcd")
         (row,) = b.alerts._rows.values()
-        assert row.sentence.endswith("permission denied (key monitors)")
+        assert "permission denied (key monitors)). " in row.sentence
         assert row.next.startswith("grant the etcd user dnslb read access to each agent's key")
         server.v3("auth/role/add", name="few")
         kinds = {"monitors": "READWRITE", **dict.fromkeys(AGENTS, "READ")}
