@@ -57,7 +57,7 @@ class UpstreamSession:
     def __init__(self, upstream: Upstream, *, interval_s: float) -> None:
         self.upstream = upstream
         self.announced: FetchedMonitorList | None = None
-        # When the list is next due to be fetched.
+        # When the monitor list is next due to be fetched.
         self.sync_at_mono = 0.0
         # When the votes are next due to be posted, even if unchanged.
         self.post_at_mono = NEVER
@@ -111,7 +111,8 @@ class UpstreamSession:
         self._answer = answer
         self._posted = None
         if self.announced is not None and announced.monitors == self.announced.monitors:
-            # Keep the old object, because the prober detects changes by identity.
+            # Keep the existing monitor list object, because the prober treats a new object as a
+            # changed list.
             announced = replace(announced, monitors=self.announced.monitors)
         self.announced = announced
         form = "rich" if announced.rich else "plain"
@@ -561,7 +562,8 @@ class HealthAgent:
         try:
             await link.sync()
         except UpstreamError as error:
-            # An upstream that responds, but not with a valid list, may still accept a POST.
+            # If the upstream responded with an invalid monitor list, keep the previous list and go
+            # on: the upstream may still accept our votes.
             if link.announced is None or not error.reached:
                 raise
         link.sync_at_mono = self._clock.now().mono + self._sync_interval_s

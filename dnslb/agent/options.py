@@ -71,7 +71,8 @@ def _place(text: str) -> tuple[str, int]:
     try:
         return split_address(text)
     except ValueError as error:
-        # The message already quotes the value; this error type keeps it from being quoted again.
+        # The message already quotes the value. `SensitiveValueError` stops the caller from quoting
+        # it a second time.
         raise SensitiveValueError(str(error)) from error
 
 
@@ -145,7 +146,8 @@ MAY_BE_EMPTY = {flag.name for flag in (Options.mode, Options.metrics)}
 """The flags for which an empty value means the default, so that scripts can pass unset variables.
 """
 _FILES = ((Options.ca, "CA"), (Options.crt, "client certificate"), (Options.key, "client key"))
-# healthagent gets these flags from golang/glog, and its README and image set -logtostderr.
+# Logging flags that are accepted and ignored. The Go healthagent has them from golang/glog, and its
+# README and container image set -logtostderr.
 _IGNORED: dict[str, Flag[Any]] = {
     **{name: Flag(name, SWITCH, None, "") for name in ("logtostderr", "alsologtostderr")},
     **{

@@ -192,7 +192,7 @@ def options_endpoint(server: Endpoint, protocol: Protocol, path: str) -> Endpoin
         port=HTTP_PORTS[protocol],
         path=path,
         expect=ANY_RESPONSE,
-        hold=False,  # the page check already keeps an idle connection
+        hold=False,  # Keep no idle connection: the page check already keeps one.
         http=replace(page.http or HttpOptions(), method="OPTIONS", body=""),
     )
     return replace(server, monitor=monitor)
@@ -241,7 +241,8 @@ def detection_result(asked: Endpoint, failure: Reason | None) -> DetectionResult
     # Agents of 0.2.0 report a default page as an ordinary "no-match" failure.
     if failure.kind == "default-page" or (looks_for_site and failure.kind == "no-match"):
         return seen._replace(status=NOT_FOUND, problem=NO_SITE)
-    # A site may lack a front page, but a configured path must exist.
+    # An error status is acceptable for "/", since a site may have no front page, but not for a
+    # configured path.
     if not failure.status or asked.monitor.path != "/":
         return seen._replace(problem=failure, cause=failure.cause)
     return seen._replace(status=failure.status, leads_to=failure.leads_to, cause=failure.cause)
@@ -299,12 +300,13 @@ def endpoints_of(server: Endpoint, way: AutoCheck, options_path: str = "") -> tu
     if way.protocol == "tcp":
         return (port,)
     if server.monitor.path != "/":
-        way = AutoCheck(way.protocol, way.port)  # the rest may have been detected for "/"
+        # Keep only the protocol and port: the stored response may be the one for "/".
+        way = AutoCheck(way.protocol, way.port)
     expect: tuple[int, ...] = PAGE if way.status == 200 else LIVING
     if way.leads_to:
         expect = (*_ELSEWHERE, *expect)
-    # Accept a web server's default page if the stored status is NOT_FOUND, because servers that had
-    # only that page during detection are stored with it too.
+    # If the stored status is NOT_FOUND, accept a web server's default page too. Detection stores
+    # that status for servers that had only the default page.
     has_site = way.status != NOT_FOUND
     page = _page_monitor(server.monitor, way.protocol, expect, has_site=has_site)
     options = (options_endpoint(server, way.protocol, options_path),) if options_path else ()

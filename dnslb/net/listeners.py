@@ -47,7 +47,8 @@ def split_address(text: str, *, host: str = LOOPBACK) -> tuple[str, int]:
     if not (port_text.isascii() and port_text.isdecimal()) or int(port_text) > 65535:
         raise ValueError(f"{text!r} is not host:port with a port from 0 to 65535")
     if not name.isascii():
-        name = to_name(name)  # Python's own IDNA codec would map ß to ss, another domain.
+        # Encode the name ourselves: Python's IDNA codec would map ß to ss, which is another domain.
+        name = to_name(name)
     return name or host, int(port_text)
 
 

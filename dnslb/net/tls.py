@@ -188,7 +188,8 @@ def trusts_any_ca(context: ssl.SSLContext) -> bool:
     """Return whether a context that uses the system trust store trusts any CA at all."""
     if context.cert_store_stats()["x509_ca"]:
         return True
-    # Certificates in a CA directory are loaded on demand, so the statistics miss them.
+    # Look in the CA directory too: OpenSSL loads its certificates on demand, so the context's
+    # statistics do not count them.
     directory: str | None = ssl.get_default_verify_paths().capath
     try:
         return bool(directory and any(Path(directory).iterdir()))
@@ -360,8 +361,8 @@ class ReloadingContext:
                 self._on_problem(self._unanswered)
             return self._context
         self._look = self._unanswered = None
-        # Remember invalid files too, so that they are not retried for every connection. The files
-        # of an unfinished renewal will change again.
+        # Remember invalid files too, so that they are not loaded again for every connection. If a
+        # renewal is only half done, the files will change again and be retried then.
         self._seen = seen
         if isinstance(found, ssl.SSLContext):
             self._context, self._unusable = found, None
@@ -462,7 +463,7 @@ def is_hang_up(error: ssl.SSLError) -> bool:
 
     Python 3.11.2 has no specific error for this.
     """
-    reason = getattr(error, "reason", None)  # Only errors from OpenSSL have a reason.
+    reason = getattr(error, "reason", None)  # Only errors from OpenSSL have a `reason` attribute.
     return isinstance(error, ssl.SSLEOFError) or reason == "UNEXPECTED_EOF_WHILE_READING"
 
 
@@ -487,7 +488,8 @@ def describe_handshake_error(error: BaseException) -> str:
         return f"the peer's certificate was rejected: {describe_verify_error(cause)}"
     if is_hang_up(cause):
         return "the peer closed the connection during the TLS handshake"
-    reason = getattr(cause, "reason", None) or ""  # Only errors from OpenSSL have a reason.
+    # Only errors from OpenSSL have a `reason` attribute.
+    reason = getattr(cause, "reason", None) or ""
     return (
         _SENTENCES.get(reason) or f"TLS failed: {(reason or str(cause)).replace('_', ' ').lower()}"
     )

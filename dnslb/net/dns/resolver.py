@@ -169,7 +169,8 @@ class SystemResolver:
                 found = await find(candidate)
             except LookupFailed as error:
                 if candidate == self._meant:
-                    raise  # Another search domain could yield someone else's host.
+                    # Do not try the next search domain, which could yield someone else's host.
+                    raise
                 failure = error
                 continue
             if found.records:

@@ -383,7 +383,8 @@ class HttpExchange:
 _FAILURES = (httpx.HTTPError, httpx.InvalidURL, httpx.StreamError, UnicodeError)
 _ENDS = (httpx.ReadError, httpx.WriteError, httpx.RemoteProtocolError)
 _HANG_UPS = frozenset({None, errno.ECONNRESET, errno.EPIPE, errno.ECONNABORTED})
-_CUT_OFF = ("disconnected", "peer closed connection")  # h11 and httpcore use these phrases.
+# Phrases in h11's and httpcore's errors that mean that the peer closed the connection.
+_CUT_OFF = ("disconnected", "peer closed connection")
 _LENGTH_MAX = 200
 
 

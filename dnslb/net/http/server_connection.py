@@ -247,7 +247,7 @@ async def send_stream(
             nursery.start_soon(beat_until_failure)
         try:
             async for item in body:
-                if item:  # An empty chunk would end a chunked response.
+                if item:  # Skip empty items, because an empty chunk would end a chunked response.
                     await sender.send(item)
             complete = True
         except Exception as error:  # noqa: BLE001  # raised again below, out of the nursery
@@ -368,7 +368,7 @@ class HttpServerConnection:
         self._h11.receive_data(bytes(data))
 
     async def _next_event(self) -> h11.Event:
-        # A checkpoint for each event, so that many tiny chunks do not stall the event loop.
+        # Yield to other tasks at each event, so that many tiny chunks do not stall the event loop.
         await trio.lowlevel.checkpoint()
         while not isinstance(event := self._h11.next_event(), h11.Event):
             await self._fill()
@@ -409,7 +409,8 @@ class HttpServerConnection:
         Raises `RequestRejected` if the request must not be handled.
         """
         raw = head.headers.raw_items()
-        # h11 limits only incomplete headers, so check those that arrived in a single read.
+        # h11 enforces the size limit only on incomplete headers, so check the size of headers that
+        # arrived in a single read.
         size = len(head.target) + sum(len(name) + len(value) + 4 for name, value in raw)
         if size > self._limits.header_bytes_max:
             raise RequestRejected(

@@ -132,7 +132,8 @@ def _path(key: str) -> str:
 
 AGAIN_S = 1.0
 """The delay before a watch is restarted after a message that was too large to read."""
-# Makes etcd end a watch on a member that has lost its leader; it would otherwise hang forever.
+# This header makes etcd end a watch on a member that has lost its leader. The watch would otherwise
+# hang forever.
 _WITH_LEADER = {"Grpc-Metadata-hasleader": "true"}
 
 
@@ -155,7 +156,8 @@ class EtcdV3:
     def __init__(self, http: EtcdHttp, login: Login) -> None:
         self._http = http
         self._login = login
-        # None: not logged in yet. "": authentication is disabled, which may change at any time.
+        # The authentication token. None until the first login; "" if etcd has authentication
+        # disabled, which may change at any time.
         self._token: str | None = None
         self._told: defaultdict[str, Watchable[_WatchedValue]] = defaultdict(
             lambda: Watchable(_WatchedValue(-1))

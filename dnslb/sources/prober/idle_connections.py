@@ -33,7 +33,7 @@ from dnslb.sources.prober.graceful_close import GracefulCloser
 from dnslb.sources.prober.result import CheckFailed
 
 K = TypeVar("K")
-# The logger's name differs from the module's, and must stay because JSON logs show it.
+# Keep this logger name, although it differs from the module path: JSON logs show it.
 log = logging.getLogger("dnslb.sources.prober.held")
 Place = tuple[str, int]
 """An address and a port."""
@@ -106,7 +106,8 @@ class _ServerState(Generic[K]):
         self.sock: socket.socket | None = None
         # The last idle connection that was closed because a check was slow or failed.
         self.gave_way: socket.socket | None = None
-        # The monitor being retried without an idle connection. None is kept until it ends.
+        # The monitor whose check is being retried without an idle connection. No idle connection is
+        # kept until that retry ends.
         self.again: Monitor | None = None
         # The monitors whose latest check failed.
         self.failing: set[Monitor] = set()
@@ -117,7 +118,8 @@ class _ServerState(Generic[K]):
         self.dropped = 0
         # Whether the server has answered another check while an idle connection was open.
         self.shares = False
-        # How often recently the healthy server closed an idle connection or delayed a check.
+        # The number of recent times that the server, while healthy, closed an idle connection or
+        # delayed a check.
         self.closings = 0.0
         # The end of the back-off, during which no idle connection is kept.
         self.rests_until = 0.0
@@ -330,7 +332,8 @@ class IdleConnections(Generic[K]):
         if visit.is_again and healthy is not None:
             state.again = None
         if healthy:
-            if state.failing:  # Skip an empty set, because hashing a monitor is slow.
+            # Skip the set lookup if no monitor is failing, because hashing a monitor is slow.
+            if state.failing:
                 state.failing.discard(monitor)
             if visit.is_again:
                 self._back_off(state, REFUSAL)
@@ -347,8 +350,8 @@ class IdleConnections(Generic[K]):
                 if is_connected:
                     state.again = monitor
                     return True
-            # The server is down, so an outage closed its idle connections, not an idle timeout.
-            # Reset their count.
+            # The server is down, so the outage, not an idle timeout, closed its idle connections.
+            # Reset the count of closed connections.
             state.closings = 0.0
         return False
 
@@ -400,8 +403,8 @@ class IdleConnections(Generic[K]):
                 heapq.heappush(self._unanswered, (again_at, next(self._numbers), visit))
                 continue
             self._give_way(visit.state)
-            # Count this towards a back-off. A server that has shown spare capacity may just have
-            # been slow, so one incident is not enough.
+            # If the server has shown spare capacity before, it may just have been slow this time.
+            # Count the incident, so that only repeated incidents cause a back-off.
             if visit.state.shares:
                 self._count_closing(visit.state)
 

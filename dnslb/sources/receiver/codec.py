@@ -64,7 +64,7 @@ CONTRADICTION = Reason(
     "other", "this agent reported the endpoint as both up and down, so its vote is ignored"
 )
 UNPRINTABLE = Reason("other", "(message omitted)")
-# Sanitizing a message is slow, so only this many per report are sanitized; the rest are dropped.
+# The most check messages that are kept per report, because sanitizing them is slow.
 CLEANED_MAX = 200
 
 _FIELDS = {

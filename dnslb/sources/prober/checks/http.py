@@ -372,7 +372,8 @@ class HttpSuccess(CheckResult):
 
 
 def _good(response: CheckResponse) -> HttpSuccess:
-    success = tuple.__new__(HttpSuccess, SUCCESS)  # half the cost of the constructor
+    # Skip the constructor, which takes twice as long.
+    success = tuple.__new__(HttpSuccess, SUCCESS)
     success.status, success.response = response.status, response
     return success
 

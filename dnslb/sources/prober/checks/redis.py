@@ -11,7 +11,8 @@ from dnslb.sources.prober.checks.connection import Connection, unexpected
 from dnslb.sources.prober.checks.http import CheckServices
 from dnslb.sources.prober.result import CheckFailed, CheckResult, failed, not_checked
 
-# A server that demands a login has processed the command, so it is not hung.
+# The replies that count as healthy. A server that demands a login has processed the command, so it
+# is not hung.
 _HEALTHY = (b"+PONG", b"-NOAUTH", b"-NOPERM")
 _ERROR = re.compile(rb"-([A-Z]{1,20})\b")
 _ROLES = {b"master": "primary", b"slave": "replica", b"sentinel": "sentinel"}
@@ -31,7 +32,8 @@ async def exchange(connection: Connection) -> bytes:
 async def check_role(monitor: Monitor, keeper: CheckServices | None) -> CheckResult:
     """Run one check of a monitor that requires a role. The caller enforces the timeout."""
     states = service.ServerStates()
-    states.of(monitor).has_completed = True  # accepting the connection is never enough
+    # A role check must never pass on the TCP connection alone.
+    states.of(monitor).has_completed = True
     query = partial(_query_role, monitor)
     return await service.check(query, monitor, states, keeper, may_idle=True)
 
