@@ -261,7 +261,8 @@ class ControlHandlers:
     def _history(self) -> HistoryQueries:
         if self.past is None:
             raise HistoryUnavailable(
-                "the journal is disabled on this instance; see --journal-max-age"
+                "no history is available because the journal is disabled on this instance; "
+                "set --journal-max-age to enable it"
             )
         return self.past
 

@@ -78,7 +78,10 @@ def _parse_command_list(commands: object, wall_s: float) -> Iterator[Command]:
         command, _ = _to_command(fields, "", wall_s)
         if command.kind not in PREVIEWABLE_KINDS or len(command.subjects) != 1:
             kinds = ", ".join(PREVIEWABLE_KINDS)
-            raise Malformed(f"orders: expected one of {kinds}, with exactly one subject")
+            raise Malformed(
+                "orders: each command needs exactly one subject, and its kind must be one of "
+                f"{kinds}"
+            )
         yield command
 
 
@@ -261,9 +264,9 @@ class AccessPolicy:
     def _check_plain(self, peer: PeerIdentity, changes: bool) -> None:
         if not (self.insecure or _is_local(peer)):
             raise AccessDenied(
-                "without TLS, this member accepts only local clients: run dnslbctl on its "
-                "host, or give all members certificates (dnslb pki init, --raft-ca, "
-                "--raft-crt, --raft-key)"
+                "this member has no TLS certificate, so it accepts only local clients. Run "
+                "dnslbctl on its host. For remote access, create certificates with dnslb pki "
+                "init, and set --raft-ca, --raft-crt and --raft-key on all members"
             )
         if changes:
             raise AccessDenied(

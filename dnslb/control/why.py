@@ -97,10 +97,12 @@ def why_message_at(
     if not past:
         oldest = view.history[0].at_wall if view.history else None
         known = (
-            f"the oldest is from {to_time(oldest)}" if oldest is not None else "none is recorded"
+            f"its history starts at {to_time(oldest)}"
+            if oldest is not None
+            else "it has no history yet"
         )
         raise HistoryUnavailable(
-            f"the history of {view.name} has no decision at or before {to_time(at_wall)}; {known}"
+            f"no decision is recorded for {view.name} at or before {to_time(at_wall)}; {known}"
         )
     decision = past[-1]
     own = [change for change in status.changes if change.key.name == view.name]

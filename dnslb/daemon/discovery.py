@@ -275,7 +275,7 @@ class Discovery:
         self._alerts.put(severity, ALERT, place, first.text + more, step)
 
     def _raise_alert(self, place: str, sentence: str, known: int, step: str) -> None:
-        stays = "no endpoints were discovered there before, so DNS is unchanged"
+        stays = "this source has not provided any endpoints yet, so DNS is unchanged"
         if known:
             stays = plural(known, "previously discovered endpoint")
             stays = f"dnslb keeps using and health-checking {stays}"

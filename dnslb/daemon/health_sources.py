@@ -227,8 +227,9 @@ class HealthSources:
             self._alerts.clear(CHECKS_LATE)
             return
         step = (
-            "give dnslb more CPU time or set a longer check interval; alternatively, run "
-            "dnslb agent on another machine and list it in `agents` instead of this instance"
+            "give dnslb more CPU time, or set a longer check interval. To move the checks to "
+            "another machine, run dnslb agent there and list it in `agents` instead of this "
+            "instance"
         )
         self._alerts.put("warning", CHECKS_LATE, self._config.instance_id, sentence, step)
 

@@ -325,7 +325,8 @@ class RaftListener:
             alerts.clear(NOT_IN_FORCE, subject)
         else:
             sentence = (
-                f"{problem}; the old certificate is still in use, and the next start will fail"
+                f"{problem}; dnslb keeps using the old certificate, but will fail to start "
+                "if it is restarted"
             )
             alerts.put(
                 "warning",
@@ -372,7 +373,7 @@ class RaftListener:
         if self._as_server is None:
             return None
         if not isinstance(stream, trio.SSLStream):
-            return "the stream is not encrypted"
+            return "the connection does not use TLS"
         names = CertificateNames.from_peercert(stream.getpeercert())
         return names.why_not_member(instance_id)
 
@@ -452,7 +453,11 @@ def _validity_alert(own: OwnCertificate, wall: float) -> tuple[Severity, str] | 
     if own.ends_wall <= wall:
         return "critical", f"this member's certificate expired at {ends}: other members reject it"
     if own.begins_wall > wall:
-        return "critical", f"this member's certificate is not valid before {begins}"
+        return "critical", (
+            f"this member's certificate is not valid before {begins}, so other members reject it"
+        )
     if own.ends_wall <= wall + soon_s:
-        return "warning", f"this member's certificate expires at {ends}"
+        return "warning", (
+            f"this member's certificate expires at {ends}; after that, other members will reject it"
+        )
     return None

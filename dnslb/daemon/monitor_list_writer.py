@@ -128,14 +128,16 @@ class MonitorListWorker:
         with trio.move_on_after(PREPARE_S_MAX) as scope:
             prepared = await self._store.prepare(wanted.monitors)
         if scope.cancelled_caught:
-            raise SourceError(f"reading the current list took longer than {PREPARE_S_MAX:g} s")
+            raise SourceError(
+                f"reading the current list from etcd took longer than {PREPARE_S_MAX:g} s"
+            )
         if prepared is None or self._gate.refuses_token(token) is not None:
             return False
         began_mono = self._clock.now().mono
         with self._gate.pass_through(token, SEND_S_MAX):
             await prepared.send()
             self._observe_s(self._clock.now().mono - began_mono)
-            log.info("the monitor list was written")
+            log.info("the agents' list of health checks was written to etcd")
             return True
         raise SourceError("the write was interrupted; its outcome is unknown")
 
@@ -148,8 +150,9 @@ class MonitorListWorker:
             self._writes.popleft()
         if len(self._writes) >= RIVAL_WRITES:
             sentence = (
-                "another program keeps overwriting the monitor list; dnslb restores it with a "
-                f"backoff of up to {_AFTER_RIVAL.max_s / 60:g} minutes"
+                "another program keeps overwriting the agents' list of health checks in etcd, "
+                "so agents may check the wrong endpoints; dnslb restores the list each time, "
+                f"after up to {_AFTER_RIVAL.max_s / 60:g} minutes"
             )
             step = (
                 "find and stop the other writer, such as a second dnslb installation or the Go "
@@ -163,6 +166,9 @@ class MonitorListWorker:
 
     def _report_failure(self, error: SourceError) -> None:
         self._on_error()
-        sentence = f"the monitor list cannot be written, so agents keep their current list: {error}"
+        sentence = (
+            "the list of health checks cannot be written to etcd, so agents keep their current "
+            f"list: {error}"
+        )
         step = "fix the reported etcd error; dnslb keeps retrying"
         self._alerts.put("warning", FAILED, "monitors", sentence, step)

@@ -12,15 +12,18 @@ from dnslb.ports import Alerts
 _TEXTS: Mapping[ReasonKind, tuple[str, str]] = {
     "connect-only": (
         (
-            "the protocol exchange has never succeeded with {endpoints}, so only the connection is "
-            "checked and a hung server would stay in DNS"
+            "the protocol check has never succeeded with {endpoints}, so dnslb only tests "
+            "that the port accepts connections; a hung server would stay in DNS"
         ),
-        "dnslbctl why shows the response; use tls:// for a TLS port, or tcp:// to only connect",
+        (
+            "run dnslbctl why NAME to see the server's response. If the port expects TLS, use "
+            "tls://; if a connection test is enough, use tcp://"
+        ),
     ),
     "login-refused": (
         (
-            "the check's login is refused by {endpoints}, so it is repeated only every 5 "
-            "minutes and a hung server would stay in DNS for that long"
+            "the health check's login is refused by {endpoints}, so dnslb tries to log in "
+            "only every 5 minutes; a hung server could stay in DNS for that long"
         ),
         "create an account without password or privileges: CREATE USER dnslb@'AGENT_ADDRESS'",
     ),

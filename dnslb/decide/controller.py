@@ -348,7 +348,7 @@ class Controller:
         if is_soon and seconds < LONG_STALL_S:
             self._stalls_unlogged.append(seconds)
             return
-        text = f"the event loop stalled for {seconds:.2f} s"
+        text = f"dnslb was unresponsive for {seconds:.2f} s (the event loop stalled)"
         if unlogged := self._stalls_unlogged:
             text += (
                 "; since the last such message, it also stalled "
@@ -512,7 +512,10 @@ class Controller:
                     "this instance is not the leader; send the command to the leader"
                 )
             if command.kind == "release" and not self._store.is_ready:
-                raise CommandRefused("this instance is still taking over as leader; try again")
+                raise CommandRefused(
+                    "this instance is still taking over as leader, so the command was not run; "
+                    "try again"
+                )
             accepted = validate_command(command, self._command_context(), now)
         except CommandRefused as e:
             self._journal.log("refused", f"{command.kind} by {command.by}: {e}", now)

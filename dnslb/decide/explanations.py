@@ -118,8 +118,8 @@ def prefix_with_overrides(orders: Mapping[str, str], changed: int, why: str) -> 
 
 
 RAISES_SERIAL = (
-    "the zone was edited without raising its serial, so dnslb increments the serial to make "
-    "secondaries transfer the edit"
+    "the zone was edited without raising its serial, so secondaries would miss the edit; "
+    "dnslb increments the serial"
 )
 
 
@@ -159,11 +159,15 @@ def describe_lag(lag: ServerLag) -> str:
         names += f" and {lag.count - len(lag.names)} more"
     since = f"since {format_time(lag.since_wall)}"
     if lag.rcode not in ("", _NO_TCP, _NO_KEY):
-        return f"{lag.server} {lag.sentence}, so it has not served {names} {since}"
+        return f"{lag.server} {lag.sentence}, so it has not answered queries for {names} {since}"
     if lag.silent:
-        return f"{lag.server} {lag.sentence}, so {names} could not be verified there {since}"
+        return (
+            f"{lag.server} {lag.sentence}, so dnslb has been unable to verify {names} on that "
+            f"server {since}"
+        )
     why = (
-        ", which is what the primary returns without the TSIG key (possibly a different view)"
+        ", as does the primary when queried without the TSIG key, so it may be serving a "
+        "different view"
         if lag.other_view
         else ""
     )
@@ -182,7 +186,8 @@ def lag_next_step(lag: ServerLag, provider: str) -> str:
         return "allow DNS over TCP (port 53) through the firewall; large responses need it"
     if lag.rcode == _NO_KEY:
         return (
-            "give dnslb and that server the same TSIG key (--bind-key-file), and check both clocks"
+            "make sure that server has the TSIG key from --bind-key-file, and that its clock "
+            "matches this host's"
         )
     if lag.rcode == "SERVFAIL":
         return "check that server's log for why the zone failed to load or expired"
@@ -193,9 +198,9 @@ def lag_next_step(lag: ServerLag, provider: str) -> str:
         )
     if lag.rcode:
         return (
-            "allow that server to answer this host's queries for the zone; if it should not "
-            "serve the zone, remove it from the NS records or list only the other servers in "
-            "--verify-servers"
+            "allow that server to answer this host's queries for the zone. If it should not "
+            "serve the zone, remove it from the NS records. To skip it, list only the other "
+            "servers in --verify-servers"
         )
     if lag.silent:
         return (
@@ -204,17 +209,17 @@ def lag_next_step(lag: ServerLag, provider: str) -> str:
         )
     if lag.other_view:
         return (
-            "if that server has views, make it select the view by TSIG key too, or list in "
-            "--verify-servers only servers that answer this host from the updated view. If it "
-            "has no views, check zone transfers to it (NOTIFY, TSIG, its log)"
+            "if that server has no views, check zone transfers to it (NOTIFY, TSIG, its log). "
+            "If it has views, make it select the view by TSIG key too. To skip it, list only "
+            "the other servers in --verify-servers"
         )
     behind = 0 if lag.serials is None else serial_distance(lag.serials.answers, lag.serials.newest)
     if provider == "file" and lag.is_here:
         if behind > 0:
             return (
-                "reload the zone on that server, and make sure --file-reload-command does so "
-                "after each change; if its records are still out of date, check that it reads "
-                "the file that dnslb writes"
+                "reload the zone on that server, and make sure --file-reload-command reloads "
+                "it after each change. If the records are still out of date, check that the "
+                "server reads the file that dnslb writes"
             )
         return (
             "check which zone file and which view that server uses; to skip it, list only the "
@@ -232,8 +237,8 @@ def lag_next_step(lag: ServerLag, provider: str) -> str:
         )
     if behind < 0:
         return (
-            "run rndc retransfer for the zone on that server; it does not transfer a zone whose "
-            "serial is lower than its own"
+            "that server's serial is higher than the primary's, so it ignores updates; run "
+            "rndc retransfer for the zone on that server"
         )
     return "check zone transfers to that server (NOTIFY, TSIG, its log)"
 

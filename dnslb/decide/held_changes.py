@@ -183,8 +183,8 @@ def held_for_configuration(
         shown.append(f"ttl {ttl}")
         would.append(f"set the TTL to {ttl}")
     sentence = (
-        "the leader's configuration differs from the cluster's active one, and not all voters "
-        f"have it yet; it would {', '.join(would)} at {key.name}"
+        f"the leader's new configuration would {', '.join(would)} at {key.name}; the change is "
+        "held because not all Raft voters have that configuration yet"
     )
     id_ = held_change_id("configuration", zone, RRsetKey(key.name, ""), shown, 0)
     return _build_held_change(

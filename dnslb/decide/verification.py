@@ -228,5 +228,8 @@ class PropagationTracker:
                 text = f"zone {zone.name}: {explanations.describe_lag(lag)}"
                 self._journal.log("not-published", text, now, server=server)
         for server in sorted(before - behind):
-            text = f"zone {zone.name}: {server} has caught up, or is no longer queried"
+            text = (
+                f"zone {zone.name}: name server {server} has caught up, or dnslb no longer checks "
+                "it"
+            )
             self._journal.log("caught-up", text, now, server=server)

@@ -444,8 +444,8 @@ def _describe_agent(name: str, agent: _AgentState) -> str:
     skew = agent.skew_s
     if skew is not None and abs(skew) > SKEW_S_MAX:
         return (
-            f"{name} has a clock {abs(skew):.0f} s {'behind' if skew > 0 else 'ahead of'} this "
-            "host's, so its reports are ignored"
+            f"{name} has no vote, because its clock is {abs(skew):.0f} s "
+            f"{'behind' if skew > 0 else 'ahead of'} this host's"
         )
     if agent.report is None:
         return f"{name} has not reported yet"
@@ -475,7 +475,11 @@ def _why_not_fresh(name: str, report: Report, agent: _AgentState) -> str:
         return f"{name} is not reporting, so it has no vote"
     # The agent's reports arrive but have already expired, so "not reporting" would be misleading.
     age_s = report.arrived_wall - report.sent_wall - (agent.skew_s or 0.0)
-    when = f"{age_s:.0f} s old on arrival" if age_s > 0 else f"dated {-age_s:.0f} s in the future"
+    when = (
+        f"already {age_s:.0f} s old on arrival"
+        if age_s > 0
+        else f"dated {-age_s:.0f} s in the future"
+    )
     return f"{name} has no vote: its latest report was {when}"
 
 

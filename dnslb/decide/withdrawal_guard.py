@@ -609,7 +609,7 @@ class StartupGate:
                 self._stalled_mono = None
                 self.no_withdrawals = None
             else:
-                what = "after an event loop stall, withdrawals"
+                what = "after an event loop stall (dnslb was briefly unresponsive), withdrawals"
                 self.no_withdrawals = _describe_wait(what, settings)
         if not self._opened:
             heard = agents.rounds_since(self._started_mono)

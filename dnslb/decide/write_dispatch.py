@@ -55,7 +55,7 @@ _WORK_PER_PASS = 100
 _READY_S_MAX = 10.0
 """A plan that waited longer than this for its commit is discarded and made again."""
 _UNDER_WAY = "a write is in progress"
-_PAUSES = "waiting for zone-sync-interval-upload"
+_PAUSES = "waiting for the minimum interval between writes (zone-sync-interval-upload)"
 WRITTEN_SOON = (_UNDER_WAY, _PAUSES)
 """The values of `ZoneView.blocked` that mean the next write is only briefly delayed."""
 _FEW_WRITES = 16
@@ -300,7 +300,7 @@ class WriteDispatcher:
             self._store.active_configuration, storable=self._store.can_store_configuration(now)
         )
         if waited is not None and waited == self._store.active_configuration and lease is not None:
-            text = f"the configuration of {lease.holder} is now active"
+            text = f"the configuration of the leader, {lease.holder}, is now active for the cluster"
             self._journal.log("configuration", text, now, digest=waited.digest)
 
     def _queue_changed_zones(self, names: Iterable[str], context: PassContext) -> None:
@@ -502,7 +502,7 @@ class WriteDispatcher:
             return context.gate.closed
         marked = settings.provider_of(zone.name).capabilities.marked
         if marked and zone.fence != lease.token:
-            return "the zone's ownership marker is not claimed yet"
+            return "this instance has not yet claimed the zone's ownership marker"
         if len(zone.outstanding) > 1:
             return _UNDER_WAY
         if zone.outstanding:

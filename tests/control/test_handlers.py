@@ -158,7 +158,7 @@ async def test_read_routes_return_status_members_endpoints_and_explanations() ->
         ("/v1/why/nobody.example.org", 404, "unknown load balancer nobody.example.org"),
         ("/v1/why/%20", 400, "expected a DNS name"),
         ("/v1/why/www.example.org?at=x", 400, "invalid time"),
-        ("/v1/why/www.example.org?at=1d", 404, "history of www.example.org has no decision"),
+        ("/v1/why/www.example.org?at=1d", 404, "no decision is recorded for www.example.org"),
         ("/v1/endpoints?lb=nobody", 404, "unknown load balancer nobody"),
         ("/v1/changes?all=yes", 400, "all: expected 0 or 1"),
         ("/v1/events?after=-1", 400, "after: expected a whole number"),

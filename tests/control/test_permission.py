@@ -106,7 +106,7 @@ def test_without_tls_remote_clients_are_denied(peer: PeerIdentity) -> None:
     for asked in (STATUS, LEADER, SYNC):
         denied = denial(asked, peer)
         assert (denied.kind, denied.more) == ("denied", {})
-        assert "without TLS, this member accepts only local clients" in str(denied)
+        assert "has no TLS certificate, so it accepts only local clients" in str(denied)
 
 
 def test_insecure_mode_grants_remote_clients_read_only_access() -> None:

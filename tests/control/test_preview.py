@@ -130,8 +130,8 @@ def test_approve_preview_rejects_endpoint_as_subject() -> None:
         ({"orders": [on("drain", "a 1")] * 51}, "1 to 50 lists"),
         ({"orders": [["drain"]]}, "of the same kind"),
         ({"orders": [[*on("drain", "a 1"), *on("clear", "a 1")]]}, "of the same kind"),
-        ({"orders": [[{"kind": "pause"}]]}, "with exactly one subject"),
-        ({"orders": [[{"kind": "approve", "subjects": ["a", "b"]}]]}, "with exactly one subject"),
+        ({"orders": [[{"kind": "pause"}]]}, "needs exactly one subject"),
+        ({"orders": [[{"kind": "approve", "subjects": ["a", "b"]}]]}, "needs exactly one subject"),
         ({"orders": [[{"kind": "drain", "subject": "a"}]]}, "unknown key 'subject'"),
     ],
 )

@@ -110,7 +110,7 @@ def test_future_time_returns_current_explanation() -> None:
 
 
 def test_time_before_oldest_decision_is_rejected() -> None:
-    with pytest.raises(HistoryUnavailable, match="the oldest is from 2025-12-31T23:50:00Z"):
+    with pytest.raises(HistoryUnavailable, match="its history starts at 2025-12-31T23:50:00Z"):
         why_message_at(STATUS, VIEW, WALL - 601, NOW)
 
 

@@ -151,7 +151,7 @@ async def test_known_marker_is_taken_without_prior_read() -> None:
 
 async def test_failure_to_record_taken_marker_is_a_temporary_error() -> None:
     fence = EpochCheckingFence(Marker(None), Memory(fails=True), new_epoch=False)
-    with pytest.raises(ProviderTemporary, match="not be saved in the cluster state yet: no quorum"):
+    with pytest.raises(ProviderTemporary, match="is saved in the cluster state: no quorum"):
         await fence.take("z", OURS)
 
 
@@ -173,7 +173,7 @@ async def test_marker_of_cloned_single_member_cluster_is_not_taken_over(
     if taken:
         await fence.take("z", token)
     else:
-        with pytest.raises(FenceLost, match=r"copy of its directory.*fence reset z"):
+        with pytest.raises(FenceLost, match=r"copy of this member's directory.*fence reset z"):
             await fence.take("z", token)
     assert marker.held == (token if taken else held)
     among_others = EpochCheckingFence(

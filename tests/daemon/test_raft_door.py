@@ -139,7 +139,7 @@ async def test_certificate_without_member_role_is_not_accepted_as_member(pki: Pa
                 for why in house.proofs[-1]
             )
     plain, _ = trio.testing.memory_stream_pair()
-    assert house.door.verify_peer(plain, "fra-1") == "the stream is not encrypted"
+    assert house.door.verify_peer(plain, "fra-1") == "the connection does not use TLS"
 
 
 async def test_api_access_follows_certificate_role(pki: Path) -> None:

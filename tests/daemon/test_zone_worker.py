@@ -239,7 +239,8 @@ async def test_plan_outdated_by_previous_write_is_not_sent(
         assert isinstance(b.results[0], WriteReceipt)
         assert b.results[1] == Failure(
             "gated",
-            "not sent: another write finished after this update was planned, so it is outdated",
+            "not sent: another write changed the records first, "
+            "so this update will be planned again",
         )
 
 

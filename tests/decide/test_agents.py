@@ -78,7 +78,7 @@ def test_report_that_is_stale_on_arrival_is_shown_as_stale_not_as_missing() -> N
     world.vote("a1", {}, sent_wall=world.now.wall - 300)
     (a1,) = [agent for agent in world.status.agents if agent.name == "a1"]
     assert not a1.fresh
-    assert a1.sentence == ("a1 has no vote: its latest report was 300 s old on arrival")
+    assert a1.sentence == "a1 has no vote: its latest report was already 300 s old on arrival"
 
 
 def test_future_dated_stored_report_is_shown_as_future_dated_not_as_missing() -> None:
@@ -140,7 +140,9 @@ def test_agent_with_only_inconclusive_checks_raises_a_warning() -> None:
     world.vote("a1", {A: "unknown", B: "unknown"}, reasons=decoded(reasons))
     (row,) = world.status.attention
     assert (row.severity, row.kind, row.subject) == ("warning", "agent-suspect", "a1")
-    assert row.sentence == "a1 is reporting, but all its health checks are inconclusive: no route"
+    assert row.sentence == (
+        "agent a1 casts no votes, because all its health checks are inconclusive: no route"
+    )
     world.vote("a1", {A: "unknown", B: "unknown"}, complete=False)
     assert not world.kinds(), "it has just begun to check"
     world.vote("a1", {A: "up"})

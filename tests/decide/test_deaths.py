@@ -137,8 +137,8 @@ def test_outage_alert_lists_names_with_no_healthy_endpoint() -> None:
     die(world, *[f"192.0.{i}.{j}" for i in range(3) for j in range(4)])
     (sentence,) = told(world)
     assert sentence == (
-        "12 of 40 endpoints failed together, 3 names are down: still in DNS; "
-        "down: lb0.example.org, "
+        "12 of 40 endpoints failed together: still in DNS; "
+        "3 names are down: lb0.example.org, "
         "lb1.example.org and 1 more"
     )
 
@@ -148,7 +148,7 @@ def test_outage_alert_mentions_a_single_down_name_in_its_first_clause() -> None:
     die(world, *[f"192.0.0.{j}" for j in range(4)], "192.0.1.1")
     (sentence,) = told(world)
     assert sentence == (
-        "5 of 40 endpoints failed together, lb0.example.org is down: 1 withdrawn, 4 still in DNS"
+        "5 of 40 endpoints failed together: 1 withdrawn, 4 still in DNS; lb0.example.org is down"
     )
 
 

@@ -36,7 +36,7 @@ def test_preferred_priority_in_unknown_state_does_not_displace_a_healthy_one() -
     unknown, living = candidate(A, "unknown"), candidate(B, "living", priority=1)
     decided = wanted(unknown, living)
     assert decided.addresses == (A, B)
-    assert "priority 0 is unknown" in decided.sentence
+    assert "priority 0 endpoints is unknown" in decided.sentence
 
 
 def test_preferred_priority_in_unknown_state_stays_published() -> None:
@@ -65,7 +65,9 @@ def test_force_down_does_not_withdraw_the_last_published_address() -> None:
 def test_explanation_names_a_published_address_of_unknown_health() -> None:
     """It stays in DNS, so "1 of 2 addresses healthy" would not explain the answer."""
     decided = wanted(candidate(A, "living"), candidate(B, "unknown"))
-    assert decided.sentence == f"1 of 2 addresses healthy; {B} is unknown and stays in DNS"
+    assert decided.sentence == (
+        f"1 of 2 addresses healthy; {B} stays in DNS while its health is unknown"
+    )
 
 
 def test_explanation_never_claims_dns_is_unchanged_when_an_address_is_withdrawn() -> None:

@@ -253,8 +253,8 @@ def test_unresponsive_name_server_is_not_reported_as_returning_wrong_data() -> N
     world.feed(PublicationChecked(VerificationReport(ZONE, lagging=(lag(silent=True),))))
     (row,) = world.status.attention
     assert row.sentence == (
-        "zone example.org: ns2 does not answer, so www.example.org A could not be verified there "
-        "since 2023-11-14T22:13:20Z"
+        "zone example.org: ns2 does not answer, so dnslb has been unable to verify "
+        "www.example.org A on that server since 2023-11-14T22:13:20Z"
     )
 
 

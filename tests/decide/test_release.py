@@ -119,7 +119,7 @@ def test_externally_changed_record_is_not_deleted() -> None:
     assert world.command("release", OLD, delete=True).ok
     world.command("sync")
     assert world.dns(OLD) == ("203.0.113.9",)
-    assert "not deleted" in " ".join(row.sentence for row in world.status.attention)
+    assert "did not delete" in " ".join(row.sentence for row in world.status.attention)
 
 
 def test_a_released_name_can_be_forgotten() -> None:
@@ -138,7 +138,7 @@ def test_pending_deletion_in_a_zone_that_no_longer_exists_can_be_cancelled() -> 
     assert world.command("release", OLD, delete=True).ok
     world.wait(100)
     (row,) = [row for row in world.status.attention if row.kind == "released"]
-    assert "still pending" in row.sentence
+    assert "not been deleted yet" in row.sentence
     assert row.next.endswith(f"run dnslbctl release {OLD}")
     assert world.command("release", OLD).ok
     world.wait(5)

@@ -49,7 +49,7 @@ def test_drained_site_still_serves_names_with_no_other_healthy_address() -> None
     www = balancer(WWW, at("fra", FRA_1), at("ams", AMS_1))
     world = live(www, balancer(API, at("fra", FRA_2)))
     answer = world.command("drain", "site:fra")
-    assert answer.sentence.endswith(f"still serve {API}, where no other address is healthy")
+    assert answer.sentence.endswith(f"stay in DNS for {API}, where no other address is healthy")
     assert (world.dns(WWW), world.dns(API)) == ((AMS_1,), (FRA_2,))
 
     world.vote_all({AMS_1: "down"})

@@ -58,7 +58,7 @@ def test_a_cluster_of_one_does_not_take_its_zone_back_from_a_copy(
 
     log = first["m1"]
     first.wait(lambda: log.log.count("gave up the lease") > 1)
-    assert "a copy of its directory" in log.log
+    assert "a copy of this member's directory" in log.log
     assert marker.parse_marker(*ground.markers()) == theirs
 
 

@@ -186,7 +186,8 @@ class DaemonOperations:
             raise CommandRefused("this instance is stopping; nothing was changed")
         if len(self._waiting) >= COMMANDS_MAX:
             raise CommandRefused(
-                f"{COMMANDS_MAX} commands are already pending; nothing was changed, try again"
+                f"the command was not run because {COMMANDS_MAX} commands are already pending; "
+                "try again"
             )
         ticket = next(self._tickets)
         event, box = trio.Event(), list[RespondToCommand]()

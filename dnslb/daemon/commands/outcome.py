@@ -110,7 +110,10 @@ def _describe_address(before: Published, status: Status, name: str, address: str
         return f"the current DNS records of {name} are not known yet{_because(status, name)}"
     was, wanted = address in (before.get(name) or ()), address in view.desired
     if has_unconfirmed_write(status, view) and wanted == (address in view.published):
-        return f"the DNS state of {address} at {name} is unconfirmed{_because(status, name)}"
+        return (
+            f"dnslb cannot confirm yet whether {address} is published at "
+            f"{name}{_because(status, name)}"
+        )
     if address in view.published:
         if not wanted:
             return f"{address} is still published at {name}{_because(status, name)}"
@@ -180,7 +183,7 @@ def _why_out_of_sync(status: Status, name: str) -> str | None:
     if status.gate is not None:
         return status.gate
     if view.zone is None:
-        return "its zone has not been found"
+        return "dnslb has not found its zone at the provider"
     return _why_left_alone(status, name) or _UNDER_WAY
 
 
@@ -207,7 +210,7 @@ def _why_not_deleted(status: Status, name: str) -> str | None:
         return why
     zone = status.zones.get(longest_zone(name, status.zones) or "")
     if zone is None:
-        return "their zone has not been found"
+        return "dnslb has not found their zone at the provider"
     if zone.error is not None:
         return f"zone {zone.name}: {zone.error}"
     return _why_paused(status, zone.name, name)

@@ -20,7 +20,7 @@ from dnslb.model.operator_commands import Command, Override
 from dnslb.model.records import RRsetKey
 from dnslb.model.status import ChangeView, LoadBalancerView, Status
 
-_LONGER_FOR = "use a longer --for"
+_LONGER_FOR = "drain it again with a longer --for"
 
 
 def why_blocked(status: Status, command: Command, answer: RespondToCommand) -> str | None:
@@ -33,7 +33,10 @@ def why_blocked(status: Status, command: Command, answer: RespondToCommand) -> s
             return f"{address} is still {explanations.describe_override(order)}"
         if command.kind == "drain" and order is None:
             if (command.expires_wall or math.inf) <= status.at.wall:
-                return f"the drain of {address} at {view.name} expired too soon: {_LONGER_FOR}"
+                return (
+                    f"the drain of {address} at {view.name} expired before it had propagated: "
+                    f"{_LONGER_FOR}"
+                )
             return f"the drain of {address} at {view.name} was cleared by another command"
         is_in, is_wanted = address in (view.published or ()), address in view.desired
         if command.kind == "drain" and is_in and is_wanted and _is_known(view, address):
@@ -167,7 +170,7 @@ def why_too_late(
     late = f"{gone}, but resolvers may cache it until {until}"
     if is_over:
         return f"{late}, and the drain expires before then: {_LONGER_FOR}"
-    return f"{late}: wait until then, or use a longer --timeout"
+    return f"{late}, after the timeout; wait until then, or use a longer --timeout"
 
 
 def describe_propagation(
@@ -196,11 +199,14 @@ def _verification_gaps(status: Status, answer: RespondToCommand) -> Iterator[str
             )
         elif zone.unasked:
             yield (
-                f"some name servers of {name} cannot be queried: "
-                f"{explanations.join_limited(zone.unasked)}"
+                f"the change was not verified on these name servers of {name}, which dnslb "
+                f"cannot query: {explanations.join_limited(zone.unasked)}"
             )
         if proxied := sorted(zone.proxied.intersection(answer.lbs)):
-            yield f"DNS queries cannot verify proxied names ({explanations.join_limited(proxied)})"
+            yield (
+                f"the change was not verified for {explanations.join_limited(proxied)}: DNS "
+                "returns the proxy's addresses for proxied names"
+            )
 
 
 def lagging(status: Status, answer: RespondToCommand) -> Iterator[str]:

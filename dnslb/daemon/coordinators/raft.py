@@ -83,7 +83,11 @@ class RaftCoordinator(Coordinator):
         voters = member.node.member.configuration.voters
         if config.dry_run and config.instance_id in voters:
             is_alone = len(voters) == 1
-            harm = "the cluster has no leader" if is_alone else "the cluster has one voter fewer"
+            harm = (
+                "the cluster has no leader"
+                if is_alone
+                else "the cluster has one working voter fewer"
+            )
             daemon.alerts.put(
                 "warning",
                 "dry-run-voter",

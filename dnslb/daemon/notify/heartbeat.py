@@ -86,7 +86,9 @@ class Heartbeat:
                 log.exception("the heartbeat failed: this is a bug in dnslb")
                 # The exception's text may contain a secret, which only the log can mask.
                 name = type(error).__name__
-                self._alert(f"this is a bug in dnslb ({name})", "report it, with the log")
+                self._alert(
+                    f"this is a bug in dnslb ({name})", "report this bug, and include dnslb's log"
+                )
                 await trio.sleep(DEFECT_S)
 
     async def _send_if_due(self) -> None:
@@ -118,7 +120,11 @@ class Heartbeat:
         delay_s = max(_AGAIN.delay_s(self._failures, random.random()), refused.retry_after_s)
         self._due_mono = self._clock.now().mono + delay_s
         sentence = f"{self._receiver} {refused.why}"
-        self._alert(sentence, "fix [notify], then test it with: dnslb notify test --config FILE")
+        self._alert(
+            sentence,
+            "check the [notify] settings and the receiver, then run dnslb notify test --config "
+            "FILE",
+        )
 
     def _alert(self, error: str, next_step: str) -> None:
         sentence = f"the heartbeat failed, so your monitoring may report dnslb as down: {error}"

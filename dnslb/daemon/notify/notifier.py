@@ -110,7 +110,9 @@ class AlertNotifier:
                 log.exception("sending notifications failed: this is a bug in dnslb")
                 # The exception's text may contain a secret, which only the log can mask.
                 name = type(error).__name__
-                self._alert(f"this is a bug in dnslb ({name})", "report it, with the log")
+                self._alert(
+                    f"this is a bug in dnslb ({name})", "report this bug, and include dnslb's log"
+                )
                 await trio.sleep(DEFECT_S)
 
     async def _process_alerts(self, own: _StoredIncidentLog) -> None:
@@ -175,7 +177,11 @@ class AlertNotifier:
         incidents.failed(message)
         delay_s = max(_AGAIN.delay_s(self._failures, random.random()), refused.retry_after_s)
         self._not_before_mono = self._clock.now().mono + delay_s
-        self._alert(refused.why, "fix [notify], then test it with: dnslb notify test --config FILE")
+        self._alert(
+            refused.why,
+            "check the [notify] settings and the receiver, then run dnslb notify test --config "
+            "FILE",
+        )
 
     def _alert(self, error: str, next_step: str) -> None:
         sentence = f"notifications cannot be delivered: {error}"

@@ -84,8 +84,8 @@ class EpochCheckingFence:
             await self._memory.record_marker(zone)
         except StoreError as error:
             raise ProviderTemporary(
-                f"The ownership marker of {zone} was claimed, but the claim could not be saved "
-                f"in the cluster state yet: {error}"
+                f"This instance claimed the ownership marker of {zone}, but cannot update the "
+                f"zone until the claim is saved in the cluster state: {error}"
             ) from error
         return listed
 
@@ -110,12 +110,13 @@ class EpochCheckingFence:
         if held.epoch in (token.epoch, NOBODYS_EPOCH):
             return
         raise ProviderRefusal(
-            f"The ownership marker of {zone} (owner {held.owner_id!r}) has epoch {held.epoch}, "
-            f"but this cluster has epoch {token.epoch}, so another cluster wrote it: nothing "
-            "is written. If this member lost its data: run remove_server for it on the other "
-            "members, move its directory away, start it without --raft-bootstrap, then run "
-            "add_voter. If this cluster replaces the other one: stop the old cluster, then "
-            f"run 'dnslb fence reset {zone} --config FILE'."
+            f"Another cluster wrote the ownership marker of {zone}, so nothing is written to "
+            f"that zone. The marker (owner {held.owner_id!r}) has epoch {held.epoch}, but this "
+            f"cluster has epoch {token.epoch}. If this member lost its data: run dnslbctl raft "
+            "remove_server for it on the other members, move its directory away, start it "
+            "without --raft-bootstrap, then run dnslbctl raft add_voter. If this cluster "
+            f"replaces the other one: stop the old cluster, then run 'dnslb fence reset {zone} "
+            "--config FILE'."
         )
 
     async def reset(self, zone: str, *, only: FencingToken | None = None) -> None:
@@ -126,10 +127,10 @@ def _check_copy(zone: str, held: FencingToken | None, token: FencingToken, since
     if held is None or held[:2] != token[:2] or held.nonce == token.nonce or held.term <= since:
         return
     raise FenceLost(
-        f"The ownership marker of {zone} was taken by another process with this member's "
-        "identity: a copy of its directory is in use elsewhere (a cloned machine, a restored "
-        "backup). This instance has stopped writing. Stop one of the two processes; to keep "
-        f"this instance, run 'dnslb fence reset {zone} --config FILE'."
+        "Another process is running with a copy of this member's directory, for example on a "
+        f"cloned machine or from a restored backup. It took the ownership marker of {zone}, so "
+        "this instance has stopped writing. Stop one of the two processes; to keep this "
+        f"instance, run 'dnslb fence reset {zone} --config FILE'."
     )
 
 

@@ -256,10 +256,10 @@ class DuplicateZoneFence:
                 self._is_separate[plain] = await self._fence.read(zone) != token
             if not self._is_separate[plain]:
                 raise ProviderRefusal(
-                    f"Nothing is written to {plain} through this provider: the zone already "
-                    "has this dnslb's ownership marker, so another configured provider "
-                    "probably writes the same zone, or this is a copy of that zone. For two "
-                    "views on one server, give each provider the address or key that selects "
+                    f"Nothing is written to {plain} through this provider, because the zone "
+                    "already has this dnslb's ownership marker. Probably another configured "
+                    "provider writes the same zone, or the zone is a copy. If the providers "
+                    "are two views on one server, give each the address or key that selects "
                     "its view, then restart dnslb."
                 )
             return await self._fence.take(zone, token, how)

@@ -116,7 +116,8 @@ class WriteGate:
         if lease is not None and lease.term != plan.term:
             return (
                 self.closed
-                or f"not sent: it was planned in leadership term {plan.term}, which has ended"
+                or "not sent: the leadership changed after this update was planned (in term "
+                f"{plan.term})"
             )
         return self.refuses_token(token) or self._paused(plan)
 
@@ -132,7 +133,10 @@ class WriteGate:
         if lease is None:
             return "not sent: this instance does not hold the lease"
         if token is not None and lease.token != token:
-            return f"not sent: it was planned in leadership term {token.term}, which has ended"
+            return (
+                "not sent: the leadership changed after this update was planned (in term "
+                f"{token.term})"
+            )
         if lease.token == self._barred:
             return "not sent: the leadership is being handed over"
         if not lease.is_valid_at(self._clock.now().boot + self._margin_s):
@@ -377,7 +381,8 @@ class ZoneWorker:
         waiting = (change for job in self._jobs if isinstance(job, Plan) for change in job.changes)
         if any(change.before != after.get(change.key, change.before) for change in waiting):
             self._clear_slot(
-                "not sent: another write finished after this update was planned, so it is outdated"
+                "not sent: another write changed the records first, so this update will be "
+                "planned again"
             )
 
     async def run(self) -> None:
@@ -409,8 +414,8 @@ class ZoneWorker:
                 self._drop_outdated(job)
             elif result.kind == "refused":
                 self._clear_slot(
-                    "not sent: an earlier change was refused after this update was planned, "
-                    "so it is outdated"
+                    "not sent: the provider refused the previous update, so this update will "
+                    "be planned again"
                 )
         elif isinstance(job, ReadZone):
             await self._read(job)

@@ -280,10 +280,10 @@ class OutageGrouper:
         if len(outage.names) > 1:
             sentence = f"{what}: {became}"
             if len(down) == 1:
-                sentence = f"{what}, {down[0]} is down: {became}"
+                sentence = f"{what}: {became}; {down[0]} is down"
             elif down:
                 which = explanations.join_limited(down, _NAMED_MAX)
-                sentence = f"{what}, {len(down)} names are down: {became}; down: {which}"
+                sentence = f"{what}: {became}; {len(down)} names are down: {which}"
         elif down:
             sentence = f"{name} is down: {what}, {became}"
             if "published" not in outage.fates:

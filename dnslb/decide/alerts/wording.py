@@ -69,7 +69,7 @@ def load_balancer_alerts(view: LoadBalancerView, settings: Settings) -> list[Sta
     next_step = f"dnslbctl why {view.name}"
     lb = settings.by_name.get(view.name)
     if view.frozen is not None:
-        step = "report this as a bug; reload (SIGHUP) to retry"
+        step = "run dnslbctl reload to retry, and report this as a bug in dnslb"
         if lb is not None and lb.fault:
             step = "fix the configuration, then run dnslbctl reload"
         text = f"{view.name} is frozen and cannot fail over: {view.frozen}"
@@ -106,8 +106,8 @@ def load_balancer_alerts(view: LoadBalancerView, settings: Settings) -> list[Sta
     if view.awaited:
         shown = explanations.join_limited(view.awaited, 3)
         text = (
-            f"{view.name}: the health of {shown} is still unknown, so the addresses removed "
-            "from the configuration stay in DNS"
+            f"{view.name}: the addresses removed from the configuration stay in DNS, because "
+            f"the health of their replacement ({shown}) is still unknown"
         )
         step = "check that the agents have the same configuration and can reach the new address"
         rows.append(StatusAlert.new("warning", "awaited", view.name, text, step))
@@ -140,15 +140,16 @@ def agent_alerts(
         text = (
             f"{fresh} of {len(agents)} agents "
             f"{'reach an anchor' if is_anchor_missing else 'reporting'} (quorum {quorum}), so "
-            "health is unknown and DNS is unchanged"
+            "health is unknown and failover is not possible"
         )
         step = (
-            "start the missing agents, or check their names in `agents`, their network and "
-            "their certificates"
+            "start the missing agents; if they are running, check their network, their "
+            "certificates, and that their names match the `agents` setting"
         )
         if name := settings.unlisted:
-            text += (
-                f": `agents` does not list this instance ({name}), and no other agent can report"
+            text = (
+                f"`agents` does not list this instance ({name}), and no other agent can "
+                "report. As a result, health is unknown and failover is not possible"
             )
             step = (
                 "remove `agents` from the configuration so that this instance votes alone, or "
@@ -169,7 +170,9 @@ def agent_alerts(
                 StatusAlert.new("warning", "agent-suspect", agent.name, agent.sentence, next_step)
             )
         elif started and _has_no_vote(agent, settings):
-            text = f"{agent.name} is reporting, but all its health checks are inconclusive"
+            text = (
+                f"agent {agent.name} casts no votes, because all its health checks are inconclusive"
+            )
             next_step = f"check the network on the host of agent {agent.name}"
             if reason := _unknown_vote_reason(agent):
                 text += f": {reason}"
@@ -211,14 +214,16 @@ def _agent_next_step(agent: AgentView, *, is_anchor_seen: bool) -> str:
         return f"compare {clocks} with this host's, and synchronize them with NTP"
     if agent.suspect:
         return (
-            f"check whether the host of agent {agent.name} can reach an endpoint that other agents "
-            "report up"
+            f"from the host of agent {agent.name}, try to connect to an endpoint that the "
+            "other agents report up"
         )
     if agent.is_disregarded:
         step = f"check the network on the host of agent {agent.name}"
         return step if is_anchor_seen else f"check that the anchors are up; if so, {step}"
     step = f"check agent {agent.name}: its process, log, network, certificate and clock"
-    return f"{step}, and its healthd's clock" if is_dated else step
+    return (
+        f"{step}; also check the clock of the healthd that relays its reports" if is_dated else step
+    )
 
 
 def _has_no_vote(agent: AgentView, settings: Settings) -> bool:
@@ -260,7 +265,10 @@ def overflow_alert(last: StatusAlert, more: int) -> StatusAlert:
 
 def disagreements_alert(names: int) -> StatusAlert:
     """Return the summary alert for several load balancers on which the agents disagree."""
-    text = f"the agents disagree on endpoints of {names} names (no majority), so DNS is unchanged"
+    text = (
+        f"the agents disagree on the health of endpoints in {names} load balancers (no majority), "
+        "so those endpoints' records are unchanged"
+    )
     return StatusAlert.new("info", DISAGREEMENTS, "verdicts", text, "dnslbctl endpoints")
 
 
@@ -289,8 +297,8 @@ def held_change_alerts(questions: Iterable[HeldChange], settings: Settings) -> l
         step = legacy_text.approve_step([id_], f"or dnslbctl drop {id_} to reject it")
         if question.kind == "configuration":
             step = (
-                "reload all voters with the same configuration; to apply this change anyway, run "
-                f"{step}"
+                "give all Raft voters the same configuration and reload them; to apply this "
+                f"change anyway, run {step}"
             )
         elif question.kind == "wildcard":
             step = (
@@ -337,8 +345,8 @@ def zone_failure_alerts(zone: ZoneState, provider: str, now: Now) -> list[Status
     if zone.came_from:
         name, before = min(zone.came_from.items())
         text = (
-            f"{name} is now in zone {zone.name}, so its records in {before} are no longer "
-            f"served. {trouble.error}"
+            f"{name} now belongs to zone {zone.name}, which dnslb cannot update, and its old "
+            f"records in {before} are no longer served. {trouble.error}"
         )
     if trouble.failures > 1:
         text += f" (failed {trouble.failures} times)"
@@ -451,14 +459,16 @@ def released_name_alerts(
         # marker also lists. The advice therefore warns before deleting.
         text = f"{name} is no longer configured; its records stay in DNS without failover"
         step = (
-            f"dnslbctl release {name} to stop managing it; add --delete to remove its records, "
-            "unless another dnslb manages them"
+            f"to keep the records and stop managing them, run dnslbctl release {name}; to "
+            "remove them too, add --delete (only if no other dnslb manages them)"
         )
         if zones.published(name) == ():
             text = f"{name} is no longer configured, and has no addresses in DNS"
             step = f"dnslbctl release {name} to stop managing it"
         if (order := operator.deletions.get(name)) is not None:
-            text = f"{order.by} requested deletion of the records of {name}; it is still pending"
+            text = (
+                f"the records of {name} have not been deleted yet, although {order.by} requested it"
+            )
             step = (
                 "to cancel the deletion (for example, if the zone no longer exists), run dnslbctl "
                 f"release {name}"
@@ -562,10 +572,10 @@ def fenced_out_alert(why: str) -> StatusAlert:
         "resigned",
         "dnslb",
         f"this instance was fenced out and has stopped writing to DNS: {why}",
-        "stop either this instance or the other writer. To run both for different names, give "
-        "each its own zone, or set bind-ownership (octoDNS: dnslb-ownership) to off in both. "
-        "If the other writer is permanently gone, run dnslb fence reset ZONE --config FILE, "
-        "then restart this instance",
+        "stop either this instance or the other writer. If the other writer is permanently "
+        "gone, run dnslb fence reset ZONE --config FILE, then restart this instance. To run "
+        "both for different names, give each its own zone, or turn off the ownership marker "
+        "in both with bind-ownership (octoDNS: dnslb-ownership)",
     )
 
 
@@ -604,22 +614,25 @@ def drift_alert(key: RRsetKey, there: Sequence[str], wanted: Sequence[str]) -> S
         "warning",
         "drift",
         str(key),
-        f"{key} was changed outside dnslb{explanations.describe_external_edit(there, wanted)}; "
-        f"dnslb would publish {explanations.join_limited(wanted)} but does not restore it (drift = "
-        "report)",
+        f"{key} was changed outside dnslb{explanations.describe_external_edit(there, wanted)}. "
+        f"It should be {explanations.join_limited(wanted)}, but dnslb does not restore it "
+        "(drift = report)",
         "fix the record manually, or set drift = restore so that dnslb reverts such changes",
     )
 
 
 def competing_writer_alert(key: RRsetKey, pause: Pause | None, *, dry_run: bool) -> StatusAlert:
     """Return the alert for an RRset that another writer keeps changing."""
-    how, then = "restores it, with a back-off of up to 5 minutes", "dnslbctl sync"
+    how, then = (
+        "restores it each time, but waits up to 5 minutes, which can delay failover",
+        "run dnslbctl sync",
+    )
     if dry_run:
         how, then = "does not restore it in a dry run", "restart without --dry-run"
     elif pause is not None:
         how, then = (
             f"does not restore it: {explanations.describe_pause(pause)}",
-            f"dnslbctl resume {pause.scope}".strip(),
+            f"run dnslbctl resume {pause.scope}".strip(),
         )
     return StatusAlert.new(
         "warning",
@@ -637,7 +650,7 @@ def would_empty_alert(key: RRsetKey) -> StatusAlert:
         "warning",
         "would-empty",
         str(key),
-        f"{key} is unchanged, because updating it would leave the name without any address",
+        f"dnslb did not update {key}, because that would leave the name without any address",
         f"dnslbctl why {key.name}",
     )
 
@@ -649,7 +662,7 @@ def unsafe_plan_alert(zone: str, why: PlanRefused) -> StatusAlert:
         "plan-refused",
         zone,
         f"the DNS update was not sent because it failed an internal safety check: {why}",
-        "report this as a bug; reload (SIGHUP) to retry",
+        "run dnslbctl reload to retry, and report this as a bug in dnslb",
     )
 
 
@@ -659,7 +672,7 @@ def not_deleted_alert(key: RRsetKey, existing: RRset) -> StatusAlert:
         "warning",
         "drift",
         str(key),
-        f"{key} was changed outside dnslb to {explanations.join_limited(existing.values)}, so "
-        "it is not deleted",
+        f"dnslb did not delete {key} as requested, because it was changed outside dnslb to "
+        f"{explanations.join_limited(existing.values)}",
         f"delete it manually, or run dnslbctl release {key.name} to keep it",
     )

@@ -157,7 +157,7 @@ class CheckDetector:
                     f"the servers of {lb.name} started to respond over HTTP; DNS is unchanged until"
                 )
                 return DetectionProblem(
-                    f"{text} they have done so for {RELEARN_S:g} s", "no action needed"
+                    f"{text} they have kept responding for {RELEARN_S:g} s", "no action needed"
                 )
             if way is not None and (known is None or way.protocol != "tcp"):
                 self._news[lb.name] = _to_detected_check(way, seen)
@@ -277,7 +277,11 @@ def _no_page_problem(
     """Return the problem for a name whose servers return no page that could be checked."""
     if not seen:
         return None
-    stays = "DNS is unchanged" if known is None else "only the TCP ports are checked"
+    stays = (
+        "DNS is unchanged"
+        if known is None
+        else "only the TCP ports are checked, so HTTP errors do not trigger failover"
+    )
     return DetectionProblem(
         f"{describe_detection_failure(name, seen)}; meanwhile {stays}",
         detection_failure_advice(seen),

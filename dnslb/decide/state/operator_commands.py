@@ -267,8 +267,8 @@ def _override_site(
     stay = [b.lb.name for b, addresses in leaving if b.living and b.living <= addresses]
     if kind == "drain" and stay:
         sentence += (
-            f"; its addresses still serve {explanations.join_limited(stay)}, where no other "
-            "address is healthy"
+            f"; its addresses stay in DNS for {explanations.join_limited(stay)}, where no "
+            "other address is healthy"
         )
     return AcceptedCommand((SetOverrides(orders),), sentence, *_affected_names_and_addresses(found))
 
@@ -324,7 +324,8 @@ def _check_drain(balancer: Balancer, endpoints: list[Endpoint], insist: bool) ->
     )
     if rest == "nothing" and not losing:
         raise CommandRefused(
-            f"{lb.name} would have no published address left; --yes cannot override this"
+            f"this drain would leave {lb.name} with no published address; --yes cannot "
+            "override this"
         )
     if rest == "nothing":
         raise CommandRefused(
@@ -333,9 +334,9 @@ def _check_drain(balancer: Balancer, endpoints: list[Endpoint], insist: bool) ->
         )
     if rest == "few" and not insist:
         raise CommandRefused(
-            f"{lb.name} would keep {len(living_now - leaving)} of {len(living_now)} healthy "
-            f"addresses, below min-published ({lb.policy.min_published_text}); use --yes to "
-            "drain anyway"
+            f"after this drain, {lb.name} would keep {len(living_now - leaving)} of "
+            f"{len(living_now)} healthy addresses, below min-published "
+            f"({lb.policy.min_published_text}); use --yes to drain anyway"
         )
 
 
@@ -457,9 +458,12 @@ def _learn(command: Command, live: CommandContext) -> AcceptedCommand:
     name, found = to_qualified_name(subject), _resolve_load_balancers(subject, live)
     if not (visited := [one for one in found if live.balancers[one].lb.visits.servers]):
         raise CommandRefused(
-            f"{name} has no auto-detected check; its health checks are set in the configuration"
+            f"nothing to learn: {name} has no auto-detected check; its health checks are set "
+            "in the configuration"
         )
-    sentence = f"detecting the health check of {name} again from its servers' current responses"
+    sentence = (
+        f"dnslb is choosing a new health check for {name}, based on its servers' current responses"
+    )
     return AcceptedCommand((RecordAutoChecks(dict.fromkeys(visited)),), sentence)
 
 

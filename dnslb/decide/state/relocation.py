@@ -163,5 +163,8 @@ class RelocatedOwnership:
         before = (
             "was last written using different provider settings (server, directory, account or key)"
         )
-        text = f"zone {zone.name} {before}, so {rest} are treated as unmanaged"
+        text = (
+            f"zone {zone.name} {before}, so {rest} are treated as unmanaged: changing them needs "
+            "approval"
+        )
         self._journal.log("place", text, now)
