@@ -162,7 +162,10 @@ def _write_time(change: ChangeView) -> float | None:
 
 
 def _newest_plan(changes: list[ChangeView]) -> str | None:
-    """Return the id of the latest plan, or None if there is none or another instance wrote last."""
+    """Return the id of the newest plan that this instance made.
+
+    Return None if there is no plan, or if the newest change was made by another instance.
+    """
     planned = [one for one in changes if one.plan_id is not None or one.is_from_other_instance]
     return max(planned, key=lambda change: change.created_wall).plan_id if planned else None
 

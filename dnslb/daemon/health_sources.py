@@ -126,7 +126,8 @@ class HealthSources:
         self._notices.add_report(report, self._settings.agents)
         if doubted := self._doubts.add_report(report):
             self._request_rechecks(doubted, report.agent)
-        # Yield, so that the report is sent to the other members before our controller starts on it.
+        # Yield, so that the report is sent to the other members before the local controller spends
+        # time on it.
         await trio.lowlevel.checkpoint()
         await self._deliver(report)
 

@@ -21,7 +21,7 @@ from dnslb.model.lease import FencingToken
 from dnslb.net.clock import Backoff, Clock
 from dnslb.ports import Alerts, MonitorListStore, PreparedMonitorListWrite
 
-# The logger's name differs from the module's, and is kept because JSON logs show it.
+# Keep this logger name, although it differs from the module path: JSON logs show it.
 log = logging.getLogger("dnslb.daemon.monitor_list")
 
 PREPARE_S_MAX = 10.0

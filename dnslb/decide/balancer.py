@@ -249,8 +249,8 @@ class Balancer:
         self.view: LoadBalancerView | None = None
         # Whether any address may have flap history that is worth storing.
         self.flaps = False
-        # Three sets of addresses: those drained or forced down, the healthy ones, and those of
-        # unknown health.
+        # ``operator_out`` has the addresses that are drained or forced down, and ``living`` the
+        # healthy ones. ``unsure`` has the addresses whose health is unknown.
         self.operator_out: frozenset[str] = _NONE
         self.living: frozenset[str] = _NONE
         self.unsure: frozenset[str] = _NONE
@@ -261,7 +261,8 @@ class Balancer:
         self._new_until_mono: float | None = None
         self._evaluated_mono = -math.inf
         self._awaited_mono: float | None = None
-        # Addresses that were unhealthy or taken out when they were removed from the configuration.
+        # Addresses that were unhealthy, drained or forced down when they were removed from the
+        # configuration.
         self._left_dead: frozenset[str] = _NONE
         # The addresses that stay published while the load balancer recovers from a total outage.
         self._returning: frozenset[str] = _NONE
@@ -708,7 +709,11 @@ class Balancer:
         )
 
     def _down_since(self) -> dict[str, float]:
-        """Return when each down address went down; with several endpoints, the earliest time."""
+        """Return the time at which each down address went down.
+
+        An address with several endpoints gets the earliest time. Addresses that have never been
+        healthy are left out, because they count as unknown.
+        """
         found: dict[str, float] = {}
         serving = {
             one.address
@@ -759,7 +764,8 @@ class Balancer:
         def draw() -> tuple[EndpointView, ...]:
             views = []
             for row in rows:
-                # An endpoint with several checks shows the first one that is in the worst state.
+                # For an endpoint with several checks, show the first check that is in the worst
+                # state.
                 position = row[0]
                 if len(row) > 1:
                     position = min(

@@ -474,8 +474,9 @@ class Controller:
         self._zones.news.add(plan.zone)
         names = {change.key.name for change in plan.changes}
         if not isinstance(result, Failure):
-            # Queue the written names for evaluation before recording their new addresses. Names
-            # that have addresses are queued as urgent, which a first publication does not need.
+            # Queue the written names for evaluation before recording their new addresses. In the
+            # other order, a name that was just published for the first time would needlessly be
+            # queued as urgent.
             self._evaluate_soon(names)
         self._writer.record_outcome(event.outcome, now)
         if isinstance(result, Failure):
@@ -562,7 +563,7 @@ class Controller:
             return None
         monitors = (one.monitor for one in balancer.lb.endpoints if one.address in gone)
         reported = (at for at in map(self._agents.first_failure_mono, monitors) if at is not None)
-        # Fall back on the time of the vote for agents that do not report their first failure.
+        # If no agent reported when its check first failed, use the time of the down vote.
         by_votes_s = now.wall - min(down_since[address] for address in gone)
         return max(now.mono - min(reported, default=now.mono - by_votes_s), 0.0)
 

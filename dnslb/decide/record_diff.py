@@ -197,7 +197,7 @@ def explain_difference(d: RRsetDifference) -> str:
     known = set(d.balancer.lb.addresses) | set(d.balancer.lb.policy.fallback)
     if gone := sorted(d.withdrawn - known):
         verb = "is" if len(gone) == 1 else "are"
-        # The addresses of an unmanaged record may never have been configured.
+        # Avoid "no longer" for an unmanaged record, whose addresses may never have been configured.
         negation = "not" if d.relation == "foreign" else "no longer"
         where = "discovered" if d.balancer.lb.sources else "configured"
         text = f"{explanations.join_limited(gone)} {verb} {negation} {where}"

@@ -206,8 +206,8 @@ class AgentTracker:
         if agent is None:
             return False
         seen_mono = _seen_mono(report, agent.skew_s)
-        # Accept an older report from an agent that was disconnected, because it first repeats its
-        # latest report after reconnecting.
+        # Accept an older report from an agent that was disconnected, because such an agent resends
+        # its latest report after reconnecting.
         is_back = agent.report is not None and agent.report.cut_off
         if (
             seen_mono < agent.seen_mono
@@ -338,8 +338,9 @@ class AgentTracker:
     def _mark_suspects(self) -> None:
         """Flag the agents whose own network is probably broken.
 
-        An agent is suspect if it reports everything down while others do not, or if it alone
-        reports most endpoints down.
+        An agent is suspect if it votes at least two endpoints down and either of these holds:
+        - It votes no endpoint up, while another agent does.
+        - For most endpoints that it votes on, it alone votes down and another agent votes up.
         """
         votes = {name: agent.votes for name, agent in self._agents.items() if agent.fresh}
         if votes == self._compared:

@@ -229,8 +229,8 @@ class WriteDispatcher:
         drafts: list[ZoneDraft] = []
         for zone, balancers in self._next_zones(context.balancers, unevaluated):
             drafts.append((yield from self._planner.draft(zone, balancers, inputs)))
-        # The guard has seen all withdrawals once no urgent work is queued, because only urgent
-        # names have an address to withdraw.
+        # Every name with an address to withdraw is queued as urgent. So once no urgent work is
+        # queued, the guard has seen all withdrawals.
         is_whole = not (unevaluated.has_urgent or self._to_plan.has_urgent)
         drafts, kept = yield from self._apply_guard(drafts, inputs, is_whole=is_whole)
         actions: list[Action] = []
@@ -254,7 +254,8 @@ class WriteDispatcher:
         if lease is None:
             return []
         if (due := self.active_configuration.due) is not None:
-            # Store the configuration first: the next leader must know which one led to the write.
+            # Store the active configuration before writing, so that the next leader knows which
+            # configuration led to the write.
             commit = self._store.propose_configuration(due, now)
             return actions if commit is None else [*actions, commit]
         decisions.note_guard_changes()

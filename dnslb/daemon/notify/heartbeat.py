@@ -32,7 +32,7 @@ FAILED = "heartbeat-failed"
 _AGAIN = Backoff(first_s=10.0, max_s=EVERY_S)
 """The backoff after a failed heartbeat. Healthchecks.io drops more than five requests a minute."""
 
-# The logger's name differs from the module's, and is kept because JSON logs show it.
+# Keep this logger name, although it differs from the module path: JSON logs show it.
 log = logging.getLogger("dnslb.daemon.heartbeat")
 
 Call = Callable[[float], Awaitable["DeliveryFailure | None"]]
@@ -84,7 +84,8 @@ class Heartbeat:
             except Exception as error:
                 # A bug in the heartbeat must not stop DNS failover.
                 log.exception("the heartbeat failed: this is a bug in dnslb")
-                # The exception's text may contain a secret, which only the log can mask.
+                # Put only the exception's type in the alert: its message may contain a secret, and
+                # only the log masks secrets.
                 name = type(error).__name__
                 self._alert(
                     f"this is a bug in dnslb ({name})", "report this bug, and include dnslb's log"

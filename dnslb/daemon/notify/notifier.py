@@ -34,7 +34,7 @@ DEFECT_S = 60.0
 FAILED = "notify-failed"
 _AGAIN = Backoff(first_s=2.0, max_s=300.0)
 
-# The logger's name differs from the module's, and is kept because JSON logs show it.
+# Keep this logger name, although it differs from the module path: JSON logs show it.
 log = logging.getLogger("dnslb.daemon.notifier")
 
 Deliver = Callable[[Notification, float], Awaitable["DeliveryFailure | None"]]
@@ -108,7 +108,8 @@ class AlertNotifier:
             except Exception as error:
                 # A bug in notifications must not stop DNS failover.
                 log.exception("sending notifications failed: this is a bug in dnslb")
-                # The exception's text may contain a secret, which only the log can mask.
+                # Put only the exception's type in the alert: its message may contain a secret, and
+                # only the log masks secrets.
                 name = type(error).__name__
                 self._alert(
                     f"this is a bug in dnslb ({name})", "report this bug, and include dnslb's log"

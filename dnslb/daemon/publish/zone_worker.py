@@ -52,7 +52,7 @@ from dnslb.model.status import DNS_SERVER, AlertFacts, Status
 from dnslb.net.clock import Clock
 from dnslb.ports import Alerts, Fence, PreparedWrite, Provider, Watched
 
-# The logger's name differs from the module's, and is kept because JSON logs show it.
+# Keep this logger name, although it differs from the module path: JSON logs show it.
 log = logging.getLogger("dnslb.daemon.zone_worker")
 
 MARGIN_S = 0.1
@@ -511,8 +511,8 @@ class ZoneWorker:
 
     async def _write_part(self, plan: Plan) -> WriteReceipt | Failure:
         context = self._context
-        # Check the gate before preparing too, so that a write that cannot be sent wastes no
-        # provider calls.
+        # Check the write gate before preparing the write, not only before sending it, so that a
+        # blocked write wastes no provider calls.
         refusal = self._refuses(plan) or await context.confirm(plan) or self._refuses(plan)
         if refusal is not None:
             return Failure("gated", refusal, jitter=context.jitter())

@@ -58,9 +58,9 @@ class CheckDetector:
     """
 
     def __init__(self) -> None:
-        # The stored checks, by name.
+        # The auto-detected checks that are stored and in effect, by name.
         self.in_force: AutoChecks = {}
-        # The current problem of each name that has one.
+        # The current detection problem, for each name that has a problem.
         self.notes: dict[str, DetectionProblem] = {}
         # The names whose entry in ``notes`` changed; the status builder clears this set.
         self.renoted: set[str] = set()
@@ -148,8 +148,9 @@ class CheckDetector:
         if known is None or known.way.protocol == "tcp":
             seen = self._agreed_responses(lb, details)
             way = detect_check(seen)
-            # If servers start to respond over HTTP only later, wait until that is stable. An ACME
-            # client can listen on port 80 for a few seconds, even on a mail server.
+            # If servers start to respond over HTTP only after the first detection, wait until they
+            # do so steadily. An ACME client can listen on port 80 for a few seconds, even on a mail
+            # server.
             is_new = known is None and lb.name in self.notes
             is_brief = way is not None and way.protocol == "http" and is_new
             if not self._is_stable(lb.name, way if is_brief else None, now) and is_brief:

@@ -41,12 +41,13 @@ class RelocatedOwnership:
         self._zones = zones
         self._store = store
         self._journal = journal
-        # The zones whose marker is being read.
+        # The zones whose ownership marker is being read.
         self._asked: set[str] = set()
-        # For each zone found not to be ours, the state version that must be durable before its
-        # ownership marker is written.
+        # For each zone whose records turned out not to be ours, the state version that records this
+        # result. That version must be durable before we write the zone's ownership marker.
         self._judged: dict[str, int] = {}
-        # The zone of each unconfigured name that a marker listed, until its records are read.
+        # Maps each name that an ownership marker lists, but that is no longer configured, to its
+        # zone. The entry is removed once the name's records have been read.
         self.left_behind: dict[str, str] = {}
 
     @property
