@@ -102,7 +102,7 @@ async def test_advice_suggests_plain_http_unless_headers_are_configured() -> Non
     async with endpoints.serving(serving(lambda *_: GOOD)) as port:
         monitor = Monitor("https", "127.0.0.1", port)
         assert (await explained(monitor)).endswith(f"with http://127.0.0.1:{port}")
-        assert "succeeds" not in await explained(replace(monitor, http=options))
+        assert "check passes" not in await explained(replace(monitor, http=options))
 
 
 async def test_advice_suggests_tcp_check_for_non_http_server() -> None:
@@ -169,7 +169,7 @@ async def test_advice_is_included_in_report_and_repeated_unchanged() -> None:
     async def deliver(report: Report) -> None:
         await trio.lowlevel.checkpoint()
         messages.extend(map(str, report.reasons.values()))
-        if "succeeds" in "".join(messages[-1:]) and prober.counts.bad > 5:
+        if "check passes" in "".join(messages[-1:]) and prober.counts.bad > 5:
             assert report.votes == bytes([DOWN])
             is_repeated.set()
 
@@ -180,5 +180,5 @@ async def test_advice_is_included_in_report_and_repeated_unchanged() -> None:
         with trio.fail_after(PATIENCE_S):
             await is_repeated.wait()
         nursery.cancel_scope.cancel()
-    first = next(i for i, message in enumerate(messages) if "succeeds" in message)
+    first = next(i for i, message in enumerate(messages) if "check passes" in message)
     assert len(set(messages[first:])) == 1
