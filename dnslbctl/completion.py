@@ -14,7 +14,7 @@ from dnslbctl import cli
 from dnslbctl.client import Reply
 from dnslbctl.display_terms import OVERRIDE_LABELS
 from dnslbctl.output import sanitize
-from dnslbctl.pages.changes import difference
+from dnslbctl.pages.changes import summarize_address_diff
 
 Get = Callable[[str], Reply]
 
@@ -274,7 +274,7 @@ _DAEMON_QUERIES: Mapping[str, Callable[[Get], dict[str, str]]] = {
         if order["kind"] in OVERRIDE_LABELS
     },
     "held": lambda get: {
-        change["id"]: f"{change['name']} {difference(change)}"
+        change["id"]: f"{change['name']} {summarize_address_diff(change)}"
         for change in get("/changes").value
         if change["state"] == "held"
     },

@@ -46,7 +46,7 @@ def parse_history(levels: str) -> list[float | None]:
     return [_SHARES.get(level) for level in levels]
 
 
-def times(seconds: Iterable[float], unicode: bool) -> str:
+def duration_sparkline(seconds: Iterable[float], unicode: bool) -> str:
     """Draw a sparkline of durations, from below 0.5 s (lowest bar) to 60 s or more (highest).
 
     In ASCII the bars are the digits 1 to 8.

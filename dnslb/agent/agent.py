@@ -76,7 +76,7 @@ class UpstreamSession:
         return self.upstream.name
 
     @property
-    def works(self) -> bool:
+    def is_working(self) -> bool:
         return self.announced is not None and not self._failures
 
     def status_line(self) -> str | None:
@@ -127,7 +127,7 @@ class UpstreamSession:
             )
         return True
 
-    def find(self, ids: Sequence[str]) -> list[Monitor]:
+    def monitors_by_ids(self, ids: Sequence[str]) -> list[Monitor]:
         """Return the monitors with the given ids in this upstream's list, skipping unknown ids."""
         assert self.announced is not None
         monitors = self.announced.monitors.monitors
@@ -138,7 +138,7 @@ class UpstreamSession:
         """Return whether ``report`` contains results that have not been posted to this upstream."""
         if self.announced is None or report is None:
             return False
-        seen = self._view(self.announced, report)
+        seen = self._votes_for_upstream(self.announced, report)
         known = self._posted or _UpstreamVotes(bytes(len(self.announced.monitors)), seen.complete)
         return seen[:2] != known[:2] or not seen.doubted <= known.doubted
 
@@ -154,7 +154,7 @@ class UpstreamSession:
         expiring: dict[int, float] = {}
         origins: dict[int, OriginNote] = {}
         if report is not None:
-            view = self._view(announced, report)
+            view = self._votes_for_upstream(announced, report)
             said = report.reasons
             index = self._indices(announced, report)
             reasons = {i: said[j] for i, j in enumerate(index) if j is not None and j in said}
@@ -198,7 +198,7 @@ class UpstreamSession:
         if self._failures.pop(what, None) is not None:
             log.info("%s: %s works again", self.name, what)
 
-    def _view(self, announced: FetchedMonitorList, report: Report) -> _UpstreamVotes:
+    def _votes_for_upstream(self, announced: FetchedMonitorList, report: Report) -> _UpstreamVotes:
         votes, reasons = report.votes, report.reasons
         if report.monitors is announced.monitors:
             doubted = [i for i in reasons if votes[i] == UP] if announced.rich else ()
@@ -314,7 +314,7 @@ class ResolvedUpstream:
                 else:
                     failures = 0
                     self._note_answer()
-                    for address in self._follow(found):
+                    for address in self._update_sessions(found):
                         nursery.start_soon(self._run_link, address, keep)
                 if failures and not self._links:
                     await trio.sleep(BACKOFF.delay_s(failures, self._jitter()))
@@ -333,7 +333,7 @@ class ResolvedUpstream:
         finally:
             await link.upstream.aclose()
 
-    def _follow(self, found: Sequence[str]) -> list[str]:
+    def _update_sessions(self, found: Sequence[str]) -> list[str]:
         """Close the sessions of vanished addresses, open sessions to new ones, and return the new
         ones.
         """
@@ -342,7 +342,7 @@ class ResolvedUpstream:
             for address in self._links
         }
         for address, absences in self._absences.items():
-            if absences >= (ABSENCES_MAX if self._links[address].works else 2):
+            if absences >= (ABSENCES_MAX if self._links[address].is_working else 2):
                 log.info("%s: %s is no longer in DNS; stopped reporting to it", self.url, address)
                 del self._links[address]
                 self._scopes.pop(address).cancel()
@@ -457,7 +457,7 @@ class HealthAgent:
         """Report to one upstream forever, retrying with back-off (mode "all")."""
         failures = 0
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._listen, link)
+            nursery.start_soon(self._poll_recheck_requests, link)
             while True:
                 posts = link.posts
                 # The session has already logged the error.
@@ -507,7 +507,7 @@ class HealthAgent:
                     return
 
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._listen, link)
+            nursery.start_soon(self._poll_recheck_requests, link)
             if better:
                 nursery.start_soon(look_out)
             with contextlib.suppress(UpstreamError):
@@ -533,13 +533,13 @@ class HealthAgent:
             with trio.move_on_after(max(0.0, due_at_mono - self._clock.now().mono)):
                 await self._newest.wait_changed(revision)
 
-    async def _listen(self, link: UpstreamSession) -> None:
+    async def _poll_recheck_requests(self, link: UpstreamSession) -> None:
         """Long-poll the upstream for monitors that other agents see failing, and recheck them.
 
         This only speeds up detection; if it fails, the regular checks still find the outage.
         """
         await link.shares_doubts.wait()
-        listener, failures = link.upstream.listener(), 0
+        listener, failures = link.upstream.new_long_poll_client(), 0
         try:
             while True:
                 try:
@@ -550,9 +550,9 @@ class HealthAgent:
                     await trio.sleep(BACKOFF.delay_s(failures, self._jitter()))
                     continue
                 failures = 0
-                self._doubt(link.find(ids))
+                self._doubt(link.monitors_by_ids(ids))
                 anew = [id_.removeprefix(ANEW) for id_ in ids if id_.startswith(ANEW)]
-                self._recheck(link.find(anew))
+                self._recheck(link.monitors_by_ids(anew))
                 await trio.sleep(GAP_S)
         finally:
             await listener.aclose()

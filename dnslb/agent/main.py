@@ -50,9 +50,9 @@ def run(argv: Sequence[str]) -> int:
         return 0
     findings = ProblemCollector()
     options = read_options(argv, socket.gethostname(), findings)
-    context = _open_files(options.tls, findings)
+    context = _load_tls_files(options.tls, findings)
     if context is None or findings.has_errors:
-        return _refuse(list(map(str, findings.problems)))
+        return _print_errors(list(map(str, findings.problems)))
     _set_up_logging(options)
     log.info("dnslb %s starting as an agent", __version__)
     raise_descriptor_limit()
@@ -73,7 +73,7 @@ def run(argv: Sequence[str]) -> int:
         trio.run(_run, options, context)
     except* LocalError as group:
         faults += [str(error) for error in leaf_exceptions(group)]
-    return _refuse(faults) if faults else 0
+    return _print_errors(faults) if faults else 0
 
 
 async def _run(options: Options, context: ReloadingContext) -> None:
@@ -150,13 +150,13 @@ class _LateChecks:
         self._are_late = sentence is not None
 
 
-def _refuse(sentences: Sequence[str]) -> int:
+def _print_errors(sentences: Sequence[str]) -> int:
     for sentence in sentences:
         print_error(f"dnslb agent: {sentence}", sys.stderr)
     return 1
 
 
-def _open_files(files: TlsFiles, findings: ProblemCollector) -> ReloadingContext | None:
+def _load_tls_files(files: TlsFiles, findings: ProblemCollector) -> ReloadingContext | None:
     """Load the TLS files; return None if none are given, or after recording an error."""
     if files == TlsFiles():
         return None
@@ -175,7 +175,7 @@ class _TextFormatter(logging.Formatter):
         self._dated = dated
 
     def format(self, record: logging.LogRecord) -> str:
-        at = f"{_at(record)} " if self._dated else ""
+        at = f"{_format_timestamp(record)} " if self._dated else ""
         return f"{at}{record.levelname.lower()} {super().format(record)}"
 
 
@@ -183,11 +183,11 @@ class _JsonFormatter(logging.Formatter):
     """Formats each log record as one JSON object, with the Go healthagent's keys."""
 
     def format(self, record: logging.LogRecord) -> str:
-        entry = {"time": _at(record), "level": record.levelname.lower()}
+        entry = {"time": _format_timestamp(record), "level": record.levelname.lower()}
         return json.dumps({**entry, "msg": super().format(record)}, ensure_ascii=False)
 
 
-def _at(record: logging.LogRecord) -> str:
+def _format_timestamp(record: logging.LogRecord) -> str:
     at = datetime.fromtimestamp(record.created, UTC)
     return at.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 

@@ -67,7 +67,7 @@ def _seconds(low: float, high: float) -> ValueKind[float]:
     return ValueKind("S", f"{low:g} to {high:g} seconds", read)
 
 
-def _place(text: str) -> tuple[str, int]:
+def _parse_host_port(text: str) -> tuple[str, int]:
     try:
         return split_address(text)
     except ValueError as error:
@@ -79,7 +79,7 @@ def _place(text: str) -> tuple[str, int]:
 UPSTREAM: ValueKind[str] = ValueKind("URL", "https://host[:port]", _upstream)
 AGENT = text_matching("[!-~]{1,253}", "up to 253 printable ASCII characters, no spaces", "NAME")
 PLACE: ValueKind[tuple[str, int]] = ValueKind(
-    "HOST:PORT", "host:port with a port from 0 to 65535", _place
+    "HOST:PORT", "host:port with a port from 0 to 65535", _parse_host_port
 )
 FILE = PATH.with_placeholder("FILE")
 

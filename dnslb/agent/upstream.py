@@ -111,7 +111,7 @@ class Upstream:
             REASONS_HEADER in answer.headers,
         )
 
-    def listener(self) -> Upstream:
+    def new_long_poll_client(self) -> Upstream:
         """Return a second client for this upstream, with its own connection for `poll_rechecks`."""
         timeout_s = DOUBTS_WAIT_S + self._timeout_s
         return Upstream(

@@ -38,12 +38,12 @@ from dnslb.config.flag_types import (
     Flag,
     Requirement,
     choice,
+    count_or_percentage,
     duration,
     flags_of,
     host_port,
     integer,
     list_of,
-    number_or_share,
     split_lb_items,
 )
 from dnslb.config.notify import NotifyConfig
@@ -199,7 +199,7 @@ class Config:
     )
     warn_below: Flag[int | float] = Flag(
         "warn-below",
-        number_or_share(0, 1000),
+        count_or_percentage(0, 1000),
         0,
         "raise a warning for an unhealthy endpoint if its load balancer has fewer healthy "
         "endpoints than this number or percentage; 100% always warns, 0 never does",

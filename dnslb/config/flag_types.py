@@ -23,7 +23,7 @@ from dnslb.config.value_parsing import (
     format_duration,
     is_world_readable,
     parse_duration,
-    parse_share,
+    parse_percentage,
     read_secret,
     world_readable_warning,
 )
@@ -177,15 +177,15 @@ def whole_seconds(low: int, high: int) -> ValueKind[int]:
     return ValueKind("D", expected, read, (int, str))
 
 
-SHARE: ValueKind[float] = ValueKind("N%", EXPECTED_SHARE, parse_share)
+SHARE: ValueKind[float] = ValueKind("N%", EXPECTED_SHARE, parse_percentage)
 
 
-def number_or_share(low: int, high: int) -> ValueKind[int | float]:
+def count_or_percentage(low: int, high: int) -> ValueKind[int | float]:
     """Return the type of a count (parsed as int) or a percentage (float, even for 0% and 100%)."""
     number = integer(low, high)
 
     def read(text: str) -> int | float:
-        return parse_share(text) if text.endswith("%") else number.read(text)
+        return parse_percentage(text) if text.endswith("%") else number.read(text)
 
     return ValueKind("N|N%", f"{number.expected}, or {EXPECTED_SHARE}", read, (int, str))
 

@@ -25,11 +25,11 @@ from dnslb.config.flag_types import (
     ValueKind,
     ValueReader,
     choice,
+    count_or_percentage,
     duration,
     flags_of,
     integer,
     list_of,
-    number_or_share,
     whole_seconds,
 )
 from dnslb.config.http_options import HEADERS
@@ -318,7 +318,7 @@ class PolicyKeys:
     )
     min_published = Flag[Any](
         "min-published",
-        number_or_share(0, 1000),
+        count_or_percentage(0, 1000),
         None,
         "minimum number of addresses to keep in DNS, even if some are unhealthy; a number "
         "counts IPv4 and IPv6 together, a percentage applies to each family",

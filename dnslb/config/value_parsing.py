@@ -44,7 +44,7 @@ def format_duration(seconds: float) -> str:
     return "".join(parts)
 
 
-def parse_share(text: str) -> float:
+def parse_percentage(text: str) -> float:
     """Parse a percentage such as ``"50%"`` into a fraction (0.5).
 
     A bare number is rejected, because 1 could mean 1% or 100%.

@@ -103,7 +103,7 @@ class Discovery:
         self._all_answered = trio.Event()
         self._update_watched()
 
-    def lead(self, leads: bool) -> None:
+    def set_leading(self, leads: bool) -> None:
         """Start or stop polling as this instance gains or loses leadership.
 
         Cached lookups are dropped, because they may be stale by the time it leads again.
@@ -223,14 +223,14 @@ class Discovery:
         """Create the address lookup for a host name, seeded with the addresses in effect."""
         known = list(self._index().hosts.get(name.removesuffix("."), ()))
         ask = partial(self._resolver().find_addresses, name)
-        return RecordTracker(ask, known, self._clock, partial(self._is_dead, place))
+        return RecordTracker(ask, known, self._clock, partial(self._is_unhealthy_everywhere, place))
 
     def _index(self) -> _Index:
         if self._indexed.found is not self.in_force:
             self._indexed = _Index(self.in_force)
         return self._indexed
 
-    def _is_dead(self, place: str, address: str) -> bool:
+    def _is_unhealthy_everywhere(self, place: str, address: str) -> bool:
         """Return whether the address is unhealthy in every load balancer that uses this discovery
         source.
         """
@@ -239,7 +239,9 @@ class Discovery:
     def _is_service_down(self, place: str, service: SrvRecord) -> bool:
         """Return whether all addresses of an SRV target are unhealthy."""
         lookup = self._names.get(place, {}).get(f"{service.host}.")
-        return lookup is not None and all(self._is_dead(place, one) for one in lookup.known)
+        return lookup is not None and all(
+            self._is_unhealthy_everywhere(place, one) for one in lookup.known
+        )
 
     def _report_problems(self, place: str, problems: Collection[str], known: int) -> None:
         if not problems:

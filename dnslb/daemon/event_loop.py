@@ -439,9 +439,9 @@ class Reconciler:
         elif isinstance(event, LeaseChanged):
             self._leads = event.lease is not None
         actions = await self._decide(event, began)
-        self.carry_out(actions)
+        self.execute_actions(actions)
         ended_mono = self._clock.now().mono
-        self._rested_mono = ended_mono + self._rest_s(ended_mono - began.mono)
+        self._rested_mono = ended_mono + self._batching_delay_s(ended_mono - began.mono)
         return actions
 
     async def _decide(self, event: Event, now: Now) -> list[Action]:
@@ -457,13 +457,13 @@ class Reconciler:
                 await trio.lowlevel.checkpoint()
                 turn_ends_mono = mono_s() + TURN_S
 
-    def _rest_s(self, took_s: float) -> float:
+    def _batching_delay_s(self, took_s: float) -> float:
         """Return how long to batch non-urgent events after a pass that took ``took_s``."""
         if self._leads:
             return min(_REST_SHARE * took_s, _REST_S_MAX)
         return 0.0 if len(self._mailbox) else FOLLOWER_REST_S
 
-    def carry_out(self, actions: Iterable[Action]) -> None:
+    def execute_actions(self, actions: Iterable[Action]) -> None:
         """Execute the controller's actions in order. Zone actions require `run` to be running."""
         for action in actions:
             self._carry_out(action)

@@ -50,8 +50,8 @@ if TYPE_CHECKING:
     from dnslb.providers.bind.server import TsigKey
     from dnslb.providers.zonefile.reload_verification import Ask
     from dnslb.verify.dns_query import DnsQueryClient
-    from dnslb.verify.served_text import ServedTexts
     from dnslb.verify.servers import ServerFinder
+    from dnslb.verify.txt_query import TxtRecordQuerier
 
 
 def make_coordinator(
@@ -150,11 +150,11 @@ def _file(config: Config, file: FileConfig, clock: Clock, beside: bool) -> Provi
     keeps_files = not beside and _keeps_files(config)
 
     @cache
-    def served_texts() -> ServedTexts:
-        from dnslb.verify.served_text import ServedTexts  # noqa: PLC0415 - lazy: start-up
+    def served_texts() -> TxtRecordQuerier:
+        from dnslb.verify.txt_query import TxtRecordQuerier  # noqa: PLC0415 - lazy: start-up
 
         exchange, finder = make_dns_clients(config, publication)
-        return ServedTexts(finder, exchange)
+        return TxtRecordQuerier(finder, exchange)
 
     async def ask_text(zone: str, name: str) -> Collection[ServedText]:
         return await served_texts().ask(zone, name)
@@ -198,12 +198,12 @@ def _ask_serials(servers: tuple[tuple[str, int], ...]) -> Ask:
     from dnslb.verify.dns_query import DnsQueryClient  # noqa: PLC0415 - lazy: start-up
     from dnslb.verify.servers import (  # noqa: PLC0415 - lazy: start-up
         NameServersUnknown,
-        ServedSerials,
         ServerFinder,
+        ZoneSerialQuerier,
     )
 
     exchange = DnsQueryClient()
-    serials = ServedSerials(ServerFinder(exchange, named=servers), exchange)
+    serials = ZoneSerialQuerier(ServerFinder(exchange, named=servers), exchange)
 
     async def ask(zone: str) -> Collection[ServerSerial]:
         try:

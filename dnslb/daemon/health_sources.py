@@ -91,7 +91,7 @@ class HealthSources:
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
             for source in (*self._opened, *self._more):
-                nursery.start_soon(source.run, self._pass_on, self._monitors)
+                nursery.start_soon(source.run, self._forward_report, self._monitors)
             self._start_or_stop_prober()
             task_status.started()
             await trio.sleep_forever()
@@ -110,12 +110,12 @@ class HealthSources:
             self._prober.set_report_max_age(settings.report_max_age_s)
         self._start_or_stop_prober()
 
-    def void_in_flight(self) -> None:
+    def discard_checks_in_flight(self) -> None:
         """Discard the results of checks that were in progress during a long event loop stall."""
         if self._prober is not None:
             self._prober.discard_in_flight()
 
-    async def _pass_on(self, report: Report) -> None:
+    async def _forward_report(self, report: Report) -> None:
         """Pass a health report to the other members and the controller.
 
         Implements `dnslb.ports.Deliver`.
@@ -236,7 +236,7 @@ class HealthSources:
 
     async def _probe(self, prober: factory.LocalSource, scope: trio.CancelScope) -> None:
         with scope:
-            await prober.run(self._pass_on, self._monitors)
+            await prober.run(self._forward_report, self._monitors)
 
 
 DOUBTS_MAX = 100

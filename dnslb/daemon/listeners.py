@@ -48,7 +48,7 @@ from dnslb.net.shared_port import SharedPort
 from dnslb.net.tls import (
     CertificateNames,
     OwnCertificate,
-    RefusedByPeers,
+    OwnCertificateRejected,
     ReloadingContext,
     TlsError,
     TlsFiles,
@@ -254,7 +254,7 @@ class RaftListener:
     async def open(self) -> None:
         """Read the certificates and open the sockets. Raises `TlsError` or `ListenError`."""
         config = self._config
-        self.open_files()
+        self.load_certificates()
         if config.tls is None and config.insecure:
             log.warning(
                 "--raft-insecure: anyone who can reach %s can impersonate a member and "
@@ -265,7 +265,7 @@ class RaftListener:
             )
         self._listeners = await open_tcp(config.bind.port, config.bind.host)
 
-    def open_files(self) -> None:
+    def load_certificates(self) -> None:
         """Read the certificates, if TLS is configured. Raises `TlsError`."""
         config = self._config
         if config.tls is not None:
@@ -279,14 +279,14 @@ class RaftListener:
     # ----------------------------------------------------------------------- our own certificate
 
     def _server_context(self, files: TlsFiles) -> ssl.SSLContext:
-        self._own = self._check(files)
+        self._own = self._validate_own_certificate(files)
         return server_context(files)
 
     def _client_context(self, files: TlsFiles) -> ssl.SSLContext:
-        self._check(files)
+        self._validate_own_certificate(files)
         return client_context(files)
 
-    def _check(self, files: TlsFiles) -> OwnCertificate:
+    def _validate_own_certificate(self, files: TlsFiles) -> OwnCertificate:
         """Validate this member's certificate now, rather than letting its peers reject it later.
 
         Raises `TlsError` if they would.
@@ -298,7 +298,7 @@ class RaftListener:
         )
         try:
             own = read_own_certificate(files, host)
-        except RefusedByPeers as error:
+        except OwnCertificateRejected as error:
             raise TlsError(f"{error}; {step}", file=error.file) from error
         why = own.names.why_not_member(self._instance_id)
         if why is not None:

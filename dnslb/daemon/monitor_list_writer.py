@@ -134,7 +134,7 @@ class MonitorListWorker:
         if prepared is None or self._gate.refuses_token(token) is not None:
             return False
         began_mono = self._clock.now().mono
-        with self._gate.pass_through(token, SEND_S_MAX):
+        with self._gate.write_scope(token, SEND_S_MAX):
             await prepared.send()
             self._observe_s(self._clock.now().mono - began_mono)
             log.info("the agents' list of health checks was written to etcd")

@@ -155,7 +155,7 @@ def _start_exit_watchdog() -> None:
     asked = _ExitWatchdog()
     threading.Thread(target=asked.wait_and_end, name="dnslb end", daemon=True).start()
     for number in STOP_SIGNALS:
-        asked.tell_before(number)
+        asked.wrap_signal_handler(number)
 
 
 class _ExitWatchdog:
@@ -169,7 +169,7 @@ class _ExitWatchdog:
         self._read, self._write = os.pipe2(os.O_CLOEXEC)
         os.set_blocking(self._write, False)
 
-    def tell_before(self, number: signal.Signals) -> None:
+    def wrap_signal_handler(self, number: signal.Signals) -> None:
         """Wrap trio's handler for a signal so that the watchdog starts even if the event loop is
         blocked.
         """

@@ -185,7 +185,7 @@ class ChangeHistory:
             self._to_applied_view(view, view.attempts + 1, now)
             for view in self._pop_in_flight(plan)
         ]
-        self._add_done(rows)
+        self._add_finished(rows)
         self.revision += 1
         return rows
 
@@ -200,11 +200,11 @@ class ChangeHistory:
         ]
         ids = {row.id for row in rows}
         here.open = [row for row in here.open if row.id not in ids]
-        self._add_done([self._to_applied_view(row, row.attempts, now) for row in rows])
+        self._add_finished([self._to_applied_view(row, row.attempts, now) for row in rows])
         self._prune(zone, here)
         self.revision += 1
 
-    def _add_done(self, rows: list[ChangeView]) -> None:
+    def _add_finished(self, rows: list[ChangeView]) -> None:
         # Leave test writes out of the history; the provider reports their result. A test write
         # changes no address, so it would look published even if the name server never loaded it.
         rows = [row for row in rows if not row.is_test_write]

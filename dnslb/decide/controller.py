@@ -233,7 +233,7 @@ class Controller:
             case ZoneLookupEnded():
                 self._on_zone_found(event, now)
             case MarkerClaimEnded():
-                self._on_fence_taken(event, now)
+                self._on_marker_claim_ended(event, now)
             case MarkerRead(zone, token, failure):
                 self._zones.news.add(zone)
                 if failure is None:
@@ -382,7 +382,7 @@ class Controller:
         if result is None and (zone := self._zones.of_owner.get(name)) is not None:
             self._evaluate_soon(self._zones.names_in(zone))
 
-    def _on_fence_taken(self, event: MarkerClaimEnded, now: Now) -> None:
+    def _on_marker_claim_ended(self, event: MarkerClaimEnded, now: Now) -> None:
         self._zones.news.add(event.zone)
         zone, failure = self._zones.by_name.get(event.zone), event.failure
         if zone is None or zone.taking != event.token:

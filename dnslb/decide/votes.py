@@ -361,7 +361,7 @@ class AgentTracker:
         for agent in self._agents.values():
             agent.complete_mono = float("-inf")
 
-    def rounds_since(self, since_mono: float) -> int:
+    def count_full_rounds_since(self, since_mono: float) -> int:
         """Return how many agents have reported a full round of checks since ``since_mono``."""
         return sum(agent.complete_mono >= since_mono for agent in self._agents.values())
 

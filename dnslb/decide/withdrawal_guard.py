@@ -604,7 +604,7 @@ class StartupGate:
             return
         heard = 0
         if self._stalled_mono is not None:
-            heard = agents.rounds_since(self._stalled_mono)
+            heard = agents.count_full_rounds_since(self._stalled_mono)
             if heard >= settings.quorum:
                 self._stalled_mono = None
                 self.no_withdrawals = None
@@ -612,7 +612,7 @@ class StartupGate:
                 what = "after an event loop stall (dnslb was briefly unresponsive), withdrawals"
                 self.no_withdrawals = _describe_wait(what, settings)
         if not self._opened:
-            heard = agents.rounds_since(self._started_mono)
+            heard = agents.count_full_rounds_since(self._started_mono)
             self._opened = heard >= settings.quorum
             self.closed = None if self._opened else _describe_wait("DNS updates", settings)
         why = self.closed or self.no_withdrawals

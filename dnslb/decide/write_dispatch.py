@@ -600,7 +600,7 @@ class WriteDispatcher:
         self._zones.record_provider_result(plan.zone, None, None)
         if zone is not None:
             zone.record_receipt(plan, result, now)
-            self._close_written_names(plan, zone)
+            self._mark_written_names_in_sync(plan, zone)
             self.verification.expect(zone, {c.key: plan.id for c in plan.changes}, now)
         self.history.record_applied(plan, now)
         self._remember_written(plan, result, set() if zone is None else zone.keys_in_flight())
@@ -632,7 +632,7 @@ class WriteDispatcher:
         self._store.decisions.guard.release_held(key, addresses)
         self._store.mark_consumed(held_ids=[approval])
 
-    def _close_written_names(self, written: Plan, zone: ZoneState) -> None:
+    def _mark_written_names_in_sync(self, written: Plan, zone: ZoneState) -> None:
         """Mark names as in sync once their health changes are written, so they are not planned
         again.
 

@@ -36,7 +36,7 @@ from dnslb.election.state_directory import (
     stamp_at,
 )
 from dnslb.errors import StoreError
-from dnslb.model.lease import NOBODYS_EPOCH, FencingToken, Lease, next_epoch, next_run
+from dnslb.model.lease import NOBODYS_EPOCH, FencingToken, Lease, next_epoch, next_run_nonce
 from dnslb.model.stored_state import StateChange, StoredState
 from dnslb.net.clock import Clock
 from dnslb.net.file_access import sync_directory
@@ -333,7 +333,7 @@ class StateFileStore:
             epoch = saved.epoch or next_epoch(self._clock.now().wall, NOBODYS_EPOCH)
             runs = saved.runs
             if random_text:
-                runs = (*runs, next_run(runs, random_text))[-RUNS_MAX:]
+                runs = (*runs, next_run_nonce(runs, random_text))[-RUNS_MAX:]
             await self._store(replace(saved, epoch=epoch, clean_stop=False, runs=runs))
             return RunStart(epoch, saved.clean_stop, runs)
 

@@ -356,7 +356,7 @@ class EventWriter:
             case LeaseChanged(lease):
                 self._newest["lease"] = event, now
                 if lease is None:
-                    self._forget_sightings()
+                    self._forget_propagation_results()
             case StateLoaded():
                 self._newest["state"] = event, now
             case Committed(_, state):
@@ -372,7 +372,7 @@ class EventWriter:
                     if isinstance(answer, PublicationChecked):
                         self.remember(answer, now)
 
-    def _forget_sightings(self) -> None:
+    def _forget_propagation_results(self) -> None:
         for known in [one for one in self._newest if one.startswith("sighted ")]:
             del self._newest[known]
 

@@ -123,10 +123,10 @@ class Simulation:
 
     def configure(self, real: Settings) -> None:
         self._real, before = real, self._settings
-        if self._combined() != before:
+        if self._merge_with_real_settings() != before:
             self._configure()
 
-    def _combined(self) -> Settings:
+    def _merge_with_real_settings(self) -> Settings:
         real = self._real
         tried = real if self._tried is None else self._tried
         return replace(
@@ -144,7 +144,7 @@ class Simulation:
         )
 
     def _configure(self) -> None:
-        self._settings = self._combined()
+        self._settings = self._merge_with_real_settings()
         self.deliver(SettingsChanged(self._settings))
 
     def _load(self) -> None:
@@ -214,12 +214,12 @@ class Simulation:
                     return
                 waiting.append(DeadlineReached())
             for action in self._controller.step(_pop_event(waiting), self.now):
-                waiting.extend(self._carry_out(action))
+                waiting.extend(self._execute_action(action))
         raise RuntimeError(
             "the simulation did not finish because of an internal error; please report this bug"
         )
 
-    def _carry_out(self, action: Action) -> Iterator[Event]:
+    def _execute_action(self, action: Action) -> Iterator[Event]:
         match action:
             case FindZones(names):
                 yield from (ZoneLookupEnded(name, self._zone_of(name)) for name in names)

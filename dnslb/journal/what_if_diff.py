@@ -82,7 +82,7 @@ def _pair(
     pairs = sorted(
         (abs(other.wall - rows[index].wall), number, index)
         for number, other in enumerate(retold)
-        for index in _near(rows, alike.get(sort(other), []), other.wall)
+        for index in _indexes_near_time(rows, alike.get(sort(other), []), other.wall)
     )
     paired: set[int] = set()
     for _, number, index in pairs:
@@ -103,20 +103,22 @@ def _match_merged_changes(
     """
     rows = []
     for row in real:
-        if row.retold_wall is None and (steps := _steps(row, retold)):
+        if row.retold_wall is None and (steps := _equivalent_sequence(row, retold)):
             row = row._replace(retold_wall=steps[-1].retold_wall)  # noqa: PLW2901
             retold = [other for other in retold if other not in steps]
         rows.append(row)
     left = []
     for other in retold:
-        if steps := _steps(other, [row for row in rows if row.retold_wall is None]):
+        if steps := _equivalent_sequence(other, [row for row in rows if row.retold_wall is None]):
             rows = [r._replace(retold_wall=other.wall) if r in steps else r for r in rows]
         else:
             left.append(other)
     return rows, left
 
 
-def _steps(whole: ChangeComparison, parts: Sequence[ChangeComparison]) -> list[ChangeComparison]:
+def _equivalent_sequence(
+    whole: ChangeComparison, parts: Sequence[ChangeComparison]
+) -> list[ChangeComparison]:
     """Return consecutive ``parts`` whose combined effect equals ``whole``, or an empty list."""
     steps: list[ChangeComparison] = []
     at = sorted(whole.before)
@@ -136,7 +138,9 @@ def _wall(row: ChangeComparison) -> float:
     return row.wall
 
 
-def _near(rows: Sequence[ChangeComparison], indexes: Sequence[int], wall: float) -> Sequence[int]:
+def _indexes_near_time(
+    rows: Sequence[ChangeComparison], indexes: Sequence[int], wall: float
+) -> Sequence[int]:
     """Return the time-ordered ``indexes`` whose changes are within `SAME_S_MAX` of ``wall``."""
     first = bisect_left(indexes, wall - SAME_S_MAX, key=lambda index: rows[index].wall)
     end = bisect_right(indexes, wall + SAME_S_MAX, key=lambda index: rows[index].wall)

@@ -49,7 +49,7 @@ class EndpointTotals:
     withdrawal_s: float = 0.0
     """The total time from the start of those outages until the withdrawal."""
 
-    def turn(self, state: VerdictState | None, mono: float) -> None:
+    def record_state(self, state: VerdictState | None, mono: float) -> None:
         self.seen.record_transition(state, max(mono, self.seen.since))
 
 
@@ -106,7 +106,7 @@ class EndpointTally:
         known = self._of.get(view.name, {})
         if view.frozen is not None:  # a frozen load balancer lists no endpoints
             for totals in known.values():
-                totals.turn("unknown", mono)
+                totals.record_state("unknown", mono)
             self._of[view.name] = known
             return
         found = self._of[view.name] = {}
@@ -114,7 +114,7 @@ class EndpointTally:
             key = one.endpoint.label, one.endpoint.address
             totals = known.get(key) or EndpointTotals(AvailabilityStats(view.name))
             if totals.seen.state != one.verdict.state:
-                totals.turn(one.verdict.state, mono)
+                totals.record_state(one.verdict.state, mono)
             found[key] = totals
 
     def _record_withdrawals(self, change: ChangeView, mono: float) -> None:
@@ -130,5 +130,5 @@ class EndpointTally:
         """
         for lb, endpoints in self._of.items():
             for (endpoint, address), totals in endpoints.items():
-                totals.turn(totals.seen.state, mono)
+                totals.record_state(totals.seen.state, mono)
                 yield (lb, endpoint, address), totals

@@ -287,7 +287,7 @@ def _verdicts(s: _Scrape) -> dict[str, float] | None:
     return None if verdicts is None else {word: verdicts.get(word, 0) for word in VOTE_WORDS}
 
 
-def _effects(status: Status) -> Iterator[StatusAlert]:
+def _alerts_without_outages(status: Status) -> Iterator[StatusAlert]:
     """Return the status's alerts, excluding the outage alerts that only summarize others."""
     return (row for row in status.attention if row.kind != OUTAGE)
 
@@ -557,13 +557,13 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     _gauge(
         "dnslb_attention",
         "Firing alerts, by severity.",
-        lambda s: _count((row.severity for row in _effects(s.status)), SEVERITIES),
+        lambda s: _count((row.severity for row in _alerts_without_outages(s.status)), SEVERITIES),
         by=("severity",),
     ),
     _gauge(
         "dnslb_attention_rows",
         "Firing alerts, by kind (as in `dnslbctl --json status`) and severity; absent if none.",
-        lambda s: Counter((row.kind, row.severity) for row in _effects(s.status)),
+        lambda s: Counter((row.kind, row.severity) for row in _alerts_without_outages(s.status)),
         by=("kind", "severity"),
     ),
     _gauge(

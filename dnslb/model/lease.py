@@ -45,7 +45,7 @@ class Takeover:
     """The names that we manage in the zone. The marker lists as many as fit."""
 
 
-def next_run(runs: Sequence[str], random_text: str) -> str:
+def next_run_nonce(runs: Sequence[str], random_text: str) -> str:
     """Return the nonce for a single instance's next run: a sequence number plus ``random_text``."""
     number = _run_number(runs[-1]) if runs else None
     return f"r{(number or 0) + 1}.{random_text}"

@@ -101,7 +101,7 @@ def serial_distance(before: int, after: int) -> int:
     return ahead if ahead < _HALF else ahead - _WHOLE
 
 
-def is_newer(serial: int, than: int) -> bool:
+def is_newer_serial(serial: int, than: int) -> bool:
     return serial_distance(than, serial) > 0
 
 

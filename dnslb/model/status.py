@@ -97,7 +97,7 @@ class StatusAlert(NamedTuple):
         return cls(severity, kind, subject, 0.0, sentence, next_step, facts=facts)
 
 
-def worst(severities: Iterable[Severity]) -> Severity:
+def worst_severity(severities: Iterable[Severity]) -> Severity:
     return min(severities, key=SEVERITIES.index)
 
 

@@ -558,7 +558,7 @@ NO_CHECK_TIME = 0x200000
 ROUNDS_MAX = 10
 
 
-class RefusedByPeers(TlsError):
+class OwnCertificateRejected(TlsError):
     """Peers that use the same CA file would reject this instance's certificate."""
 
 
@@ -576,8 +576,8 @@ def read_own_certificate(files: TlsFiles, host: str) -> OwnCertificate:
 
     The standard library exposes a certificate's names only to a peer that has verified it, so this
     performs a handshake with itself in memory. The caller must check expiry. Raises `TlsError` if
-    the files are unusable, and `RefusedByPeers` if peers would reject the certificate for client or
-    server use.
+    the files are unusable, and `OwnCertificateRejected` if peers would reject the certificate for
+    client or server use.
     """
     contexts = server_context(files), client_context(files)
     for context in contexts:
@@ -594,7 +594,7 @@ def read_own_certificate(files: TlsFiles, host: str) -> OwnCertificate:
         why = _VERIFY_SENTENCES.get(error.verify_code, error.verify_message)
         if error.verify_code in _NOT_OF_OUR_CA:
             why = f"it is not signed by {files.ca}"
-        raise RefusedByPeers(
+        raise OwnCertificateRejected(
             f"{files.cert} would be rejected by peers connecting to {host}: {why}"
         ) from error
     except ssl.SSLError as error:

@@ -163,7 +163,7 @@ class DelegationChecker:
         _, response = await self._first_answer(hosts, Question(zone, "NS", dnssec=True))
         if response is None:
             return None
-        found = {rrs.rtype: rrs for rrs in _all_at(zone, response)}
+        found = {rrs.rtype: rrs for rrs in _records_at(zone, response)}
         if NS not in found:
             return None
         targets = (decode_name(rdata).lower() for rdata in found[NS].rdatas)
@@ -219,7 +219,7 @@ class DelegationChecker:
             ends = [
                 # Bytes 8 to 11 of an RRSIG record are the signature's expiry time (RFC 4034 3.1).
                 float(int.from_bytes(rdata[8:12], "big"))
-                for rrs in _all_at(zone, response)
+                for rrs in _records_at(zone, response)
                 if rrs.rtype == RRSIG
                 for rdata in rrs.rdatas
             ]
@@ -228,7 +228,7 @@ class DelegationChecker:
         return ""
 
 
-def _all_at(name: str, response: DnsResponse) -> Iterator[ParsedRRset]:
+def _records_at(name: str, response: DnsResponse) -> Iterator[ParsedRRset]:
     """Return the response's records for ``name`` from both the answer and authority sections."""
     owner = encode_name(name)
     return (rrs for rrs in (*response.answer, *response.authority) if rrs.owner == owner)

@@ -50,11 +50,14 @@ class HttpsHintChecker:
                 self._set_alert(name, set())
             for name, addresses in dead.items():
                 found = self._standing.records(name)
-                if found is not None and (hints := await self._ask(found[0], name)) is not None:
+                if (
+                    found is not None
+                    and (hints := await self._query_hints(found[0], name)) is not None
+                ):
                     self._set_alert(name, hints & set(addresses))
                 await trio.sleep(NAME_S)
 
-    async def _ask(self, zone: str, name: str) -> set[str] | None:
+    async def _query_hints(self, zone: str, name: str) -> set[str] | None:
         """Return the address hints served by the first name server that responds, or None if none
         does.
         """

@@ -77,9 +77,11 @@ class PeriodicChecker:
         while (left_s := end_mono - self._clock.now().mono) > 0:
             await trio.sleep(min(left_s, LOOK_S))
             for zone, doubts in list(self._doubts.items()):
-                self._review(zone, doubts)
+                self._drop_resolved_mismatches(zone, doubts)
 
-    def _review(self, zone: str, doubts: Mapping[RRsetKey, ExpectedRRset]) -> None:
+    def _drop_resolved_mismatches(
+        self, zone: str, doubts: Mapping[RRsetKey, ExpectedRRset]
+    ) -> None:
         """Stop tracking records for which a server gave an unexpected response, where that is now
         moot.
 
@@ -115,7 +117,7 @@ class PeriodicChecker:
         wrong: set[RRsetKey] = set()
 
         async def ask(server: NameServer, key: RRsetKey) -> None:
-            if not await self._is_right(zone, server, key, records[key]):
+            if not await self._serves_expected(zone, server, key, records[key]):
                 wrong.add(key)
 
         async with trio.open_nursery() as nursery:
@@ -132,7 +134,7 @@ class PeriodicChecker:
             if self._paces[zone].is_due(now.mono):
                 self._standing.report_mismatch(zone)
 
-    async def _is_right(
+    async def _serves_expected(
         self, zone: str, server: NameServer, key: RRsetKey, values: tuple[str, ...]
     ) -> bool:
         """Return whether the server returns ``values``.
@@ -142,7 +144,7 @@ class PeriodicChecker:
         """
         answer = await self._exchange.ask(server, Question(*key), ASK_S_MAX)
         if isinstance(answer, QueryFailure):
-            return answer.unreachable or not self._watch.is_of_zone(zone, server)
+            return answer.unreachable or not self._watch.must_serve_zone(zone, server)
         return answer.alias is None and frozenset(answer.values) == frozenset(values)
 
 

@@ -24,7 +24,7 @@ from dnslb.model.records import (
     SerialComparison,
     ServerLag,
     VerificationReport,
-    is_newer,
+    is_newer_serial,
 )
 from dnslb.net.clock import Backoff, Clock
 from dnslb.net.own_address import is_local_address
@@ -203,7 +203,7 @@ class ServerWatch:
                 return True
             self._note_progress(key, answer)
         elif isinstance(answer, QueryFailure) and (
-            answer.unreachable or self._is_no_server(answer)
+            answer.unreachable or self._does_not_serve_zone(answer)
         ):
             self.unreachable = answer
         self.missing[key] = self.missing.pop(key)
@@ -221,7 +221,7 @@ class ServerWatch:
             if earlier.is_met_by(answer.values, answer.ttl):
                 self._replaced[key] = replaced[i + 1 :]
 
-    def _is_no_server(self, silence: QueryFailure) -> bool:
+    def _does_not_serve_zone(self, silence: QueryFailure) -> bool:
         """Return whether this is an auto-detected server that does not serve the zone to this
         machine.
         """
@@ -250,7 +250,7 @@ class ServerWatch:
 
     async def _ask(self, expected: ExpectedRRset) -> Answer:
         name, rtype = expected.key
-        answer = await self._question(name, rtype)
+        answer = await self._query_with_timeout(name, rtype)
         if expected.rrset is None and isinstance(answer, Records) and answer.values:
             return await self._without_wildcard(answer, name, rtype)
         return answer
@@ -259,12 +259,12 @@ class ServerWatch:
         """Treat the response for a deleted name as empty if it comes from a wildcard record."""
         while name != self._zone and "." in name:
             name = name.partition(".")[2]
-            above = await self._question(f"*.{name}", rtype)
+            above = await self._query_with_timeout(f"*.{name}", rtype)
             if isinstance(above, Records) and frozenset(above.values) == frozenset(answer.values):
                 return Records()
         return answer
 
-    async def _question(self, name: str, rtype: str) -> Answer:
+    async def _query_with_timeout(self, name: str, rtype: str) -> Answer:
         limit_s = ANSWER_S[min(self.attempt, len(ANSWER_S) - 1)]
         answer = await self._exchange.ask(self.server, Question(name, rtype), limit_s)
         if isinstance(answer, QueryFailure) and answer.rcode == "SERVFAIL" and self.server.guessed:
@@ -297,7 +297,7 @@ class ServerWatch:
         expected, answer = self.missing[key], self._misses[key].answer
         if not isinstance(answer, Records):
             return
-        self._other_view = await zone.views.explain(self.server, expected, answer)
+        self._other_view = await zone.views.is_explained_by_view(self.server, expected, answer)
         if not self._other_view and (serial := await self.serial()) is not None:
             self._is_older = zone.had_serial(serial)
             if (newest := await zone.newest_serial(self)) is not None:
@@ -440,7 +440,7 @@ class PropagationWatcher:
         watch = self._zones.get(zone)
         return () if watch is None else watch.doubts.keys()
 
-    def is_of_zone(self, zone: str, server: NameServer) -> bool:
+    def must_serve_zone(self, zone: str, server: NameServer) -> bool:
         """Return whether the server must serve the zone.
 
         An auto-detected server must do so only if it has answered for the zone before.
@@ -530,7 +530,7 @@ class ZoneWatch:
         if (serials := self._watch.file_serials(self.zone)) is None:
             return False
         first, newest = serials
-        return not (is_newer(first, serial) or is_newer(serial, newest))
+        return not (is_newer_serial(first, serial) or is_newer_serial(serial, newest))
 
     async def newest_serial(self, late: ServerWatch) -> tuple[int, str] | None:
         """Return the zone's current serial and its source: the zone file, or a server other than
@@ -591,11 +591,11 @@ class ZoneWatch:
         """Poll the zone's name servers until no records remain to be verified."""
         while self._expected:
             self._over = trio.Event()
-            found = await self._find()
+            found = await self._find_servers()
             if found is not None:
-                await self._ask(found)
+                await self._poll_servers(found)
 
-    async def _find(self) -> ZoneServers | None:
+    async def _find_servers(self) -> ZoneServers | None:
         """Look up the zone's name servers, retrying on failure; return None once nothing is left to
         verify.
         """
@@ -610,7 +610,7 @@ class ZoneWatch:
                 await self._over.wait()
         return None
 
-    async def _ask(self, found: ZoneServers) -> None:
+    async def _poll_servers(self, found: ZoneServers) -> None:
         """Poll the servers until all records are verified or the server list is due to be
         refreshed.
         """
@@ -627,7 +627,7 @@ class ZoneWatch:
                 watch.expect(self._expected, set(), self.doubts)
             self._servers[server] = watch
         # Re-evaluate the records now, because the only lagging server may have left the list.
-        self._settle()
+        self._finish_verified_records()
         if not self._expected:
             return
         async with trio.open_nursery() as nursery:
@@ -645,13 +645,13 @@ class ZoneWatch:
             if server.missing:
                 await server.round()
                 await server.diagnose_lag(self, watch.mono(), watch.timeout_s)
-                self._settle()
+                self._finish_verified_records()
             if server.missing:
                 pause_s = server.pause_s(watch.mono(), watch.timeout_s, watch.jitter())
             with trio.move_on_after(pause_s):
                 await server.news.wait()
 
-    def _settle(self) -> None:
+    def _finish_verified_records(self) -> None:
         """Stop watching records that all reachable servers have returned, and report changes."""
         mono = self._watch.mono()
         servers = [server for server in self._servers.values() if server.unreachable is None]
@@ -683,14 +683,16 @@ class ZoneWatch:
             unasked=unasked if servers else (),
             not_serving=tuple(why for why, responds in cut_off if responds and servers),
             unverified=None if servers else "; ".join(unasked),
-            answered=self._answered([one for one, lag in lags.items() if lag], servers),
+            answered=self._addresses_served_by_lagging(
+                [one for one, lag in lags.items() if lag], servers
+            ),
             silent=bool(lags) and all(lag is not None and lag.silent for lag in lags.values()),
         )
         self._report_state(state, tuple(seen))
         if not self._expected:
             self._over.set()
 
-    def _answered(
+    def _addresses_served_by_lagging(
         self, late: Collection[ServerWatch], servers: Collection[ServerWatch]
     ) -> tuple[tuple[RRsetKey, tuple[str, ...]], ...]:
         """Return the addresses that clients may get for each RRset where a ``late`` server lags."""

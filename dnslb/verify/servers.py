@@ -109,7 +109,7 @@ class ServerFinder:
                 primary = ()
             return await self._look_up(self._named, primary, asked=None)
         if self._guesses:
-            return await self._guess(zone)
+            return await self._auto_detect_servers(zone)
         primary = await self.find_primary()
         hosts: tuple[str, ...] = ()
         asked = None
@@ -122,7 +122,7 @@ class ServerFinder:
             raise NameServersUnknown(f"no name servers are known for {zone}")
         return await self._look_up([(host, self._port) for host in sorted(hosts)], primary, asked)
 
-    async def _guess(self, zone: str) -> ZoneServers:
+    async def _auto_detect_servers(self, zone: str) -> ZoneServers:
         """Auto-detect the servers of a zone file: its NS hosts and this machine.
 
         Failed lookups are skipped.
@@ -138,7 +138,7 @@ class ServerFinder:
             if not addresses:
                 left_out.append(f"{host} has no address")
             for address in addresses:
-                if _is_example(address):
+                if _is_documentation_address(address):
                     left_out.append(
                         f"{host} is skipped because it resolves to {address}, {_FOR_EXAMPLES}"
                     )
@@ -195,7 +195,7 @@ class ServerFinder:
             if not addresses:
                 left_out.append(f"{host} has no address")
             for address in addresses:
-                if not self._named and _is_example(address):
+                if not self._named and _is_documentation_address(address):
                     left_out.append(
                         f"{host} is skipped because it resolves to {address}, {_FOR_EXAMPLES}"
                     )
@@ -240,7 +240,7 @@ class ServerFinder:
         return await self._exchange.ask(server, Question(name, rtype), ASK_S_MAX)
 
 
-def _is_example(address: str) -> bool:
+def _is_documentation_address(address: str) -> bool:
     """Return whether the address is reserved for documentation and not assigned to this machine."""
     ip = ipaddress.ip_address(address)
     return any(ip in network for network in _EXAMPLES) and not is_local_address(address)
@@ -292,7 +292,7 @@ async def resolve_addresses(host: str) -> tuple[str, ...]:
     return tuple(dict.fromkeys(str(place[0]) for *_, place in found))
 
 
-class ServedSerials:
+class ZoneSerialQuerier:
     """Queries a zone's serial on each of its name servers, to see whether they loaded a new
     version.
     """
@@ -340,7 +340,9 @@ class SplitViewDetector:
         self._finder = finder
         self._exchange = exchange
 
-    async def explain(self, server: NameServer, expected: ExpectedRRset, answer: Records) -> bool:
+    async def is_explained_by_view(
+        self, server: NameServer, expected: ExpectedRRset, answer: Records
+    ) -> bool:
         """Return whether a different view can explain the unexpected ``answer`` from ``server``.
 
         It can if the primary returns the expected records to a signed query, and ``answer`` to an

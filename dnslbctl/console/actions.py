@@ -26,7 +26,7 @@ from dnslbctl.console.recovery_advice import RecoveryAdvisor
 from dnslbctl.console.rows import CLEAR, PROLONG, RELEASE, REPAIR, RESUME, SYNC
 from dnslbctl.console.screens.form import FormScreen, Propose
 from dnslbctl.console.screens.page import Fetch, Page
-from dnslbctl.console.screens.recovery_commands import Repair
+from dnslbctl.console.screens.recovery_commands import RecoveryCommandsScreen
 from dnslbctl.output import Terminal, sanitize
 from dnslbctl.pages.overrides import overrides_page
 from dnslbctl.pages.why import why_page
@@ -378,14 +378,14 @@ class CommandActions(App[None]):
         """
         remedies = RecoveryAdvisor(self.picture, in_pods="KUBERNETES_SERVICE_HOST" in os.environ)
         if self.offline:
-            said, steps = [self.offline], remedies.start_daemon(self.client.host)
+            said, steps = [self.offline], remedies.daemon_restart_steps(self.client.host)
         elif (about := self._selected_alert()) is not None:
             said, steps = [about["sentence"], about["next"]], remedies.steps_for(about)
         else:
             self._notify_once("select an alert first (press 1 for alerts)")
             return
         lines: list[Line] = [[(sanitize(sentence), "")] for sentence in said]
-        await self.push_screen(Repair(self.ink, lines, steps, self.copy))
+        await self.push_screen(RecoveryCommandsScreen(self.ink, lines, steps, self.copy))
 
     def copy(self, text: str) -> None:
         self.copy_to_clipboard(text)

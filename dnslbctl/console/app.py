@@ -36,7 +36,7 @@ from dnslbctl.console.diff_writer import DiffingDriver
 from dnslbctl.console.help import help_text
 from dnslbctl.console.pane_layout import PAINT_S, PaneLayout
 from dnslbctl.console.screens.page import Page
-from dnslbctl.console.screens.recovery_commands import Repair
+from dnslbctl.console.screens.recovery_commands import RecoveryCommandsScreen
 from dnslbctl.console.toasts import ToastNotification
 from dnslbctl.console.widgets.rowlist import CursorMoved, HeadingClicked, RowList, RowOpened
 from dnslbctl.output import sanitize
@@ -144,7 +144,9 @@ class Console(PaneLayout):
     def check_action(self, action: str, parameters: tuple[object, ...]) -> bool | None:
         """Disable the main screen's keys while a form, a page or the filter input is open."""
         if len(self.screen_stack) > 1:
-            saves = parameters == ("save",) and isinstance(self.screen, Page | Repair)
+            saves = parameters == ("save",) and isinstance(
+                self.screen, Page | RecoveryCommandsScreen
+            )
             return saves or action not in _MAIN_SCREEN_ACTIONS
         return action != ("key" if isinstance(self.focused, Input) else "keep_filter")
 

@@ -6,14 +6,14 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 
-class Demand(NamedTuple):
+class HeightDemand(NamedTuple):
     """The height that a pane needs to be usable, and the height that shows all its content."""
 
     minimum: int
     full: int
 
 
-def allocate(lines: int, demands: Sequence[Demand]) -> list[int]:
+def allocate(lines: int, demands: Sequence[HeightDemand]) -> list[int]:
     """Return a height for each pane, such that the heights add up to `lines`.
 
     Each pane first gets its minimum; if even those do not fit, the tallest panes shrink. The

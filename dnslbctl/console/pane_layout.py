@@ -21,7 +21,7 @@ from dnslbctl.console.columns import AGENT_COLUMNS_MAX, columns
 from dnslbctl.console.connection import DaemonConnection
 from dnslbctl.console.header_text import BarRenderer
 from dnslbctl.console.multiselect import MarkedRows
-from dnslbctl.console.pane_heights import Demand, allocate
+from dnslbctl.console.pane_heights import HeightDemand, allocate
 from dnslbctl.console.rows import REPAIR, RowFormatter
 from dnslbctl.console.screens.base import BaseScreen
 from dnslbctl.console.screens.form import FormScreen
@@ -251,14 +251,14 @@ class PaneLayout(CommandActions):
         agents = min(len(self.picture.agents), AGENT_COLUMNS_MAX)
         alerts = panes["now"].full_height(lines, 3)
         left = [
-            Demand(min(alerts, lines // 3), alerts),
-            Demand(12, panes["endpoints"].full_height(lines, agents + 2)),
+            HeightDemand(min(alerts, lines // 3), alerts),
+            HeightDemand(12, panes["endpoints"].full_height(lines, agents + 2)),
         ]
         members = panes["members"].full_height(lines)
         right = [
-            Demand(4, self._summary.line_count + 2),
-            Demand(min(members, lines // 2), members),
-            Demand(8, panes["changes"].full_height(lines, 6)),
+            HeightDemand(4, self._summary.line_count + 2),
+            HeightDemand(min(members, lines // 2), members),
+            HeightDemand(8, panes["changes"].full_height(lines, 6)),
         ]
         # Events get a fifth of the screen, and whatever the other panes leave unused.
         needed = max(sum(demand.full for demand in side) for side in (left, right))

@@ -51,12 +51,12 @@ class RecoveryAdvisor:
                 # Suggest no restart: the member is running, and the alert already says what to fix.
                 return ()
             case "raft-silent" | "raft-refused" | "raft-no-reserve" | "raft-no-leader":
-                return self._restart_members(row["subject"])
+                return self._member_restart_steps(row["subject"])
             case "agent-silent":
-                return self._restart_agents([row["subject"]])
+                return self._agent_restart_steps([row["subject"]])
             case "no-quorum-of-agents":
                 silent = [agent["name"] for agent in self.picture.agents if not agent["fresh"]]
-                return self._restart_agents(silent[:_AGENTS_MAX])
+                return self._agent_restart_steps(silent[:_AGENTS_MAX])
             case "agent-suspect":
                 return self._diagnose_agent(row["subject"])
             case "server-silent" | "zone-error" | "zone-errors":
@@ -70,7 +70,7 @@ class RecoveryAdvisor:
                     _step(there, "dnslb", "cluster", "join", f"{member}.dnslb"),
                 ]
             case "config-differs" if not self.in_pods:
-                return self._compare_files(row["subject"])
+                return self._config_comparison_steps(row["subject"])
             case "not-published":
                 return self._diagnose_name_server(*row["subject"].partition(" at ")[::2])
             case _ if command := row["about"].get("command"):
@@ -100,7 +100,7 @@ class RecoveryAdvisor:
             self._logs_step(here, "check the logs"),
         ]
 
-    def start_daemon(self, host: str) -> Sequence[RecoveryStep]:
+    def daemon_restart_steps(self, host: str) -> Sequence[RecoveryStep]:
         """Return the steps to restart the daemon that the console cannot reach.
 
         `host` is where it runs, or "" for this machine.
@@ -123,7 +123,7 @@ class RecoveryAdvisor:
         )
         return [*steps, *there]
 
-    def _restart_members(self, subject: str) -> list[RecoveryStep]:
+    def _member_restart_steps(self, subject: str) -> list[RecoveryStep]:
         leader = self.picture.status["leader"]
         if leader is not None and self._address(subject) is not None:
             absent = [subject]
@@ -147,10 +147,10 @@ class RecoveryAdvisor:
             )
             steps.append(_step(gone, "dnslbctl", "raft", "remove_server", absent[0]))
         elif not self.in_pods:
-            steps += self._recover(absent)
+            steps += self._quorum_recovery_steps(absent)
         return steps
 
-    def _recover(self, absent: Sequence[str]) -> list[RecoveryStep]:
+    def _quorum_recovery_steps(self, absent: Sequence[str]) -> list[RecoveryStep]:
         """Return the step that recovers from a lost quorum, or nothing if a quorum remains."""
         voters = [m["id"] for m in self.picture.voters()]
         if self.picture.failure_tolerance(sum(one not in absent for one in voters)) >= 0:
@@ -163,7 +163,7 @@ class RecoveryAdvisor:
         )
         return [_step(what, "dnslb", "raft", "recover", "-cfg", _CONFIG, *dead)]
 
-    def _compare_files(self, member: str) -> list[RecoveryStep]:
+    def _config_comparison_steps(self, member: str) -> list[RecoveryStep]:
         """Return the steps to compare a member's configuration file with the leader's, and reload
         it.
         """
@@ -176,7 +176,7 @@ class RecoveryAdvisor:
         there = f"on {self._name_with_host(member)}, after fixing its file: reload it"
         return [RecoveryStep(sanitize(here), command), _step(there, "dnslbctl", "reload")]
 
-    def _restart_agents(self, names: Sequence[str]) -> list[RecoveryStep]:
+    def _agent_restart_steps(self, names: Sequence[str]) -> list[RecoveryStep]:
         steps = [self._start(name) for name in names]
         return [
             *steps,

@@ -13,7 +13,7 @@ from dnslb.api.codec import from_time
 from dnslbctl import display_terms as words, sparkline
 from dnslbctl.display_terms import OVERRIDE_LABELS, SEVERITIES, STATES, RenderContext
 from dnslbctl.output import Span, Terminal, sanitize, short_duration, time_left
-from dnslbctl.pages.changes import difference
+from dnslbctl.pages.changes import summarize_address_diff
 from dnslbctl.pages.endpoints import dns_differs_from_health, health_sparkline
 from dnslbctl.viewmodel import BalancerModel, EndpointRow, Key, ViewModel
 
@@ -239,7 +239,7 @@ class RowFormatter(RenderContext):
         return (
             (f"{self.mark(mark)} {change['state']}", tone),
             (f"{sanitize(change['name'])} {change['type']}", ""),
-            (sanitize(difference(change)), tone if tone != "ok" else ""),
+            (sanitize(summarize_address_diff(change)), tone if tone != "ok" else ""),
             self.timing_cell(change),
         )
 

@@ -37,7 +37,7 @@ def diff_addresses(change: messages.Change) -> tuple[list[str], list[str], list[
     )
 
 
-def difference(change: messages.Change, shown_max: int | None = 4) -> str:
+def summarize_address_diff(change: messages.Change, shown_max: int | None = 4) -> str:
     """Summarize a change as `-192.0.2.2 +192.0.2.3`, or as counts above `shown_max` addresses."""
     gone, come, _ = diff_addresses(change)
     if not gone and not come:
@@ -64,7 +64,7 @@ def changes_page(changes: Sequence[messages.Change], at: str, terminal: Terminal
                 (f"{terminal.mark(mark)} {change['state']}", tone),
                 since(change["created_at"], at),
                 f"{change['name']} {change['type']}",
-                difference(change, 2 if terminal.width and terminal.width < 120 else 4),
+                summarize_address_diff(change, 2 if terminal.width and terminal.width < 120 else 4),
                 _note(change, at),
             )
         )

@@ -152,7 +152,7 @@ def _failover_times(picture: ViewModel, sight: RenderContext) -> Line:
     if not (times_s := picture.recent_failover_times_s()):
         return []
     return [
-        (sparkline.times(times_s, sight.terminal.unicode), "ok"),
+        (sparkline.duration_sparkline(times_s, sight.terminal.unicode), "ok"),
         (f"  {summarize_failover_times(times_s)}", ""),
     ]
 

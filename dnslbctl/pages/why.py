@@ -255,7 +255,7 @@ def balancer_lines(
     if sources := head.get("sources"):
         lines.append([("discovery  ", "dim"), (addresses(sources, SHOWN_MAX), "")])
     if delays_s:
-        strip = sparkline.times(delays_s, sight.terminal.unicode)
+        strip = sparkline.duration_sparkline(delays_s, sight.terminal.unicode)
         last = f"  the last one took {duration(delays_s[-1])}"
         lines.append([("failover  ", "dim"), (strip, ""), (last, "dim")])
     return lines

@@ -19,7 +19,7 @@ from dnslb.model.monitor import Monitor
 from dnslb.model.monitor_list import MonitorList
 from dnslb.model.reason import Reason
 from dnslb.sources.etcd.codec import KeyVersion
-from dnslb.sources.etcd.source import AgentKey, ReceivedValue
+from dnslb.sources.etcd.source import AgentKeyReader, ReceivedValue
 from dnslb.sources.receiver.codec import WireMonitors, read_monitors, write_statuses
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
@@ -46,7 +46,7 @@ def etcd_values(wire: WireMonitors, legacy: bytes) -> tuple[Callable[[], object]
         """Costs nothing."""
 
     def reader(values: list[bytes]) -> Callable[[], object]:
-        key = AgentKey("a", Counter(), lambda: (wire, True), lambda agent, error: None)
+        key = AgentKeyReader("a", Counter(), lambda: (wire, True), lambda agent, error: None)
         turns = count()
 
         def read() -> object:

@@ -131,7 +131,7 @@ async def discover(port: int, alerts: ActiveAlerts, seconds: float) -> None:
     discovery = Discovery(Clock(), alerts, tell, lambda: SystemResolver(ResolvConf((HOST,)), port))
     source = EndpointSource("srv://_x._tcp.web.test", (endpoint(f"tcp://{ANY_ADDRESS}:80"),))
     discovery.configure(Settings((LoadBalancer("www.example", (), sources=(source,)),)))
-    discovery.lead(True)
+    discovery.set_leading(True)
     with trio.move_on_after(seconds):
         await discovery.run()
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from hypothesis import given, strategies as st
 
-from dnslb.config.value_parsing import format_duration, parse_duration, parse_share
+from dnslb.config.value_parsing import format_duration, parse_duration, parse_percentage
 from dnslb.errors import InvalidValue
 
 
@@ -57,10 +57,10 @@ def test_durations_are_written_short(seconds: float, text: str) -> None:
     ("text", "share"), [("0%", 0), ("50%", 0.5), ("12.5%", 0.125), ("100%", 1)]
 )
 def test_valid_percentages_are_parsed(text: str, share: float) -> None:
-    assert parse_share(text) == share
+    assert parse_percentage(text) == share
 
 
 @pytest.mark.parametrize("text", ["", "%", "50", "0.5", "101%", "-1%", "50 %", "nan%", "50%%"])
 def test_invalid_percentage_is_rejected(text: str) -> None:
     with pytest.raises(InvalidValue, match="expected a percentage"):
-        parse_share(text)
+        parse_percentage(text)

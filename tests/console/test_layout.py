@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from dnslbctl.console.pane_heights import Demand, allocate
+from dnslbctl.console.pane_heights import HeightDemand, allocate
 from tests.console.driving import Hands, drive
 from tests.console.stage import CROWD, RAFT, entry
 from tests.dnslbctl.daemon import Daemon
@@ -76,9 +76,13 @@ def test_changing_a_choice_withdraws_the_confirmation(daemon: Daemon) -> None:
 
 
 def test_spare_lines_go_to_the_last_pane() -> None:
-    assert allocate(30, [Demand(5, 8), Demand(5, 10)]) == [8, 22]
+    assert allocate(30, [HeightDemand(5, 8), HeightDemand(5, 10)]) == [8, 22]
 
 
 def test_scarce_lines_are_shared_after_the_minimums() -> None:
-    assert allocate(20, [Demand(10, 10), Demand(3, 50), Demand(3, 50)]) == [10, 5, 5]
-    assert allocate(8, [Demand(10, 10), Demand(3, 50)]) == [5, 3]
+    assert allocate(20, [HeightDemand(10, 10), HeightDemand(3, 50), HeightDemand(3, 50)]) == [
+        10,
+        5,
+        5,
+    ]
+    assert allocate(8, [HeightDemand(10, 10), HeightDemand(3, 50)]) == [5, 3]

@@ -41,8 +41,8 @@ def test_health_sparkline_marks_minutes_with_failures(
 
 def test_duration_sparkline_uses_fixed_scale() -> None:
     seconds = [0, 0.4, 0.5, 1.2, 3, 7, 12, 45, 60, 4000]
-    assert sparkline.times(seconds, unicode=True) == "▁▁▂▃▄▅▆▇██"
-    assert sparkline.times(seconds, unicode=False) == "1123456788"
+    assert sparkline.duration_sparkline(seconds, unicode=True) == "▁▁▂▃▄▅▆▇██"
+    assert sparkline.duration_sparkline(seconds, unicode=False) == "1123456788"
 
 
 def seen(status: Status) -> ViewModel:

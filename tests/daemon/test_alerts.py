@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from dnslb.daemon.alerts import ActiveAlerts
-from dnslb.daemon.publish.zone_worker import StatusZoneNews
+from dnslb.daemon.publish.zone_worker import ZoneChangeForwarder
 from dnslb.decide.controller import Controller
 from dnslb.decide.events import SettingsChanged, ZonesPossiblyChanged
 from dnslb.errors import ServerUnresponsive
@@ -83,7 +83,7 @@ async def test_unresponsive_dns_server_alerts_until_it_responds() -> None:
     failing = replace(fine, name="example.net", failures=6)
     status = Watchable(replace(picture(), zones={zone.name: zone for zone in (fine, failing)}))
     alerts, told = ActiveAlerts(lambda: 100.0, lambda: None), list[object]()
-    news = StatusZoneNews(status, lambda: True, told.append, alerts)
+    news = ZoneChangeForwarder(status, lambda: True, told.append, alerts)
     news.report_unresponsive(ServerUnresponsive("192.0.2.53 does not answer", "192.0.2.53:53"))
     (row,) = alerts.merge_into(status.value).attention
     assert (row.severity, row.kind) == ("critical", "server-silent")
@@ -98,7 +98,7 @@ async def test_unresponsive_dns_server_alerts_until_it_responds() -> None:
 def test_follower_keeps_leader_alert_about_unresponsive_server() -> None:
     status = Watchable(picture())
     alerts = ActiveAlerts(lambda: 100.0, lambda: None)
-    news = StatusZoneNews(status, lambda: False, lambda event: None, alerts)
+    news = ZoneChangeForwarder(status, lambda: False, lambda event: None, alerts)
     alerts.put("critical", "server-silent", "the DNS server", "it does not answer", "start it")
     news.report_unresponsive(None)
     assert [row.kind for row in alerts.merge_into(status.value).attention] == ["server-silent"]

@@ -87,7 +87,7 @@ async def test_only_leader_resolves_name_and_tracks_its_changes(
     stage.records.addresses[NAME] = (A, B)
     await trio.sleep(100)
     assert not stage.told
-    stage.discovery.lead(True)
+    stage.discovery.set_leading(True)
     await trio.sleep(2)
     assert stage.told == [{NAME: (Target(A, name=NAME), Target(B, name=NAME))}]
     await trio.sleep(6000)
@@ -104,7 +104,7 @@ async def test_address_missing_from_dns_is_dropped_sooner_if_unhealthy(
     stage.records.addresses |= {NAME: (A, B), "web1.example": (C,), "web2.example": (D,)}
     one, two = SrvRecord("web1.example", 81, 0), SrvRecord("web2.example", 82, 0)
     stage.records.services = (one, two)
-    stage.discovery.lead(True)
+    stage.discovery.set_leading(True)
     await trio.sleep(2)
     stage.records.addresses[NAME], stage.records.services = (B,), (two,)
     stage.dead = {A, C}
@@ -119,7 +119,7 @@ async def test_failed_or_empty_lookup_keeps_discovered_endpoints(
     stage: Stage, autojump_clock: MockClock, answer: str | tuple[str, ...]
 ) -> None:
     stage.records.addresses[NAME] = (A, B)
-    stage.discovery.lead(True)
+    stage.discovery.set_leading(True)
     await trio.sleep(2)
     stage.records.addresses[NAME] = answer
     await trio.sleep(1000)
@@ -138,7 +138,7 @@ async def test_failed_lookup_of_one_address_family_keeps_its_endpoints(
     stage: Stage, autojump_clock: MockClock
 ) -> None:
     stage.records.addresses[NAME] = (A, D)
-    stage.discovery.lead(True)
+    stage.discovery.set_leading(True)
     await trio.sleep(2)
     stage.records.addresses[NAME], stage.records.failed = (A,), "AAAA"
     await trio.sleep(1000)
@@ -150,7 +150,7 @@ async def test_new_leader_starts_from_current_discovered_endpoints(
 ) -> None:
     stage.discovery.in_force = {NAME: (Target(A, name=NAME), Target(B, name=NAME))}
     stage.records.addresses[NAME] = (B,)
-    stage.discovery.lead(True)
+    stage.discovery.set_leading(True)
     await trio.sleep(2)
     assert stage.hosts() == {A, B}
 
@@ -163,7 +163,7 @@ async def test_services_have_ports_and_priorities_of_their_own(
         SrvRecord("web2.example", 82, 70000),
     )
     stage.records.addresses |= {"web1.example": (A, B), "web2.example": (C,)}
-    stage.discovery.lead(True)
+    stage.discovery.set_leading(True)
     await trio.sleep(2)
     assert stage.discovery.in_force[SRV] == (
         Target(A, 8081, name="web1.example", priority=1),
@@ -221,7 +221,7 @@ async def test_warnings_of_a_file_raise_an_alert_until_it_is_corrected(
 ) -> None:
     path = tmp_path / "web.yml"
     stage = Stage(str(path))
-    stage.discovery.lead(True)
+    stage.discovery.set_leading(True)
     nursery.start_soon(stage.discovery.run)
     group = f"- targets: ['{A}:80']\n  labels: {{site: New York}}\n"
     for text, severity, expected in (
@@ -242,7 +242,7 @@ async def test_too_many_addresses_change_nothing(stage: Stage, autojump_clock: M
     many = tuple(f"198.18.{n // 250}.{n % 250}" for n in range(500))
     stage.records.addresses |= {NAME: (A,), "web1.example": many, "web2.example": many}
     stage.records.services = (SrvRecord("web1.example", 80, 0), SrvRecord("web2.example", 80, 0))
-    stage.discovery.lead(True)
+    stage.discovery.set_leading(True)
     await trio.sleep(2)
     assert len(stage.discovery.in_force[SRV]) == 1000
     assert not stage.row

@@ -8,7 +8,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.daemon.publish.known_markers import SURVEY_S_MAX, newest_epoch
+from dnslb.daemon.publish.epoch_checking_fence import SURVEY_S_MAX, newest_epoch
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.errors import ProviderRefusal, ProviderTemporary
 from dnslb.model.lease import FencingToken, Takeover

@@ -271,7 +271,7 @@ async def test_certificate_that_peers_would_reject_fails_startup(
     CertificateAuthority(pki, wall_s()).issue_to_files(
         CertificateRequest(words[0], "member", (words[4],))
     )
-    door_of(config(paths(pki, words[0])), instance_id).open_files()
+    door_of(config(paths(pki, words[0])), instance_id).load_certificates()
 
 
 async def test_certificate_from_another_ca_fails_startup(pki: Path, tmp_path: Path) -> None:

@@ -16,7 +16,7 @@ from dnslb.config.config import TlsPaths
 from dnslb.daemon.listeners import RaftListener
 from dnslb.election.raft import transport
 from dnslb.election.raft.handshake import MAGIC, Hello, greeting_frame
-from dnslb.election.raft.messages import RequestVote, StaleTerm
+from dnslb.election.raft.messages import RequestVote, StaleTermMessage
 from dnslb.election.raft.transport import GREETINGS_EACH_MAX, Transport, dial_tcp
 from dnslb.errors import CommandRefused
 from dnslb.metrics.families import Counters
@@ -76,10 +76,10 @@ async def test_raft_traffic_and_control_api_share_one_port(pki: Path, secured: b
         two.transport.set_peers({"fra-1": one.address})
         await one.wait_told(("connected", "fra-2"))
         await two.wait_told(("connected", "fra-1"))
-        one.transport.send("fra-2", StaleTerm(3))
+        one.transport.send("fra-2", StaleTermMessage(3))
         two.transport.send("fra-1", RequestVote(4, 5, 6))
         await one.wait_told(("fra-2", RequestVote(4, 5, 6)))
-        await two.wait_told(("fra-1", StaleTerm(3)))
+        await two.wait_told(("fra-1", StaleTermMessage(3)))
         stream = await (
             dial(one.address, paths(pki, "viewer", "viewer")) if secured else dial_tcp(one.address)
         )

@@ -15,9 +15,9 @@ from dnslb.providers.autodns.responses import (
     CredentialsRejected,
     RateLimited,
     ZoneMissing,
+    error_for_read,
+    error_for_write,
     parse_response,
-    read_error,
-    write_error,
 )
 
 JSON = st.recursive(
@@ -57,7 +57,7 @@ def test_complete_success_response_is_parsed() -> None:
     answer = parse_response(200, {}, body)
     assert (answer.kind, answer.code, answer.summary) == ("SUCCESS", "S0205", 3)
     assert answer.data == ({"origin": "example.org"},)
-    assert read_error(answer, "x") is write_error(answer, "x") is None
+    assert error_for_read(answer, "x") is error_for_write(answer, "x") is None
     assert str(answer) == "HTTP 200, S0205 (Gut.), stid 20261123-app1-100001"
 
 
@@ -74,12 +74,12 @@ def test_codes_of_nested_messages_are_collected() -> None:
 @given(STATUSES, st.binary() | ENVELOPES.map(lambda e: json.dumps(e).encode()))
 def test_any_response_parses_and_only_success_yields_no_error(status: int, body: bytes) -> None:
     answer = parse_response(status, {}, body)
-    for error in (read_error(answer, "reading z"), write_error(answer, "writing z")):
+    for error in (error_for_read(answer, "reading z"), error_for_write(answer, "writing z")):
         assert error is None or (len(str(error)) < 700 and str(error).isprintable())
-    if read_error(answer, "x") is None:
+    if error_for_read(answer, "x") is None:
         assert status == 200
         assert json.loads(body)["status"]["type"] == "SUCCESS"
-    if write_error(answer, "x") is None:
+    if error_for_write(answer, "x") is None:
         assert status == 200
         assert json.loads(body)["status"]["type"] != "ERROR"
 
@@ -87,7 +87,7 @@ def test_any_response_parses_and_only_success_yields_no_error(status: int, body:
 @given(st.text())
 def test_status_text_does_not_affect_error_type_and_prints_on_one_line(text: str) -> None:
     answer = parse_response(400, {}, envelope(status={"type": "ERROR", "text": text}))
-    assert type(write_error(answer, "x")) is ProviderRefusal
+    assert type(error_for_write(answer, "x")) is ProviderRefusal
     assert str(answer).isprintable()
     assert len(str(answer)) < 200
 
@@ -120,20 +120,20 @@ def test_status_text_does_not_affect_error_type_and_prints_on_one_line(text: str
 def test_response_maps_to_expected_read_and_write_error(
     answer: AutoDnsResponse, reading: type, writing: type
 ) -> None:
-    assert type(read_error(answer, "reading z")) is reading
-    assert type(write_error(answer, "writing z")) is writing
+    assert type(error_for_read(answer, "reading z")) is reading
+    assert type(error_for_write(answer, "writing z")) is writing
 
 
 @pytest.mark.parametrize("status", [302, 401, 404, 429])
 def test_error_for_response_without_envelope_mentions_a_proxy(status: int) -> None:
     for answer, is_odd in ((AutoDnsResponse(status), True), (refused("E1", status=status), False)):
-        for error in (read_error(answer, "reading z"), write_error(answer, "writing z")):
+        for error in (error_for_read(answer, "reading z"), error_for_write(answer, "writing z")):
             assert ("a proxy in front of it" in str(error)) == is_odd
 
 
 def test_known_error_codes_include_advice() -> None:
-    assert "-autodns-context" in str(write_error(refused("EF01000"), "x"))
-    assert "already exists" in str(write_error(refused("EF02022"), "x"))
+    assert "-autodns-context" in str(error_for_write(refused("EF01000"), "x"))
+    assert "already exists" in str(error_for_write(refused("EF02022"), "x"))
 
 
 @pytest.mark.parametrize(

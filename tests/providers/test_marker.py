@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, strategies as st
 
 from dnslb.errors import FenceLost, InvalidValue, MarkerChanged, ProviderRefusal
-from dnslb.model.lease import FencingToken, Takeover, next_run
+from dnslb.model.lease import FencingToken, Takeover, next_run_nonce
 from dnslb.providers import marker
 
 TEXTS = st.text(st.characters(exclude_categories=["Cs"]), min_size=1, max_size=12)
@@ -129,7 +129,7 @@ RUNS = ("r3.aa", "r4.bb")
 @pytest.mark.parametrize("nonce", ["r3.aa", "r4.bb", "r2.cc", "9f1c2a"])
 def test_marker_of_known_or_older_run_can_be_taken_over(nonce: str) -> None:
     """Releases that counted no runs left nonces without a number."""
-    alone = FencingToken("ours", 10, 0, next_run(RUNS, "dd"))
+    alone = FencingToken("ours", 10, 0, next_run_nonce(RUNS, "dd"))
     marker.check_can_acquire(
         ZONE, alone._replace(nonce=nonce), alone, Takeover(runs=frozenset(RUNS))
     )
@@ -137,7 +137,7 @@ def test_marker_of_known_or_older_run_can_be_taken_over(nonce: str) -> None:
 
 @pytest.mark.parametrize("nonce", ["r3.xx", "r4.xx", "r5.xx", "r99.xx"])
 def test_marker_from_cloned_state_directory_is_not_taken_over(nonce: str) -> None:
-    alone = FencingToken("ours", 10, 0, next_run(RUNS, "dd"))
+    alone = FencingToken("ours", 10, 0, next_run_nonce(RUNS, "dd"))
     with pytest.raises(FenceLost, match=r"copy of this state directory.*fence reset example\.org"):
         marker.check_can_acquire(
             ZONE, alone._replace(nonce=nonce), alone, Takeover(runs=frozenset(RUNS))
@@ -147,9 +147,9 @@ def test_marker_from_cloned_state_directory_is_not_taken_over(nonce: str) -> Non
 
 
 def test_runs_are_numbered_and_fit_into_a_marker() -> None:
-    assert next_run((), "aa") == "r1.aa"
-    assert next_run(RUNS, "cc") == "r5.cc"
-    token = FencingToken("ours", 10, 0, next_run(RUNS, "cc"))
+    assert next_run_nonce((), "aa") == "r1.aa"
+    assert next_run_nonce(RUNS, "cc") == "r5.cc"
+    token = FencingToken("ours", 10, 0, next_run_nonce(RUNS, "cc"))
     assert marker.parse_marker(marker.format_marker(token)) == token
 
 

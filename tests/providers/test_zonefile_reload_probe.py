@@ -73,7 +73,7 @@ class Site:
         self.probe = ReloadProbe(
             self._ask, self._file, None, self.clock, timeout_s=timeout_s, dry_run=dry_run
         )
-        self.probe.follow(self)
+        self.probe.set_listener(self)
 
     async def _ask(self, zone: str, name: str) -> list[ServedText]:
         return [self.server] if self.server else []
@@ -137,7 +137,7 @@ async def test_manual_reload_does_not_end_the_blocker_but_a_command_does(
     assert (site.is_blocked, site.writes) == (True, 2)
     site.loads_at_once = True
     site.load()
-    site.probe.use(ReloadCommand("true"))
+    site.probe.set_command(ReloadCommand("true"))
     await site.run(300)
     assert (site.is_blocked, site.note, site.writes) == (False, "", 3)
 

@@ -21,7 +21,7 @@ from dnslb.sources.receiver.receiver import (
     POSTS_BURST,
     POSTS_PER_S,
     WAITING_MAX,
-    AgentPosts,
+    AgentPostHandler,
     Post,
     PostRateExceeded,
     RequestRateLimiter,
@@ -42,7 +42,7 @@ class Stage:
         self.wire = WIRE
         self.trusted = True
         self.slow_s = 0.0
-        self.intake = AgentPosts(
+        self.intake = AgentPostHandler(
             "fra-1", self.deliver, self.clock, self.counts, lambda fetched: self.trusted
         )
 

@@ -4,18 +4,18 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.model.records import is_newer, serial_distance
+from dnslb.model.records import is_newer_serial, serial_distance
 from dnslb.verify.dns_query import DnsQueryClient
-from dnslb.verify.servers import NameServersUnknown, ServedSerials, ServerFinder
+from dnslb.verify.servers import NameServersUnknown, ServerFinder, ZoneSerialQuerier
 from tests.system.named import NamedZone, StartNamed
 from tests.system.ports import free_port
 
 ZONE = "example.org"
 
 
-def asked(*servers: tuple[str, int]) -> ServedSerials:
+def asked(*servers: tuple[str, int]) -> ZoneSerialQuerier:
     exchange = DnsQueryClient()
-    return ServedSerials(ServerFinder(exchange, named=servers), exchange)
+    return ZoneSerialQuerier(ServerFinder(exchange, named=servers), exchange)
 
 
 async def test_serial_or_failure_is_reported_for_each_server(named: StartNamed) -> None:
@@ -46,16 +46,16 @@ async def test_serial_lookup_without_name_servers_raises_error() -> None:
     exchange = DnsQueryClient()
     finder = ServerFinder(exchange, name_servers=nobody)
     with pytest.raises(NameServersUnknown, match="no name servers are known"):
-        await ServedSerials(finder, exchange).ask(ZONE)
+        await ZoneSerialQuerier(finder, exchange).ask(ZONE)
 
 
 def test_serials_wrap_around() -> None:
-    assert is_newer(2, than=1)
-    assert not is_newer(1, than=1)
-    assert not is_newer(1, than=2)
-    assert is_newer(5, than=2**32 - 5)
-    assert not is_newer(2**32 - 5, than=5)
+    assert is_newer_serial(2, than=1)
+    assert not is_newer_serial(1, than=1)
+    assert not is_newer_serial(1, than=2)
+    assert is_newer_serial(5, than=2**32 - 5)
+    assert not is_newer_serial(2**32 - 5, than=5)
     assert serial_distance(2**32 - 1, 1) == 2
     assert serial_distance(1, 2**32 - 1) == -2
-    assert not is_newer(2**31, than=0), "half a circle apart: neither is newer"
-    assert not is_newer(0, than=2**31)
+    assert not is_newer_serial(2**31, than=0), "half a circle apart: neither is newer"
+    assert not is_newer_serial(0, than=2**31)

@@ -132,7 +132,7 @@ class ReadOnlyProviderCheck:
             )
         if names:
             await self._check_write_permission(zone, names)
-            if finding := await look_at_caveat(self._publication, zone):
+            if finding := await check_untested_precondition(self._publication, zone):
                 self._tell(finding)
 
     async def _check_write_permission(self, zone: str, names: list[str]) -> None:
@@ -166,7 +166,9 @@ class ReadOnlyProviderCheck:
         self._tell(ProviderFinding("warning", provider, sentence))
 
 
-async def look_at_caveat(publication: ProviderBundle, zone: str) -> ProviderFinding | None:
+async def check_untested_precondition(
+    publication: ProviderBundle, zone: str
+) -> ProviderFinding | None:
     """Return a finding about any failover precondition of ``zone`` that only a write can test.
 
     The finding may instead report what an earlier write has shown.

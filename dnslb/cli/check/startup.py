@@ -97,7 +97,7 @@ def _etcd_files(config: Config) -> None:
         from dnslb.sources.etcd.client import EtcdHttp  # noqa: PLC0415 - lazy: start-up cost
 
         files = TlsFiles(ca=etcd.tls.ca, cert=etcd.tls.crt, key=etcd.tls.key)
-        EtcdHttp(etcd.urls, files).open_files()
+        EtcdHttp(etcd.urls, files).load_certificates()
 
 
 def _raft_files(config: Config) -> None:
@@ -106,7 +106,7 @@ def _raft_files(config: Config) -> None:
         from dnslb.metrics.families import Counters  # noqa: PLC0415 - lazy: start-up cost
 
         raft, socket = config.raft, config.control_socket
-        RaftListener(raft, config.instance_id, socket, Counters()).open_files()
+        RaftListener(raft, config.instance_id, socket, Counters()).load_certificates()
 
 
 def _kubernetes_library(config: Config) -> None:

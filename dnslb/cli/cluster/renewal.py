@@ -21,7 +21,7 @@ from dnslb.cli.cluster.install_files import read_installed
 from dnslb.config.flag_types import Address, host_port
 from dnslb.errors import DnslbError
 from dnslb.net.file_access import decode_text
-from dnslb.net.tls import RefusedByPeers, TlsError, TlsFiles, read_own_certificate
+from dnslb.net.tls import OwnCertificateRejected, TlsError, TlsFiles, read_own_certificate
 
 CA_FILES = {"member": f"{SECRETS}/ca.crt", "agent": f"{AGENT}/ca.crt"}
 _FIRST_MEMBERS = "raft-first-members"
@@ -153,7 +153,7 @@ def _check_certificate(file: HostFile, settings: Settings, etc: Path) -> None:
             path.write_bytes(file.files[f"{SECRETS}/{name}"])
         try:
             own = read_own_certificate(TlsFiles(*paths.values()), address.host)
-        except RefusedByPeers as error:
+        except OwnCertificateRejected as error:
             raise DnslbError(
                 f"the new certificate is for {file.address}, but {etc / SETTINGS} has "
                 f"raft-address {address}. Check that this is the newest host file of "

@@ -217,7 +217,7 @@ CLUSTER_SCENARIO = DemoScenario(
 )
 
 
-async def _join(demo: DemoState) -> None:
+async def _add_members_after_first_record(demo: DemoState) -> None:
     """Add the other members once the first address is published.
 
     New agents have no vote until they report, so adding them earlier would delay the first record.
@@ -230,7 +230,7 @@ async def run_scenario(demo: DemoState, script: DemoScenario) -> None:
     """Run the scenario in a loop. Only its first step may run before all members have joined."""
     began = mono_s()
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(_join, demo)
+        nursery.start_soon(_add_members_after_first_record, demo)
         await trio.sleep_until(began + script.steps[0][0])
         await script.steps[0][1](demo)
     steps = script.steps[1:]

@@ -21,7 +21,7 @@ PLACEHOLDER_FLAGS = ("-election=singleton", "-owner-id=init")
 """Placeholder flags that make an incomplete configuration valid enough to open its provider."""
 
 
-class NameReading(NamedTuple):
+class ProviderNameLookup(NamedTuple):
     """What the provider returned for one name."""
 
     zone: str
@@ -30,7 +30,7 @@ class NameReading(NamedTuple):
     """The owner id in the zone's ownership marker, if another dnslb already manages the zone."""
 
 
-async def read_names(config: Config, names: Iterable[str]) -> Mapping[str, NameReading]:
+async def read_names(config: Config, names: Iterable[str]) -> Mapping[str, ProviderNameLookup]:
     """Return the zone, records and owner of each name. Raises `DnslbError` if one has no zone."""
     publication = make_provider_bundle(config, Clock(), beside=True)
     try:
@@ -41,7 +41,7 @@ async def read_names(config: Config, names: Iterable[str]) -> Mapping[str, NameR
                 step = missing_zone_next_step(name, config.provider)
                 raise DnslbError(f"{config.provider_text} has no zone for {name}: {step}")
             zones.setdefault(zone, []).append(name)
-        found: dict[str, NameReading] = {}
+        found: dict[str, ProviderNameLookup] = {}
         for zone, some in zones.items():
             found |= await _read_zone(publication, zone, some)
         return found
@@ -51,14 +51,14 @@ async def read_names(config: Config, names: Iterable[str]) -> Mapping[str, NameR
 
 async def _read_zone(
     publication: ProviderBundle, zone: str, names: list[str]
-) -> dict[str, NameReading]:
+) -> dict[str, ProviderNameLookup]:
     wildcards = {name: _wildcards(name, zone) for name in names}
     asked = frozenset(names).union(*wildcards.values())
     reading = await publication.provider.read(zone, asked)
     held = None if publication.fence is None else await publication.fence.read(zone)
     owner_id = None if held is None else held.owner_id
     return {
-        name: NameReading(zone, _existing_records(reading, name, wildcards[name]), owner_id)
+        name: ProviderNameLookup(zone, _existing_records(reading, name, wildcards[name]), owner_id)
         for name in names
     }
 

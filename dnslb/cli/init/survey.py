@@ -147,7 +147,7 @@ async def probe_names(sites: Sequence[SurveyedName]) -> list[SurveyedName]:
         for address in site.standing.addresses:
             published.setdefault(address, []).append(site.name)
     visitor = WebProber(published)
-    await visitor.prepare()
+    await visitor.load_ca_certificates()
     visited: dict[str, SurveyedName] = {}
 
     async def visit(site: SurveyedName) -> None:

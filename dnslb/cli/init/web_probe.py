@@ -85,7 +85,7 @@ class WebProber:
         # One lock per server, so that the searches for its names do not all hit it at once.
         self._turns: defaultdict[str, trio.Lock] = defaultdict(trio.Lock)
 
-    async def prepare(self) -> None:
+    async def load_ca_certificates(self) -> None:
         """Load this machine's trusted CA certificates."""
         await self._trust.prepare()
 

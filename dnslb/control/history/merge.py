@@ -60,7 +60,7 @@ def merged_changes(members: Sequence[KnownChanges]) -> list[messages.Change]:
         learnt: set[int] = set()
         for row in _drop_reported_by_writer(member.elsewhere, others):
             here = of_rrset.setdefault((row["name"], row["type"]), [])
-            if not _is_known(here, row, learnt):
+            if not _is_already_covered(here, row, learnt):
                 insort(here, row, key=_created_wall)
                 rows.append(row)
                 learnt.add(id(row))
@@ -83,7 +83,7 @@ def _drop_reported_by_writer(
             yield row
 
 
-def _is_known(
+def _is_already_covered(
     here: Sequence[messages.Change], row: messages.Change, learnt: Collection[int]
 ) -> bool:
     """Return whether the inferred change ``row`` is already covered by the RRset's changes in

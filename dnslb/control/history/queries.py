@@ -69,7 +69,7 @@ class HistoryQueries:
     async def why(self, name: str, at_wall: float) -> HistoryResult[messages.Why]:
         """Explain the state of the load balancer ``name`` at a past time."""
         not_kept: HistoryUnavailable | None = None
-        found: list[_Explained] = []
+        found: list[_MemberExplanation] = []
         try:
             found.append(
                 await self._query_journal(
@@ -82,7 +82,7 @@ class HistoryQueries:
         if not (found and found[0].led and found[0].why["plan_id"]):
             parameters = {"at": to_time(at_wall)}
             others = await self._query_members(f"{PREFIX}/why/{name}", parameters)
-            found += (_Explained(**answer) for answer in others.told.values())
+            found += (_MemberExplanation(**answer) for answer in others.told.values())
         if not found:
             raise not_kept or HistoryUnavailable(
                 f"no cluster member has journal data for {name} at {to_time(at_wall)}"
@@ -256,7 +256,7 @@ class _MemberResponses(NamedTuple):
         return "; ".join(sentences)
 
 
-class _Explained(NamedTuple):
+class _MemberExplanation(NamedTuple):
     """One member's explanation of a load balancer's past state."""
 
     why: messages.Why
@@ -282,7 +282,7 @@ def _decompress_json(data: bytes) -> Any:
     return json.loads(zlib.decompressobj().decompress(data, ANSWER_BYTES_MAX))
 
 
-def _explain_from_journal(archive: Archive, name: str, at_wall: float) -> _Explained:
+def _explain_from_journal(archive: Archive, name: str, at_wall: float) -> _MemberExplanation:
     status, then = archive.status_at(at_wall)
     view = status.loadbalancers.get(name)
     if view is None:
@@ -290,7 +290,7 @@ def _explain_from_journal(archive: Archive, name: str, at_wall: float) -> _Expla
     why = why_message(status, view, then)
     if status.lease is None:
         why["term"] = archive.term_at(at_wall)
-    return _Explained(why, led=status.lease is not None)
+    return _MemberExplanation(why, led=status.lease is not None)
 
 
 def _read_member_events(

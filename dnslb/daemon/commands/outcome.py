@@ -38,7 +38,7 @@ def is_settled(
         return not any(status.zones[zone].in_flight for zone in _zones_of(status, scope))
     if command.kind == "sync":
         zones = [status.zones[name] for name in _synced(status, command)]
-        return all(_is_compared(zone, since_wall) for zone in zones)
+        return all(_has_sync_finished(zone, since_wall) for zone in zones)
     if command.kind == "release" and command.delete:
         waiting = [name for name in answer.lbs if name in status.released]
         return all(_why_not_deleted(status, name) for name in waiting)
@@ -172,7 +172,7 @@ def _why_out_of_sync(status: Status, name: str) -> str | None:
         return None
     if (why := why_stopped(status, view)) is not None:
         return why
-    change = _open_change(status, view)
+    change = _blocking_change(status, view)
     if change is not None and change.state == "held":
         return why_held(change)
     zone = status.zones.get(view.zone or "")
@@ -226,7 +226,7 @@ def _why_paused(status: Status, zone: str, name: str) -> str | None:
     return f"paused by {pauses[0].by}: {pauses[0].reason}" if pauses else None
 
 
-def _open_change(status: Status, view: LoadBalancerView) -> ChangeView | None:
+def _blocking_change(status: Status, view: LoadBalancerView) -> ChangeView | None:
     """Return the newest held change, or else the newest failed one, that blocks the desired
     records.
 
@@ -252,7 +252,7 @@ def _synced(status: Status, command: Command) -> list[str]:
     return sorted({zone for s in command.subjects or ("",) for zone in _zones_of(status, s)})
 
 
-def _is_compared(zone: ZoneView, since_wall: float) -> bool:
+def _has_sync_finished(zone: ZoneView, since_wall: float) -> bool:
     """Return whether the zone has been synced, or has failed to sync, since ``since_wall``.
 
     A failure from before the command says nothing about the command's result.

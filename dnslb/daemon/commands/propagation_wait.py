@@ -39,7 +39,12 @@ def why_blocked(status: Status, command: Command, answer: RespondToCommand) -> s
                 )
             return f"the drain of {address} at {view.name} was cleared by another command"
         is_in, is_wanted = address in (view.published or ()), address in view.desired
-        if command.kind == "drain" and is_in and is_wanted and _is_known(view, address):
+        if (
+            command.kind == "drain"
+            and is_in
+            and is_wanted
+            and _is_override_evaluated(view, address)
+        ):
             return f"{address} is still published for {view.name}: {view.sentence}"
         if is_in != is_wanted and (why := _why_stopped(status, view, address)) is not None:
             return f"DNS cannot be updated for {view.name}: {why}"
@@ -59,7 +64,7 @@ def _override_on(status: Status, view: LoadBalancerView, address: str) -> Overri
     return next((order for order in orders if order is not None), None)
 
 
-def _is_known(view: LoadBalancerView, address: str) -> bool:
+def _is_override_evaluated(view: LoadBalancerView, address: str) -> bool:
     """Return whether the desired records already take the address's override into account."""
     return any(one.endpoint.address == address and one.override for one in view.endpoints)
 
@@ -93,7 +98,7 @@ def effective_wall(
             return None
         key = RRsetKey(view.name, rtype_of(address))
         mine = [change for change in done if change.key == key]
-        answered = _answered_wall(status, view, address, mine, began_wall)
+        answered = _served_since_wall(status, view, address, mine, began_wall)
         if answered is None:
             return None
         found.append(answered)
@@ -115,7 +120,7 @@ def _is_healthy(view: LoadBalancerView, address: str) -> bool:
     return any(e.endpoint.address == address and e.counts_as == "living" for e in view.endpoints)
 
 
-def _answered_wall(
+def _served_since_wall(
     status: Status,
     view: LoadBalancerView,
     address: str,

@@ -27,7 +27,7 @@ from dnslb.election.kubernetes.elector import (
 )
 from dnslb.election.kubernetes.lease import LeaseElection, LeaseTiming
 from dnslb.election.kubernetes.state_store import KubernetesStateStore
-from dnslb.election.kubernetes.successors import LeaseSuccessors
+from dnslb.election.kubernetes.successor_probes import LeaseSuccessors
 from dnslb.errors import CommandRefused
 from dnslb.metrics.families import Counters
 from dnslb.model.handover import PROVIDER_UNREACHABLE

@@ -16,7 +16,7 @@ from dnslb.control.handlers import ControlHandlers
 from dnslb.daemon.alerts import CONFIG_REFUSED
 from dnslb.daemon.coordinators.base import Coordinator
 from dnslb.daemon.listeners import RaftListener
-from dnslb.daemon.publish.known_markers import EpochCheckingFence
+from dnslb.daemon.publish.epoch_checking_fence import EpochCheckingFence
 from dnslb.election.interfaces import DaemonServices
 from dnslb.election.raft.member import MemberOptions, RaftElection
 from dnslb.election.raft.status import ADDRESS, LEADERLESS, REMOVED, MemberInfo

@@ -140,10 +140,10 @@ class Delivery:
         if refused is None:
             return None
         if self._web is not None:
-            await trio.to_thread.run_sync(self._renew)
+            await trio.to_thread.run_sync(self._reread_secrets)
         return refused._replace(why=f"{self._config.receiver} {refused.why}")
 
-    def _renew(self) -> None:
+    def _reread_secrets(self) -> None:
         """Reread the webhook's secret files for the next attempt. This call blocks."""
         old = self._config
         assert old.webhook is not None

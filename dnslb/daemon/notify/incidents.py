@@ -15,7 +15,15 @@ from typing import Literal, NamedTuple
 from dnslb.decide.alerts.root_causes import root_causes_by_subject
 from dnslb.model.incident import Incident
 from dnslb.model.instant import Now
-from dnslb.model.status import MORE, OUTAGE, SEVERITIES, Severity, Status, StatusAlert, worst
+from dnslb.model.status import (
+    MORE,
+    OUTAGE,
+    SEVERITIES,
+    Severity,
+    Status,
+    StatusAlert,
+    worst_severity,
+)
 
 CALM_S = 10.0
 """How long to wait after the latest critical alert, so that further ones join the same incident."""
@@ -113,12 +121,14 @@ class IncidentLog:
         self._add_warnings()
         known = self._known()
         if self._undelivered is not None:
-            untold = tuple(p for p in self._undelivered.problems if _find(known, p[:2]) is None)
+            untold = tuple(
+                p for p in self._undelivered.problems if _notified_severity(known, p[:2]) is None
+            )
             self._undelivered = replace(self._undelivered, problems=untold) if untold else None
         new = {k: seen for k, seen in self._new.items() if now.mono - seen.last < GONE_S}
         for key, row in rows.items():
-            severity = _find(known, key)
-            if severity is None or worst((row.severity, severity)) != severity:
+            severity = _notified_severity(known, key)
+            if severity is None or worst_severity((row.severity, severity)) != severity:
                 new[key] = _PendingAlert(new[key].first if key in new else now.mono, now.mono)
             else:
                 new.pop(key, None)
@@ -210,7 +220,7 @@ class IncidentLog:
         news = [
             key
             for key, row in self._rows.items()
-            if row.severity == "warning" and _find(known, key) is None
+            if row.severity == "warning" and _notified_severity(known, key) is None
         ]
         if not news:
             return
@@ -231,7 +241,7 @@ class IncidentLog:
         """
         known = self._known()
         present = [key for key in self._new if key in self._rows]
-        news = [key for key in present if _find(known, key) is None]
+        news = [key for key in present if _notified_severity(known, key) is None]
         if news and self._is_due(news, now) and self._may_begin(self._worst(news), now):
             return self._firing(self._undelivered, news, now)
         for incident in self.told:
@@ -246,7 +256,7 @@ class IncidentLog:
         return None
 
     def _worst(self, keys: Iterable[Key]) -> Severity:
-        return worst(self._rows[key].severity for key in keys)
+        return worst_severity(self._rows[key].severity for key in keys)
 
     def _may_begin(self, severity: Severity, now: Now) -> bool:
         begun_at = self._begun_at.get(severity)
@@ -267,7 +277,7 @@ class IncidentLog:
         for key in (*problems, *keys):
             if key in self._rows:
                 severity = self._rows[key].severity
-                problems[key] = worst((severity, problems.get(key, severity)))
+                problems[key] = worst_severity((severity, problems.get(key, severity)))
         lasting = (self._rows[key] for key in problems if key in self._rows)
         ranked = sorted(lasting, key=lambda row: (SEVERITIES.index(row.severity), row.since_wall))
         # Several entries with one root cause all hold that cause's alert, so remove the duplicates.
@@ -283,19 +293,21 @@ class IncidentLog:
             rows[0].severity,
             min(since_wall, before.since_wall) if before else since_wall,
             rows[0].sentence + more,
-            _shortened(problems),
+            _collapse_into_summaries(problems),
         )
         return Notification(incident, "firing", rows)
 
 
-def _find(known: Mapping[Key, Severity], key: Key) -> Severity | None:
+def _notified_severity(known: Mapping[Key, Severity], key: Key) -> Severity | None:
     """Return the severity at which an alert was notified, individually or through its kind's
     summary.
     """
     return known.get(key, known.get((key[0], MORE)))
 
 
-def _shortened(problems: Mapping[Key, Severity]) -> tuple[tuple[str, str, Severity], ...]:
+def _collapse_into_summaries(
+    problems: Mapping[Key, Severity],
+) -> tuple[tuple[str, str, Severity], ...]:
     """Collapse the alerts of each kind that has a summary entry (`MORE`) into that entry.
 
     This keeps the stored incident small, however many alerts fire and resolve.
@@ -303,7 +315,7 @@ def _shortened(problems: Mapping[Key, Severity]) -> tuple[tuple[str, str, Severi
     short: dict[Key, Severity] = {}
     for (kind, subject), severity in problems.items():
         key = (kind, MORE if (kind, MORE) in problems else subject)
-        short[key] = worst((severity, short.get(key, severity)))
+        short[key] = worst_severity((severity, short.get(key, severity)))
     return tuple((*key, severity) for key, severity in short.items())
 
 

@@ -152,7 +152,7 @@ class WriteGate:
                 return f"not sent: paused by {pause.by}: {pause.reason}"
         return None
 
-    def pass_through(self, token: FencingToken, limit_s: float) -> WriteScope:
+    def write_scope(self, token: FencingToken, limit_s: float) -> WriteScope:
         """Return the cancel scope in which to send a write.
 
         It is cancelled after ``limit_s`` seconds, a safety margin before the lease expires, or when
@@ -253,12 +253,12 @@ _KINDS: tuple[tuple[type[ProviderError], FailureKind], ...] = (
 )
 
 
-async def _confirmed(plan: Plan) -> str | None:
+async def _always_confirm(plan: Plan) -> str | None:
     """Confirm every plan: the default when no other instance can take the lease."""
     return None
 
 
-async def _accepted(plan: Plan) -> Rollback | None:
+async def _never_roll_back(plan: Plan) -> Rollback | None:
     """Request no rollback: the default for providers that reject bad writes immediately."""
     return None
 
@@ -296,9 +296,9 @@ class WorkerContext:
     """
     fence: Fence | None = None
     """Manages ownership markers; None unless the provider's capabilities include ``marked``."""
-    confirm: Confirm = _confirmed
+    confirm: Confirm = _always_confirm
     """Checks that we still held the lease after a plan was made, and returns the reason if not."""
-    review: Review = _accepted
+    review: Review = _never_roll_back
     """Returns the part of a written plan that must be rolled back, if any."""
     finds_at_once: int = 8
     turns: JobLimiters = field(default_factory=JobLimiters)
@@ -442,7 +442,7 @@ class ZoneWorker:
         lease = context.gate.lease
         how = Takeover(runs=None if lease is None else lease.runs, names=self._names)
         try:
-            with context.gate.pass_through(token, context.timeout_with_queueing_s(FENCE_S_MAX)):
+            with context.gate.write_scope(token, context.timeout_with_queueing_s(FENCE_S_MAX)):
                 listed = await context.fence.take(zone, token, how)
                 return MarkerClaimEnded(zone, token, names=listed)
         except ProviderError as error:
@@ -490,13 +490,15 @@ class ZoneWorker:
             part = planned if basis is None else replace(planned, basis=basis)
             result = await self._write_part(part)
             if isinstance(result, WriteReceipt):
-                result = await self._review(part, result)
+                result = await self._roll_back_rejected(part, result)
             if isinstance(result, Failure):
                 return result if not done else _partial_failure(result, len(done))
             done.append(result)
         return _merge_receipts(done)
 
-    async def _review(self, plan: Plan, receipt: WriteReceipt) -> WriteReceipt | Failure:
+    async def _roll_back_rejected(
+        self, plan: Plan, receipt: WriteReceipt
+    ) -> WriteReceipt | Failure:
         """Roll back any part of a written plan that the name servers rejected, through the same
         write gate.
         """
@@ -545,7 +547,7 @@ class ZoneWorker:
             if refusal is not None:
                 return Failure("gated", refusal, jitter=context.jitter())
             receipt = None
-            with context.gate.pass_through(token, SEND_S_MAX):
+            with context.gate.write_scope(token, SEND_S_MAX):
                 receipt = await prepared.send()
             if receipt is not None:
                 return receipt
@@ -634,7 +636,7 @@ class ZoneFinder:
 SERVER_SILENT = "server-silent"
 
 
-class StatusZoneNews:
+class ZoneChangeForwarder:
     """Passes a provider's zone change and outage notices to the controller and the alerts.
 
     Implements `dnslb.ports.ZoneChangeListener`. ``may_read`` returns whether this instance

@@ -27,7 +27,7 @@ from dnslb.model.status import (
     LoadBalancerView,
     Severity,
     StatusAlert,
-    worst,
+    worst_severity,
 )
 
 OUTAGE_GAP_S = 10.0
@@ -226,7 +226,7 @@ class OutageGrouper:
             of_kind.add(subject)
             if subject is not None:
                 row = row._replace(part_of=subject)  # noqa: PLW2901
-                severities[subject] = worst((severities[subject], row.severity))
+                severities[subject] = worst_severity((severities[subject], row.severity))
             listed.append(row)
         return [*(one._replace(severity=severities[one.subject]) for one in outages), *listed]
 

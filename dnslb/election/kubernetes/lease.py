@@ -184,7 +184,7 @@ NextCall = ReadLease | WriteLease | Wait
 
 
 @dataclass(frozen=True, slots=True)
-class _OwnWrite:
+class _OwnLeaseUpdate:
     """A Lease update that we sent, perhaps unconfirmed, and the version that it replaces."""
 
     uid: str
@@ -238,7 +238,7 @@ class LeaseElection:
         self._again_at = -math.inf
         self._renew_at = -math.inf
         self._conflicts = 0
-        self._own_writes: tuple[_OwnWrite, ...] = ()
+        self._own_writes: tuple[_OwnLeaseUpdate, ...] = ()
         self._sent: _SentWrite | None = None
         self._holding: LeaseTenure | None = None
         # The boot time of the last clock jump. Lease renewals sent before it grant no right to
@@ -445,7 +445,7 @@ class LeaseElection:
         match sent.write.step:
             case "acquire" | "renew":
                 assert existing is not None
-                self._own_writes = (_OwnWrite(answer.uid, existing.resource_version, record),)
+                self._own_writes = (_OwnLeaseUpdate(answer.uid, existing.resource_version, record),)
                 self._renew_at = sent.at + self.timing.retry_s
                 if self._candidate_from is None:
                     self._holding = LeaseTenure(
@@ -476,7 +476,7 @@ class LeaseElection:
         if sent is not None and unknown and sent.write.step in ("acquire", "renew"):
             existing = sent.write.existing
             assert existing is not None
-            own_write = _OwnWrite(existing.uid, existing.resource_version, sent.write.record)
+            own_write = _OwnLeaseUpdate(existing.uid, existing.resource_version, sent.write.record)
             self._own_writes = (*self._own_writes, own_write)[-OWN_WRITES_MAX:]
         holding = self.tenure_at(now.boot)
         if holding is None:

@@ -4,7 +4,7 @@ A connection is set up in three stages:
 
 1. Greeting. Each side sends a `Hello` with its id, cluster id and incarnation, or a
    `HandshakeRefusal` (see `why_refused`).
-2. Clone check. Both sides exchange a `RunIdExchange` and then a `CloneCheckResult` (see
+2. Clone check. Both sides exchange a `RunIdMessage` and then a `CloneCheckResult` (see
    `CloneDetector`). This and the next stage are skipped if one side runs 0.1.0.
 3. Admission. Each side sends `HandshakeComplete` once all reachable voters have accepted it. Raft
    messages follow.
@@ -94,7 +94,7 @@ with unknown fields, so run ids are exchanged in separate messages.
 """
 
 
-class RunIdExchange(Struct, frozen=True, array_like=True, tag="introduction"):
+class RunIdMessage(Struct, frozen=True, array_like=True, tag="introduction"):
     """The handshake message that carries run ids. Later releases may add fields."""
 
     run: Annotated[str, Meta(pattern=r"\A[0-9a-f]{1,64}\Z")]
@@ -121,7 +121,7 @@ class HandshakeComplete(Struct, frozen=True, array_like=True, tag="begin"):
 
 
 Greeting = Hello | HandshakeRefusal
-RunCheck = RunIdExchange | CloneCheckResult | HandshakeComplete
+RunCheck = RunIdMessage | CloneCheckResult | HandshakeComplete
 _greetings = msgspec.msgpack.Decoder(Greeting)
 _run_checks = msgspec.msgpack.Decoder(RunCheck)
 
@@ -139,10 +139,10 @@ def greeting_from_bytes(data: bytes) -> Greeting:
     return decode(_greetings, data, "invalid Raft handshake")
 
 
-def run_check_from_bytes(data: bytes) -> RunCheck:
+def decode_clone_check_message(data: bytes) -> RunCheck:
     """Decode a handshake message of the clone check.
 
-    That is a `RunIdExchange`, `CloneCheckResult` or `HandshakeComplete`. Raises `InvalidValue` for
+    That is a `RunIdMessage`, `CloneCheckResult` or `HandshakeComplete`. Raises `InvalidValue` for
     anything else.
     """
     return decode(_run_checks, data, "invalid Raft handshake message")
@@ -344,8 +344,8 @@ class RunHistory(Protocol):
 
     def identity(self) -> LocalIdentity: ...
 
-    def introduction(self, peer: str) -> RunIdExchange:
-        """Return the `RunIdExchange` that this process sends to ``peer``."""
+    def introduction(self, peer: str) -> RunIdMessage:
+        """Return the `RunIdMessage` that this process sends to ``peer``."""
 
     def has_run(self, run: str) -> bool:
         """Return whether this member's directory contains the run id."""
@@ -541,7 +541,7 @@ class CloneDetector:
                 self.forget_verdict(peer)
 
     def _report_clone(
-        self, peer: str, theirs: RunIdExchange, verdict: CloneCheckResult, said: CloneCheckResult
+        self, peer: str, theirs: RunIdMessage, verdict: CloneCheckResult, said: CloneCheckResult
     ) -> None:
         why = verdict.objection
         if not said.has_run:
@@ -607,7 +607,7 @@ class CloneDetector:
 async def _exchange(stream: trio.abc.Stream, reader: FrameReader, ours: Said) -> Said:
     """Send one handshake message, and return the peer's message of the same type."""
     await stream.send_all(greeting_frame(ours))
-    theirs = run_check_from_bytes(await read_frame(stream, reader))
+    theirs = decode_clone_check_message(await read_frame(stream, reader))
     if not isinstance(theirs, type(ours)):
         raise InvalidValue(f"expected {type(ours).__name__}, received {type(theirs).__name__}")
     return theirs

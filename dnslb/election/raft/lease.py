@@ -185,7 +185,7 @@ class LeaseState(Struct, frozen=True):
         until = at + promise_s(_validated_lease_s(lease_s))
         return replace(self, promised_until=max(self.promised_until, until))
 
-    def promise_left_s(self, at: float) -> float:
+    def promised_lease_remaining_s(self, at: float) -> float:
         """Return the seconds until every lease that this member acknowledged has expired.
 
         A vote granted at ``at`` carries this value, so that the new leader waits that long before
@@ -262,7 +262,7 @@ class LeaseState(Struct, frozen=True):
 
     # ------------------------------------------------------------------------------- leader
 
-    def begin_round(self, *, at: float) -> Self:
+    def begin_heartbeat_round(self, *, at: float) -> Self:
         """Start a numbered heartbeat to all members. Call this before sending its first message.
 
         Like its followers, the leader records the requested lease, so that a successor waits for it

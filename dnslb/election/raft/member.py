@@ -25,7 +25,11 @@ from dnslb.election.raft.admin import (
 from dnslb.election.raft.backup import take_backup
 from dnslb.election.raft.bootstrap import ClusterBootstrap
 from dnslb.election.raft.core import RaftMember, RaftSettings, bootstrap_cluster
-from dnslb.election.raft.directory_watch import RESTART_ADVICE, MemberFiles, hand_over_while_taken
+from dnslb.election.raft.database_restore import (
+    RESTART_ADVICE,
+    MemberFiles,
+    hand_over_on_directory_conflict,
+)
 from dnslb.election.raft.elector import RaftElector
 from dnslb.election.raft.forwarding import LeaderForwarding
 from dnslb.election.raft.handshake import ConnectionFailure
@@ -34,19 +38,19 @@ from dnslb.election.raft.log import BOOTSTRAP_EPOCH, RaftConfiguration, RaftLog
 from dnslb.election.raft.node import RaftNode
 from dnslb.election.raft.peer_queries import LOCAL_QUERY_PATHS, PROBE, OwnAlerts, Parts
 from dnslb.election.raft.peers import (
-    ClusterProgress,
+    ClusterProgressMessage,
     LeaderAlerts,
     LeaderAlertsWithFacts,
     LeaderReply,
-    MemberRemoved,
-    MonitorIds,
+    MemberRemovedMessage,
+    MonitorIdsMessage,
     OperatorCommandRequest,
     RaftCommandRequest,
-    ReachablePeers,
+    ReachablePeersMessage,
     ReadRequest,
     RelayedReport,
     ReportRelay,
-    SoftwareInfo,
+    SoftwareInfoMessage,
 )
 from dnslb.election.raft.removals import RemovalNotices
 from dnslb.election.raft.sibling_directories import last_stopped_sibling
@@ -58,7 +62,7 @@ from dnslb.election.raft.state_machine import (
     ReplicatedStateMachine,
 )
 from dnslb.election.raft.status import ClusterStatus, MemberInfo, StoppedSibling
-from dnslb.election.raft.successors import RaftSuccessors
+from dnslb.election.raft.successor_probes import RaftSuccessors
 from dnslb.election.raft.transport import Dial, VerifyPeer
 from dnslb.election.state_directory import StateDirectory
 from dnslb.election.state_directory_monitor import DirectoryGuardedElector, StateDirectoryMonitor
@@ -265,7 +269,7 @@ class RaftElection:
             await nursery.start(self.node.run)
             nursery.start_soon(self._first_start.run)
             nursery.start_soon(self.watch.run)
-            nursery.start_soon(hand_over_while_taken, self.watch, self.node, self.elector)
+            nursery.start_soon(hand_over_on_directory_conflict, self.watch, self.node, self.elector)
             self._after_event()
             task_status.started()
 
@@ -307,7 +311,7 @@ class RaftElection:
             self._forwarding.disconnected(gone)
         for new in sorted(peers - before):
             self.status.connected(new)
-            self._forwarding.send(new, SoftwareInfo(self._version, self.status.digest))
+            self._forwarding.send(new, SoftwareInfoMessage(self._version, self.status.digest))
             self.source.connected(new)
 
     def _update_voters(self) -> bool:
@@ -329,18 +333,18 @@ class RaftElection:
             self._on_connection_failure(peer, ConnectionFailure(f"{peer}: {error}"))
             return
         match message:
-            case SoftwareInfo():
+            case SoftwareInfoMessage():
                 self.status.receive(peer, message)
                 self._check_agreement()
-            case MonitorIds() | RelayedReport():
+            case MonitorIdsMessage() | RelayedReport():
                 self.source.receive(peer, message)
             case LeaderAlerts() | LeaderAlertsWithFacts():
                 self.status.receive_alerts(peer, message)
-            case MemberRemoved():
+            case MemberRemovedMessage():
                 self._removals.receive(message)
-            case ClusterProgress():
+            case ClusterProgressMessage():
                 self.status.liveness.receive(peer, message)
-            case ReachablePeers():
+            case ReachablePeersMessage():
                 self.status.liveness.receive_reachable(peer, message)
             case RaftCommandRequest() | OperatorCommandRequest() | ReadRequest() | LeaderReply():
                 self._forwarding.receive(peer, message)
@@ -360,7 +364,7 @@ class RaftElection:
         if digest != self.status.digest:
             self.status.digest = digest
             for peer in self.node.transport.peers:
-                self._forwarding.send(peer, SoftwareInfo(self._version, digest))
+                self._forwarding.send(peer, SoftwareInfoMessage(self._version, digest))
             self._check_agreement()
 
     async def yield_to_other_config(self) -> None:

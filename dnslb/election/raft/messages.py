@@ -126,7 +126,7 @@ class PreVoteReply(_RaftMessage, frozen=True, tag="echo"):
     granted: bool
 
 
-class StaleTerm(_RaftMessage, frozen=True, tag="outdated"):
+class StaleTermMessage(_RaftMessage, frozen=True, tag="outdated"):
     """Notifies a deposed leader that the newer ``term`` has started."""
 
 
@@ -145,20 +145,20 @@ class PeerPayload(Struct, frozen=True, tag="beside", array_like=True, forbid_unk
     data: Annotated[bytes, Meta(max_length=PEER_PAYLOAD_BYTES_MAX)]
 
 
-class RunChallenge(Struct, frozen=True, tag="rival", array_like=True):
+class RunIdChallengeMessage(Struct, frozen=True, tag="rival", array_like=True):
     """Asks a member to prove that it is running, by announcing a new run id.
 
     Sent when another process claims the member's name (see `handshake`).
     """
 
 
-class RunRenewed(Struct, frozen=True, tag="renewed", array_like=True):
+class RunIdRenewedMessage(Struct, frozen=True, tag="renewed", array_like=True):
     """Announces the sender's new run id, which it has already stored durably."""
 
     run: Annotated[str, Meta(pattern=r"\A[0-9a-f]{1,64}\Z")]
 
 
-RunMessage = RunChallenge | RunRenewed
+RunMessage = RunIdChallengeMessage | RunIdRenewedMessage
 """The messages that are sent only to peers whose command version is at least `RUNS_SINCE`."""
 Message = (
     AppendEntries
@@ -168,7 +168,7 @@ Message = (
     | RequestVoteReply
     | PreVote
     | PreVoteReply
-    | StaleTerm
+    | StaleTermMessage
     | TimeoutNow
     | PeerPayload
     | RunMessage

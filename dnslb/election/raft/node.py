@@ -25,7 +25,7 @@ from dnslb.election.raft.handshake import (
     ConnectionFailure,
     Hello,
     LocalIdentity,
-    RunIdExchange,
+    RunIdMessage,
 )
 from dnslb.election.raft.log import (
     AcceptedRun,
@@ -33,7 +33,12 @@ from dnslb.election.raft.log import (
     opaque_command,
     regular_command,
 )
-from dnslb.election.raft.messages import Message, PeerPayload, RunChallenge, RunRenewed
+from dnslb.election.raft.messages import (
+    Message,
+    PeerPayload,
+    RunIdChallengeMessage,
+    RunIdRenewedMessage,
+)
 from dnslb.election.raft.transport import (
     FAREWELL_S,
     Dial,
@@ -201,7 +206,7 @@ class RaftNode:
         self._renewed_at_index = self.member.journal.last
         for peer in self.transport.peers:
             if self.peer_command_version(peer) >= RUNS_SINCE:
-                self.transport.send(peer, RunRenewed(run))
+                self.transport.send(peer, RunIdRenewedMessage(run))
 
     def _dial_members(self) -> None:
         """Tell the transport to stay connected to every other member of the configuration."""
@@ -373,9 +378,9 @@ class RaftNode:
             removed_members=self.removed_members,
         )
 
-    def introduction(self, peer: str) -> RunIdExchange:
+    def introduction(self, peer: str) -> RunIdMessage:
         journal = self.member.journal
-        return RunIdExchange(journal.run, journal.accepted_run(peer), self._address)
+        return RunIdMessage(journal.run, journal.accepted_run(peer), self._address)
 
     def has_run(self, run: str) -> bool:
         return self.member.journal.has_run(run)
@@ -394,10 +399,10 @@ class RaftNode:
         if isinstance(message, PeerPayload):
             self._on_peer_message(peer, message.data)
             return
-        if isinstance(message, RunChallenge):
+        if isinstance(message, RunIdChallengeMessage):
             self.renew_run()
             return
-        if isinstance(message, RunRenewed):
+        if isinstance(message, RunIdRenewedMessage):
             self._execute_effects(self.member.accept_run(peer, message.run, self._now()))
             self.transport.runs.wake()
             return

@@ -32,8 +32,8 @@ MONITORS_MAX = 100_000
 REPORT_MESSAGES_MAX = 1000
 ALERTS_MAX = 50
 REACHABLE_PEERS_SINCE = 3
-"""The first command version that supports `ReachablePeers`. 0.1.0 (version 2) closes the connection
-when it receives an unknown message.
+"""The first command version that supports `ReachablePeersMessage`. 0.1.0 (version 2) closes the
+connection when it receives an unknown message.
 """
 ALERT_FACTS = "alert-facts"
 """The feature name that a member announces if it understands `LeaderAlertsWithFacts`."""
@@ -47,21 +47,21 @@ class _PeerMessage(Struct, frozen=True, tag=True, array_like=True, forbid_unknow
     """The base class of peer messages. Tags are part of the wire format, and must never change."""
 
 
-class SoftwareInfo(_PeerMessage, frozen=True, tag="facts"):
+class SoftwareInfoMessage(_PeerMessage, frozen=True, tag="facts"):
     """The sender's dnslb version, and the digest of its settings that affect decisions."""
 
     version: Name
     digest: Name
 
 
-class MonitorIds(_PeerMessage, frozen=True, tag="monitors"):
+class MonitorIdsMessage(_PeerMessage, frozen=True, tag="monitors"):
     """The ids of the sender's health checks, in the order of the votes in later reports."""
 
     ids: Annotated[tuple[MonitorId, ...], Meta(max_length=MONITORS_MAX)]
 
 
 class RelayedReport(_PeerMessage, frozen=True, tag="report"):
-    """An agent's health report, with one vote for each id in the latest `MonitorIds`."""
+    """An agent's health report, with one vote for each id in the latest `MonitorIdsMessage`."""
 
     agent: Name
     votes: Annotated[bytes, Meta(max_length=MONITORS_MAX)]
@@ -144,20 +144,20 @@ class MemberProgress(Struct, frozen=True, array_like=True, forbid_unknown_fields
     reached: bool | None
 
 
-class ClusterProgress(_PeerMessage, frozen=True, tag="standings"):
+class ClusterProgressMessage(_PeerMessage, frozen=True, tag="standings"):
     """The leader's report on all other members; ``last`` is the leader's last log index."""
 
     last: Annotated[int, Meta(ge=0)]
     rows: Annotated[tuple[MemberProgress, ...], Meta(max_length=MEMBERS_MAX)]
 
 
-class ReachablePeers(_PeerMessage, frozen=True, tag="reached"):
+class ReachablePeersMessage(_PeerMessage, frozen=True, tag="reached"):
     """The members that the sender is in contact with. Requires `REACHABLE_PEERS_SINCE`."""
 
     ids: Annotated[tuple[Name, ...], Meta(max_length=MEMBERS_MAX)]
 
 
-class MemberRemoved(_PeerMessage, frozen=True, tag="departed"):
+class MemberRemovedMessage(_PeerMessage, frozen=True, tag="departed"):
     """A notice that member ``id`` was removed: by whom, at which log index, and how long ago."""
 
     id: Name
@@ -183,14 +183,14 @@ class LeaderReply(_PeerMessage, frozen=True, tag="answered"):
 
 LeaderRequest = RaftCommandRequest | OperatorCommandRequest | ReadRequest
 PeerMessage = (
-    SoftwareInfo
-    | MonitorIds
+    SoftwareInfoMessage
+    | MonitorIdsMessage
     | RelayedReport
     | LeaderAlerts
     | LeaderAlertsWithFacts
-    | ClusterProgress
-    | ReachablePeers
-    | MemberRemoved
+    | ClusterProgressMessage
+    | ReachablePeersMessage
+    | MemberRemovedMessage
     | LeaderRequest
     | LeaderReply
 )
@@ -209,9 +209,9 @@ def from_bytes(data: bytes) -> PeerMessage:
         ages = tuple(row.age_s for row in message.rows)
     elif isinstance(message, LeaderAlertsWithFacts):
         ages = tuple(row.age_s for row, _ in message.rows)
-    elif isinstance(message, MemberRemoved):
+    elif isinstance(message, MemberRemovedMessage):
         ages = (message.age_s,)
-    elif isinstance(message, ClusterProgress):
+    elif isinstance(message, ClusterProgressMessage):
         ages = tuple(row.age_s or 0.0 for row in message.rows)
     if not all(map(math.isfinite, ages)):
         raise InvalidValue("invalid peer message: an age is not a finite number of seconds")
@@ -294,7 +294,7 @@ class ReportRelay:
         one = self._peers[peer]
         if one.said is not report.monitors:
             one.said = report.monitors
-            self.send(peer, MonitorIds(report.monitors.ids))
+            self.send(peer, MonitorIdsMessage(report.monitors.ids))
         now = self.clock.now()
         told_age_s = None if report.sent_wall is None else now.wall - report.sent_wall
         reasons = islice(report.reasons.items(), REPORT_MESSAGES_MAX)
@@ -313,11 +313,11 @@ class ReportRelay:
 
     # -------------------------------------------------------------------------------- receiving
 
-    def receive(self, peer: str, message: MonitorIds | RelayedReport) -> None:
+    def receive(self, peer: str, message: MonitorIdsMessage | RelayedReport) -> None:
         one = self._peers.get(peer)
         if one is None:
             return
-        if isinstance(message, MonitorIds):
+        if isinstance(message, MonitorIdsMessage):
             one.ids, one.places = message.ids, None
             return
         if self._monitors is None or len(message.votes) != len(one.ids):

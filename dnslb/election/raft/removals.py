@@ -13,7 +13,7 @@ from dnslb.api.codec import to_time
 from dnslb.election.interfaces import EventRecorder
 from dnslb.election.raft.handshake import ConnectionFailure
 from dnslb.election.raft.node import RaftNode
-from dnslb.election.raft.peers import MemberRemoved, PeerMessage
+from dnslb.election.raft.peers import MemberRemovedMessage, PeerMessage
 from dnslb.net.clock import Clock
 
 REMEMBERED_MAX = 64
@@ -40,17 +40,17 @@ class RemovalNotices:
 
     def announce(self, member_id: str, by: str, index: int) -> None:
         """Notify all peers that this leader removed a member for the operator ``by``."""
-        self._remember(MemberRemoved(member_id, by[:300], index, 0.0))
+        self._remember(MemberRemovedMessage(member_id, by[:300], index, 0.0))
         for peer in self._node.transport.peers:
-            self._send(peer, MemberRemoved(member_id, by[:300], index, 0.0))
+            self._send(peer, MemberRemovedMessage(member_id, by[:300], index, 0.0))
 
-    def receive(self, removal: MemberRemoved) -> None:
+    def receive(self, removal: MemberRemovedMessage) -> None:
         words = self._remember(removal)
         if removal.id == self._node.member.id:
             cluster = self._node.member.configuration.cluster_id
             self._mark_self_removed(f"{removal.id} was removed from the cluster {cluster} {words}")
 
-    def _remember(self, removal: MemberRemoved) -> str:
+    def _remember(self, removal: MemberRemovedMessage) -> str:
         at = to_time(round(self._clock.now().wall - removal.age_s))
         words = f"by {removal.by} at {at} (index {removal.index})"
         known = self._node.removed_members

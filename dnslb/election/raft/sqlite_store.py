@@ -270,7 +270,7 @@ class SqliteStore:
                         f"{self.path} cannot be written completely; check the disk and its free "
                         "space."
                     )
-                kept = _set_aside(self.path)
+                kept = _move_database_to_backup(self.path)
                 os.rename(new.path, self.path)
             sync_directory(directory)
         except OSError as e:
@@ -415,7 +415,7 @@ def _versions(paths: list[Path]) -> dict[Path, tuple[int, int, int]]:
     return found
 
 
-def _set_aside(path: Path) -> Path | None:
+def _move_database_to_backup(path: Path) -> Path | None:
     """Move the database at ``path`` and its WAL aside; return its new path, or None if absent.
 
     The database is moved first: left without its WAL, it would look like a valid older state.

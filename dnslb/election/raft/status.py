@@ -28,13 +28,13 @@ from dnslb.election.raft.peers import (
     ALERT_FACTS,
     ALERTS_MAX,
     REACHABLE_PEERS_SINCE,
-    ClusterProgress,
+    ClusterProgressMessage,
     LeaderAlerts,
     LeaderAlertsWithFacts,
     MemberProgress,
     PeerMessage,
-    ReachablePeers,
-    SoftwareInfo,
+    ReachablePeersMessage,
+    SoftwareInfoMessage,
 )
 from dnslb.election.raft.removals import RemovalNotices
 from dnslb.election.raft.sibling_directories import SiblingMember
@@ -125,7 +125,7 @@ class PeerLiveness:
         self._send = send
         self._progress: dict[str, MemberProgress] = {}
         self._progress_from, self._progress_at, self._progress_last = "", 0.0, 0
-        self._reached: dict[str, ReachablePeers] = {}
+        self._reached: dict[str, ReachablePeersMessage] = {}
 
     @property
     def lost_after_s(self) -> float:
@@ -135,7 +135,7 @@ class PeerLiveness:
     def send_progress(self) -> None:
         """Send peers the members that we reach and, as the leader, each member's progress."""
         member = self._node.member
-        hears = ReachablePeers(
+        hears = ReachablePeersMessage(
             tuple(
                 sorted(self.responsive_peers() & {one.id for one in member.configuration.members})
             )
@@ -152,14 +152,14 @@ class PeerLiveness:
             if name != member.id
         )
         for peer in self._node.transport.peers:
-            self._send(peer, ClusterProgress(member.journal.last, rows))
+            self._send(peer, ClusterProgressMessage(member.journal.last, rows))
 
-    def receive(self, peer: str, progress: ClusterProgress) -> None:
+    def receive(self, peer: str, progress: ClusterProgressMessage) -> None:
         self._progress = {row.id: row for row in progress.rows}
         self._progress_from, self._progress_last = peer, progress.last
         self._progress_at = self._clock.now().mono
 
-    def receive_reachable(self, peer: str, reached: ReachablePeers) -> None:
+    def receive_reachable(self, peer: str, reached: ReachablePeersMessage) -> None:
         self._reached[peer] = reached
 
     def disconnected(self, peer: str) -> None:
@@ -334,7 +334,7 @@ class ClusterStatus:
         self._sent_alerts: dict[str, tuple[tuple[StatusAlert, ...], bool]] = {}
         # This member's own alerts. While it is the leader, the other members show them too.
         self.alerts: Sequence[StatusAlert] = ()
-        self._software: dict[str, SoftwareInfo] = {}
+        self._software: dict[str, SoftwareInfoMessage] = {}
         self._refusals: dict[str, tuple[float, ConnectionFailure]] = {}
         self._copies: dict[str, tuple[float, str]] = {}
         self._members: set[str] = set()
@@ -352,7 +352,7 @@ class ClusterStatus:
 
     # ---------------------------------------------------------------------- from other members
 
-    def receive(self, peer: str, software: SoftwareInfo) -> None:
+    def receive(self, peer: str, software: SoftwareInfoMessage) -> None:
         self._software[peer] = software
 
     def receive_alerts(self, peer: str, alerts: LeaderAlerts | LeaderAlertsWithFacts) -> None:
@@ -448,9 +448,9 @@ class ClusterStatus:
         """Return the status of one member; ``ours`` is this member's own role."""
         member = self._node.member
         is_self = one.id == member.id
-        software = self._software.get(one.id, SoftwareInfo("", ""))
+        software = self._software.get(one.id, SoftwareInfoMessage("", ""))
         if is_self:
-            software = SoftwareInfo(self._me.version, self.digest)
+            software = SoftwareInfoMessage(self._me.version, self.digest)
         suffrage: Suffrage = one.suffrage
         if suffrage == "nonvoter" and one.id in self._membership.staged:
             suffrage = "staging"

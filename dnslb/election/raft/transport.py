@@ -38,7 +38,7 @@ from dnslb.election.raft.handshake import (
     HandshakeRefusal,
     Hello,
     LocalIdentity,
-    RunIdExchange,
+    RunIdMessage,
     frame,
     greeting_frame,
     greeting_from_bytes,
@@ -50,7 +50,7 @@ from dnslb.election.raft.handshake import (
 from dnslb.election.raft.messages import (
     MESSAGE_BYTES_MAX,
     Message,
-    RunChallenge,
+    RunIdChallengeMessage,
     from_bytes,
     to_bytes,
 )
@@ -90,7 +90,7 @@ class TransportHandler(Protocol):
 
     def identity(self) -> LocalIdentity: ...
 
-    def introduction(self, peer: str) -> RunIdExchange: ...
+    def introduction(self, peer: str) -> RunIdMessage: ...
 
     def has_run(self, run: str) -> bool: ...
 
@@ -246,7 +246,7 @@ class Transport:
         live = self._streams.get(peer)
         if live is None or not live.run:
             return False
-        self.send(peer, RunChallenge())
+        self.send(peer, RunIdChallengeMessage())
         return True
 
     # ------------------------------------------------------------------------------- dialling

@@ -34,8 +34,8 @@ from dnslb.providers.autodns.responses import (
     AutoDnsResponse,
     CredentialsRejected,
     ZoneMissing,
+    error_for_write,
     with_envelope,
-    write_error,
 )
 from dnslb.providers.autodns.service import AutoDnsService, AutoDnsSession
 from dnslb.providers.autodns.zone import metadata_of, patch_body
@@ -87,7 +87,7 @@ def _zone_error(said: Iterable[AutoDnsResponse], zone: str) -> ProviderError | N
     if kinds == {"SUCCESS"}:
         return None
     if kinds == {"ERROR"}:
-        return write_error(replace(results[0], status=400), f"updating {zone}")
+        return error_for_write(replace(results[0], status=400), f"updating {zone}")
     return OutcomeUnknown(
         f"AutoDNS did not report whether a bulk update succeeded for {zone}; the zone will be "
         "read again to find out."

@@ -124,7 +124,7 @@ def with_envelope(bare: AutoDnsResponse, whole: object) -> AutoDnsResponse:
     )
 
 
-def read_error(answer: AutoDnsResponse, what: str) -> ProviderError | None:
+def error_for_read(answer: AutoDnsResponse, what: str) -> ProviderError | None:
     """Return the error for the response to a read, or None if the read succeeded.
 
     ``what`` names the operation in the message, such as "reading example.org".
@@ -146,7 +146,7 @@ def read_error(answer: AutoDnsResponse, what: str) -> ProviderError | None:
     )
 
 
-def write_error(answer: AutoDnsResponse, what: str) -> ProviderError | None:
+def error_for_write(answer: AutoDnsResponse, what: str) -> ProviderError | None:
     """Return the error for the response to a write, or None if the write was or may be accepted.
 
     After None, reading the zone back shows whether the change was applied.

@@ -115,7 +115,7 @@ def to_contents(
     Raises `ProviderTemporary` unless the response is the complete zone, and `ProviderRefusal` if it
     is a secondary zone.
     """
-    whole = _whole_zone(answer, zone, name_server)
+    whole = _validated_zone_object(answer, zone, name_server)
     found = whole.get("resourceRecords")
     raws = [] if found is None else found
     if not isinstance(raws, list):
@@ -155,7 +155,7 @@ def _stable_timestamp(updated: str, date: str) -> str:
     return updated if passed_s.total_seconds() >= SETTLED_S else ""
 
 
-def _whole_zone(answer: AutoDnsResponse, zone: str, name_server: str) -> Raw:
+def _validated_zone_object(answer: AutoDnsResponse, zone: str, name_server: str) -> Raw:
     """Return the zone object in ``answer``; raise unless it is the complete, expected zone."""
     if len(answer.data) != 1 or not isinstance(whole := answer.data[0], dict):
         raise _invalid_response(zone, f"it contains {len(answer.data)} zones instead of one")

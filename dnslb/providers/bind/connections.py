@@ -432,7 +432,7 @@ class ConnectionCheckout:
         """
         server = self._link.server
         while True:
-            connection = self._get()
+            connection = self._require_connection()
             worn = connection.worn
             try:
                 return await exchange(connection)
@@ -451,7 +451,7 @@ class ConnectionCheckout:
 
         Raises `OutcomeUnknown` if no trustworthy response arrives.
         """
-        link, connection = self._link, self._get()
+        link, connection = self._link, self._require_connection()
         link.raise_if_switched(connection.server)
         link.updates_under_way[request.zone] += 1
         try:
@@ -488,7 +488,7 @@ class ConnectionCheckout:
         else:
             await connection.aclose()
 
-    def _get(self) -> DnsConnection:
+    def _require_connection(self) -> DnsConnection:
         if self._connection is None:
             raise RuntimeError("the connection is not checked out")
         return self._connection

@@ -64,7 +64,7 @@ from dnslb.providers.bind.server import (
     invalid_hostname_error,
     update_error,
 )
-from dnslb.providers.bind.signing import ServedMarkers, signing_caveat
+from dnslb.providers.bind.signing import ZoneSigningMonitor, signing_caveat
 from dnslb.providers.bind.soa_polling import SoaPoller
 from dnslb.providers.bind.update_messages import (
     DynamicUpdate,
@@ -122,7 +122,7 @@ class Rfc2136Provider:
         self._link.on_move = self._clear_caches
         self._reader = PrimaryZoneReader(self._link)
         self._watch = SoaPoller(self._link, self._clock)
-        self._markers = ServedMarkers(self._link, self._reader, self._clock)
+        self._markers = ZoneSigningMonitor(self._link, self._reader, self._clock)
         fence = Rfc2136Fence(self._link, self._reader, self._watch, self._markers.expect)
         self._fence = fence if ownership else None
         self._capabilities = Capabilities(

@@ -330,7 +330,7 @@ class PrimaryZoneReader:
         """
         suspects: Collection[str] = observed.rtypes
         for pause_s in PAUSES_S:
-            false = await self._all_unmet(zone, observed, suspects)
+            false = await self._all_failed_prerequisites(zone, observed, suspects)
             if not false:
                 return
             again = [
@@ -396,15 +396,17 @@ class PrimaryZoneReader:
                 found = interpret_response(self._link.server, zone, name, rtype, answer)
                 observed.found[name, rtype] = found
 
-    async def _all_unmet(
+    async def _all_failed_prerequisites(
         self, zone: str, observed: ObservedRecords, names: Iterable[str]
     ) -> list[Prerequisite]:
         waiting, false = iter(names), list[Prerequisite]()
         while part := list(islice(waiting, NAMES_AT_ONCE)):
-            false += await self._unmet(zone, observed.prerequisites(part))
+            false += await self._failed_prerequisites(zone, observed.prerequisites(part))
         return false
 
-    async def _unmet(self, zone: str, prerequisites: list[Prerequisite]) -> list[Prerequisite]:
+    async def _failed_prerequisites(
+        self, zone: str, prerequisites: list[Prerequisite]
+    ) -> list[Prerequisite]:
         """Return the prerequisites that fail, found by bisection."""
         try:
             if not prerequisites or await self.prerequisites_hold(zone, prerequisites) is not False:
@@ -414,8 +416,8 @@ class PrimaryZoneReader:
         if len(prerequisites) == 1:
             return prerequisites
         half = len(prerequisites) // 2
-        first = await self._unmet(zone, prerequisites[:half])
-        return first + await self._unmet(zone, prerequisites[half:])
+        first = await self._failed_prerequisites(zone, prerequisites[:half])
+        return first + await self._failed_prerequisites(zone, prerequisites[half:])
 
     async def _drop_if_synthesized(
         self, zone: str, prerequisite: Prerequisite, observed: ObservedRecords
@@ -597,7 +599,7 @@ async def read_by_axfr(
         ) from e
     finally:
         await connection.aclose()
-    return await _observed(link, reader, rtypes)
+    return await _to_observed_records(link, reader, rtypes)
 
 
 async def _receive(
@@ -621,7 +623,7 @@ async def _receive(
         await trio.lowlevel.checkpoint()
 
 
-async def _observed(
+async def _to_observed_records(
     link: DnsServerClient, reader: TransferReader, rtypes: Rtypes
 ) -> ObservedRecords:
     kept, observed = reader.kept, ObservedRecords(rtypes)

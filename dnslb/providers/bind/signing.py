@@ -50,25 +50,25 @@ async def signing_caveat(link: DnsServerClient, zone: str, *, marked: bool) -> C
     )
 
 
-class _Written(NamedTuple):
+class _AcceptedMarker(NamedTuple):
     rdata: bytes
     deadline_mono: float
 
 
-class ServedMarkers:
+class ZoneSigningMonitor:
     """Checks that the primary serves each marker that it has accepted: one query for each zone."""
 
     def __init__(self, link: DnsServerClient, reader: PrimaryZoneReader, clock: Clock) -> None:
         self._link = link
         self._reader = reader
         self._clock = clock
-        self._written: dict[str, _Written] = {}
+        self._written: dict[str, _AcceptedMarker] = {}
         """The accepted ownership markers that no query has returned yet, by zone."""
         self._unserved: set[str] = set()
 
     def expect(self, zone: str, rdata: bytes) -> None:
         """Start checking for an ownership marker that the server has just accepted."""
-        self._written[zone] = _Written(rdata, self._clock.now().mono + SIGN_S_MAX)
+        self._written[zone] = _AcceptedMarker(rdata, self._clock.now().mono + SIGN_S_MAX)
 
     def forget(self) -> None:
         """Drop all pending checks and results, because dnslb has switched to another server."""

@@ -222,7 +222,7 @@ class FileVersion(NamedTuple):
     signatures: Signatures
 
 
-class BackgroundCheck:
+class BackgroundZoneFileCheck:
     """Checks many zone files in one low-priority run of `named-checkconf`.
 
     That takes 0.3 ms per file, compared with 25 ms for a separate `named-checkzone`.
@@ -365,7 +365,7 @@ class BrokenFileMonitor:
         clock: Clock,
     ) -> None:
         self._zones = zones
-        self._check = BackgroundCheck()
+        self._check = BackgroundZoneFileCheck()
         self._look = look
         self._ask = ask
         self._clock = clock

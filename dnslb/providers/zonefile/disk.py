@@ -31,7 +31,7 @@ from dnslb.errors import (
     ProviderTemporary,
 )
 from dnslb.model.readiness import Blocker, WriteBlocked
-from dnslb.model.records import is_newer
+from dnslb.model.records import is_newer_serial
 from dnslb.net.clock import Clock
 from dnslb.net.file_access import sync_directory
 from dnslb.ports import ZoneChangeListener
@@ -485,7 +485,7 @@ def reject_dynamic_zone(path: Path, journal: Path, head: str, serial: int | None
             f"{found}, so the zone appears to be dynamic: named rewrites this file itself, and "
             f"dnslb cannot safely edit it. {advice}"
         )
-    if is_newer(last, serial):
+    if is_newer_serial(last, serial):
         raise ProviderRefusal(
             f"{found} with changes up to serial {last}, but the file has serial {serial}. The "
             f"zone appears to be dynamic, so dnslb will not edit the file. {advice} If the "

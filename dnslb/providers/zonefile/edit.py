@@ -17,7 +17,7 @@ from typing import NoReturn
 from dnslb.errors import PlanRefused, ProviderConflict, ProviderError, ProviderRefusal
 from dnslb.model.loadbalancer import LoadBalancer, rtype_of
 from dnslb.model.readiness import Blocker, WriteBlocked
-from dnslb.model.records import Change, Plan, RRset, RRsetKey, is_newer
+from dnslb.model.records import Change, Plan, RRset, RRsetKey, is_newer_serial
 from dnslb.providers.zonefile import disk
 from dnslb.providers.zonefile.parser import (
     ADDRESS_TYPES,
@@ -119,7 +119,7 @@ def next_serial(serial: int, above: int | None = None) -> int:
     would allow only a hundred changes a day before a manually written date serial is lower and
     secondaries stop updating.
     """
-    if above is not None and is_newer(above, serial):
+    if above is not None and is_newer_serial(above, serial):
         serial = above
     return (serial + 1) % 2**32 or 1
 
@@ -478,7 +478,7 @@ _NOTE = "; dnslb: this file had records that {} forbids"
 _NOTED = re.compile(f"^{_NOTE.format(f'({CHECK_NAMES}|{_MAX_RECORDS})')}", re.MULTILINE)
 
 
-def disabled_server_limits(text: str, changes: Collection[Change] = ()) -> frozenset[str]:
+def unenforced_bind_limits(text: str, changes: Collection[Change] = ()) -> frozenset[str]:
     """Return the default limits of `named` that this zone's server evidently does not enforce.
 
     The limits are ``check-names`` and ``max-records-per-type``. The evidence is a record in
@@ -514,7 +514,7 @@ def with_limit_comments(revised: ZoneText, plan: Plan) -> ZoneText:
     """
     gone = limits_no_longer_exceeded(plan)
     if gone:
-        gone -= disabled_server_limits(revised.text)
+        gone -= unenforced_bind_limits(revised.text)
     entries, newline = revised.entries, revised.newline
     for limit in sorted(gone):
         ending = "" if entries[-1].text.endswith(("\n", "\r")) else newline
@@ -535,7 +535,7 @@ def reject_unloadable_rrset(
 
     By default `named` rejects a whole zone that has an address at an invalid host name
     (``check-names``), or more than 100 records of one type at a name (``max-records-per-type``).
-    Other servers and settings accept these; see `disabled_server_limits`.
+    Other servers and settings accept these; see `unenforced_bind_limits`.
 
     ``text`` is the current content of the file ``place``, which has the RRset ``before``.
     ``changes`` are all planned changes to it. ``lifted`` are the limits that an earlier version of
@@ -543,7 +543,7 @@ def reject_unloadable_rrset(
     """
     name, count = after.key.name, len(after.values)
     is_odd = "_" in name and before is None and CHECK_NAMES not in lifted
-    if is_odd and CHECK_NAMES not in disabled_server_limits(text, changes):
+    if is_odd and CHECK_NAMES not in unenforced_bind_limits(text, changes):
         raise ProviderRefusal(
             f"{name} contains an underscore, and by default named refuses to load a zone with "
             "an address at such a name. Choose another name. If your server accepts "
@@ -552,7 +552,7 @@ def reject_unloadable_rrset(
         )
     had = 0 if before is None else len(before.values)
     is_long = had <= RECORDS_MAX < count and _MAX_RECORDS not in lifted
-    if is_long and _MAX_RECORDS not in disabled_server_limits(text):
+    if is_long and _MAX_RECORDS not in unenforced_bind_limits(text):
         raise ProviderRefusal(
             f"{after.key} would have {count} records, and by default named refuses to load a "
             f"zone with more than {RECORDS_MAX} in one RRset. Use fewer addresses. If your "

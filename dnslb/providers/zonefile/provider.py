@@ -43,13 +43,13 @@ from dnslb.providers.zonefile.edit import (
     ZoneTextEditor,
     apply_plan,
     delegation_above,
-    disabled_server_limits,
     limits_no_longer_exceeded,
     locate_entries,
     reject_too_many_types,
     reject_unloadable_rrset,
     rrsets_of,
     serial_of,
+    unenforced_bind_limits,
     with_limit_comments,
 )
 from dnslb.providers.zonefile.parser import ZoneText, parse
@@ -234,7 +234,7 @@ class ZoneFileProvider:
         if text != (self._probe.command and self._probe.command.text):
             command = _command_of(text)
             self._reloads.set_command(None if self._dry_run else command)
-            self._probe.use(command)
+            self._probe.set_command(command)
 
     async def find_zone(self, name: str) -> str | None:
         """Return the most specific zone that contains ``name`` and has a file, or None.
@@ -291,7 +291,11 @@ class ZoneFileProvider:
     def _write_temp_file(self, plan: Plan, wall: float) -> PreparedZoneFile:
         with self._revising:
             marker = ReloadMarker.at(wall) if self._is_test_write(plan) else None
-            new = self._apply_plan(plan, wall) if marker is None else self._mark(plan, marker, wall)
+            new = (
+                self._apply_plan(plan, wall)
+                if marker is None
+                else self._with_reload_marker(plan, marker, wall)
+            )
             data = new.text.text.encode("latin-1")
         write = PreparedZoneFile(self, plan, new, data, disk.write_temp_file(new.snapshot, data))
         write.marker = marker
@@ -300,7 +304,7 @@ class ZoneFileProvider:
     def _is_test_write(self, plan: Plan) -> bool:
         return self._probe.wants_write(plan.zone) and all(c.renews for c in plan.changes)
 
-    def _mark(self, plan: Plan, marker: ReloadMarker, wall: float) -> _CachedFile:
+    def _with_reload_marker(self, plan: Plan, marker: ReloadMarker, wall: float) -> _CachedFile:
         """Return the file with a new reload marker and a higher serial as its only changes."""
         zone, names = plan.zone, frozenset(change.key.name for change in plan.changes)
         known, path = self._load(zone, names, wall), str(self._path(zone))
@@ -332,7 +336,7 @@ class ZoneFileProvider:
             return
         assert write.beside is not None
         old, directory = write.known.snapshot.target, write.known.directory
-        lifted = disabled_server_limits(self._known[zone].text.text, write.plan.changes)
+        lifted = unenforced_bind_limits(self._known[zone].text.text, write.plan.changes)
         lifted |= self._versions.disabled_limits(zone)
         complaint = await self._check.find_new_error(
             zone, write.beside, old, directory, any_name=CHECK_NAMES in lifted
@@ -382,7 +386,7 @@ class ZoneFileProvider:
     async def watch(self, news: ZoneChangeListener) -> None:
         """Report external changes to the zone files to ``news``, until cancelled."""
         self._news = news
-        self._probe.follow(news)
+        self._probe.set_listener(news)
         async with trio.open_nursery() as nursery:
             files = ZoneFileWatcher(self._in_thread, self._watched_signatures, self._clock)
             nursery.start_soon(files.run, news)

@@ -24,7 +24,7 @@ from typing import NamedTuple
 import trio
 
 from dnslb.model.readiness import RELOAD_UNTESTED, Blocker, Caveat, WriteBlocked
-from dnslb.model.records import LOAD_S_MIN, ServedText, is_newer
+from dnslb.model.records import LOAD_S_MIN, ServedText, is_newer_serial
 from dnslb.net.clock import Clock
 from dnslb.ports import Alerts, ZoneChangeListener
 from dnslb.providers.zonefile.reload import ReloadCommand
@@ -111,7 +111,7 @@ class ReloadProbe:
         self.command = command
         self.load_s_max = max(timeout_s, LOAD_S_MIN)
 
-    def use(self, command: ReloadCommand | None) -> None:
+    def set_command(self, command: ReloadCommand | None) -> None:
         """Switch to another reload command, and test all zones again."""
         changed = [zone for zone in self._tests if self.blocker(zone) or self.wants_write(zone)]
         self.command, self._tests = command, {}
@@ -143,10 +143,10 @@ class ReloadProbe:
         if self._ask is not None and file is not None and file.marker is not None:
             servers = await self._ask(zone, marker_owner(zone))
             if self._is_overdue(file.marker, servers):
-                raise WriteBlocked(self._not_loaded(zone, file))
+                raise WriteBlocked(self._not_loaded_blocker(zone, file))
         return _caveat(self.command, is_tested=self._ask is not None)
 
-    def follow(self, news: ZoneChangeListener) -> None:
+    def set_listener(self, news: ZoneChangeListener) -> None:
         """Set the listener that lists the zones to test, and is notified when a test result
         changes.
         """
@@ -185,7 +185,7 @@ class ReloadProbe:
         if test.stage is _Stage.UNTESTED:
             self._start(zone, test, file, servers)
         else:
-            self._judge(zone, test, file, servers)
+            self._evaluate_test(zone, test, file, servers)
         if (self.wants_write(zone), test.blocker) != before:
             self._reread(zone)
 
@@ -200,11 +200,11 @@ class ReloadProbe:
             # The file has a marker from an earlier dnslb process that the servers never loaded.
             # Resume that test, so that a restart does not hide its failure.
             test.stage, test.marker, test.deadline_mono = _Stage.WRITTEN, file.marker, mono
-            self._judge(zone, test, file, servers)
+            self._evaluate_test(zone, test, file, servers)
         else:
             test.stage, test.began_mono = _Stage.WANTED, mono
 
-    def _judge(
+    def _evaluate_test(
         self, zone: str, test: _Test, file: ProbedFile, servers: Collection[ServedText]
     ) -> None:
         assert test.marker is not None
@@ -218,7 +218,7 @@ class ReloadProbe:
         elif mono >= test.deadline_mono:
             test.is_late, test.due_mono = True, mono + FAILED_AGAIN_S
             if servers:
-                test.blocker = self._not_loaded(zone, file)
+                test.blocker = self._not_loaded_blocker(zone, file)
 
     def _is_overdue(self, marker: ReloadMarker, servers: Collection[ServedText]) -> bool:
         is_old = self._clock.now().wall >= marker.written_wall + self.load_s_max
@@ -228,7 +228,7 @@ class ReloadProbe:
         if self._news is not None:
             self._news.report_changed(zones)
 
-    def _not_loaded(self, zone: str, file: ProbedFile) -> Blocker:
+    def _not_loaded_blocker(self, zone: str, file: ProbedFile) -> Blocker:
         cause = (
             f"no name server served the test record {marker_owner(zone)} within "
             f"{self.load_s_max:g} s after dnslb wrote it to {file.path}"
@@ -299,7 +299,7 @@ def _serves_file(server: ServedText, file: ProbedFile) -> bool:
     if file.serials is None:
         return False
     first, newest = file.serials
-    return not (is_newer(first, server.serial) or is_newer(server.serial, newest))
+    return not (is_newer_serial(first, server.serial) or is_newer_serial(server.serial, newest))
 
 
 def _caveat(command: ReloadCommand | None, *, is_tested: bool) -> Caveat:

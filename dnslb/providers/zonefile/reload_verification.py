@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 import trio
 
-from dnslb.model.records import Change, Plan, Rollback, RRsetKey, ServerSerial, is_newer
+from dnslb.model.records import Change, Plan, Rollback, RRsetKey, ServerSerial, is_newer_serial
 from dnslb.net.clock import Backoff, Clock
 from dnslb.net.own_address import is_local_address
 from dnslb.ports import Alerts
@@ -58,7 +58,7 @@ class ZoneLoadCheck:
             one.server: one.serial
             for one in await self._ask(zone)
             if one.serial is not None
-            and not is_newer(serial, one.serial)
+            and not is_newer_serial(serial, one.serial)
             and is_local_address(one.address)
         }
 
@@ -125,10 +125,10 @@ class RollbackAlerts:
 
 
 def _has_loaded(one: ServerSerial, serial: int, judges: Serials) -> bool:
-    if one.serial is None or is_newer(serial, one.serial):
+    if one.serial is None or is_newer_serial(serial, one.serial):
         return False
     before = judges.get(one.server)
-    return before is None or is_newer(one.serial, before)
+    return before is None or is_newer_serial(one.serial, before)
 
 
 def risky_changes(plan: Plan) -> frozenset[RiskyChange]:
@@ -236,7 +236,10 @@ class LoadedSerialMonitor:
         if self._due.get(zone) != due:
             return  # The file changed during the query, so the result is outdated.
         late = next((one for one in answers if one.speaks and is_local_address(one.address)), None)
-        if any(one.serial is not None and not is_newer(due.serial, one.serial) for one in answers):
+        if any(
+            one.serial is not None and not is_newer_serial(due.serial, one.serial)
+            for one in answers
+        ):
             late = None
         if late is None:
             del self._due[zone]

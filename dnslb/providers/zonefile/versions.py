@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 import trio
 
-from dnslb.model.records import is_newer
+from dnslb.model.records import is_newer_serial
 from dnslb.net.clock import Clock
 from dnslb.net.file_access import read_file
 from dnslb.ports import Alerts
@@ -100,13 +100,13 @@ class ZoneVersionStore:
         known = self._by_zone.get(zone)
         if known is None:
             self._put(zone, _Version(serial, digest, first=serial))
-        elif is_newer(serial, known.serial):
+        elif is_newer_serial(serial, known.serial):
             self._put(zone, known._replace(serial=serial, digest=digest))
 
     def is_ignored_by_secondaries(self, zone: str, serial: int, digest: str) -> bool:
         """Return whether secondaries would ignore this version because its serial is not newer."""
         known = self._by_zone.get(zone)
-        if known is None or is_newer(serial, known.serial):
+        if known is None or is_newer_serial(serial, known.serial):
             return False
         return serial != known.serial or digest != known.digest
 

@@ -245,7 +245,7 @@ class _TcpCheck(Generic[K]):
         connecting[self._fd] = self
 
     def cancel(self) -> None:
-        if self._leave():
+        if self._unregister():
             self.sock.close()
             if self.visit is not None:
                 self.visit.has_ended = True
@@ -257,7 +257,7 @@ class _TcpCheck(Generic[K]):
             # The socket was registered as one-shot (`_ONCE`), so it need not be unregistered.
             del self._all[self._fd]
         else:
-            self._leave()
+            self._unregister()
         if not result.healthy:
             self.sock.close()
         elif visit is not None and visit.keeps:
@@ -268,7 +268,7 @@ class _TcpCheck(Generic[K]):
             held.end(visit, result.healthy, is_connected=False)
         return result
 
-    def _leave(self) -> bool:
+    def _unregister(self) -> bool:
         if self._all.get(self._fd) is not self:
             return False
         del self._all[self._fd]
@@ -392,7 +392,7 @@ class _HttpCheck(Generic[K]):
         Returns the result, followed by None if the check should be repeated immediately.
         """
         visit, is_to_repeat = self._visit, False
-        self._leave()
+        self._unregister()
         if visit is not None and self._stays_open:
             is_to_repeat = held.keep(visit, self.key, self._sock)
         elif self._is_last:
@@ -407,12 +407,12 @@ class _HttpCheck(Generic[K]):
         if self.rest is not None:
             self.rest.cancel()
         elif self._all.get(self._fd) is self:
-            self._leave()
+            self._unregister()
             self._sock.close()
             if self._visit is not None:
                 self._visit.has_ended = True
 
-    def _leave(self) -> None:
+    def _unregister(self) -> None:
         del self._all[self._fd]
         # Unregister explicitly, because a starting child process may hold a copy of the descriptor;
         # see `_TcpCheck`.

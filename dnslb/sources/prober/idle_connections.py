@@ -278,12 +278,12 @@ class IdleConnections(Generic[K]):
             return False
         if state.sock is None:
             if is_full := len(self._by_fd) >= self._count_max:
-                self._note_full()
+                self._warn_limit_reached()
             return not is_full
         # Another monitor takes over if the owning check has stopped replacing the connection.
         return state.key is key or now >= state.held_at + monitor.interval_s
 
-    def _note_full(self) -> None:
+    def _warn_limit_reached(self) -> None:
         if not self._was_full:
             self._was_full = True
             log.warning(
@@ -346,7 +346,7 @@ class IdleConnections(Generic[K]):
             is_new = monitor not in state.failing
             state.failing.add(monitor)
             if is_new and visit.beside is not None:
-                self._give_way(state)
+                self._close_to_make_room(state)
                 if is_connected:
                     state.again = monitor
                     return True
@@ -402,13 +402,13 @@ class IdleConnections(Generic[K]):
                 again_at, visit.spare_s = now + visit.spare_s, 0.0
                 heapq.heappush(self._unanswered, (again_at, next(self._numbers), visit))
                 continue
-            self._give_way(visit.state)
+            self._close_to_make_room(visit.state)
             # If the server has shown spare capacity before, it may just have been slow this time.
             # Count the incident, so that only repeated incidents cause a back-off.
             if visit.state.shares:
                 self._count_closing(visit.state)
 
-    def _give_way(self, state: _ServerState[K]) -> None:
+    def _close_to_make_room(self, state: _ServerState[K]) -> None:
         state.gave_way = state.sock or state.gave_way
         self._release(state)
 

@@ -146,7 +146,7 @@ class RecheckQueue:
         self._told_at = {id_: at for id_, at in self._told_at.items() if at >= since}
 
 
-class AgentPosts:
+class AgentPostHandler:
     """Converts one agent's POSTs into reports, in order of arrival.
 
     The newest POST is always delivered eventually, and never before an older one. Above the rate
@@ -283,7 +283,7 @@ class HealthdReceiver:
         self._listeners: Sequence[trio.SocketListener] = ()
         self._tls: ReloadingContext | None = None
         self._counts: Counter[str] = Counter()
-        self._posts_of: dict[str, AgentPosts] = {}
+        self._posts_of: dict[str, AgentPostHandler] = {}
         self._wire = WireMonitors(MonitorList())
         self._wire_at_mono: float | None = None
         self._deliver: Deliver | None = None
@@ -354,7 +354,7 @@ class HealthdReceiver:
             async with trio.open_nursery() as nursery:
                 self._deliver, self._nursery = deliver, nursery
                 revision = monitors.revision
-                await self._announce(monitors.value)
+                await self._encode_monitor_list(monitors.value)
                 nursery.start_soon(self._follow, monitors, revision)
                 nursery.start_soon(self._refused.run)
                 await self._server.serve(
@@ -375,9 +375,9 @@ class HealthdReceiver:
         while True:
             value = await monitors.wait_changed(revision)
             revision = monitors.revision
-            await self._announce(value)
+            await self._encode_monitor_list(value)
 
-    async def _announce(self, monitors: MonitorList) -> None:
+    async def _encode_monitor_list(self, monitors: MonitorList) -> None:
         if self._wire_at_mono is not None and monitors == self._wire.monitors:
             return
         # Encode in a thread, because ten thousand monitors would stall the event loop.
@@ -404,14 +404,14 @@ class HealthdReceiver:
         posts = self._posts_of.get(name)
         if posts is None:
             assert self._deliver is not None
-            posts = AgentPosts(
+            posts = AgentPostHandler(
                 name, self._deliver, self._clock, self._counts, self._positions_trusted
             )
             self._posts_of[name] = posts
         if request.method == "GET":
             if _accepts(request, DOUBTS_TYPE):
                 return await self._handle_recheck_poll(request, posts.doubts)
-            return self._list(request, posts)
+            return self._serve_monitor_list(request, posts)
         if not 1 <= len(request.body) <= BODY_BYTES_MAX:
             sentence = f"Expected a body of 1 to {BODY_BYTES_MAX} bytes."
             raise self._refusal("length", 400, sentence)
@@ -471,7 +471,7 @@ class HealthdReceiver:
         ids = await doubts.wait(request.closing, self._clock)
         return Response(body=encode_recheck_ids(ids), content_type=DOUBTS_TYPE)
 
-    def _list(self, request: ServerRequest, posts: AgentPosts) -> Response:
+    def _serve_monitor_list(self, request: ServerRequest, posts: AgentPostHandler) -> Response:
         if not posts.lists.take(self._clock.now().mono):
             retry = (("retry-after", "1"),)
             raise self._refusal("too_fast", 429, "Monitor list requests are too frequent.", retry)
@@ -492,7 +492,7 @@ class HealthdReceiver:
             )
         return Response(body=wire.legacy_body)
 
-    async def _add_post(self, posts: AgentPosts, post: Post) -> None:
+    async def _add_post(self, posts: AgentPostHandler, post: Post) -> None:
         assert self._nursery is not None
         self._counts["posts"] += 1
         try:

@@ -23,7 +23,7 @@ from dnslbctl.console.forms.preview import (
 )
 from dnslbctl.display_terms import describe_override
 from dnslbctl.output import Line, count, format_expiry, sanitize
-from dnslbctl.pages.changes import difference
+from dnslbctl.pages.changes import summarize_address_diff
 from dnslbctl.viewmodel import EndpointRow, Key, ViewModel
 
 REASON = Field("reason", "reason", hint="INC-1234 disk swap")
@@ -167,7 +167,7 @@ def _describe_pending_changes(picture: ViewModel) -> list[Line]:
         return [text_line("no changes are pending")]
     lines = [text_line(f"{count(len(waiting), 'pending change')} may be applied immediately:")]
     lines += [
-        text_line(f"  {sanitize(c['name'])} {c['type']} {sanitize(difference(c))}")
+        text_line(f"  {sanitize(c['name'])} {c['type']} {sanitize(summarize_address_diff(c))}")
         for c in waiting[:_SHOWN_MAX]
     ]
     if (more := len(waiting) - _SHOWN_MAX) > 0:

@@ -111,7 +111,7 @@ class FormScreen(OverlayScreen):
         self.reevaluate()
         self.set_focus(self._initial_focus())
         if self._propose is not None:
-            background.start(self, partial(self._fill_in, self._propose))
+            background.start(self, partial(self._fill_in_fetched_default, self._propose))
 
     def _initial_focus(self) -> Widget:
         """Return the widget to focus first: a field that needs input, or else a button."""
@@ -131,7 +131,7 @@ class FormScreen(OverlayScreen):
             found[field.name] = widget.value.strip()
         return found
 
-    async def _fill_in(self, propose: Propose) -> None:
+    async def _fill_in_fetched_default(self, propose: Propose) -> None:
         """Fill in a default fetched from the daemon, unless the user has edited that field."""
         if (found := await propose()) is None or self._state != "open":
             return
@@ -184,7 +184,7 @@ class FormScreen(OverlayScreen):
         self.query_one("#verdict").display = bool(lines)
 
     @on(Choice.Changed)
-    def _withdraw_confirmation(self) -> None:
+    def _clear_confirmation(self) -> None:
         """Clear the confirmation, which was given for a different choice."""
         for confirm in self.query(f"#{CONFIRM}").results(Input):
             confirm.value = ""

@@ -17,7 +17,7 @@ from dnslbctl.console.widgets.styled_text import StyledText
 from dnslbctl.output import Line
 
 
-class Repair(ModalScreen[None]):
+class RecoveryCommandsScreen(ModalScreen[None]):
     """The page of troubleshooting commands for one problem.
 
     `about` describes the problem, and `copy` is called with the selected command.

@@ -80,7 +80,7 @@ class LeaseModel:
         one.book = one.book.record_vote(message.term, left_s=message.value_s, at=at)
 
     def begin_round(self, one: Member) -> None:
-        one.book = one.book.begin_round(at=one.clock(self.true_s))
+        one.book = one.book.begin_heartbeat_round(at=one.clock(self.true_s))
 
     def read_acknowledgement(self, one: Member, message: Message) -> None:
         one.book = one.book.acknowledge(message.source, term=message.term, number=message.number)
@@ -267,7 +267,7 @@ class LeaseModel:
             if one.book.standing:
                 return
             one.voted = message.source
-            left_s = one.book.promise_left_s(one.clock(self.true_s))
+            left_s = one.book.promised_lease_remaining_s(one.clock(self.true_s))
             answer = Message("vote", one.id, message.source, self.true_s, one.term)
             self.send(answer._replace(value_s=left_s))
 

@@ -91,7 +91,7 @@ def beginning(crashes: int) -> World:
         a.become_candidate(1, at=0)
         .record_vote(1, left_s=0.0, at=0)
         .become_leader()
-        .begin_round(at=0)
+        .begin_heartbeat_round(at=0)
     )
     nodes = (
         Node(1, "a", frozenset("ab"), leader),
@@ -167,7 +167,7 @@ def _own_steps(
         yield _candidacy(rules, world, i, node, None)
     if book.leading:
         if not any(sent.sent_at == at for sent in book.rounds):
-            begun = book.begin_round(at=at)
+            begun = book.begin_heartbeat_round(at=at)
             note = Note("round", me, "", node.term, begun.newest_round, sent_at=at)
             yield (
                 f"{me} round {begun.newest_round}",
@@ -208,7 +208,9 @@ def _delivery(rules: Rules, world: World, note: Note, terms: int) -> Iterator[tu
             case "ask" if (note.term, "") > (node.term, node.voted) and (
                 note.term > node.term or not node.voted
             ):
-                answer = Note("vote", me, note.source, note.term, value_s=book.promise_left_s(at))
+                answer = Note(
+                    "vote", me, note.source, note.term, value_s=book.promised_lease_remaining_s(at)
+                )
                 made = Node(note.term, note.source, frozenset(), book.become_follower())
                 yield f"{me} votes for {note.source} in {note.term}", _put(world, i, made, answer)
             case "vote" if book.standing and node.term == note.term:

@@ -18,7 +18,7 @@ from dnslb.election.raft.handshake import (
     FrameReader,
     Hello,
     LocalIdentity,
-    RunIdExchange,
+    RunIdMessage,
     greeting_frame,
 )
 from dnslb.election.raft.messages import MESSAGE_BYTES_MAX, Message
@@ -41,8 +41,8 @@ class Driver:
     def identity(self) -> LocalIdentity:
         return self.us
 
-    def introduction(self, peer: str) -> RunIdExchange:
-        return RunIdExchange(self.runs[-1], self.accepted.get(peer, ""), f"{self.us.id}:1")
+    def introduction(self, peer: str) -> RunIdMessage:
+        return RunIdMessage(self.runs[-1], self.accepted.get(peer, ""), f"{self.us.id}:1")
 
     def has_run(self, run: str) -> bool:
         return run in self.runs

@@ -18,7 +18,7 @@ from dnslb.election.raft.messages import (
     PreVoteReply,
     RequestVote,
     RequestVoteReply,
-    StaleTerm,
+    StaleTermMessage,
 )
 from dnslb.errors import CommandRefused, StoreError
 from tests.election.raft.stage import Stage, configuration, entry, filled, member
@@ -306,7 +306,7 @@ def test_9_pre_votes_are_discarded_when_the_term_changes() -> None:
     stage.connect("b", "c")
     stage.wait(10)
     stage.receive("b", PreVoteReply(1, 0, granted=True))
-    stage.receive("d", StaleTerm(4))
+    stage.receive("d", StaleTermMessage(4))
     stage.receive("c", PreVoteReply(1, 0, granted=True))
     stage.wait(10)
     assert stage.said(RequestVote) == []
@@ -318,10 +318,10 @@ def test_9_stale_leader_gets_a_stale_term_reply_and_steps_down() -> None:
     stage.connect("b", "c")
     stage.call("b", 5, 2, 0)
     stage.call("c", 4, 2, 0)
-    assert stage.said(StaleTerm, "c") == [StaleTerm(5)]
+    assert stage.said(StaleTermMessage, "c") == [StaleTermMessage(5)]
     leader = Stage("abc")
     term = leader.lead("b")
-    leader.receive("c", StaleTerm(term + 4))
+    leader.receive("c", StaleTermMessage(term + 4))
     assert (leader.member.role, leader.member.term) == ("follower", term + 4)
 
 

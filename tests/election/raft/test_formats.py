@@ -19,7 +19,7 @@ from dnslb.election.raft.handshake import (
     HandshakeRefusal,
     Hello,
     RunCheck,
-    RunIdExchange,
+    RunIdMessage,
     greeting_frame,
 )
 from dnslb.election.raft.log import (
@@ -42,28 +42,28 @@ from dnslb.election.raft.messages import (
     PreVoteReply,
     RequestVote,
     RequestVoteReply,
-    RunChallenge,
-    RunRenewed,
-    StaleTerm,
+    RunIdChallengeMessage,
+    RunIdRenewedMessage,
+    StaleTermMessage,
     TimeoutNow,
 )
 from dnslb.election.raft.peers import (
     Alert,
-    ClusterProgress,
+    ClusterProgressMessage,
     LeaderAlerts,
     LeaderAlertsWithFacts,
     LeaderReply,
     MemberProgress,
-    MemberRemoved,
-    MonitorIds,
+    MemberRemovedMessage,
+    MonitorIdsMessage,
     OperatorCommandRequest,
     PeerMessage,
     RaftCommandRequest,
-    ReachablePeers,
+    ReachablePeersMessage,
     ReadRequest,
     RelayedReport,
     SharedFacts,
-    SoftwareInfo as PeerFacts,
+    SoftwareInfoMessage as PeerFacts,
 )
 from dnslb.election.raft.sqlite_store import DATABASE_NAME, SqliteStore
 from dnslb.election.raft.state_diff import DecisionStep
@@ -95,11 +95,11 @@ RAFT: list[tuple[Message, bytes]] = [
     (RequestVoteReply(3, 0.25), b"\x93\xa4vote\x03\xcb?\xd0\x00\x00\x00\x00\x00\x00"),
     (PreVote(3, 4, 5), b"\x94\xa5sound\x03\x04\x05"),
     (PreVoteReply(3, 2, True), b"\x94\xa4echo\x03\x02\xc3"),
-    (StaleTerm(3), b"\x92\xa8outdated\x03"),
+    (StaleTermMessage(3), b"\x92\xa8outdated\x03"),
     (TimeoutNow(3, 0.5), b"\x93\xa9stand-now\x03\xcb?\xe0\x00\x00\x00\x00\x00\x00"),
     (PeerPayload(b"x"), b"\x92\xa6beside\xc4\x01x"),
-    (RunChallenge(), b"\x91\xa5rival"),
-    (RunRenewed("ab"), b"\x92\xa7renewed\xa2ab"),
+    (RunIdChallengeMessage(), b"\x91\xa5rival"),
+    (RunIdRenewedMessage("ab"), b"\x92\xa7renewed\xa2ab"),
 ]
 GREETINGS: list[tuple[Greeting | RunCheck, bytes]] = [
     (
@@ -107,13 +107,13 @@ GREETINGS: list[tuple[Greeting | RunCheck, bytes]] = [
         b"\x00\x00\x00\x19\x97\xa5hello\xa1b\xa1a\xa2c1\xa2ab\x03\xa6member",
     ),
     (HandshakeRefusal("no", True), b"\x00\x00\x00\r\x93\xa7refusal\xa2no\xc3"),
-    (RunIdExchange("ab", "cd", "a:1"), b"\x00\x00\x00\x18\x94\xacintroduction\xa2ab\xa2cd\xa3a:1"),
+    (RunIdMessage("ab", "cd", "a:1"), b"\x00\x00\x00\x18\x94\xacintroduction\xa2ab\xa2cd\xa3a:1"),
     (CloneCheckResult(True, "no", True), b"\x00\x00\x00\x0e\x94\xa7verdict\xc3\xa2no\xc3"),
     (HandshakeComplete(), b"\x00\x00\x00\x07\x91\xa5begin"),
 ]
 BESIDE_RAFT: list[tuple[PeerMessage, bytes]] = [
     (PeerFacts("1.0", "d1"), b"\x93\xa5facts\xa31.0\xa2d1"),
-    (MonitorIds(("m1",)), b"\x92\xa8monitors\x91\xa2m1"),
+    (MonitorIdsMessage(("m1",)), b"\x92\xa8monitors\x91\xa2m1"),
     (
         RelayedReport("h1", b"\x01", 1.5, None, True, {0: "down"}),
         (
@@ -129,7 +129,7 @@ BESIDE_RAFT: list[tuple[PeerMessage, bytes]] = [
         ),
     ),
     (
-        ClusterProgress(9, (MemberProgress("b", 1.5, 8, True),)),
+        ClusterProgressMessage(9, (MemberProgress("b", 1.5, 8, True),)),
         b"\x93\xa9standings\t\x91\x94\xa1b\xcb?\xf8\x00\x00\x00\x00\x00\x00\x08\xc3",
     ),
     (
@@ -139,9 +139,9 @@ BESIDE_RAFT: list[tuple[PeerMessage, bytes]] = [
             b"\x00\xa1t\xa1n\x81\xa4held\x91\xa1h"
         ),
     ),
-    (ReachablePeers(("b",)), b"\x92\xa7reached\x91\xa1b"),
+    (ReachablePeersMessage(("b",)), b"\x92\xa7reached\x91\xa1b"),
     (
-        MemberRemoved("b", "eve", 9, 1.5),
+        MemberRemovedMessage("b", "eve", 9, 1.5),
         b"\x95\xa8departed\xa1b\xa3eve\t\xcb?\xf8\x00\x00\x00\x00\x00\x00",
     ),
     (

@@ -51,18 +51,18 @@ def ends_at(one: LeaseState) -> float:
 
 
 def test_1_1_a_jump_of_the_wall_clock_ends_the_lease_until_a_later_round() -> None:
-    one = heard(leader().begin_round(at=5.0), "b")
+    one = heard(leader().begin_heartbeat_round(at=5.0), "b")
     dropped = one.forget_rounds()
     assert dropped.lease_interval(VOTERS) is None
     assert heard(dropped, "c").lease_interval(VOTERS) is None
-    assert ends_at(heard(dropped.begin_round(at=6.0), "b")) == 7.0
+    assert ends_at(heard(dropped.begin_heartbeat_round(at=6.0), "b")) == 7.0
 
 
 def test_1_2_lease_runs_from_send_time_and_needs_a_majority() -> None:
-    one = leader().begin_round(at=5.0)
+    one = leader().begin_heartbeat_round(at=5.0)
     assert one.lease_interval(VOTERS) is None
     assert ends_at(heard(one, "b")) == 5.0 + L
-    later = heard(one, "b").begin_round(at=5.4)
+    later = heard(one, "b").begin_heartbeat_round(at=5.4)
     assert ends_at(later) == 6.0
     assert ends_at(heard(later, "c")) == 6.4
     assert ends_at(heard(later, "c", number=1)) == 6.0
@@ -70,20 +70,20 @@ def test_1_2_lease_runs_from_send_time_and_needs_a_majority() -> None:
 
 def test_1_2_a_majority_of_five_is_three() -> None:
     five = ("a", "b", "c", "d", "e")
-    one = heard(leader().begin_round(at=0.0), "b")
+    one = heard(leader().begin_heartbeat_round(at=0.0), "b")
     assert one.lease_interval(five) is None
     assert heard(one, "e").lease_interval(five) is not None
 
 
 def test_1_2_only_voters_count_and_the_leader_only_if_it_is_one() -> None:
-    one = heard(leader().begin_round(at=0.0), "x", "y")
+    one = heard(leader().begin_heartbeat_round(at=0.0), "x", "y")
     assert one.lease_interval(VOTERS) is None
     assert heard(one, "b").lease_interval(("b", "c")) is None
     assert heard(one, "b", "c").lease_interval(("b", "c")) is not None
 
 
 def test_1_2_single_voter_holds_the_lease_without_acknowledgements() -> None:
-    alone = book().become_candidate(1, at=0.0).become_leader().begin_round(at=2.0)
+    alone = book().become_candidate(1, at=0.0).become_leader().begin_heartbeat_round(at=2.0)
     span = alone.lease_interval(("a",))
     assert span is not None
     assert span.holds(2.0)
@@ -93,28 +93,28 @@ def test_1_2_single_voter_holds_the_lease_without_acknowledgements() -> None:
 
 @pytest.mark.parametrize(("term", "number"), [(1, 1), (3, 1), (2, 2)])
 def test_1_2_an_acknowledgement_counts_only_for_its_term_and_round(term: int, number: int) -> None:
-    one = leader(term=2).begin_round(at=0.0)
+    one = leader(term=2).begin_heartbeat_round(at=0.0)
     assert one.acknowledge("b", term=term, number=number) == one
 
 
 def test_1_2_heartbeat_round_carries_the_lease_duration() -> None:
-    one = leader().begin_round(at=0.0)
+    one = leader().begin_heartbeat_round(at=0.0)
     assert one.rounds[-1].lease_s == L
 
 
 def test_1_2_stepping_down_ends_the_lease_at_once() -> None:
-    one = heard(leader().begin_round(at=0.0), "b").become_follower()
+    one = heard(leader().begin_heartbeat_round(at=0.0), "b").become_follower()
     assert one.lease_interval(VOTERS) is None
     assert one.confirmed_round(VOTERS) == 0
 
 
 def test_1_2_a_new_term_starts_with_nothing_acknowledged() -> None:
-    one = heard(leader().begin_round(at=0.0), "b", "c")
+    one = heard(leader().begin_heartbeat_round(at=0.0), "b", "c")
     again = (
         one.become_candidate(2, at=5.0)
         .record_vote(2, left_s=0.0, at=5.0)
         .become_leader()
-        .begin_round(at=5.0)
+        .begin_heartbeat_round(at=5.0)
     )
     assert again.newest_round == 1
     assert again.lease_interval(VOTERS) is None
@@ -131,13 +131,13 @@ def test_1_3_the_longest_promise_stays() -> None:
     one = book().promise(at=0.0, lease_s=10.0).promise(at=1.0, lease_s=0.5)
     assert one.promised_until == promise_s(10.0)
     assert one.become_follower().promised_until == promise_s(10.0)
-    assert one.become_candidate(1, at=0.0).become_leader().begin_round(
+    assert one.become_candidate(1, at=0.0).become_leader().begin_heartbeat_round(
         at=0.0
     ).promised_until == promise_s(10.0)
 
 
 def test_1_3_leader_is_bound_by_the_promise_that_it_requests() -> None:
-    assert leader().begin_round(at=4.0).promised_until == 4.0 + promise_s(L)
+    assert leader().begin_heartbeat_round(at=4.0).promised_until == 4.0 + promise_s(L)
 
 
 def test_1_3_restart_promises_the_longest_lease_ever_acknowledged() -> None:
@@ -160,15 +160,15 @@ def test_1_3_promise_with_an_invalid_duration_is_rejected(lease_s: float) -> Non
 
 
 def begins_at(one: LeaseState, *, at: float) -> float:
-    span = heard(one.become_leader().begin_round(at=at), "b").lease_interval(VOTERS)
+    span = heard(one.become_leader().begin_heartbeat_round(at=at), "b").lease_interval(VOTERS)
     assert span is not None
     return span.begins_at
 
 
 def test_1_4_remaining_promise_time_decreases_to_zero() -> None:
     one = book().promise(at=0.0, lease_s=L)
-    assert one.promise_left_s(0.5) == promise_s(L) - 0.5
-    assert one.promise_left_s(9.0) == 0.0
+    assert one.promised_lease_remaining_s(0.5) == promise_s(L) - 0.5
+    assert one.promised_lease_remaining_s(9.0) == 0.0
 
 
 def test_1_4_new_leader_waits_for_the_longest_promise_among_its_votes() -> None:
@@ -213,24 +213,26 @@ def test_1_4_a_new_candidacy_forgets_the_waits_of_the_one_before() -> None:
 
 
 def test_1_5_a_released_lease_is_over_for_the_rest_of_the_term() -> None:
-    one, release = heard(leader().begin_round(at=0.0), "b").release(at=0.1)
+    one, release = heard(leader().begin_heartbeat_round(at=0.0), "b").release(at=0.1)
     assert release == LeaseRelease(term=1, wait_s=0.0)
     assert one.lease_interval(VOTERS) is None
-    assert heard(one.begin_round(at=0.2), "b", "c").lease_interval(VOTERS) is None
+    assert heard(one.begin_heartbeat_round(at=0.2), "b", "c").lease_interval(VOTERS) is None
     again = (
         one.become_candidate(2, at=3.0)
         .record_vote(2, left_s=0.0, at=3.0)
         .become_leader()
-        .begin_round(at=3.0)
+        .begin_heartbeat_round(at=3.0)
     )
     assert heard(again, "b").lease_interval(VOTERS) is not None
 
 
 def test_1_5_release_passes_the_remaining_wait_to_the_successor() -> None:
-    _, release = leader(left_s=0.8).begin_round(at=0.0).release(at=0.3)
+    _, release = leader(left_s=0.8).begin_heartbeat_round(at=0.0).release(at=0.3)
     assert release.wait_s == pytest.approx(0.5)
     successor = book("b", promised_until=9.0).become_candidate(2, at=4.0, release=release)
-    successor = successor.record_vote(2, left_s=1.0, at=4.0).become_leader().begin_round(at=4.0)
+    successor = (
+        successor.record_vote(2, left_s=1.0, at=4.0).become_leader().begin_heartbeat_round(at=4.0)
+    )
     span = heard(successor, "a").lease_interval(VOTERS)
     assert span is not None
     assert span.begins_at == pytest.approx(4.5)
@@ -253,7 +255,7 @@ def test_lower_term_and_invalid_role_transitions_are_rejected() -> None:
     with pytest.raises(InvalidValue):
         book().become_leader()
     with pytest.raises(InvalidValue):
-        book().begin_round(at=0.0)
+        book().begin_heartbeat_round(at=0.0)
     with pytest.raises(InvalidValue):
         book().release(at=0.0)
 
@@ -261,10 +263,10 @@ def test_lower_term_and_invalid_role_transitions_are_rejected() -> None:
 def test_round_history_is_bounded_and_dropped_rounds_grant_no_lease() -> None:
     one = leader()
     for _ in range(ROUNDS_MAX + 10):
-        one = one.begin_round(at=1.0)
+        one = one.begin_heartbeat_round(at=1.0)
     assert len(one.rounds) == ROUNDS_MAX
     assert heard(one, "b", number=3).lease_interval(VOTERS) is None
-    assert one.begin_round(at=2.0).rounds == one.begin_round(at=2.0).rounds[-1:]
+    assert one.begin_heartbeat_round(at=2.0).rounds == one.begin_heartbeat_round(at=2.0).rounds[-1:]
 
 
 def test_lan_and_wan_profiles_have_the_documented_timings() -> None:

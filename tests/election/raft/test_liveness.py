@@ -10,7 +10,7 @@ import trio
 import trio.testing
 
 from dnslb.election.raft import peers
-from dnslb.election.raft.peers import ClusterProgress, MemberProgress
+from dnslb.election.raft.peers import ClusterProgressMessage, MemberProgress
 from dnslb.election.raft.status import (
     REPORT_AGE_S_MAX,
     PeerContact,
@@ -88,7 +88,7 @@ async def test_without_a_progress_report_from_the_leader_direct_contact_is_shown
         await trio.sleep(1.5)
         contacts = b.member.status.liveness
         assert contacts.contact_of("c").lag == 0
-        contacts.receive("c", ClusterProgress(9, (MemberProgress("c", 60.0, 1, False),)))
+        contacts.receive("c", ClusterProgressMessage(9, (MemberProgress("c", 60.0, 1, False),)))
         assert contacts.contact_of("c") == PeerContact(reached=True), "c does not lead"
         await trio.sleep(1.5)
         assert contacts.contact_of("c").lag == 0
@@ -100,7 +100,7 @@ async def test_without_a_progress_report_from_the_leader_direct_contact_is_shown
 
 @pytest.mark.parametrize("age_s", [-1.0, math.nan, math.inf])
 def test_progress_message_with_an_invalid_age_is_rejected(age_s: float) -> None:
-    data = peers.to_bytes(ClusterProgress(1, (MemberProgress("a", age_s, 1, True),)))
+    data = peers.to_bytes(ClusterProgressMessage(1, (MemberProgress("a", age_s, 1, True),)))
     with pytest.raises(InvalidValue):
         peers.from_bytes(data)
 

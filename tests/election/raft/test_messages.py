@@ -38,7 +38,7 @@ from dnslb.election.raft.messages import (
     PreVoteReply,
     RequestVote,
     RequestVoteReply,
-    StaleTerm,
+    StaleTermMessage,
     TimeoutNow,
     from_bytes,
     to_bytes,
@@ -95,7 +95,7 @@ MESSAGES: list[Message] = [
     RequestVoteReply(3, 0.25),
     PreVote(3, 4, 5),
     PreVoteReply(3, 2, granted=True),
-    StaleTerm(3),
+    StaleTermMessage(3),
     TimeoutNow(3, 0.0),
 ]
 

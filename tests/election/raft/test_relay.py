@@ -15,11 +15,11 @@ from dnslb.election.raft.messages import PEER_PAYLOAD_BYTES_MAX
 from dnslb.election.raft.peers import (
     REPORT_MESSAGES_MAX,
     LeaderReply,
-    MonitorIds,
+    MonitorIdsMessage,
     PeerMessage,
     RelayedReport,
     ReportRelay,
-    SoftwareInfo,
+    SoftwareInfoMessage,
 )
 from dnslb.errors import InvalidValue
 from dnslb.model.health import DOWN, UNKNOWN, UP, Report
@@ -67,7 +67,7 @@ async def hand(given: Report, ours: MonitorList, later_s: float = 0.0) -> list[R
         await trio.testing.wait_all_tasks_blocked()
         for aside in said:
             heard = peers.from_bytes(peers.to_bytes(aside))
-            assert isinstance(heard, MonitorIds | RelayedReport)
+            assert isinstance(heard, MonitorIdsMessage | RelayedReport)
             there.receive("a", heard)
         await trio.testing.wait_all_tasks_blocked()
         nursery.cancel_scope.cancel()
@@ -120,11 +120,11 @@ async def test_monitor_list_is_sent_once_and_a_new_peer_gets_the_latest_report()
     relay.connected("b")
     relay.relay(report("a"))
     relay.relay(report("a", bytes((UP, UP))))
-    assert [type(aside) for _, aside in said] == [MonitorIds, RelayedReport, RelayedReport]
+    assert [type(aside) for _, aside in said] == [MonitorIdsMessage, RelayedReport, RelayedReport]
     said.clear()
     relay.connected("c")
     assert [(peer, type(aside)) for peer, aside in said] == [
-        ("c", MonitorIds),
+        ("c", MonitorIdsMessage),
         ("c", RelayedReport),
     ]
     relay.disconnected("b")
@@ -141,7 +141,7 @@ async def test_votes_without_a_monitor_list_or_with_the_wrong_length_are_ignored
     relay.receive("b", handed)
     relay.connected("b")
     relay.receive("b", handed)
-    relay.receive("b", MonitorIds((ONE.id, TWO.id)))
+    relay.receive("b", MonitorIdsMessage((ONE.id, TWO.id)))
     relay.receive("b", handed)
     assert relay.latest_reports == ()
 
@@ -159,9 +159,9 @@ def test_relayed_report_with_an_invalid_age_is_rejected(age_s: float) -> None:
 def test_malformed_peer_message_is_rejected(data: bytes) -> None:
     with pytest.raises(InvalidValue, match="invalid peer message"):
         peers.from_bytes(data)
-    assert peers.from_bytes(peers.to_bytes(SoftwareInfo("0.1.0", "ab"))) == SoftwareInfo(
-        "0.1.0", "ab"
-    )
+    assert peers.from_bytes(
+        peers.to_bytes(SoftwareInfoMessage("0.1.0", "ab"))
+    ) == SoftwareInfoMessage("0.1.0", "ab")
 
 
 async def test_members_relay_reports_and_alert_on_differing_configs(
@@ -254,7 +254,7 @@ async def test_leader_with_a_config_error_transfers_to_a_member_with_another_con
 def test_the_largest_report_of_the_largest_configuration_fits() -> None:
     """So that nothing has to be cut or left out: a list, and a report with a message for each
     check that may have one, all of four-byte letters."""
-    ids = MonitorIds((ONE.id,) * ENDPOINTS_MAX)
+    ids = MonitorIdsMessage((ONE.id,) * ENDPOINTS_MAX)
     messages = dict.fromkeys(range(9_000, 9_000 + REPORT_MESSAGES_MAX), "\U0001f600" * 200)
     worst = RelayedReport("a" * 300, bytes(ENDPOINTS_MAX), 1.5, 1.5, True, messages)
     for aside in (ids, worst):

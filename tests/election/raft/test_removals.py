@@ -9,7 +9,7 @@ import trio
 import trio.testing
 
 from dnslb.api.codec import to_time
-from dnslb.election.raft.peers import MemberRemoved
+from dnslb.election.raft.peers import MemberRemovedMessage
 from tests.election.raft.daemons import raft_cluster
 from tests.election.raft.test_commands import index, refused
 
@@ -114,9 +114,9 @@ async def test_refused_member_is_not_reported_as_unreachable(
 async def test_list_of_removed_members_is_bounded(autojump_clock: Clock, tmp_path: Path) -> None:
     async with raft_cluster(tmp_path) as (_, a):
         for i in range(200):
-            a.member._removals.receive(MemberRemoved(f"m{i}", "eve", i, 0.0))
+            a.member._removals.receive(MemberRemovedMessage(f"m{i}", "eve", i, 0.0))
         assert len(a.member.node.removed_members) == 64
         assert "m199" in a.member.node.removed_members
         # Who leads was not taken out, whatever anybody says.
-        a.member._removals.receive(MemberRemoved("a", "eve", 1, 0.0))
+        a.member._removals.receive(MemberRemovedMessage("a", "eve", 1, 0.0))
         assert a.member.view().role == "leader"

@@ -25,7 +25,7 @@ from dnslb.election.raft.messages import (
     AppendEntries,
     Message,
     RequestVote,
-    StaleTerm,
+    StaleTermMessage,
     to_bytes,
 )
 from dnslb.election.raft.transport import (
@@ -51,10 +51,10 @@ async def test_two_members_connect_and_exchange_messages(
         await trio.sleep(SETTLED_S)
         assert net.drivers["a"].told == [("connected", "b")]
         assert net.drivers["b"].told == [("connected", "a")]
-        a.send("b", StaleTerm(3))
+        a.send("b", StaleTermMessage(3))
         b.send("a", RequestVote(4, 5, 6))
         await trio.sleep(SETTLED_S)
-        assert net.drivers["b"].told[-1] == ("a", StaleTerm(3))
+        assert net.drivers["b"].told[-1] == ("a", StaleTermMessage(3))
         assert net.drivers["a"].told[-1] == ("b", RequestVote(4, 5, 6))
         assert a.peers == {"b"}
 
@@ -128,14 +128,14 @@ async def test_newer_stream_from_a_peer_replaces_the_older_one(
         await read_frame(newer)
         await trio.sleep(SETTLED_S)
         with pytest.raises(trio.BrokenResourceError):
-            await older.send_all(frame(to_bytes(StaleTerm(1))))
-        await newer.send_all(frame(to_bytes(StaleTerm(2))))
+            await older.send_all(frame(to_bytes(StaleTermMessage(1))))
+        await newer.send_all(frame(to_bytes(StaleTermMessage(2))))
         await trio.sleep(SETTLED_S)
         assert net.drivers["a"].told == [
             ("connected", "b"),
             ("disconnected", "b"),
             ("connected", "b"),
-            ("b", StaleTerm(2)),
+            ("b", StaleTermMessage(2)),
         ]
 
 
@@ -155,9 +155,15 @@ async def test_bytes_that_wait_on_an_older_stream_are_dropped(
             a.disconnect(peer)
 
         monkeypatch.setattr(driver, "receive", receive)
-        await older.send_all(frame(to_bytes(StaleTerm(1))) + frame(to_bytes(StaleTerm(2))))
+        await older.send_all(
+            frame(to_bytes(StaleTermMessage(1))) + frame(to_bytes(StaleTermMessage(2)))
+        )
         await trio.sleep(SETTLED_S)
-        assert driver.told == [("connected", "b"), ("b", StaleTerm(1)), ("disconnected", "b")]
+        assert driver.told == [
+            ("connected", "b"),
+            ("b", StaleTermMessage(1)),
+            ("disconnected", "b"),
+        ]
 
 
 # ------------------------------------------------------------------------------------- bounds
@@ -169,9 +175,9 @@ async def test_full_send_queue_closes_the_stream(autojump_clock: trio.testing.Mo
         await read_frame(await raw(a, net.nursery, "b"))
         await trio.sleep(SETTLED_S)
         for _ in range(QUEUE_FRAMES_MAX):
-            a.send("b", StaleTerm(1))
+            a.send("b", StaleTermMessage(1))
         assert a.peers == {"b"}
-        a.send("b", StaleTerm(1))
+        a.send("b", StaleTermMessage(1))
         await trio.sleep(SETTLED_S)
         assert a.peers == frozenset()
         assert net.drivers["a"].told[-1] == ("disconnected", "b")
@@ -185,7 +191,7 @@ async def test_a_queue_is_bounded_in_bytes_too(
         a = await net.add("a")
         await read_frame(await raw(a, net.nursery, "b"))
         for _ in range(20):
-            a.send("b", StaleTerm(1))
+            a.send("b", StaleTermMessage(1))
         await trio.sleep(SETTLED_S)
         assert a.peers == frozenset()
 
@@ -210,11 +216,11 @@ async def test_messages_to_a_disconnected_peer_are_dropped(
 ) -> None:
     async with network() as net:
         a = await net.add("a")
-        a.send("b", StaleTerm(1))
+        a.send("b", StaleTermMessage(1))
         stream = await raw(a, net.nursery, "b")
         await read_frame(stream)
-        a.send("b", StaleTerm(2))
-        assert await read_frame(stream) == to_bytes(StaleTerm(2))
+        a.send("b", StaleTermMessage(2))
+        assert await read_frame(stream) == to_bytes(StaleTermMessage(2))
 
 
 @pytest.mark.parametrize(

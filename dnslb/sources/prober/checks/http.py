@@ -352,7 +352,7 @@ async def check(
                         result if has_site else _with_redirect(place, CheckResult(False, NO_SITE))
                     )
                 assert keeper is not None, "a regular expression needs a process"
-                return _searched(result, await keeper.search(expression, answer.body))
+                return _regex_search_result(result, await keeper.search(expression, answer.body))
             else:
                 return result
         return _TOO_MANY
@@ -441,7 +441,7 @@ def expression_of(monitor: Monitor) -> str | None:
     return None if monitor.http is None else monitor.http.expression
 
 
-def _searched(success: CheckResult, found: bool | None) -> CheckResult:
+def _regex_search_result(success: CheckResult, found: bool | None) -> CheckResult:
     if found is None:
         return not_checked("the regular expression takes too long; write a simpler one")
     return success if found else CheckResult(False, Reason("no-match"))

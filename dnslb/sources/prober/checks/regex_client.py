@@ -42,7 +42,7 @@ class RegexSearcher:
         async with self._turns:
             process = self._process
             if process is None or process.returncode is not None:
-                process = self._process = await self._nursery.start(self._keep)
+                process = self._process = await self._nursery.start(self._run_worker_process)
             assert process.stdin is not None
             assert process.stdout is not None
             found = b""
@@ -59,7 +59,7 @@ class RegexSearcher:
                     self._process = None
             return found == b"\x01" if found else None
 
-    async def _keep(self, task_status: trio.TaskStatus[trio.Process]) -> None:
+    async def _run_worker_process(self, task_status: trio.TaskStatus[trio.Process]) -> None:
         try:
             process = await trio.lowlevel.open_process(
                 _COMMAND, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True

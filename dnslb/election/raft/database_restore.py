@@ -54,7 +54,7 @@ class MemberFiles:
         return kept
 
 
-async def hand_over_while_taken(
+async def hand_over_on_directory_conflict(
     watch: StateDirectoryMonitor, node: RaftNode, elector: RaftElector
 ) -> None:
     """Transfer the leadership whenever another process has locked our state directory.

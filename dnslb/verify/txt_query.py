@@ -17,7 +17,7 @@ from dnslb.verify.dns_query import (
 from dnslb.verify.servers import ASK_S_MAX, NameServersUnknown, ServerFinder
 
 
-class ServedTexts:
+class TxtRecordQuerier:
     """Queries a TXT record on each of a zone's name servers, to find out which zone version each
     serves.
     """

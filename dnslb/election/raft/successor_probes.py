@@ -16,7 +16,7 @@ from dnslb.election.raft.peer_queries import PROBE
 from dnslb.errors import CommandRefused
 from dnslb.model.handover import ROUND_S, ProbeReply, ProbeRequest
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("dnslb.election.raft.successors")  # JSON logs show this name
 _REQUEST = "request"
 
 

@@ -73,7 +73,7 @@ class EpochCheckingFence:
         self, zone: str, token: FencingToken, how: Takeover = Takeover()
     ) -> tuple[str, ...]:
         if self._new_epoch and zone not in self._met:
-            await self._be_newer(zone, await self._fence.read(zone), token)
+            await self._raise_epoch_above_marker(zone, await self._fence.read(zone), token)
         elif not self._memory.knows_marker(zone):
             self._check(zone, await self._fence.read(zone), token)
         elif (since := self._alone_since()) is not None:
@@ -89,7 +89,9 @@ class EpochCheckingFence:
             ) from error
         return listed
 
-    async def _be_newer(self, zone: str, held: FencingToken | None, token: FencingToken) -> None:
+    async def _raise_epoch_above_marker(
+        self, zone: str, held: FencingToken | None, token: FencingToken
+    ) -> None:
         if held is None or held.owner_id != token.owner_id or held == token:
             return
         if (held.epoch, held.term) < (token.epoch, token.term):
