@@ -106,7 +106,7 @@ class Config:
         (),
         "an agent that votes on endpoint health; may be repeated, and is required with --etcd "
         "or --healthd-listen. This instance runs health checks only if its own name is listed",
-        "with raft the voters, otherwise this instance",
+        "all Raft voters, or this instance without Raft",
         live=True,
         toml_key="agents",
     )

@@ -66,7 +66,7 @@ def _remove_markers(settings: Path) -> list[str]:
     }
     done = apply_to_zones(config, ours, remove_marker) if ours else 0
     if survey.troubles or done < len(ours):
-        why = "; ".join(survey.troubles) or "not all markers could be removed"
+        why = "; ".join(survey.troubles) or "some ownership markers could not be removed"
         raise DnslbError(
             f"cannot hand the single instance's zones over to the cluster: {why}. The single "
             "instance remains in charge, and the host file was not installed."

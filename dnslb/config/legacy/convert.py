@@ -78,7 +78,7 @@ KEY_MAPPINGS: dict[str, KeyMapping] = {
     "etcendpoint": KeyMapping(EtcdConfig.urls, ETCD),
     "etcd-interval-monitoring": KeyMapping(
         EtcdConfig.interval_monitoring_s,
-        "This is now only the maximum interval between two checks; dnslb also watches for changes.",
+        "dnslb watches etcd for changes, so this is now only the fallback polling interval.",
     ),
     "dnsprovider": KeyMapping(Config.provider),
     "election": KeyMapping(Config.election),
