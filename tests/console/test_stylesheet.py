@@ -1,0 +1,25 @@
+"""The console's stylesheet, in which Textual silently ignores an unknown widget type."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+from textual.dom import DOMNode
+
+from dnslbctl.console import app
+
+
+def class_names(base: type) -> Iterator[str]:
+    yield base.__name__
+    for subclass in base.__subclasses__():
+        yield from class_names(subclass)
+
+
+def test_every_type_selector_names_a_widget_class() -> None:
+    text = Path(app.__file__).with_name("app.tcss").read_text()
+    selectors = re.sub(r"(?s)/\*.*?\*/|\{.*?\}", " ", text)
+    named = set(re.findall(r"\b[A-Z]\w+", selectors))
+    assert "FormScreen" in named
+    assert named - set(class_names(DOMNode)) == set()
