@@ -265,7 +265,7 @@ class AccessPolicy:
         if not (self.insecure or _is_local(peer)):
             raise AccessDenied(
                 "this member has no TLS certificate, so it accepts only local clients. Run "
-                "dnslbctl on its host. For remote access, create certificates with dnslb pki "
+                "the command on its host. For remote access, create certificates with dnslb pki "
                 "init, and set --raft-ca, --raft-crt and --raft-key on all members"
             )
         if changes:

@@ -161,7 +161,7 @@ class RecoveryAdvisor:
             "only if the other members are stopped for good: recover the cluster from this "
             "member (see docs/operations/disaster-recovery.md)"
         )
-        return [_step(what, "dnslb", "raft", "recover", "-cfg", _CONFIG, *dead)]
+        return [_step(what, "dnslb", "raft", "recover", "--config", _CONFIG, *dead)]
 
     def _config_comparison_steps(self, member: str) -> list[RecoveryStep]:
         """Return the steps to compare a member's configuration file with the leader's, and reload

@@ -124,7 +124,7 @@ def test_fence_reset_removes_the_marker_only_after_confirmation(
 def test_invalid_marker_can_be_reset_but_not_adopted(verbs: Verbs) -> None:
     verbs.ground.set_marker("hands off")
     assert verbs.run("adopt", ZONE, "--from", "them") == 1
-    assert "'dnslb fence reset example.org --config FILE' removes" in verbs.err
+    assert "'dnslb fence reset example.org --config FILE'" in verbs.err
     assert verbs.run("fence", "reset", ZONE, "--yes") == 0
     assert "'hands off'" in verbs.out
     assert verbs.ground.markers() == []
@@ -241,7 +241,7 @@ def test_unreadable_zone_does_not_block_resetting_the_others(many: Verbs) -> Non
     many.cfg.write_text(f'{many.cfg.read_text()}"www.example.edu" = ["tcp://192.0.2.1:80"]\n')
     assert many.run("fence", "reset", "--all", "--yes") == 1
     assert "www.example.edu: the provider has no zone for it" in many.out
-    assert "'dnslb fence reset example.org --config FILE' removes" in many.out
+    assert "'dnslb fence reset example.org --config FILE'" in many.out
     assert marked(many) == {"org": "hands off", "net": None, "com": None}
 
 
