@@ -10,6 +10,7 @@ from functools import cached_property
 from typing import Literal, NamedTuple
 
 from dnslb.errors import InvalidValue, PlanRefused
+from dnslb.model.cname import CNAME, MANAGED_RTYPES
 from dnslb.model.fingerprint import fingerprint, record
 from dnslb.model.lease import FencingToken
 from dnslb.model.loadbalancer import rtype_of
@@ -35,12 +36,12 @@ class RRsetKey(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class RRset:
-    """All address records of one name and type."""
+    """All records of one name and type: A, AAAA or CNAME."""
 
     key: RRsetKey
     ttl: int
     values: tuple[str, ...]
-    """The addresses, in canonical form and sorted."""
+    """The addresses, canonical and sorted; for a CNAME, its one target (`dnslb.model.cname`)."""
     basis: object = field(default=None, compare=False, repr=False)
     """Opaque provider data from the read, passed back with a write to detect concurrent changes."""
 
@@ -56,7 +57,10 @@ class ZoneReading:
     names: frozenset[str]
     rrsets: Mapping[RRsetKey, RRset]
     cnames: Mapping[str, str] = field(default_factory=dict)
-    """The CNAME target of each name that has one."""
+    """The target, without the final dot, of each name that is a CNAME or a provider's alias.
+
+    A CNAME that dnslb could replace is also in ``rrsets``.
+    """
     basis: object = field(default=None, compare=False, repr=False)
     """Opaque provider data that identifies this version of the zone, such as a file digest or
     serial.
@@ -171,13 +175,20 @@ class Plan:
         """Validate the plan just before it is sent, or raise `PlanRefused`.
 
         Every change must be to an ``owned`` name within the zone, have valid addresses, and give a
-        reason if it deletes an RRset.
+        reason if it deletes an RRset. A CNAME has one target and is never written together with
+        addresses at its name: servers ignore half of such an update, yet report success.
         """
         keys = [change.key for change in self.changes]
         if len(set(keys)) != len(keys):
             raise PlanRefused(f"the plan for {self.zone} lists an RRset twice")
+        aliased = {key.name for key in keys if key.rtype == CNAME}
         for change in self.changes:
             self._check_change(change, owned)
+            if change.key.rtype != CNAME and change.key.name in aliased:
+                raise PlanRefused(
+                    f"the plan for {self.zone} changes both the CNAME and the addresses of "
+                    f"{change.key.name}"
+                )
 
     def _check_change(self, change: Change, owned: Collection[str]) -> None:
         key = change.key
@@ -187,10 +198,15 @@ class Plan:
             )
         if not is_within(key.name, self.zone):
             raise PlanRefused(f"the plan for {self.zone} changes {key}, which is outside the zone")
-        if key.rtype not in ("A", "AAAA"):
+        if key.rtype not in MANAGED_RTYPES:
             raise PlanRefused(
-                f"the plan for {self.zone} changes {key}, which is not an A or AAAA record"
+                f"the plan for {self.zone} changes {key}, which is not an A, AAAA or CNAME record"
             )
+        if key.rtype == CNAME and change.after is not None:
+            if key.name == self.zone:
+                raise PlanRefused(f"the plan for {self.zone} puts a CNAME at the zone apex")
+            if len(change.after.values) != 1:
+                raise PlanRefused(f"the plan for {self.zone} needs exactly one target for {key}")
         if change.before == change.after and not change.renews:
             raise PlanRefused(f"the plan for {self.zone} changes nothing at {key}")
         if change.after is None:

@@ -1,0 +1,34 @@
+"""CNAME targets: host names that a load balancer publishes instead of addresses.
+
+Wherever dnslb keeps a record value, a target is a normalized DNS name *with* its final dot, such as
+``a.cdn.example.``. No address ends with a dot, so each value determines its record type.
+"""
+
+from __future__ import annotations
+
+from functools import lru_cache
+
+from dnslb.errors import InvalidValue
+from dnslb.model.names import to_name
+
+CNAME = "CNAME"
+ADDRESS_RTYPES = ("A", "AAAA")
+MANAGED_RTYPES = (*ADDRESS_RTYPES, CNAME)
+"""All record types that a load balancer can publish."""
+
+
+def is_target(value: str) -> bool:
+    """Return whether a canonical record value is a CNAME target rather than an address."""
+    return value.endswith(".")
+
+
+@lru_cache(maxsize=4096)
+def to_target(text: str) -> str:
+    """Return the host name ``text`` as a canonical CNAME target, or raise `InvalidValue`."""
+    if ":" not in text:
+        name = to_name(text)
+        if name.startswith("*"):
+            raise InvalidValue(f"{text!r} is a wildcard, which cannot be the target of a CNAME")
+        if not name.rpartition(".")[2].isdigit():
+            return f"{name}."
+    raise InvalidValue(f"{text!r} is not a host name; a CNAME cannot point to an address or a URL")
