@@ -82,8 +82,9 @@ class CommandSession:
     def command_client(self) -> Client:
         """Return the client to use for commands that change state.
 
-        For these, --timeout limits how long the daemon may work. The client's own timeout is added
-        to that, so it is capped here to avoid waiting twice as long.
+        For such commands, --timeout limits how long the daemon may work, and the client waits that
+        long plus its own timeout. The client's timeout is capped here, so that the total is not
+        twice --timeout.
         """
         client = self.client()
         client.timeout_s = min(client.timeout_s, READ_TIMEOUT_S)

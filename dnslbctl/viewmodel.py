@@ -410,10 +410,10 @@ def _levels(first: int, history: str, minute: int, count: int) -> str:
 
 
 def _share_up(found: list[tuple[str, int]], place: int) -> float | None:
-    """Return the fraction of endpoints that were up in one minute, or None if unknown.
+    """Return the fraction of endpoints that were up during a given minute, or None if unknown.
 
-    `found` pairs each health history with the number of endpoints that have it, and `place` is the
-    index of the minute.
+    A health history has one character per minute, and `place` is the index of the minute. `found`
+    pairs each distinct history with the number of endpoints that have it.
     """
     known = [(levels[place], number) for levels, number in found if levels[place] != "?"]
     if not known:

@@ -52,7 +52,9 @@ class RefreshResult:
         self.view, self.missing, self.trouble = view, missing, trouble
 
     def lines(self, terminal: Terminal, height: int | None = None) -> list[str]:
-        """Render the page with any warning above it; `height` is passed to `CommandOutput.top`."""
+        """Render the watched page, with any warning above it, shortened to `height`
+        lines if given.
+        """
         page = [*(self.view.page() if height is None else self.view.top(height))]
         if self.missing and page:
             return [*paragraph(self.missing, terminal), "", *page]

@@ -32,9 +32,9 @@ from dnslb.sources.receiver.codec import (
 
 TIMEOUT_S = 3.0
 MORE_S = (0.0, 3.0, 9.0)
-"""The seconds added to the timeout after 0, 1, and 2 or more consecutive timeouts.
+"""The seconds added to the request timeout after 0, 1, and 2 or more consecutive timeouts.
 
-Without this, no request would ever succeed while either end is short of CPU.
+With a fixed timeout, no request would ever succeed while the agent or its upstream is short of CPU.
 """
 ANSWER_BYTES_MAX = 8 * 1024 * 1024
 # An idle connection stays open for longer than the usual gap between two requests, but not beyond

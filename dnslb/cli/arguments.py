@@ -68,10 +68,13 @@ def parse_arguments(
 ) -> Arguments:
     """Parse the arguments of a command that has these ``options``.
 
-    With ``of_daemon``, the daemon's flags are accepted too. With ``leaves_mistakes``, positional
-    arguments are passed on with those flags so that `load_config` reports them, and unknown flags
-    are left to `Arguments.reject_unknown_flags`. With ``takes_empty``, ``--option=`` selects the
-    default, for compatibility. Raises `DnslbError` for invalid arguments.
+    - ``of_daemon``: also accept the daemon's flags.
+    - ``leaves_mistakes``: do not reject unexpected arguments here. Positional arguments are passed
+      on with the daemon's flags for `load_config` to report, and unknown flags are left to
+      `Arguments.reject_unknown_flags`.
+    - ``takes_empty``: let ``--option=`` select the default, for compatibility.
+
+    Raises `DnslbError` for invalid arguments.
     """
     own = {option.name: option for option in options}
     known = {**FLAGS_BY_NAME, **own} if of_daemon else own

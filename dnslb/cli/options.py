@@ -83,7 +83,7 @@ JOURNAL: Flag[Path | None] = Flag(
 )
 EXACT: Flag[bool] = Flag("exact", SWITCH, False, "compare every decision, not only DNS changes")
 
-# Options of `demo`.
+# Options of `dnslb demo`.
 DURATION_S: Flag[float] = Flag(
     "duration",
     ValueKind("S", EXPECTED_DURATION, parse_duration),

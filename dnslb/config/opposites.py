@@ -22,7 +22,10 @@ _PAIRS = (
     ("read", "write"),
     ("failover", "failback"),
 )
-"""Opposites, matched at the start of a word: ``up`` also covers ``upload`` and ``upstream``."""
+"""Pairs of words with opposite meanings.
+
+They match as prefixes, so ``up`` also covers ``upload`` and ``upstream``.
+"""
 _NEGATIONS = ("no", "non", "not", "un", "in")
 
 

@@ -41,7 +41,10 @@ def _endpoint_for(item: Any, provider: str) -> Any:
 
 
 def is_published(table: Mapping[str, Any]) -> bool:
-    """Return whether a table from `table_for` leaves its provider any endpoint to publish."""
+    """Return whether a load balancer has any endpoint to publish at one provider.
+
+    ``table`` is the load balancer's table for that provider, from `table_for`.
+    """
     endpoints = table.get("endpoints")
     is_empty = isinstance(endpoints, list) and all(one is NOT_PUBLISHED for one in endpoints)
     return FROM in table or not (endpoints and is_empty)

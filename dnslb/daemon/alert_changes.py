@@ -54,7 +54,7 @@ class AlertChange(NamedTuple):
 
 
 class Backlog(NamedTuple):
-    """The number of firing alerts that have not been logged yet because of a rate limit."""
+    """A count of the firing alerts of one kind that the log's rate limit has held back so far."""
 
     kind: str
     severity: Severity

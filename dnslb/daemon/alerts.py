@@ -31,8 +31,8 @@ CONFIG_REFUSED = "config-refused"
 _OF_ALL = frozenset({"server-silent", "raft-silent", "raft-no-reserve"})
 """Alert kinds that concern the whole cluster rather than this instance alone."""
 _SAME_OUTAGE_S = 5.0
-"""An outage seen here within this many seconds after the leader saw one counts as the
-same outage.
+"""If this instance notices an outage at most this many seconds after the leader did, both count as
+the same outage.
 """
 
 

@@ -209,7 +209,7 @@ def _ask_serials(servers: tuple[tuple[str, int], ...]) -> Ask:
         try:
             return await serials.ask(zone)
         except NameServersUnknown:
-            return ()  # The verifier already reports that the name servers are unknown.
+            return ()  # Reported by the publication verifier, so no second alert is needed.
 
     return ask
 
@@ -417,7 +417,8 @@ def make_dns_clients(
     async def addresses(host: str) -> tuple[str, ...]:
         known = None
         if publication.addresses is not None:
-            # On a provider error, which is reported elsewhere, fall back on the system resolver.
+            # Ask the provider for the name server's addresses first. If the provider fails, which
+            # is reported elsewhere, use the system resolver.
             with suppress(ProviderError):
                 known = await publication.addresses(host)
         return await resolve_addresses(host) if known is None else known

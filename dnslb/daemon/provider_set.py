@@ -56,11 +56,10 @@ class ProviderSet:
     def guard(
         self, name: str, guard: Callable[[Fence], Fence], is_shared: Callable[[str], bool]
     ) -> None:
-        """Wrap a provider's fence with additional ownership checks. Call this before using the
-        provider.
+        """Add ownership checks to the fence of the provider ``name``, before the provider is used.
 
-        ``guard`` adds the coordinator's checks. ``is_shared`` returns whether several providers
-        host a zone.
+        ``guard`` wraps the fence in the coordinator's checks. ``is_shared`` returns whether several
+        providers host a given zone.
         """
         publication = self.publications[name]
         if publication.fence is not None:

@@ -179,7 +179,9 @@ def _origins(
     results: dict[Monitor, CheckResult],
     responses: dict[Monitor, http.HttpSuccess | None],
 ) -> Iterator[tuple[str, OriginNote, str]]:
-    """Yield the notes on checks that pass without reaching the application, by load balancer."""
+    """Yield a note for each load balancer whose checks pass without reaching the application, such
+    as when a cache responds.
+    """
     by_name: dict[str, list[_Attempt]] = {}
     for one in tried:
         by_name.setdefault(one.name, []).append(one)

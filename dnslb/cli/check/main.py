@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 PLACES_SHOWN_MAX = 5
 HOMELESS_MAX = 5
-"""The limit on warnings about missing zone files, since each one costs a scan of the directory."""
+"""The maximum number of warnings about missing zone files; each warning needs a directory scan."""
 LIST_WARNINGS_MAX = 20
 DEAD_MAX = 10
 USAGE = CHECK.usage

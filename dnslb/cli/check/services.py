@@ -18,7 +18,9 @@ MYSQL_PORT = 3306
 
 
 async def service_notices(results: Mapping[Monitor, CheckResult]) -> list[tuple[Monitor, str]]:
-    """Return a warning for each passing check that sees too little, or that harms its server."""
+    """Return a warning for each passing check that could miss a failure, or that harms
+    its server.
+    """
     notices: dict[Monitor, str] = {}
     limit = trio.CapacityLimiter(AT_ONCE_MAX)
 

@@ -118,9 +118,9 @@ def _check_keys(site: SurveyedName) -> dict[str, object]:
     if found := site.visit and site.visit.application:
         keys |= {"path": found.health.path} if found.health else {}
         keys |= {"options-path": found.options.path} if found.options else {}
-        # Turn off the extra requests that a rate-limited server would answer with 503. By default,
-        # a second check follows at once to confirm a recovery, and to test whether the server can
-        # spare an idle connection.
+        # A server that limits its request rate would respond to extra requests with 503, so turn
+        # them off. By default, dnslb sends a second check at once to confirm a recovery, and to
+        # test whether the server can spare an idle connection.
         keys |= {"rise": 1, "hold": False} if found.limits_rate else {}
     return keys
 

@@ -105,7 +105,7 @@ _CLIENT_FIRST = {
     11211: ServiceCheck(
         "tcp", " with a version request", send="version\r\n", expect_text="VERSION"
     ),
-    26379: _REDIS,  # Sentinel
+    26379: _REDIS,  # Redis Sentinel
     **dict.fromkeys((443, 465, 636, 853, 993, 995, 5061, 5671, 8883), _TLS),
 }
 

@@ -141,7 +141,9 @@ async def _query_records(
 
 
 async def probe_names(sites: Sequence[SurveyedName]) -> list[SurveyedName]:
-    """Probe the servers of all sites, and return the sites with the results."""
+    """Probe the servers behind each DNS name in ``sites``, and return the names with the results
+    added.
+    """
     published: dict[str, list[str]] = {}
     for site in sites:
         for address in site.standing.addresses:

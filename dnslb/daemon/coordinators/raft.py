@@ -47,9 +47,8 @@ class RaftCoordinator(Coordinator):
         self._takes_part = not config.dry_run
         self._member_scope = trio.CancelScope()
         self._faulty = trio.CancelScope()
-        """The scope in which this member avoids leadership because its configuration has an error.
-
-        A successful reload cancels it.
+        """The cancel scope of the task that keeps this member from leading while its configuration
+        has an error. A successful reload cancels the scope.
         """
         self._is_faulty = bool(config.faults)
         self._new_epoch = raft.new_epoch

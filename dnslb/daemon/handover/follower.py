@@ -47,10 +47,10 @@ class Follower:
         self._handed_over_mono = -math.inf
 
     async def run(self) -> int | None:
-        """Run until this member becomes the leader.
+        """Run the follower's side of leadership handover until this member becomes the leader.
 
-        If leadership may have been handed over to it, return the number of recent handovers before
-        this one; otherwise return None.
+        If the previous leader may have handed over to this member, return how many other handovers
+        happened recently. Otherwise return None.
         """
         recheck_mono = mono_s() + RECHECK_S
         while not self._context.leads():
@@ -72,10 +72,11 @@ class Follower:
         return self._handovers if mono_s() - asked_mono < INHERIT_S else None
 
     async def answer(self, request: ProbeRequest) -> ProbeReply:
-        """Handle the leader's probe request, and reply with the successful probes of each provider.
+        """Probe the DNS providers at the leader's request, and reply with the probes that
+        succeeded.
 
-        The providers that the leader cannot reach are probed first. The others are probed only if
-        one of those responds.
+        The providers that the leader cannot reach are probed first. The remaining providers are
+        probed only if this member reaches one that the leader cannot.
         """
         settings, targets, began_mono = self._context.settings(), request.targets, mono_s()
         if request.digest != settings.digest or not self._context.is_ready():
@@ -115,9 +116,11 @@ class Follower:
         errors: Mapping[str, str],
         servers: Mapping[str, str],
     ) -> None:
-        """Report that this member has handed over because of the providers in ``errors``.
+        """Raise the alert that this member gave up the leadership because it cannot reach some
+        providers.
 
-        ``servers`` has the DNS server of each that did not respond, or "".
+        ``errors`` has the error of each such provider. ``servers`` has, for each of them, the DNS
+        server that did not respond, or "".
         """
         self._silent_servers = servers
         self._unreachable = {provider: (targets[provider], errors[provider]) for provider in errors}

@@ -201,7 +201,8 @@ class IncidentLog:
     def _without(self, ended: Collection[Key], incident: Incident) -> Incident:
         """Return the incident without its ``ended`` alerts, which count as new if they fire again.
 
-        When a kind's summary entry (`MORE`) ends, that kind's remaining alerts replace it.
+        If an ended alert is the summary (`MORE`) of many alerts of one kind, the alerts of that
+        kind that are still firing take its place.
         """
         known, lasting = self._known(), []
         for kind, subject, severity in incident.problems:

@@ -70,8 +70,9 @@ class _InFlightRequests:
 
 
 def with_name_mapping(publication: ProviderBundle, provider: str) -> ProviderBundle:
-    """Wrap a provider so that it accepts names qualified with ``provider`` and can drain its
-    requests.
+    """Wrap a provider so that it accepts names that are qualified with the name ``provider``.
+
+    The wrapper also tracks requests in flight, so that callers can wait for them to finish.
     """
     requests = _InFlightRequests(provider)
     fence, review, rehearse = publication.fence, publication.review, publication.rehearse

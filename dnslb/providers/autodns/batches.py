@@ -359,7 +359,7 @@ class BulkRequest:
         self.refusal: str | None = None
 
     def stop_waiting_for(self, member: QueuedZoneWrite) -> None:
-        """Stop waiting for one zone's queued write, because it is ready to be sent or was
+        """Stop holding the batch back for one zone's write, which is now ready to be sent or was
         abandoned.
         """
         self._awaited.discard(member)

@@ -199,7 +199,11 @@ class Rfc2136Fence:
             )
 
     def prerequisite(self, zone: str, token: FencingToken) -> Prerequisite:
-        """Return the prerequisite that the zone's marker holds ``token`` and its known names."""
+        """Return the update prerequisite that the zone's ownership marker still holds ``token``.
+
+        The prerequisite must match the whole record, so it includes the list of names that was last
+        seen in the marker.
+        """
         seen = self._seen.get(zone)
         rdata = seen[1] if seen is not None and seen[0] == token else marker_rdata(token)
         return Prerequisite(marker_name(zone), "TXT", (rdata,))

@@ -324,9 +324,11 @@ class PrimaryZoneReader:
         return observed
 
     async def confirm(self, zone: str, observed: ObservedRecords) -> None:
-        """Check ``observed`` against the zone that updates apply to, and correct it in place.
+        """Verify the query results in ``observed`` with a no-op update, and correct them in place.
 
-        Raises `ProviderTemporary` if the two still differ after several attempts.
+        An update's prerequisites are checked against the zone that updates modify, which may differ
+        from what queries return. Raises `ProviderTemporary` if the two still differ after several
+        attempts.
         """
         suspects: Collection[str] = observed.rtypes
         for pause_s in PAUSES_S:

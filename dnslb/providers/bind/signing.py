@@ -56,7 +56,9 @@ class _AcceptedMarker(NamedTuple):
 
 
 class ZoneSigningMonitor:
-    """Checks that the primary serves each marker that it has accepted: one query for each zone."""
+    """Checks, with one query per zone, that the primary server really serves each ownership marker
+    that it has accepted in an update.
+    """
 
     def __init__(self, link: DnsServerClient, reader: PrimaryZoneReader, clock: Clock) -> None:
         self._link = link

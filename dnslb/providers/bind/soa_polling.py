@@ -43,7 +43,7 @@ KEPT_S = 10.0
 The controller requests them soon, but there can be thousands of zones.
 """
 PAUSE_S_MAX = 60.0
-"""The longest interval between reads of a zone that is constantly being changed externally."""
+"""The longest pause between two reads of a zone that someone else keeps changing."""
 SILENT_S = 10.0
 """How long the server may be unresponsive before an alert is raised; longer than a restart takes.
 """
@@ -95,7 +95,7 @@ class WatchedZone:
     turn: int = 0
     serial: int | None = None
     updates: int = 0
-    """The number of our updates that ``serial`` already includes."""
+    """How many of dnslb's own updates to the zone are already reflected in ``serial``."""
     updates_before: int = 0
     """The number of our updates that had completed when ``serial`` was queried."""
     error: str = ""

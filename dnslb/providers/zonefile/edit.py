@@ -402,7 +402,9 @@ class _LineEdits:
     def _with_explicit_fields(
         self, position: int, entry: ZoneFileEntry, owner: str, ttl: int
     ) -> ZoneFileEntry:
-        """Return ``entry``, with an explicit owner and TTL if it would inherit wrong ones."""
+        """Return ``entry``, with its owner name and TTL written out if it would otherwise inherit
+        the wrong values from the preceding line.
+        """
         lost_owner = entry.inherits_owner and entry.owner != owner
         lost_ttl = entry.borrowed_ttl is not None and entry.borrowed_ttl != ttl
         if not (lost_owner or lost_ttl):

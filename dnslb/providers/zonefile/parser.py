@@ -151,8 +151,8 @@ def parse(
 ) -> ZoneText:
     """Parse a zone file, with a separate entry for each record at ``names``.
 
-    Raises `ProviderRefusal`, naming the file ``place`` and the line, if the file does not have
-    exactly one SOA record at ``zone`` or if a record at these names is invalid.
+    Raises `ProviderRefusal` if the file does not have exactly one SOA record at ``zone``, or if a
+    record at ``names`` is invalid. The error gives the line, and uses ``place`` as the file's name.
     """
     return _scan_file(_Scan(zone, frozenset(names), place, include), text)
 

@@ -78,7 +78,9 @@ class ReloadCommand:
 AT_ONCE_MAX = 8
 """The maximum number of concurrent runs of a per-zone reload command."""
 FAILURES_MAX = 3
-"""The number of failures that ends a retry round: what fails for one zone usually fails for all."""
+"""After this many failed reloads, the remaining zones wait for the next retry, because a reload
+command that fails for one zone usually fails for all.
+"""
 KIND = "reload-failed"
 _AGAIN = Backoff(first_s=1.0, max_s=30.0, jitter=0.2)
 

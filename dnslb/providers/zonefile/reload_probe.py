@@ -52,7 +52,7 @@ class ProbedFile(NamedTuple):
     path: Path
     marker: ReloadMarker | None
     serials: tuple[int, int] | None
-    """The first serial that the file is known to have had, and the newest."""
+    """The first and the newest SOA serial that dnslb has seen in the zone file, if known."""
 
 
 class _Stage(Enum):
@@ -128,7 +128,9 @@ class ReloadProbe:
         return None if test is None else test.blocker
 
     def note_written(self, zone: str, marker: ReloadMarker) -> None:
-        """Start waiting for a marker that is now in the file."""
+        """Record that the reload test's marker was written to the zone file, and start waiting for
+        the name servers to serve it.
+        """
         if (test := self._tests.get(zone)) is not None:
             test.stage, test.marker, test.is_late = _Stage.WRITTEN, marker, False
             test.due_mono = self._clock.now().mono
@@ -147,13 +149,13 @@ class ReloadProbe:
         return _caveat(self.command, is_tested=self._ask is not None)
 
     def set_listener(self, news: ZoneChangeListener) -> None:
-        """Set the listener that lists the zones to test, and is notified when a test result
-        changes.
+        """Set the listener that supplies the zones for the reload test, and is notified when a
+        zone's test result changes.
         """
         self._news = news
 
     async def run(self, alerts: Alerts) -> None:
-        """Run the tests until cancelled."""
+        """Test in the background that name servers reload each zone file, until cancelled."""
         limiter = trio.CapacityLimiter(QUERIES_AT_ONCE)
         while self._ask is not None:
             await trio.sleep(TICK_S)

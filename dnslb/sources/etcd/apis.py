@@ -139,9 +139,10 @@ _WITH_LEADER = {"Grpc-Metadata-hasleader": "true"}
 
 @dataclass(frozen=True, slots=True)
 class _WatchedValue:
-    """The latest state of a key according to the watch.
+    """The latest value of an etcd key that the watch stream has delivered.
 
-    If ``held`` is None, the watch began at ``index``, and the key may have changed before that.
+    ``held`` is None if no change has arrived yet. ``index`` is then the revision at which the watch
+    began, and earlier changes of the key are not covered.
     """
 
     index: int

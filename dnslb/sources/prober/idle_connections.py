@@ -54,8 +54,10 @@ to its server is closed.
 The server may be unable to respond because that connection occupies it.
 """
 TRIAL_S = 0.05
-"""The shorter time limit that replaces `PATIENCE_S` until the server is known to have spare
-capacity, since clients may be waiting.
+"""Replaces `PATIENCE_S` until a server is known to have spare capacity.
+
+A slow check then closes the idle connection sooner, because that connection may be blocking clients
+too.
 """
 LOOK_S_MAX = 0.08
 """The longest normal gap between two polls while checks are running.
@@ -126,7 +128,9 @@ class _ServerState(Generic[K]):
 
 
 class TrackedRequest(Generic[K]):
-    """One request of a check, tracked in relation to the idle connection to its server."""
+    """One request of a health check, and how it interacts with the idle connection to the same
+    server.
+    """
 
     __slots__ = (
         "began_at",
@@ -169,7 +173,8 @@ class TrackedRequest(Generic[K]):
         self.is_delayed = self.is_trial = False
         # How long the request has waited for this process.
         self.delayed_s = 0.0
-        # Extra time, granted once if our event loop stalls, before this request counts as slow.
+        # Extra time that this request gets, once, if dnslb's event loop stalls. The stall then does
+        # not make the request count as slow.
         self.spare_s = spare_s
         # The extra connections that occupy the server's spare slots during a trial.
         self.taken: list[socket.socket] = []

@@ -130,9 +130,13 @@ GRID_S = 0.1
 A wake-up of the event loop costs more than a check.
 """
 GATHERED_S = 0.25
-"""The coarser grid that is used with few monitors, where wake-ups dominate dnslb's CPU use."""
+"""With few monitors, check start times are rounded to this longer step instead of `GRID_S`, because
+waking up the event loop then accounts for most of dnslb's CPU use.
+"""
 APART_S = 0.05
-"""Failed checks that start less than this apart count as one, so that a brief blip is ignored."""
+"""Failed checks that start within this many seconds of each other count as one failure, so that a
+brief blip is ignored.
+"""
 SLOW = 3.0
 """A check counts as slow once it takes this many times as long as the previous one."""
 RELOADS = 3
@@ -295,7 +299,8 @@ class Probe:
         """Shift the regular schedule to this agent's phase; see `Schedule.stagger`."""
         interval_s, due_at = self.monitor.interval_s, self.cadence.next_at
         phase_s = (self.turn + share) % 1.0 * interval_s
-        # Offset the grid per agent too, because agents may share a CPU, and so may their targets.
+        # Start times are rounded to multiples of `GRID_S`. Give each agent its own offset within
+        # that step, because agents may share a CPU, and so may the servers that they check.
         phase_s -= (phase_s - share * GRID_S) % GRID_S
         next_at = now + (phase_s - now - ahead_s) % interval_s
         self.cadence = Cadence(next_at, interval_s)
@@ -310,9 +315,10 @@ class Probe:
         return self.cadence.take(until)
 
     def defer_slot(self, until: float) -> int:
-        """Defer a slot that comes due while a check is in flight; return how many are skipped.
+        """Postpone a scheduled check that comes due while the previous check is still running.
 
-        Only the latest slot is made up, when the running check ends.
+        Only one postponed check is run, as soon as the running check ends. Returns the number of
+        scheduled checks that are skipped.
         """
         skipped = self.cadence.take(until) + (1 if self._overdue else 0)
         self._overdue = True

@@ -585,9 +585,9 @@ def _to_status(
     origins: Mapping[int, OriginNote],
     of_unknown: Mapping[int, str],
 ) -> LegacyStatus | RichStatus:
-    """Build the status of one list entry.
+    """Build the status that an agent reports for one entry of the monitor list.
 
-    ``of_unknown`` has the messages of inconclusive checks.
+    ``of_unknown`` has the messages of inconclusive checks, by monitor index.
     """
     ip, port, healthy, message = "", 0, False, ""
     if i is not None and votes[i] != UNKNOWN:

@@ -52,7 +52,9 @@ POSTS_BURST = 50.0
 LISTS_PER_S = 5.0
 LISTS_BURST = 20.0
 DOUBT_S_MAX = 2.0
-"""A recheck request is dropped after this long, when regular checks have found the failure too."""
+"""A recheck request expires after this many seconds, because by then the agent's regular checks
+have found the failure too.
+"""
 WAITING_MAX = 32
 """The limit on one agent's POSTs that wait for the rate limit; further ones get status 429."""
 

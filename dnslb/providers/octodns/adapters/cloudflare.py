@@ -108,7 +108,9 @@ class CloudflareAdapter(Adapter):
         return self._send("PATCH", path, data=patch) if patch else None
 
     def _hand_over_proxy(self, collection: str, leaving: ApiRecord) -> None:
-        """Proxy another record of the name before its only proxied one is deleted."""
+        """Keep a name behind Cloudflare's proxy when its only proxied record is about to be
+        deleted, by marking another of its records as proxied.
+        """
         at_name = (one for one in self._records.values() if one["name"] == leaving["name"])
         others = [one for one in at_name if one is not leaving]
         if leaving.get("proxied") and others and not any(one.get("proxied") for one in others):

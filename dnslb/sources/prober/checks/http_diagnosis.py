@@ -34,7 +34,11 @@ _MAY_BE_SECRET = re.compile(r"[@=]|pass|secret|token|key|credential", re.IGNOREC
 
 
 def is_worth_diagnosing(monitor: Monitor, why: Reason, *, has_lived: bool) -> bool:
-    """Return whether to diagnose a failure. Auto-detection explains most failures of its own."""
+    """Return whether to look for the cause of a failed check.
+
+    Most failures of auto-detected checks are skipped, because auto-detection has its own
+    explanations.
+    """
     return not is_page_check(monitor) or (why == HUNG_UP.reason and not has_lived)
 
 

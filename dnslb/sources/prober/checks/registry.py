@@ -59,11 +59,15 @@ class CheckContext(NamedTuple):
     names: Collection[str] = ()
     """The names and addresses that the endpoint is published under."""
     keeper: CheckServices | None = None
-    """Takes over connections, paces TLS handshakes and searches for regular expressions."""
+    """The prober's services for checks: keeping idle connections, pacing TLS handshakes and
+    matching regular expressions.
+    """
     redirected_to: RequestTarget | None = None
     """Where to continue an HTTP check whose first request the fast path made."""
     servers: ServerStates | None = None
-    """What service checks remember between runs; None for a single check."""
+    """The state that service checks keep about each server between runs; None for a
+    one-off check.
+    """
 
 
 class Diagnose(typing.Protocol):

@@ -40,7 +40,7 @@ class ServerState:
     unfinished: Connection | None = None
     """The connection of an exchange that timed out, which the next check continues."""
     has_sent_login: bool = False
-    """Whether the login has been sent on ``unfinished``."""
+    """Whether the login request has already been sent on the ``unfinished`` connection."""
     lock: trio.Lock = field(default_factory=trio.Lock)
     """Held by the check that uses ``unfinished``."""
 
