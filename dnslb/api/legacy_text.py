@@ -114,7 +114,10 @@ def change_event(rrset: object, reason: str) -> str:
 
 
 def change_in_event(message: str) -> tuple[str, ...]:
-    """Return the RRset and the change in a `change_event`, which are equal on all members."""
+    """Return the RRset and the description of its change from a message made by `change_event`.
+
+    These two parts are the same on all members, so they identify the change.
+    """
     return tuple(message.split(": ")[:2])
 
 
@@ -128,9 +131,10 @@ OTHER_CLUSTER_STEP = (
     "stop the one that is in the wrong cluster, move its directory away, and start it without "
     "-raft-bootstrap; dnslbctl status then shows how to add it to the other one"
 )
-"""The advice in the message that refuses a member of another cluster.
+"""The advice that a Raft member sends when it refuses a connection from a member of another
+cluster.
 
-Receivers recognize that refusal by this text.
+Receivers recognize this kind of refusal by its exact text, so the text must not change.
 """
 _REPLACE = "dnslbctl raft remove_server"
 

@@ -181,7 +181,9 @@ class DeadInDns(TypedDict):
     addresses: int
     names: int
     since: str | None
-    """When the first of the addresses failed; null if there are none."""
+    """The earliest failure time among the addresses that are down but still in DNS; null if there
+    are none.
+    """
     observed: bool
     """True if this is based on name server responses, false if only on what dnslb wrote."""
     of: list[DeadName]

@@ -56,7 +56,11 @@ _FINAL = "+"
 def encode_places(
     places: Mapping[str, str], naming: Mapping[str, ZoneHolder | None]
 ) -> dict[str, str]:
-    """Return ``places`` with the zone holders merged in. A removed holder (None) becomes ""."""
+    """Merge ``naming`` into a copy of ``places``, so that both can be stored in one field.
+
+    Each `ZoneHolder` in ``naming`` is stored under its zone's name with a prefix. None, which
+    removes a zone's entry, is stored as "".
+    """
     holders = {
         _HOLDER + zone: "" if one is None else one.provider + _FINAL * one.is_final
         for zone, one in naming.items()

@@ -203,9 +203,9 @@ class PreviewBuilder:
             self._told["insist"] += one.orders
 
     def _warn_priority_failover(self, one: TargetedEndpoints) -> None:
-        """Warn if the drain fails over to the next priority.
+        """Warn if the drain would cause a failover to standby endpoints.
 
-        Only the lowest priority that has a healthy endpoint is published.
+        dnslb publishes only the healthy endpoints with the lowest priority number.
         """
         left = [e.endpoint.priority for e in one.view.endpoints if e.endpoint.address in one.remain]
         if left and min(left) > min(e.endpoint.priority for e in one.endpoints):

@@ -494,8 +494,9 @@ class VoteLookup:
 
     @cached_property
     def _letters(self) -> list[str]:
-        """One string per agent, with a vote letter per monitor; "" if its report uses another
-        monitor list.
+        """For each agent, a string with one letter per monitor that shows the agent's vote.
+
+        The string is empty if the agent's report is based on a different list of monitors.
         """
         found = []
         for agent in self._agents:

@@ -136,10 +136,11 @@ class _Address(NamedTuple):
     """The best (lowest) priority among its endpoints."""
     damper: FlapDamper
     roles: Mapping[int, tuple[int, ...]]
-    """The address's endpoints grouped by priority, best first, as indexes into ``positions``.
+    """For each priority of this address, lowest first, its endpoints as indexes into ``positions``.
 
-    It is empty if they all have the same priority. An address can have several: a primary database
-    can also be the standby for its replicas.
+    The mapping is empty if all endpoints of the address have the same priority. One address can
+    have several priorities: for example, a primary database can also be the standby for its
+    replicas.
     """
 
     def best_available_priority(self, states: Sequence[VerdictState]) -> tuple[int, VerdictState]:
@@ -311,7 +312,8 @@ class Balancer:
     def reconfigure(self, lb: LoadBalancer, indexes: tuple[int, ...]) -> bool:
         """Apply a reloaded configuration, and return whether anything changed.
 
-        Addresses that stay keep their dampers, and endpoints that stay keep their health states.
+        Addresses that are still configured keep their flap damping state, and endpoints that are
+        still configured keep their health state.
         """
         if self.frozen is None and (lb is self.lb or lb == self.lb):
             if has_moved := indexes != self.indexes:
@@ -605,8 +607,10 @@ class Balancer:
         self._states, self._since_wall = states, since
 
     def _time_replacement_wait(self, now: Now) -> None:
-        """Track how long removed addresses have stayed in DNS while their replacements' health is
-        unknown.
+        """Time the wait for the first health results of newly configured addresses.
+
+        During this wait, the addresses that they replace stay in DNS. An evaluation is scheduled
+        for when the wait has become too long.
         """
         if not self.desired.awaited:
             self._awaited_mono = None

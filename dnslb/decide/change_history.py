@@ -79,7 +79,8 @@ class _ZoneChanges:
         self.open: list[ChangeView] = []
         # The changes that are being written, by plan id.
         self.applying: dict[str, list[ChangeView]] = {}
-        # The ids of the changes whose age or failures `ChangeHistory` tracks.
+        # The ids of this zone's changes for which `ChangeHistory` stores a creation time or
+        # failures.
         self.remembered: set[str] = set()
 
     @property

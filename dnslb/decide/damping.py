@@ -96,10 +96,12 @@ class FlapDamper:
         return max(base, min(doubled, UP_AFTER_S_MAX))
 
     def set_state(self, state: VerdictState, now: Now, *, is_ordered: bool = False) -> bool:
-        """Set the agents' majority state, and return whether it changed.
+        """Set the health state that the majority of agents voted for, and return whether it
+        changed.
 
-        ``is_ordered`` says whether an override is active now; the attribute of that name still has
-        the previous value.
+        The argument ``is_ordered`` is true if the address has an operator's override now, while
+        ``self.is_ordered`` still has the previous value. If either is true, a failure is treated as
+        planned and does not count as flapping.
         """
         if state == self.state:
             return False
@@ -183,9 +185,10 @@ class FlapDamper:
 
     @property
     def has_history(self) -> bool:
-        """Whether the address may have flap history to store.
+        """Whether the address may have flap history that needs to be stored.
 
-        This is a cheap test that avoids `to_flaps` for most addresses, which fail at most once.
+        Most addresses fail at most once and have no such history. This cheap test lets callers skip
+        the slower `to_flaps` for them.
         """
         return bool(self.flaps) or self.returned_mono is not None or len(self.deaths_mono) > 1
 

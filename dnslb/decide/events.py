@@ -228,7 +228,7 @@ class ClaimMarker:
     zone: str
     token: FencingToken
     names: tuple[str, ...] = ()
-    """The names to list in the marker, as many as fit."""
+    """The managed DNS names to list in the ownership marker. Names that do not fit are left out."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -160,7 +160,11 @@ class Planner:
         return ZoneDraft(zone, balancers, different, exempt, withdrawals, out)
 
     def is_guard_result_known(self, draft: ZoneDraft, inputs: PlanningInputs) -> bool:
-        """Return whether `apply_guard` can decide on this draft without seeing the other zones."""
+        """Return whether `apply_guard` can handle this zone's draft plan without those of other
+        zones.
+
+        All zones share one withdrawal limit, so new withdrawals must be checked together.
+        """
         if inputs.no_withdrawals is not None or inputs.settings.dry_run:
             return True
         guard, settings, now = inputs.decisions.guard, inputs.settings.guard, inputs.now
@@ -361,9 +365,11 @@ class Planner:
         inputs: PlanningInputs,
         out: ZonePlan,
     ) -> list[RRsetDifference]:
-        """Return the differences at one name that the active configuration allows.
+        """Return the changes to one DNS name that are allowed under the cluster's active
+        configuration.
 
-        Whatever only this instance's configuration would change is held for approval.
+        If this instance has a different configuration, the changes that result only from that
+        difference are held for approval.
         """
         parts = [(inputs.active_configuration.allowed_part(d), d) for d in different]
         held_back = [(part, whole) for part, whole in parts if part is not whole]

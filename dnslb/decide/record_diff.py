@@ -40,8 +40,8 @@ def classify_ownership(
     ):
         return "ours"
     if matches_our_write(existing, owned) and values != owned.values:
-        # DNS has the addresses of a write of ours whose result was never stored. The TTL that the
-        # provider chose is therefore unknown, and any TTL is accepted.
+        # These addresses come from a write that dnslb started but whose result it never stored.
+        # Accept any TTL, because we do not know which TTL the provider set in that write.
         return "ours"
     if values == tuple(wanted) and (existing is None or existing.ttl == ttl):
         return "ours"

@@ -56,7 +56,8 @@ class PropagationTracker:
         # When deferred zones are next passed to the verifier.
         self.due_mono = float("inf")
         self._leads = False
-        # The zones whose existing records were queued for verification under this lease.
+        # The zones whose existing records have been queued for verification since this instance
+        # became the leader.
         self._taken_up: set[str] = set()
 
     def configure(self, settings: Settings) -> None:
@@ -216,9 +217,10 @@ class PropagationTracker:
         self._journal.log("published", text, now, plan=seen.expected.plan_id)
 
     def _log_overdue(self, zone: ZoneState, lagging: tuple[ServerLag, ...], now: Now) -> None:
-        """Log once when a name server becomes overdue, and once when it has caught up.
+        """Log when a name server's lag exceeds the verification timeout, and when it has caught up.
 
-        A server stays overdue for as long as it lags, even if a newer change is not overdue yet.
+        Each is logged once. The server counts as caught up only when it lacks no change at all,
+        even a recent one.
         """
         behind = {lag.server for lag in lagging}
         overdue = {lag.server: lag for lag in lagging if lag.overdue}

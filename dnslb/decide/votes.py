@@ -366,7 +366,11 @@ class AgentTracker:
         return sum(agent.complete_mono >= since_mono for agent in self._agents.values())
 
     def next_expiry(self) -> float | None:
-        """Return the next time at which a report expires or unconfirmed votes start to count."""
+        """Return the next time at which the vote count can change without a new report.
+
+        That happens when an agent's report expires, or when its new "down" votes start to count
+        because it has had time to recheck its anchors.
+        """
         fresh = [agent for agent in self._agents.values() if agent.fresh]
         doubts = [agent.doubted_until_mono for agent in fresh]
         pending = [at for at in doubts if at > self._refreshed_mono]

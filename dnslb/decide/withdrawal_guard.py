@@ -29,7 +29,11 @@ RETURN_S = 10.0
 It starts when the first address recovers.
 """
 _WHOLE = ""
-"""The placeholder address under which the start of a load balancer's total outage is stored."""
+"""The stored state maps (load balancer, address) to a failure time.
+
+This placeholder address marks the entry for the time at which all addresses of the load balancer
+were down.
+"""
 
 
 @dataclass(slots=True)
@@ -227,7 +231,7 @@ class _LimitWindow:
     withdrawn: set[Member] = field(default_factory=set)
     """The addresses that count against the limits."""
     spent: Counter[str] = field(default_factory=Counter)
-    """The number of withdrawals by load balancer."""
+    """For each load balancer, the number of addresses withdrawn in the current time window."""
     sizes: Counter[str] = field(default_factory=Counter)
     """The number of published addresses by DNS name, counted once across providers."""
     total: int = 0
@@ -359,7 +363,11 @@ class WithdrawalGuard:
             yield
 
     def is_already_decided(self, w: Withdrawal, settings: GuardSettings, now: Now) -> bool:
-        """Return whether `apply_limits` has already counted or held all these addresses."""
+        """Return whether each address in ``w`` is exempt, already held, or already counted in this
+        window.
+
+        If so, `apply_limits` has nothing new to decide about this withdrawal.
+        """
         episode, window = self._episodes.get(w.key), self._window
         left = w.addresses - w.exempt - (episode.addresses if episode else frozenset())
         if not left:

@@ -131,9 +131,10 @@ class WriteDispatcher:
         self._asked: dict[str, list[Withdrawal]] = {}
         """The zones whose withdrawals wait until the guard can see those of all zones."""
         self._judged = WorkQueue()
-        """The zones whose withdrawals the guard has checked, and that remain to be planned.
+        """The zones whose withdrawals were checked against the withdrawal limit, but whose plans
+        are not finished yet.
 
-        Zones with newer urgent work go first.
+        The zone with the most recent urgent change is planned first.
         """
         self._ready: dict[str, _ReadyPlan] = {}
         self._replanned: dict[str, _ReadyPlan] = {}
@@ -209,10 +210,12 @@ class WriteDispatcher:
     def plan(
         self, evaluated: Iterable[str], unevaluated: WorkQueue, context: PassContext
     ) -> Generator[None, None, list[Action]]:
-        """Plan the zones that changed, and return the commits and writes that are due.
+        """Plan DNS changes for the zones that need it, and return the state commits and DNS writes
+        to start.
 
-        ``evaluated`` has the load balancers that may differ from DNS now. Nothing is planned or
-        sent for those in ``unevaluated``.
+        ``evaluated`` names the load balancers that were just evaluated, and so may differ from DNS.
+        ``unevaluated`` names those that still await evaluation; nothing is planned or written for
+        them.
         """
         lease, now, decisions = context.lease, context.now, self._store.decisions
         self._refresh_active_configuration(lease, now)
@@ -285,8 +288,9 @@ class WriteDispatcher:
             repairs = {key.name for key in paced} - urgent
         admitted = self._zones.pacing.admit_changes(zone.name, changes, repairs, now.mono)
         if changes and not admitted:
-            # Only repairs were selected, and the rate limit delays them. Select again without them,
-            # because they may have displaced an urgent change.
+            # The selected changes only revert external edits, and the rate limit delays such
+            # repairs. They may have taken the place of an urgent change in the batch, so select
+            # again without them.
             skipped = {key.name for key in plan.repairs}
             skipped -= {c.key.name for c in plan.changes if c.key not in plan.repairs}
             admitted = zone.quarantine.select(plan.changes, now, skipped)
@@ -633,10 +637,10 @@ class WriteDispatcher:
         self._store.mark_consumed(held_ids=[approval])
 
     def _mark_written_names_in_sync(self, written: Plan, zone: ZoneState) -> None:
-        """Mark names as in sync once their health changes are written, so they are not planned
-        again.
+        """Mark the names whose failover changes were just written as in sync, to avoid planning
+        them again.
 
-        The evaluation that follows marks a name as out of sync again if it still differs.
+        If such a name still differs from DNS, its next evaluation marks it as out of sync again.
         """
         plan, names = self.plans.get(zone.name), self._open.get(zone.name)
         if names is None or plan is None or zone.outstanding:

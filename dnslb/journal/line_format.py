@@ -103,12 +103,17 @@ class StoredStateLine(InputLine, tag="state"):
     """The contents of the state store changed."""
 
     state: msgspec.Raw
-    """The state in state file format, with only the RRsets that changed since the last such line.
+    """The stored state, in the format of the state file.
+
+    To save space, it includes only the RRsets that changed since the previous state line.
     """
     gone: list[RRsetKey] = []
     """The RRsets that were removed from the state."""
     in_force: bool = True
-    """Whether ``state`` includes the active configuration. If not, the previous one applies."""
+    """Whether ``state`` includes the active configuration.
+
+    If not, the active configuration is unchanged since the previous state line.
+    """
     ticket: int | None = None
     """The commit that this line confirms, or None if the state was loaded."""
     guard_age_s: float = 0.0

@@ -44,7 +44,9 @@ class SimulatedOutage:
 
     @property
     def decided_s(self) -> list[float]:
-        """For each change, the time from the detection of the outage to the decision."""
+        """For each simulated DNS change, the seconds from the detection of the outage until the
+        change was decided.
+        """
         return [one.wall - self.began_wall for one in self.changes]
 
 

@@ -76,8 +76,10 @@ class JournalArchive:
     def _check_running(
         self, picture: ReconstructedState, wall: float, following: JournalFile
     ) -> None:
-        """Raise `HistoryUnavailable` if ``wall`` falls into downtime or a recording gap after the
-        end of a file.
+        """Raise `HistoryUnavailable` if nothing was being recorded at time ``wall``.
+
+        That is the case if ``wall`` lies between two journal files, and dnslb was stopped or could
+        not write the journal in between.
         """
         last = picture.now.wall
         if wall <= last + _PAUSE_S:

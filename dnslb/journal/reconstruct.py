@@ -182,8 +182,10 @@ class ReconstructedState:
         return {name: addresses for name, addresses in found.items() if addresses is not None}
 
     def status(self, wall: float) -> tuple[Status, Now]:
-        """Return the status and clocks at ``wall``, given that nothing was recorded after the last
-        line.
+        """Return the status and the clock readings at time ``wall``.
+
+        This assumes that nothing changed between the last journal line that was applied and
+        ``wall``.
         """
         now = self.now.later(max(0.0, wall - self.now.wall))
         settings = self.settings.with_discovered(

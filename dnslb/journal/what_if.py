@@ -63,7 +63,9 @@ class WhatIfResult(NamedTuple):
     absences: list[InactivePeriod]
 
     def was_inactive_during(self, change: ChangeView) -> bool:
-        """Return whether the change happened while this instance could not make decisions."""
+        """Return whether ``change`` happened during a period in which this instance was not making
+        failover decisions.
+        """
         wall = change.applied_wall or change.created_wall
         return any(one.began_wall < wall < one.ended_wall for one in self.absences)
 

@@ -47,7 +47,9 @@ class EndpointTotals:
     withdrawals: int = 0
     """How many times its address was withdrawn from DNS while it was down."""
     withdrawal_s: float = 0.0
-    """The total time from the start of those outages until the withdrawal."""
+    """The seconds from the endpoint's failure until its address was withdrawn, summed over all
+    withdrawals.
+    """
 
     def record_state(self, state: VerdictState | None, mono: float) -> None:
         self.seen.record_transition(state, max(mono, self.seen.since))

@@ -288,7 +288,7 @@ def _verdicts(s: _Scrape) -> dict[str, float] | None:
 
 
 def _alerts_without_outages(status: Status) -> Iterator[StatusAlert]:
-    """Return the status's alerts, excluding the outage alerts that only summarize others."""
+    """Return all alerts except those of the kind "outage", which only summarize other alerts."""
     return (row for row in status.attention if row.kind != OUTAGE)
 
 

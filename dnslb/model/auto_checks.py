@@ -76,7 +76,9 @@ class DetectionResult(NamedTuple):
     problem: Reason | None = None
     """Why there was no usable response; None if there was one."""
     cause: Cause | None = None
-    """The known cause of the problem or the status code."""
+    """A recognized reason for the failure or the status code, such as a missing client
+    certificate.
+    """
 
     @property
     def is_working(self) -> bool:
@@ -110,9 +112,10 @@ class DetectionResult(NamedTuple):
 
 
 class AutoCheck(NamedTuple):
-    """The auto-detected check of a name.
+    """The health check that dnslb auto-detected for the servers of one DNS name.
 
-    The protocol is ``tcp`` if the servers respond, but their responses cannot be evaluated.
+    The protocol is ``tcp`` if the servers respond, but their HTTP responses do not show whether
+    they are healthy.
     """
 
     protocol: Protocol
@@ -166,10 +169,11 @@ def _detection_protocols(page: Monitor) -> tuple[Protocol, ...]:
 def _page_monitor(
     monitor: Monitor, protocol: Protocol, expect: tuple[int, ...], *, has_site: bool = True
 ) -> Monitor:
-    """Return a copy of ``monitor`` that requests the page over ``protocol``.
+    """Return a copy of ``monitor`` that requests the web page over ``protocol`` (http or https).
 
-    ``expect`` applies unless status codes are configured. With ``has_site``, a web server's default
-    page counts as a failure.
+    The status codes in ``expect`` count as healthy, unless the operator configured others. If
+    ``has_site`` is true, an HTTP check also fails on the default page of a freshly installed web
+    server.
     """
     options = monitor.http or HttpOptions()
     if protocol == "http" and has_site and not options.body and options.method != "HEAD":

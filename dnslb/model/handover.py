@@ -11,9 +11,14 @@ from dataclasses import dataclass
 PROVIDER_UNREACHABLE = "provider-unreachable"
 """The kind of the alert raised by a member that has handed over leadership."""
 REPLY_S_MAX = 1.5
-"""How long a member waits for its probes before it replies. Slower ones count in a later reply."""
+"""How long a member waits for its probes of the DNS providers before it replies to the leader.
+
+The results of slower probes are included in a later reply.
+"""
 ROUND_S = 2.5
-"""How long the leader waits for its own probes and for the replies."""
+"""How long the leader waits for its own probes of the DNS providers and for the other members'
+results.
+"""
 
 
 @dataclass(frozen=True, slots=True)

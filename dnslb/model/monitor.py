@@ -82,9 +82,10 @@ class Monitor:
     dead_codes: tuple[int, ...] = ()
     """The exit codes of an ``exec`` check that count as a failure, in addition to `CRITICAL`."""
     service: Service | None = None
-    """The protocol that a ``tcp`` check speaks; None only connects.
+    """The application protocol that a ``tcp`` check speaks. With None, the check only opens a
+    connection.
 
-    It is in neither the URL, the id nor the fingerprint: see `dnslb.model.services`.
+    The service is not part of the monitor's URL, id or fingerprint; see `dnslb.model.services`.
     """
     send: str = ""
     """The text that a ``tcp`` check sends after connecting."""

@@ -12,7 +12,9 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 LEADER_SHARE = 0.4
-"""The fraction of each rate limit that the lease holder's routine calls may use."""
+"""The fraction of each provider rate limit that the leader may use for routine (non-urgent) API
+calls.
+"""
 PROBE_SHARE = 0.1
 """The fraction of each rate limit that the probes of all followers together may use."""
 _BURST = 0.2
@@ -80,7 +82,10 @@ class RoutineBudget:
 
     @classmethod
     def for_probes(cls, limits: CallLimits | None, followers: int) -> RoutineBudget:
-        """Return the budget of one of ``followers`` instances that may probe the service."""
+        """Return the API call budget that each follower may spend on probing the DNS provider.
+
+        The share for probes is divided equally among ``followers`` instances.
+        """
         return cls(limits, PROBE_SHARE / max(followers, 1))
 
     def ready_mono(self, cost: Cost, reserve: float = 0.0) -> float:

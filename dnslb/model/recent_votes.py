@@ -17,7 +17,9 @@ from dnslb.model.monitor_list import MonitorList
 MINUTES: Final = 15
 NOBODY_KNEW: Final = "?"
 _HALVES: Final = {UP: 2, DOWN: 0, UP | DOWN: 1}
-"""Maps the votes seen within a minute to the number of half-minutes that count as up."""
+"""Maps the votes that an agent cast within one minute to a score: 2 if all were up, 0 if all were
+down, and 1 for a mix.
+"""
 
 
 class MinuteLevels(NamedTuple):
@@ -136,7 +138,7 @@ class RecentVotes:
 
 
 def _merge_votes(some: bytes, others: bytes) -> bytes:
-    """Return the bitwise OR of two vote strings."""
+    """Merge two byte strings with one byte of vote flags per monitor, using bitwise OR."""
     if not some or not others or some == others:
         return some or others
     return (int.from_bytes(some) | int.from_bytes(others)).to_bytes(len(some))

@@ -240,7 +240,7 @@ class Rollback:
     """The rollback of a change that the provider accepted but the name servers reject."""
 
     undo: Plan
-    """The plan that restores the records which the name servers still serve."""
+    """The plan that resets the provider's records to those that the name servers still serve."""
     sentence: str
 
 
@@ -360,8 +360,10 @@ class ServerLag:
     overdue: bool
     """Whether the lag exceeds `--verify-timeout`."""
     other_view: bool = False
-    """Whether the server returns what the primary returns to unsigned queries, which suggests that
-    it serves a different view.
+    """Whether the server seems to serve another DNS view (split horizon).
+
+    The evidence is that its response matches the primary's response to a query without the TSIG
+    key.
     """
     serials: SerialComparison | None = None
     """The server's serial compared with the newest one; None until they have been compared."""

@@ -34,7 +34,9 @@ DRIFT_RESTORED = "drift-restored"
 NO_PROVIDER = "no-provider"
 """The kind of the alert that no DNS provider is configured, so nothing is published."""
 NOT_READY = "not-ready"
-"""The kind of the alert about names that could not fail over."""
+"""The kind of the alert that a failover of some DNS names would not succeed if it were
+needed now.
+"""
 MORE = "more"
 """The subject of the summary alert that represents the unlisted alerts of its kind."""
 LoadBalancerState = Literal["healthy", "degraded", "down", "unknown"]
@@ -136,7 +138,7 @@ class EndpointView(NamedTuple):
     """When ``counts_as`` will change to match the health state, if that holds; None if it matches.
     """
     asks: str = ""
-    """For an auto-detected check, the URL as clients see it."""
+    """For an auto-detected check, the URL that it requests, written as a client would enter it."""
     others: tuple[int, ...] = ()
     """For an auto-detected check, the indexes of the address's other monitors."""
 
@@ -404,8 +406,10 @@ class Status:
     changes: tuple[ChangeView, ...]
     lease: Lease | None
     gate: str | None
-    """Why writes must still wait (cold start, or the previous leader's writes); None if they may
-    go.
+    """Why DNS writes may not start yet; None if they may.
+
+    An instance waits after a cold start, and while the previous leader's writes may still be in
+    flight.
     """
     operator: OperatorState
     released: tuple[str, ...]

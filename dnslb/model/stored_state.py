@@ -148,7 +148,9 @@ class RecordDecisions:
     guard: GuardMemory
     """The complete guard state, which replaces the stored one."""
     places: Mapping[str, str] = field(default_factory=dict)
-    """The changed entries of `Checkpoint.places`; "" removes one."""
+    """For each zone whose provider, server or owner id changed, the new digest of these (see
+    `Checkpoint.places`). "" removes the zone's entry.
+    """
     naming: Mapping[str, ZoneHolder | None] = field(default_factory=dict)
     """The changed entries of `Checkpoint.naming`; None removes one."""
 

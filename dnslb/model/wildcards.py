@@ -21,9 +21,10 @@ class Wildcard:
     """The types of its records, sorted; never empty."""
 
     def branch(self, name: str) -> str:
-        """Return the highest name that a record at ``name`` brings into existence.
+        """Return ``name`` or its ancestor that is directly below the wildcard's parent domain.
 
-        From then on the wildcard answers neither for that name nor for any name below it.
+        For ``*.example.org`` and ``a.b.example.org``, this is ``b.example.org``. Once a record
+        exists at ``name``, the wildcard no longer matches the returned name or any name below it.
         """
         return list(ancestors(name, self.owner.removeprefix("*.")))[-1]
 

@@ -158,7 +158,7 @@ class ChangeThrottle:
     """
 
     def __init__(self, first_s: float, max_s: float) -> None:
-        # Set by the caller when there is a change to report.
+        # Whether a change is waiting to be reported. The caller sets this, and `is_due` clears it.
         self.waits = False
         self._first_s = self._pause_s = first_s
         self._max_s = max_s

@@ -361,8 +361,9 @@ class ReloadingContext:
                 self._on_problem(self._unanswered)
             return self._context
         self._look = self._unanswered = None
-        # Remember invalid files too, so that they are not loaded again for every connection. If a
-        # renewal is only half done, the files will change again and be retried then.
+        # Remember this version of the certificate files even if it is invalid, so that it is not
+        # reloaded for every connection. If a renewal is still in progress, the files will change
+        # again, which triggers another load.
         self._seen = seen
         if isinstance(found, ssl.SSLContext):
             self._context, self._unusable = found, None

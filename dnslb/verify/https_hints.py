@@ -42,7 +42,11 @@ class HttpsHintChecker:
         self._told: set[str] = set()
 
     async def run(self) -> None:
-        """Check the names that have unhealthy addresses, until cancelled."""
+        """Periodically alert about withdrawn addresses that an HTTPS record still lists as address
+        hints.
+
+        Runs until cancelled.
+        """
         while True:
             await trio.sleep(EVERY_S)
             dead = self._standing.withdrawn_as_down()

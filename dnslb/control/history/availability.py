@@ -111,8 +111,8 @@ def _sum_timeline(
     one = AvailabilityStats(lb, id_)
     index = 0
     for wall, state in (*turns, StateTransition(until_wall, None)):
-        # Attribute a withdrawal shortly before an outage to that outage, because the leader may
-        # have noticed the failure earlier than this timeline shows.
+        # Count a withdrawal that slightly precedes an outage as part of that outage. The leader may
+        # have noticed the failure earlier than the member that recorded this timeline.
         ends = wall if one.out_since is not None else wall - CLOCK_SKEW_S_MAX
         while index < len(withdrawn) and withdrawn[index] < ends:
             if one.out_since is not None:

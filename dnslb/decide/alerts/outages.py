@@ -375,7 +375,10 @@ def _describe_limit(waiting: _HeldWithdrawals, settings: Settings) -> str:
 
 
 def _next_step(outage: _Outage, waiting: _HeldWithdrawals) -> tuple[str, AlertFacts]:
-    """Return the next step for an outage (approve its held changes, or investigate) with facts."""
+    """Return the advice for an outage alert, as text and in machine-readable form.
+
+    The advice is to approve the outage's held changes if it has any, and otherwise to investigate.
+    """
     if waiting.ids:
         ids, more = waiting.ids[:_APPROVED_MAX], len(waiting.ids) - _APPROVED_MAX
         it = "it" if len(ids) == 1 else "them"

@@ -96,8 +96,8 @@ def _find_root_cause(
             leaderless = _single_or_none(subjects.get("raft-no-leader", []))
             return row.subject if row.subject in silent else leaderless
         case "zone-error" | "zone-errors" | "zone-unknown" | "not-published":
-            # Prefer the alert about being fenced out as the root cause, because such an instance
-            # has stopped writing and will not retry the zone.
+            # If this instance is fenced out, name that alert as the root cause: the instance has
+            # stopped writing, so it will not retry the zone.
             return _single_or_none(subjects.get("resigned", [])) or _zone_failure_cause(
                 row, subjects, zones
             )

@@ -146,7 +146,10 @@ class ActiveConfiguration:
         # The names for which this instance's configuration is to become the active one.
         self._meant: set[str] = set()
         self._faulty: set[str] = set()
-        """The names whose configuration here is invalid, so the active one stays in effect."""
+        """The load balancers that are invalid in this instance's configuration.
+
+        They keep their previously active configuration.
+        """
         # The configuration that is to become active but is not stored yet.
         self.due: ConfigDigests | None = None
         # Incremented whenever ``in_force`` or ``due`` may have changed.
@@ -189,10 +192,12 @@ class ActiveConfiguration:
         self._looked_at, self._meant, self.due = (), set(), None
 
     def refresh(self, stored: ConfigDigests, *, storable: bool) -> None:
-        """Compare the stored configuration with ours, and set ``due`` if it must be updated.
+        """Compare the stored active configuration with this instance's, and set ``due`` to any
+        update.
 
-        The lease holder calls this before planning. ``storable`` is false after a failed commit:
-        the stored configuration then stays active, and failover continues.
+        The leader calls this before it plans DNS changes. ``storable`` is false after a failed
+        attempt to store an update. In that case the stored configuration stays active, and failover
+        continues.
         """
         basis = (stored, self._mine, self._agreed, storable)
         if len(self._looked_at) and all(map(is_, basis, self._looked_at)):
@@ -222,7 +227,11 @@ class ActiveConfiguration:
         return in_force is not None and in_force.prints.get(name) != self._mine.get(name)
 
     def allowed_part(self, d: RRsetDifference) -> RRsetDifference:
-        """Return the part of a difference that needs no approval, which may be ``d`` itself."""
+        """Return the RRset difference ``d`` without the changes that need configuration approval.
+
+        A change needs approval if it results only from this instance's configuration differing from
+        the active one. If there is no such change, ``d`` itself is returned.
+        """
         in_force, name = self.current, d.balancer.lb.name
         if in_force is None or not self.differs(name):
             return d

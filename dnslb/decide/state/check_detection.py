@@ -259,7 +259,11 @@ class CheckDetector:
         }
 
     def on_commit_failed(self, ticket: int, sentence: str, now: Now) -> bool:
-        """Handle a failed commit, and return whether it was ours; ours is retried after a delay."""
+        """Handle a failed state commit, and return whether that commit contained auto-detected
+        checks.
+
+        If it did, the commit is retried after a delay.
+        """
         if self._ticket != ticket:
             return False
         self._ticket, self._refusal, self._heard = None, sentence, []

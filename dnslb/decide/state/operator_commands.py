@@ -65,7 +65,9 @@ class CommandContext:
     held: Mapping[str, HeldChange]
     owned: Mapping[RRsetKey, OwnedRRset]
     in_force_with: Callable[[Iterable[str]], ConfigDigests]
-    """Returns the active configuration as it would be after approving the given names."""
+    """A function that returns what the active configuration would be if the operator approved this
+    instance's configuration for the given load balancers.
+    """
     given_up: Iterable[str]
     """The names that were released earlier."""
     settings: Settings

@@ -59,8 +59,9 @@ class OverrideExpiry:
         self._ends_boot = {one: at for one, at in self._ends_boot.items() if one in orders}
         for created_wall, expires_wall in orders - known if not first else ():
             given_s, left_s = expires_wall - created_wall, expires_wall - now.wall
-            # Another member may have set these times, and its clock or ours may be wrong. Use the
-            # remaining time only if it is plausible, and otherwise the full duration.
+            # Another member may have set the creation and expiry times, and its clock may differ
+            # from ours. If the remaining time is not between zero and the full duration, use the
+            # full duration.
             lasts_s = left_s if 0 < left_s < given_s else given_s
             self._ends_boot[created_wall, expires_wall] = now.boot + lasts_s - _TOLERANCE_S
 

@@ -95,7 +95,7 @@ class WriteAheadState:
         self.version = 0
         # Incremented when the set of owned names may have changed.
         self.names_revision = 0
-        # The newest version that is durable.
+        # The highest value of ``version`` whose decisions are durably stored.
         self.committed = 0
         # Incremented each time all decisions are replaced by the stored state.
         self.loads = 0
@@ -319,7 +319,10 @@ class WriteAheadState:
             self.version += 1
 
     def to_record(self, flaps: Mapping[Member, Flaps], now: Now) -> RecordDecisions:
-        """Return all changes since the last call as one store update; call `retry` if it fails."""
+        """Return one state store update with all decisions made since the previous call.
+
+        If storing the update fails, pass it to `retry`.
+        """
         guard = self.guard.to_stored(flaps, now)
         record = RecordDecisions(
             dict(self._changed), guard, dict(self._places_changed), dict(self._naming_changed)
@@ -388,9 +391,10 @@ class StoreClient:
         self._composed_mono = 0.0
         self._proposed_mono = float("-inf")
         self._put_off_until_mono = float("-inf")
-        # How long the last commit of decisions took.
+        # How many seconds the state store took to commit the controller's latest decisions.
         self._took_s = 0.0
-        # The version of the decisions that must be durable before a marker is claimed.
+        # A zone's ownership marker may be claimed only after the decisions up to this version
+        # number are durably stored.
         self.awaited_version = 0
         self._flaps: Mapping[Member, Flaps] = {}
         self._taking_over = False
@@ -470,7 +474,7 @@ class StoreClient:
         return {override.lb for override in set(before).symmetric_difference(self._inherited)}
 
     def guard_age_s(self, now: Now) -> float:
-        """Return the age of the guard's snapshot in the stored state."""
+        """Return the seconds since the stored copy of the withdrawal guard's state was taken."""
         return now.mono - self._composed_mono
 
     def on_lease_acquired(self, now: Now) -> None:
@@ -609,10 +613,11 @@ class StoreClient:
         return now.mono >= self._precedent_backoff.until_mono
 
     def propose_configuration(self, due: ConfigDigests | None, now: Now) -> Commit | None:
-        """Return a commit that makes ``due`` the active configuration, or None if none is due.
+        """Return a commit that makes ``due`` the active configuration, or None if no commit is
+        needed now.
 
-        It is separate from the decisions because members of an older release do not understand it,
-        and only this commit should fail then.
+        The configuration has its own commit because members on an older release cannot apply it. If
+        the commit fails for that reason, failover decisions can still be stored.
         """
         if due is None or self._precedent is not None or not self.can_store_configuration(now):
             return None

@@ -215,7 +215,11 @@ class RefusalQuarantine:
         return True
 
     def record_success(self, changes: Collection[Change]) -> None:
-        """Record a successful write; if it included a refused RRset, retry the others at once."""
+        """Record a successful write.
+
+        If the write included an RRset that the provider had refused before, the other refused
+        RRsets are retried at once.
+        """
         self._has_accepted = True
         if self._blockers:
             # A test write does not modify the RRset, so its success does not disprove a problem

@@ -1,6 +1,7 @@
 """Tracks all zones: which names they contain, their last known records, and their failures.
 
-Decides which zone lookups, marker claims and reads are due, but nothing about addresses.
+This module decides when to look up a name's zone, claim a zone's ownership marker, and read a zone.
+It does not decide which addresses to publish.
 """
 
 from __future__ import annotations
@@ -70,7 +71,10 @@ class _ZoneLookup:
 
 
 _DEFERRAL_S_MAX = 1.0
-"""The longest wait that a provider may request before a lookup counts as failed."""
+"""A provider may ask for a zone lookup to be retried later.
+
+If it asks for a longer delay than this, the lookup counts as failed.
+"""
 _REQUESTS_PER_PASS = 50
 """The most zone requests that start in one pass."""
 
@@ -97,7 +101,8 @@ class ZoneRegistry:
         self._unfound: set[str] = set()
         # The lookup errors that have been logged since the last success.
         self._told: set[str] = set()
-        # When this instance last became the writer, and whether no other write was in flight then.
+        # When this instance last became the writer. ``_is_calm`` is true if no other instance had a
+        # DNS write in flight at that time.
         self._alone_since_mono = float("-inf")
         self._is_calm = False
         # The zones that changed, came due or were removed; the controller's next pass processes

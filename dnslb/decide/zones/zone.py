@@ -92,7 +92,10 @@ class ZoneState:
     Their outcome is ignored.
     """
     unanswered: dict[RRsetKey, list[UnconfirmedWrite]] = field(default_factory=dict)
-    """The writes with an unknown outcome, kept until their RRset is read."""
+    """For each RRset, the writes that may or may not have been applied.
+
+    They are kept until the RRset is read again.
+    """
     fence: FencingToken | None = None
     """The fencing token that the zone's ownership marker is known to hold."""
     taking: FencingToken | None = None
@@ -123,7 +126,9 @@ class ZoneState:
     answered: tuple[tuple[RRsetKey, tuple[str, ...]], ...] = ()
     silent: bool = False
     is_answered: bool = False
-    """Whether the name servers that can be queried have returned all of our records."""
+    """Whether every reachable name server has returned all records that dnslb manages
+    in the zone.
+    """
     in_doubt: bool = False
     """Whether the zone is on hold until `RelocatedOwnership` has determined which
     records are ours.

@@ -346,10 +346,10 @@ class LeaseElection:
         return max(self._free_at, at + max(record.duration_s, own_s) + spread_s)
 
     def _is_handed_to_us(self, found: KubernetesObject, record: LeaseRecord) -> bool:
-        """Return whether the last observed holder has released the Lease to this process.
+        """Return whether the previous holder has handed the Lease over to this process.
 
-        This rejects a hand-edited ``holderIdentity``, which keeps the old times, and a restored
-        copy, which has an older term.
+        Returns False if someone edited ``holderIdentity`` by hand, which leaves the timestamps
+        unchanged. Also returns False for a Lease restored from a backup, which has an older term.
         """
         before = self.record
         return (

@@ -111,10 +111,10 @@ class RaftElector:
         return lease
 
     def _token(self, member: RaftMember) -> FencingToken:
-        """Return the fencing token of the current term.
+        """Return the fencing token for the current Raft term.
 
-        The token is fixed for the term: an epoch that is raised or committed later applies from the
-        next term.
+        The token stays the same throughout a term. If the cluster's epoch changes during the term,
+        the new epoch is used only from the next term on.
         """
         if self._last_token is None or self._last_token.term != member.term:
             _, configuration = member.journal.configuration_at(member.commit)

@@ -40,8 +40,10 @@ LEADER_S_MAX = 3.0
 """How long a command waits for a leader to be elected; enough for several elections."""
 SPARE_S = 5.0
 LATE_S = 2.0
-"""How long to keep waiting for a former leader, since the command itself may have caused the
-leadership transfer.
+"""How long a forwarded command still waits for a response after its recipient stops being the
+leader.
+
+A response may still come, because the command itself may have caused the leadership transfer.
 """
 
 
@@ -63,7 +65,7 @@ class _PendingRequest:
     reads: bool
     """Whether the request is read-only, so that a lost response is harmless."""
     own: bool = False
-    """Whether the request asks for the peer's own data, so that it need not be the leader."""
+    """Whether the request asks for the peer's own data. If so, the peer need not be the leader."""
     event: trio.Event = field(default_factory=trio.Event)
     answer: LeaderReply | None = None
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)

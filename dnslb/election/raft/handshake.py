@@ -109,7 +109,9 @@ class CloneCheckResult(Struct, frozen=True, array_like=True, tag="verdict"):
     """The handshake message that reports the result of the clone check."""
 
     has_run: bool
-    """Whether the sender's directory contains the run id that the receiver last accepted."""
+    """Whether the sender's state directory contains the run id that the receiver last accepted from
+    that member. If not, the directory is an outdated copy.
+    """
     objection: Annotated[str, Meta(max_length=SENTENCE_LENGTH_MAX)] = ""
     """Why the sender considers the receiver a clone, or "" if it accepts the receiver."""
     passing: bool = False
@@ -230,7 +232,11 @@ class LocalIdentity:
     command_version: int
     configuration: RaftConfiguration
     leads: bool = False
-    """Whether this member is the leader. A follower's configuration may lack new members."""
+    """Whether this member is the leader.
+
+    Only the leader can tell that a peer was removed, because a follower's cluster configuration may
+    not include new members yet.
+    """
     removed_members: Mapping[str, str] = field(default_factory=dict)
     """For each removed member's id, a phrase that says who removed it and when."""
 
@@ -245,10 +251,11 @@ def why_refused(us: LocalIdentity, hello: Hello) -> str | None:
 
 
 def _refusal(us: LocalIdentity, hello: Hello) -> tuple[str, str] | None:
-    """Return the reason and the next step of a refusal, which both sides show.
+    """Return why a peer's connection must be refused and what the operator should do, or None to
+    accept.
 
-    A member is identified by its id together with the incarnation of its directory
-    (`safety.md` 5.2).
+    Both members show these texts. A peer must match both a member's id and the incarnation (the
+    unique id) of that member's state directory (`safety.md` 5.2).
     """
     if hello.to != us.id:
         return f"This is {us.id}, not {hello.to}", _wrong_member_step(us, hello)
@@ -553,7 +560,11 @@ class CloneDetector:
 
     @contextmanager
     def _claim_name(self, peer: str, run: str) -> Iterator[bool]:
-        """Register a handshake with ``peer``; yield whether no other process is using its name."""
+        """Register a handshake in progress with ``peer``.
+
+        Yields False if another process is in a handshake under the same member id, and True
+        otherwise.
+        """
         is_alone = not any(one == peer and other != run for one, other in self._meetings)
         self._meetings[peer, run] += 1
         try:

@@ -20,9 +20,9 @@ from dnslb.model.status import NO_FACTS, AlertFacts, Severity
 from dnslb.ports import Alerts
 
 ALERTS, CONFIGURATION = "own-alerts", "own-configuration"
-"""The paths of these queries in a `peers.ReadRequest`.
+"""The `peers.ReadRequest` paths that query a member for its own alerts and its own configuration.
 
-Older releases read them as the name of an unknown load balancer, and reject them.
+Older releases mistake these paths for the name of an unknown load balancer, and reject the query.
 """
 PROBE = "own-probe"
 """The path of the provider probe query, which `successors.py` sends and serves."""

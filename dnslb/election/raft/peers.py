@@ -231,7 +231,7 @@ class _PeerMonitors:
     """The lists of health checks exchanged with one peer, needed to decode relayed votes."""
 
     said: MonitorList | None = None
-    """The list that we last sent to the peer."""
+    """The list of health checks that we last sent to the peer."""
     ids: tuple[str, ...] = ()
     """The ids that the peer last sent to us."""
     places: tuple[int | None, ...] | None = None
@@ -239,7 +239,7 @@ class _PeerMonitors:
     it.
     """
     placed: MonitorList | None = None
-    """Our own list of health checks at the time when those positions were computed."""
+    """Our own list of health checks at the time when ``places`` was computed."""
 
 
 @dataclass(eq=False)
@@ -332,9 +332,10 @@ class ReportRelay:
 
     @property
     def latest_reports(self) -> tuple[Report, ...]:
-        """The latest relayed report of each agent.
+        """The latest report that other members relayed for each agent.
 
-        Used when an agent starts to count, since its next report may take a while.
+        When an agent's votes begin to count, this report is used at once, because the next one may
+        take a while to arrive.
         """
         return tuple(self._heard.values())
 
@@ -343,8 +344,9 @@ class ReportRelay:
     ) -> Report:
         if one.places is None or one.placed is not ours:
             theirs = {id_: index for index, id_ in enumerate(one.ids)}
-            # Fall back on the plain monitor id: a member on an older release has a single monitor
-            # for a service check and the TCP check of the same port.
+            # If the peer does not know a check's full id, try its id without the service. Older
+            # releases use one monitor for both a service check and a plain TCP check of the same
+            # port.
             one.places = tuple(
                 theirs.get(id_, theirs.get(monitor.id))
                 for id_, monitor in zip(ours.ids, ours.monitors, strict=True)

@@ -38,7 +38,10 @@ from dnslb.model.zone_holder import PLACE_OF_ALL
 AGE_S_OFF_MAX = 0.5
 """Ages within this tolerance count as equal, since a decision is recorded with some delay."""
 ROWS_MAX = 2000
-"""The maximum number of changed items per step, which is about 20 ms of work for a member."""
+"""The maximum number of changed items in one `DecisionStep`.
+
+A member needs about 20 ms to apply that many.
+"""
 _OTHERS = ""
 """The key under which the address counts of all load balancers without a recent withdrawal are
 summed up, in the state of the withdrawal limit.

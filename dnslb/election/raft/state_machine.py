@@ -247,7 +247,9 @@ def commands_for_older_members(
 
 
 _ROOM = COMMAND_BYTES_MAX // 4
-"""The bytes reserved for owned records in a command that also holds the guard's state."""
+"""The bytes to leave free for owned records in a Raft command that also contains the withdrawal
+guard's state.
+"""
 
 
 def _fits_in_entry(value: RecordDecisions | GuardMemory, leaves: int = 1024) -> bool:

@@ -345,7 +345,7 @@ class ClusterStatus:
         self._leader_since = clock.now().mono
         self._reserve_missing_at = clock.now().mono
         self._shown: dict[str, set[str]] = {}
-        # The `SILENT` alerts that were shown last, by member.
+        # For each unreachable member, the alert that was last shown about it.
         self._unreachable: dict[str, AlertText] = {}
         # The digest of this member's dnslb configuration; a reload may change it.
         self.digest = ""

@@ -159,8 +159,8 @@ class RecordTracker(Generic[T]):
         room = max(RECORDS_MAX - len(records), 0)
         for seen in sorted(missing, key=lambda one: one.missing)[room:]:
             seen.has_left = True
-        # Keep statistics on removed records for a while. If such a record reappears, the server had
-        # only left it out of some responses.
+        # Keep the statistics of a record for a while after it is considered removed. If the record
+        # reappears, that shows that the server sometimes omits records that still exist.
         self._seen = {
             record: seen
             for record, seen in self._seen.items()

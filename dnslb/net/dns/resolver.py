@@ -68,7 +68,9 @@ class SystemResolver:
         self._given = conf
         self._port = port
         self._meant = ""
-        """The search-list expansion of the name that most recently had records."""
+        """The full name, after applying the resolv.conf search list, for which a lookup last found
+        records.
+        """
 
     async def find_addresses(self, name: str) -> LookupResult[str]:
         """Return the name's A and AAAA records, or its addresses in ``/etc/hosts`` if it has none.

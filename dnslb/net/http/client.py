@@ -329,9 +329,9 @@ class HttpExchange:
         self._request.extensions.pop("trace", None)
         if self._response is None:
             return
-        # httpx nests async generators but closes only the outermost. Reading on in a cancelled
-        # scope finishes all of them, either at the end of the body or as soon as a read would
-        # block.
+        # httpx nests async generators, but closes only the outermost one. To finish all of them,
+        # keep reading inside a cancelled scope. That stops at the end of the body, or as soon as a
+        # read would block.
         with trio.CancelScope() as scope, suppress(httpx.HTTPError, httpx.StreamError):
             scope.cancel()
             while await anext(self._pieces, None) is not None:
