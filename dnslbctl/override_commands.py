@@ -72,11 +72,11 @@ def _reject_load_balancer_name(session: CommandSession, kind: str, subject: str)
 def _confirm_ambiguous(
     session: CommandSession, kind: str, matches: dict[str, list[messages.Endpoint]]
 ) -> None:
-    """List the matching endpoints of each ambiguous argument and, on a terminal, ask for
+    """List the endpoints that each ambiguous argument matches and, on a terminal, ask for
     confirmation.
 
-    An argument is ambiguous if it matches several addresses or load balancers, and is not a site. A
-    script acts on all matches.
+    An argument is ambiguous if it matches several addresses or load balancers, and is not a site.
+    Without a terminal, as in a script, the command applies to all matches.
     """
     ambiguous = {
         subject: endpoints

@@ -33,9 +33,9 @@ def quorum(voters: int) -> int:
 def failure_tolerance(voters: int, reached: int, status: messages.Status) -> int:
     """Return the failure tolerance: how many of the `reached` voters may still fail.
 
-    A negative result is the number of voters missing for a quorum. The result is at most 0 if the
-    leader alerts that there is no tolerance, since only it knows which members can reach each
-    other.
+    A negative result is the number of voters missing for a quorum. While the leader's
+    `raft-no-reserve` alert is firing, the result is at most 0, because only the leader knows which
+    members can reach each other.
     """
     spare = reached - quorum(voters)
     is_told = any(row["kind"] == "raft-no-reserve" for row in status["attention"])

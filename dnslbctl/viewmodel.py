@@ -160,9 +160,9 @@ class BalancerModel:
 
     @property
     def counts(self) -> Counter[str]:
-        """The number of endpoints for each value of `counts_as`.
+        """The number of endpoints in each state, as given by `EndpointRow.counts_as`.
 
-        The extra key "flapping" counts those that failed again soon after recovering.
+        The extra key "flapping" counts the endpoints that failed again soon after recovering.
         """
         if self._counts is None:
             self._counts = Counter([row.counts_as for row in self.rows])

@@ -45,7 +45,10 @@ class _UpstreamVotes(NamedTuple):
     complete: bool
     """Whether each of these monitors has been checked."""
     doubted: frozenset[int] = frozenset()
-    """The monitors that are still voted up but whose last check failed; rich format only."""
+    """The monitors that are still voted up although their last check failed.
+
+    The legacy report format cannot express this.
+    """
 
 
 class UpstreamSession:

@@ -128,7 +128,11 @@ def _fields(alert: StatusAlert, state: str, about: Mapping[str, str]) -> dict[st
 
 
 def _event_fields(alert: StatusAlert, about: Mapping[str, str]) -> dict[str, str]:
-    """Return the fields of the event that this alert replaces, which log filters may rely on."""
+    """Return the log fields of the event that corresponds to this alert.
+
+    The alert is logged instead of that event, so it carries the event's fields, which log filters
+    may rely on.
+    """
     if alert.subject == MORE:
         return {}
     if alert.kind.startswith("held-"):

@@ -56,9 +56,10 @@ class _Index:
 class Discovery:
     """A background task that polls each discovery source and reports changed endpoints.
 
-    ``tell`` receives a new result on every poll until it has been stored. ``resolver`` is called
-    once for each DNS name that is tracked. ``dead`` returns the unhealthy addresses of a load
-    balancer.
+    - ``tell``: receives a changed list of endpoints, again after every poll until the list has been
+      stored.
+    - ``resolver``: creates a resolver; it is called once for each DNS name that is tracked.
+    - ``dead``: returns the unhealthy addresses of a load balancer.
     """
 
     def __init__(

@@ -349,10 +349,11 @@ They are batched for `_REST_SHARE` times the duration of the pass, so that thous
 few passes. Other events are not delayed.
 """
 FOLLOWER_REST_S = 0.2
-"""How long a follower batches reports and state updates after a controller pass.
+"""After a controller pass, a follower collects reports and state updates for this long before the
+next pass.
 
-When an endpoint fails, each agent reports it twice, and the leader may be competing for the same
-CPU.
+This saves CPU during a failover, when each agent reports the failure twice and the leader may be
+running on the same CPU.
 """
 
 

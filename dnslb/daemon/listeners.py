@@ -213,8 +213,8 @@ _USE_OUR_RAFTADMIN = "; instead of the Go raftadmin, use the raftadmin that is i
 LOOK_S, LOOK_AGAIN_S = 60.0, 1.0
 ENDS_SOON_S = 30 * 86_400.0
 ENDS_SOON_SHARE = 0.2
-"""The expiry warning starts no earlier than this final fraction of a certificate's lifetime, so
-that short-lived certificates that are renewed daily cause no warnings.
+"""The expiry warning is raised only when less than this fraction of a certificate's lifetime is
+left. Short-lived certificates that are renewed daily therefore cause no warnings.
 """
 ENDS, NOT_IN_FORCE = "certificate-ends", "certificate-not-in-force"
 

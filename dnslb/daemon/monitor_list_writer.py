@@ -32,7 +32,8 @@ RIVAL_WRITES = 3
 WRITES_KEPT = 32
 FAILED, CONTESTED = "monitor-list", "monitor-list-contested"
 _PAUSE_S = 0.5
-"""The pause after each write attempt, even if the list was already correct or the gate was closed.
+"""The pause after each attempt to write the monitor list, even if the list was already correct or
+this instance was not allowed to write.
 """
 _AFTER_FAILURE = Backoff(first_s=0.5, max_s=30.0, jitter=0.5)
 _AFTER_RIVAL = Backoff(first_s=5.0, max_s=300.0, jitter=0.5)

@@ -75,7 +75,8 @@ def _fatal_message(error: BaseException, config: Config) -> str:
     place = Config.state_dir if config.raft is None else RaftConfig.address
     others = (Config.control_socket, RaftConfig.bind, HealthdConfig.listen)
     given = [flag.name for flag in others if config.by_flag.get(flag.name) != flag.default]
-    # Only an explicit metrics port can conflict; otherwise a free one is chosen.
+    # The metrics port can only conflict if it was set explicitly; by default, dnslb picks a free
+    # port.
     if config.port_given and config.port:
         given.append(Config.port.name)
     *names, last = [f"--{name}" for name in (Config.instance_id.name, place.name, *given)]

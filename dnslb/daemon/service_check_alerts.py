@@ -37,7 +37,9 @@ class ServiceCheckNotices:
     def __init__(self, alerts: Alerts) -> None:
         self._alerts = alerts
         self._seen: dict[str, frozenset[tuple[ReasonKind, str]]] = {}
-        """The kinds and endpoints in each agent's latest report."""
+        """For each agent, the warnings in its latest report, as pairs of reason kind and endpoint
+        URL.
+        """
 
     def add_report(self, report: Report, agents: Collection[str]) -> None:
         """Update the alerts from a report, and forget agents that are not in ``agents``."""

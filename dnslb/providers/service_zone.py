@@ -144,7 +144,7 @@ class ZoneSnapshot:
         self._store_record(record, address)
 
     def _store_record(self, record: ServiceRecord, value: str) -> None:
-        """Store ``record`` with its value replaced by the canonical form ``value``."""
+        """Store ``record``, using ``value``, the normalized form of its value."""
         kept = record if value == record.value else replace(record, value=value)
         self._records.setdefault(RRsetKey(record.name, record.rtype), []).append(kept)
 

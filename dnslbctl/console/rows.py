@@ -24,9 +24,9 @@ CHANGES = {**words.CHANGES, "applying": ("to", "key"), "applied": ("good", "ok")
 """The symbol and tone of each change state; the console highlights changes in progress."""
 DECIDE, CLEAR, RELEASE = "Review", "Clear", "Release"
 RESUME, SYNC, PROLONG = "Resume", "Sync", "Extend"
-"""Labels for the action of the `x` key on an alert.
+"""The labels for what the `x` key does on an alert.
 
-Code must compare against these constants, not their text.
+Compare with these constants, not with string literals.
 """
 REPAIR = "Troubleshoot"
 """The label of `x` for alerts that have no form, where it shows suggested shell commands."""

@@ -16,9 +16,9 @@ ACTION_REQUIRED = "ACTION REQUIRED"
 _RELOAD_UNTESTED = "reload-untested"
 
 HEALTHY, DRY_RUN = "HEALTHY", "DRY RUN"
-"""Headline labels that other code tests for.
+"""The headline labels that other modules test for.
 
-It must compare against these constants, not their text.
+Compare with these constants, not with string literals.
 """
 
 

@@ -153,10 +153,11 @@ def _check_no_other_member(file: HostFile, there: dict[str, SiblingMember]) -> N
 
 
 def _is_set_up(file: HostFile, etc: Path, settings: Settings, state: SiblingMember | None) -> bool:
-    """Return whether the host is already configured as the member and cluster in the host file.
+    """Return whether this host is already configured as the member that the host file describes, in
+    the same cluster.
 
-    ``state`` is the member's existing Raft directory, if any. Raises `DnslbError` if there is one
-    and the host file cannot renew its certificate.
+    ``state`` is the member's existing Raft directory, if any. Raises `DnslbError` if that directory
+    exists but the host file cannot be used to renew the member's certificate.
     """
     if "raft-ca" not in settings:
         return False

@@ -270,7 +270,9 @@ def _is_outage(response: ClientResponse | Failure) -> bool:
 
 
 def _matches(response: ClientResponse | Failure, evidence: Evidence) -> bool:
-    """Return whether another server's response proves as much as the one in ``evidence``."""
+    """Return whether the request in ``evidence``, when sent to another server, got a ``response``
+    that also comes from the application.
+    """
     if not isinstance(response, ClientResponse):
         return False
     if evidence.method == "OPTIONS":

@@ -95,7 +95,10 @@ class _Parser:
         self._files: list[Path] = []
 
     def read(self, path: Path, around: tuple[Statement, ...] = ()) -> list[Statement]:
-        """Return the statements of a file, which is included inside the blocks ``around``."""
+        """Parse a BIND configuration file into statements.
+
+        For an included file, ``around`` lists the blocks that enclose the ``include`` statement.
+        """
         if len(self._files) > INCLUDES_DEEP_MAX:
             raise DnslbError(f"{path} includes itself")
         self._files.append(path)

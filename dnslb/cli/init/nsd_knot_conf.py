@@ -90,7 +90,11 @@ def _words(path: Path, *, by_name: bool) -> Iterator[tuple[str, str, bool, int]]
 
 
 def _check_value(kind: str, key: str, word: str, count: int, place: str) -> None:
-    """Raise `DnslbError` if the ``count``-th value of a key that init uses is invalid."""
+    """Validate one value of a configuration key that ``dnslb init`` uses; raise `DnslbError` if
+    invalid.
+
+    ``word`` is the value, and ``count`` is its position among the key's values, starting at 1.
+    """
     if kind in ("server", "zone", "template", "pattern") and key in _ONE_VALUE and count > 1:
         raise DnslbError(f"{place}: {key} takes one value; quote it if it contains spaces")
     if kind == "server" and key == "port":

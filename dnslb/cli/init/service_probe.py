@@ -127,7 +127,7 @@ def check_for_greeting(greeting: bytes, port: int) -> ServiceCheck | None:
         return _IMAP
     if greeting.startswith(b"220") and (b"SMTP" in greeting or _SERVER_FIRST.get(port) is _SMTP):
         return _SMTP
-    for text in ("220", "+OK"):  # FTP and POP3
+    for text in ("220", "+OK"):  # the greetings of FTP and POP3
         if greeting.startswith(text.encode()):
             return ServiceCheck("tcp", " by its greeting", is_logged=True, expect_text=text)
     return None

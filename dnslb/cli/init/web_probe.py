@@ -42,7 +42,10 @@ from dnslb.sources.prober.result import CheckFailed
 
 AT_ONCE_MAX = 200
 REQUEST_S_MAX = 5.0
-"""The timeout of the search for an application check: half of what the check itself allows."""
+"""The timeout of each request that looks for an application's health check.
+
+It is half of the timeout that the resulting check will have.
+"""
 BODY_BYTES_MAX = 64 * 1024
 PORT_S_MAX = 3.0
 USUAL_PORTS = (5432, 3306, 6379, 5672, 1883, 8883, 389, 636, 993, 25, 143, 587)

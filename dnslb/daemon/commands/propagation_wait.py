@@ -127,8 +127,8 @@ def _served_since_wall(
     changes: list[ChangeView],
     began_wall: float,
 ) -> float | None:
-    """Return since when all reachable name servers have served the address's desired state, or
-    None.
+    """Return the time at which all reachable name servers began to serve the change to the address,
+    or None if they do not serve it yet.
 
     If no name server can be queried, return the time of the write. ``changes`` is sorted newest
     first.

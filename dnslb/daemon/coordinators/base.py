@@ -94,15 +94,16 @@ class Coordinator:
     # ------------------------------------------------------------------------- the right to write
 
     async def confirm(self, plan: Plan) -> str | None:
-        """Confirm that we still held the lease after the plan was made; return the reason if not.
+        """Confirm that this instance still held the lease after ``plan`` was made.
 
-        This matters where another member could take the lease without our knowledge.
+        Returns None if it did, and otherwise the reason not to write. The check matters where
+        another member could take the lease without this instance noticing.
         """
         return None
 
     def guard(self, fence: Fence) -> Fence:
-        """Wrap ``fence`` with additional checks against the ownership markers that the cluster
-        knows.
+        """Wrap ``fence`` so that it also compares each zone's ownership marker with the markers
+        that the cluster has seen before.
         """
         return fence
 
@@ -110,8 +111,8 @@ class Coordinator:
 
     @property
     def member_alerts(self) -> Alerts:
-        """The sink for alerts about this instance that the other members should also show, where
-        possible.
+        """Where to raise alerts about this instance so that, if possible, the other members show
+        them too.
         """
         return self._daemon.alerts
 

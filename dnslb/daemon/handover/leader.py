@@ -43,8 +43,10 @@ FAST_ROUNDS, PAUSE_S = 6, 5.0
 
 
 class Handover:
-    """Runs the leader's side of the handover while this member has the lease, and the follower's
-    otherwise.
+    """Moves the leadership to another member when the leader cannot reach a DNS provider.
+
+    It runs the leader's side of that protocol while this member has the lease, and the follower's
+    side otherwise.
     """
 
     def __init__(self, successors: Successors, context: HandoverContext) -> None:

@@ -27,9 +27,9 @@ _AT_ONCE_MAX = 4
 class ProviderProbe:
     """Probes one DNS provider and tracks whether it is reachable.
 
-    ``members`` is the number of members that share the probe allowance of the provider's rate
-    limit. Probes run in ``nursery`` and are not cancelled when a caller stops waiting, because a
-    read through octoDNS can take longer than several rounds.
+    Part of the provider's rate limit is reserved for probes, and ``members`` is the number of
+    cluster members that share it. Probes run in ``nursery`` and are not cancelled when a caller
+    stops waiting, because a read through octoDNS can outlast several probe intervals.
     """
 
     def __init__(self, publication: ProviderBundle, members: int, nursery: trio.Nursery) -> None:

@@ -53,9 +53,11 @@ Key = tuple[str, str]
 def problems_in(status: Status) -> dict[Key, StatusAlert]:
     """Return the status's critical and warning alerts, keyed by a stable identity.
 
-    Held changes are keyed by RRset, because their ids change with every address. The next leader
-    finds the same alerts but may group them into different outages, so each effect of an outage has
-    its own entry, which carries the text of the outage's summary alert.
+    Held changes are keyed by RRset, because a change gets a new id whenever its addresses change.
+
+    An outage alert summarizes several other alerts, and the next leader may group those
+    differently. So each of the summarized alerts gets its own entry, with the text of the outage
+    alert.
     """
     causes = root_causes_by_subject(status.attention)
     rows = [row for row in status.attention if row.severity != "info" and row.kind != OUTAGE]

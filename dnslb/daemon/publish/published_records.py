@@ -66,6 +66,7 @@ class StatusPublishedRecords:
     def report_mismatch(self, zone: str) -> None:
         zones = self._status.value.zones
         known = zones.get(qualify_if_known(zone, self._provider, zones))
-        # Do not request a read of a failing zone, which is already reread as soon as possible.
+        # Request a fresh read of the zone, unless the zone has an error: it is then already being
+        # reread as soon as possible.
         if known is not None and not known.error:
             self._tell(ZonesPossiblyChanged((known.name,)))

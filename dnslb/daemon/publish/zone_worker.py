@@ -347,10 +347,12 @@ class ZoneWorker:
         self._wanted.set()
 
     def apply_nowait(self, plan: Plan) -> None:
-        """Queue a plan for writing; a plan that is still queued is reported as superseded.
+        """Queue a plan for writing. Any earlier plan that is still queued is reported as
+        superseded.
 
-        The plan overtakes a read that is waiting behind other zones: a failover must not wait for
-        thousands of them, and each write is checked against the zone's contents anyway.
+        If a read of this zone is waiting behind other zones, the plan goes ahead of that read. A
+        failover must not wait for thousands of zones, and each write is checked against the zone's
+        contents anyway.
         """
         self._clear_slot("replaced by a newer plan")
         if self._queueing is not None and self._jobs and isinstance(self._jobs[0], ReadZone):

@@ -159,7 +159,11 @@ class Rfc2136Fence:
         keys: list[tuple[str, str]],
         names: Collection[str],
     ) -> tuple[SoaPoll | None, list[DnsResponse], bytes]:
-        """Query ``keys`` and, if there are ``names``, also the SOA that `SoaPoller` starts from."""
+        """Query the RRsets in ``keys``.
+
+        If ``names`` is not empty, also query the zone's SOA, which gives `SoaPoller` the serial to
+        compare later polls with.
+        """
         writes = [partial(query, *key) for key in keys]
         if self._watch is None or not names:
             return None, await checkout.query_all(writes), b""

@@ -38,9 +38,9 @@ GIVE_WAY_S = 0.1
 GIVE_WAY_MAX = 20
 """How many times in a row one batch of polls may be postponed for waiting updates."""
 KEPT_S = 10.0
-"""How long the records read while acquiring a marker stay usable.
+"""How long to cache the records that were read while acquiring a zone's ownership marker.
 
-The controller requests them soon, but there can be thousands of zones.
+The controller asks for them right afterwards, but with thousands of zones that can take seconds.
 """
 PAUSE_S_MAX = 60.0
 """The longest pause between two reads of a zone that someone else keeps changing."""

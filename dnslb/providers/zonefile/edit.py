@@ -359,7 +359,11 @@ class _LineEdits:
         return tuple(settled)
 
     def _fix_inheritance_from(self, position: int, settled: list[ZoneFileEntry]) -> int:
-        """Fix up inheritance from ``position`` on; return the first unaffected index."""
+        """Append the entries from ``position`` on to ``settled``, writing out any owner name or TTL
+        that they can no longer inherit from the line above.
+
+        Returns the index of the first entry that the edit does not affect.
+        """
         entries = self.zone.entries
         owner, ttl = self._inherited_at(position)
         for i in range(position, len(entries)):

@@ -242,9 +242,9 @@ class ReloadQueue:
                 nursery.start_soon(self.reload, zone)
 
     async def _failed_with_file(self) -> dict[str, str]:
-        """Return the zones whose reload failed, with the errors, except those without a file.
+        """Return the error of each zone whose reload failed and whose file still exists.
 
-        A deleted file cannot be reloaded, but is tried again if it reappears.
+        A zone whose file was deleted cannot be reloaded, but is tried again if the file reappears.
         """
         failed = dict(self._failed)
 

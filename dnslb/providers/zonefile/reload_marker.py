@@ -47,7 +47,7 @@ def can_hold_marker(text: ZoneText) -> bool:
 
 
 def marker_in(text: ZoneText) -> ReloadMarker | None:
-    """Return the marker in a file, or None if it has no valid one."""
+    """Return the reload test's TXT record in a zone file, or None if the file has no valid one."""
     lines = (_LINE.search(entry.text) for entry in text.entries if _PREFIX in entry.text)
     found = next(filter(None, lines), None)
     try:

@@ -58,7 +58,10 @@ class Api(Protocol):
         """
 
     async def watch(self, url: str, keys: Sequence[str]) -> None:
-        """Run the watch that `wait` needs for ``keys``. Never returns; it ends only by raising."""
+        """Watch ``keys`` for changes; `wait` only works while this is running.
+
+        Never returns; it ends only by raising an exception.
+        """
 
     async def wait(self, url: str, key: str, index: int) -> KeyVersion | None:
         """Wait until ``key`` changes after ``index``, and return its new value.

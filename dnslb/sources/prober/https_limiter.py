@@ -22,8 +22,8 @@ GROWTH = 0.5
 Faster growth would overshoot before the first late response arrives.
 """
 CAREFUL_GROWTH = 8.0
-"""How much the concurrency limit grows per round trip, once it exceeds half of the level at which
-the last overload occurred.
+"""How much the concurrency limit grows per round trip when it is close to overloading the host,
+that is, above half of the limit at the last overload.
 """
 LATE_MAX = 3.0
 LATE_SHARE = 0.125
@@ -111,7 +111,8 @@ class HandshakeLimiter:
             self._late = max(0.0, self._late - LATE_SHARE)
             is_known = self._at_once < self._known_good
             self._at_once += GROWTH if is_known else CAREFUL_GROWTH / self._at_once
-        # Count a late request only if it began after the limit was last halved.
+        # Count a late response only if its request began after the concurrency limit was last
+        # halved. Earlier requests were part of the overload that has already been handled.
         elif request.began_at > self._halved_at:
             self._late += 1
         if self._late >= LATE_MAX:

@@ -264,8 +264,8 @@ class IdleConnections(Generic[K]):
             heapq.heappush(self._unanswered, (now + patience_s, next(self._numbers), visit))
             visit.is_trial = state.key is key
             if visit.is_trial and not state.shares and monitor.protocol == "http":
-                # Open trial connections only for plain HTTP, because Go's TLS servers would log
-                # each one.
+                # Test the server's spare capacity with extra connections only for plain HTTP. A TLS
+                # server written in Go would log an error for each of them.
                 self._open_trial_connections(visit)
         return visit
 
@@ -408,8 +408,8 @@ class IdleConnections(Generic[K]):
                 heapq.heappush(self._unanswered, (again_at, next(self._numbers), visit))
                 continue
             self._close_to_make_room(visit.state)
-            # If the server has shown spare capacity before, it may just have been slow this time.
-            # Count the incident, so that only repeated incidents cause a back-off.
+            # If the server has had spare capacity before, the idle connection may not be why it was
+            # slow. So only count this closing; dnslb stops keeping a connection after several.
             if visit.state.shares:
                 self._count_closing(visit.state)
 

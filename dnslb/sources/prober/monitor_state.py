@@ -146,7 +146,9 @@ gunicorn behaves this way while it reloads an application: clients wait, and are
 then it cannot be told apart from a hung server.
 """
 RELOADS_S_MAX = 3.0
-"""The upper limit of that grace period (`RELOADS`), unless the timeout itself is longer."""
+"""The longest time that a healthy endpoint may accept a connection without responding (see
+`RELOADS`), unless the check's timeout is longer.
+"""
 NO_ANSWER_YET = Reason("other", "no response yet")
 NOT_CHECKED_YET = Reason("other", "not checked yet")
 NOT_CHECKED_LATELY = Reason("other", "the last check result is stale")
@@ -380,9 +382,9 @@ class Probe:
         return True
 
     def retry_s(self, now: float) -> float:
-        """Return the retry delay for a server that is down and unreachable.
+        """Return the delay before the next check of a server that is down and unreachable.
 
-        It can be short, because such checks put no load on the server.
+        The delay can be short, because checks that never arrive put no load on the server.
         """
         return max(RETRY_S, (now - self.turned_at) * RETRY_SHARE)
 
@@ -424,10 +426,10 @@ EARLY_S = 0.002
 This saves a fifth of the cost of a check, and does not shift the schedule.
 """
 FOLLOW_UP_S = APART_S + 1.5 * EARLY_S
-"""The delay before a follow-up check that may change the vote.
+"""The delay before an extra check that confirms a result and may change the vote.
 
-It applies after a failure, and after a success if ``rise`` has its default value. A configured
-``rise`` is meant to take its full time.
+Such a check follows a failure. It follows a success only if ``rise`` has its default value, because
+a configured ``rise`` is meant to take that many regular intervals.
 """
 RETRY_S = 0.2
 RETRY_SHARE = 1 / 300

@@ -32,10 +32,12 @@ class _History:
 
 
 class OriginTracker:
-    """Turns the signs of single responses into one note per monitor.
+    """Tracks what answers each monitor's checks: the application, or something like a cache.
 
-    A warning is raised, and a note is dropped, only after two equal signs in a row: a cache has
-    misses between its hits, and may serve one stale copy while it refreshes the page.
+    Each response gives a hint (`OriginSign`), and the hints are combined into one conclusion per
+    monitor (`OriginNote`). A warning is raised, or a conclusion dropped, only after two equal hints
+    in a row. One is not enough, because a cache has misses between its hits, and may serve one
+    stale copy while it refreshes the page.
     """
 
     def __init__(self) -> None:

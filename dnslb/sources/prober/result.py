@@ -60,7 +60,9 @@ class CheckFailed(Exception):
 
 SUCCESS = CheckResult(True, Reason("other", "success"))
 AGAIN = CheckResult(None, Reason("other", "the check will be retried"))
-"""The result of a check to retry, because an idle connection may have caused its failure."""
+"""The result of a failed check that must be retried, because dnslb's own idle connection to the
+server may have caused the failure.
+"""
 NOTHING_ASKED = CheckResult(True, Reason("other", "unknown"))
 """The result for protocol ``none``, with the message that the Go healthagent uses."""
 

@@ -243,8 +243,8 @@ class AgentPostHandler:
 log = logging.getLogger(__name__)
 
 LIMITS = HttpLimits(
-    # The HTTP server's limit is one byte above ours, so that an oversized body gets the same
-    # response as from healthd.
+    # Let the HTTP server accept one byte more than `BODY_BYTES_MAX`, so that the receiver rejects
+    # an oversized body itself, with the same response as the Go healthd.
     body_bytes_max=BODY_BYTES_MAX + 1,
     # The idle timeout is well above any keep-alive interval, so that a POST does not race with the
     # closing of an idle connection.

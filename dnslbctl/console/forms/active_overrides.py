@@ -123,7 +123,8 @@ def active_drain_form(key: Key, override: messages.EndpointOverride, picture: Vi
     subject = f"site:{site}" if site else key[1]
     order = find_drain(picture, subject, key[0]) or find_drain(picture, subject, None)
     ending = clear_form(key, override, picture.at)
-    # The drain's details arrive only with the next event; until then, offer only to clear it.
+    # The drain's details arrive with the daemon's next event. Until then, the form can clear the
+    # drain but not extend it.
     if order is None:
         return ending
     acts = (("clear", "clear the drain"), ("drain", "extend the drain"))

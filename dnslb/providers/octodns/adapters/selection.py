@@ -27,10 +27,11 @@ DEFAULTS: dict[str, Mapping[str, object]] = {
     "octodns_cloudflare.CloudflareInternalProvider": _CLOUDFLARE,
     "octodns_desec.DesecProvider": {"retries": 2, "backoff": 1, "max_sleep": 5, "timeout": 5},
 }
-"""Default settings for failover, because octoDNS's own suit batch jobs that can wait minutes to
-retry.
+"""Timeout and retry settings that suit a failover. The defaults of octoDNS are meant for batch
+jobs, and can wait minutes to retry.
 
-The key is the class that defines ``__init__``, so a subclass with its own constructor gets none.
+The key is the provider class that defines ``__init__``, so a subclass with its own constructor does
+not get these settings.
 """
 
 _ADAPTERS: dict[str, type[Adapter]] = {

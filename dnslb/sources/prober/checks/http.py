@@ -302,7 +302,9 @@ class CheckServices(Protocol):
     """
 
     def begin(self, port: int) -> bool:
-        """Announce a request to ``port``; return whether its connection should be kept alive."""
+        """Tell the prober that a request to ``port`` is starting; return whether to ask for a
+        keep-alive connection.
+        """
 
     def connected(self) -> None:
         """Report that the endpoint has accepted the current request's connection."""

@@ -58,7 +58,7 @@ def to_utf8(body: bytes, content_type: str) -> bytes:
         return body
     try:
         return body.decode(charset, "replace").encode()
-    except LookupError:  # The ISO 8859 series has unassigned numbers.
+    except LookupError:  # Some names, such as iso-8859-12, match but do not exist.
         return body
 
 
