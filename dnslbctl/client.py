@@ -503,7 +503,9 @@ def _format_reasons(reasons: Mapping[str, str]) -> str:
 
 
 def _strip_common_text(why: str) -> str:
-    """Remove from one member's error the parts that the combined message states only once."""
+    """Strip the standard prefix and advice from one member's connection error, so that a message
+    that combines several errors does not repeat them.
+    """
     return why.removeprefix(f"{_NOT_REACHED}: ").removesuffix(f"; {BY_OTHER_WAYS}")
 
 

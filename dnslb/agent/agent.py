@@ -43,7 +43,7 @@ class _UpstreamVotes(NamedTuple):
 
     votes: bytes
     complete: bool
-    """Whether each of these monitors has been checked."""
+    """Whether every monitor in the upstream's list has been checked."""
     doubted: frozenset[int] = frozenset()
     """The monitors that are still voted up although their last check failed.
 

@@ -37,7 +37,8 @@ def fork_and_act_as_init() -> None:
         came = signal.sigwaitinfo(blocked)
         if came.si_signo == signal.SIGCHLD:
             _reap(child)
-        elif came.si_code != _FROM_KERNEL:  # Terminal signals already reach the child directly.
+        # Forward the signal, unless it came from the terminal and so reached the child too.
+        elif came.si_code != _FROM_KERNEL:
             os.kill(child, came.si_signo)
 
 

@@ -50,9 +50,9 @@ class ProviderTable:
 
     name: str
     zones: tuple[str, ...]
-    """The zones, including their subzones, that it writes.
+    """The zones that this provider writes, including their subzones.
 
-    Empty means all that no other provider lists.
+    If empty, it writes all zones that no other provider lists.
     """
     values: SettingValues
     """The table's own settings together with all global settings."""

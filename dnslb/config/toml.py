@@ -115,7 +115,7 @@ class Document:
 
 @dataclass(frozen=True, slots=True)
 class FromFile:
-    """The origin of a value in a file."""
+    """The place in a TOML file where a value was set, for error messages."""
 
     document: Document
     path: KeyPath

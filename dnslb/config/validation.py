@@ -415,7 +415,8 @@ def _check_exec_quorum(
         e.monitor.protocol == EXEC for lb in loadbalancers for e in lb.configured
     ):
         return
-    # It is not known here which remote agents are dnslb instances, so warn only when certain.
+    # Only dnslb instances run exec checks, and the configuration does not say which remote agents
+    # are instances. So warn only if instances are certain to lack a majority.
     if instance_id not in agents or (values[Config.election] == "singleton" and len(agents) > 1):
         findings.warn(
             values.place(Config.agents),

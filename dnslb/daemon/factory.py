@@ -114,11 +114,12 @@ AutoDNS allows 3 calls per second, and the daemon uses 2.5.
 
 
 def make_provider_bundle(config: Config, clock: Clock, *, beside: bool = False) -> ProviderBundle:
-    """Create the provider that ``config`` selects, with its optional hooks. No connection is opened
-    yet.
+    """Create the provider that ``config`` selects, with its optional hooks, without connecting to
+    it.
 
-    ``config`` must have exactly one provider. ``beside`` means that a daemon may be using the same
-    provider, so only the rest of its rate limit is used. Raises `ConfigError` for invalid settings.
+    ``config`` must have exactly one provider. Set ``beside`` if a running daemon may be using the
+    same provider; this process then uses only the part of the rate limit that the daemon leaves
+    free. Raises `ConfigError` for invalid settings.
     """
     publication = _make_publication(config, clock, beside)
     return (

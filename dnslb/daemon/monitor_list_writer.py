@@ -120,8 +120,8 @@ class MonitorListWorker:
         await self._store.wait_differs(wanted.monitors)
 
     async def _write(self, wanted: PublishMonitorList, token: FencingToken) -> bool:
-        """Write the monitor list if it differs and the gate allows it; return whether it was
-        written.
+        """Write the monitor list if it differs from the stored list and this instance may write;
+        return whether it was written.
         """
         if self._gate.refuses_token(token) is not None:
             return False

@@ -17,7 +17,9 @@ _SUBJECT = "health checks"
 
 
 class ResponseOriginAlerts:
-    """Keeps one warning per kind of suspicious response that any agent reports."""
+    """Raises warnings when agents report that checks are answered by something other than the
+    application, such as a cache. There is one warning per kind of finding.
+    """
 
     def __init__(self, alerts: Alerts) -> None:
         self._alerts = alerts

@@ -146,8 +146,9 @@ def _is_outside_secrets_directory(path: str) -> bool:
 
 
 def _secret_references(value: Any, key: str = "") -> Iterator[tuple[str, str]]:
-    """Yield each secret's path or variable name in a TOML value, with its prefix (file:, env: or
-    "").
+    """Yield the secrets that a TOML value refers to, as (path or variable name, prefix).
+
+    The prefix is "file:", "env:", or "" for a plain path.
     """
     if isinstance(value, dict):
         for name, one in value.items():

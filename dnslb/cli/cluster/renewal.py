@@ -122,10 +122,10 @@ def has_moved(file: HostFile, settings: Settings) -> bool:
 
 
 def with_updated_addresses(file: HostFile, text: str, *, has_state: bool) -> str:
-    """Return the configuration ``text`` with the addresses of the host file.
+    """Return the configuration ``text``, with its addresses replaced by those in the host file.
 
-    ``has_state``: whether the member belongs to a cluster, and so needs no bootstrap list. Raises
-    `DnslbError`.
+    ``has_state`` means that the member already belongs to a cluster, so its list of bootstrap
+    members is not updated. Raises `DnslbError`.
     """
     old, new = tomllib.loads(text), tomllib.loads(file.files[SETTINGS].decode())
     own: dict[str, object] = {

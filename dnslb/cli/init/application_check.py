@@ -75,7 +75,10 @@ class ApplicationCheck:
     health: Evidence | None = None
     """The GET request for ``path``."""
     options: Evidence | None = None
-    """The OPTIONS request for ``options-path``."""
+    """The OPTIONS request that reached the application, if any.
+
+    It gives the ``options-path`` key.
+    """
     may_be_cached: bool = False
     """Whether a cache could answer ``health``, while there is no ``options`` to bypass it."""
     obstacle: Obstacle | None = None

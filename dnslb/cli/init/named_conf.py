@@ -161,9 +161,11 @@ class _Parser:
 
 
 def named_zones(path: Path, chroot: Path = NO_CHROOT) -> Iterator[LocalZone]:
-    """Yield the zones of a configuration. Raises `DnslbError`.
+    """Yield the zones in a BIND configuration file. Raises `DnslbError` if it is unreadable or
+    invalid.
 
-    ``path`` is inside ``chroot``; the paths in the result are those of this machine.
+    ``path`` is the file's path as seen inside ``chroot``. The paths in the result are as seen from
+    outside it.
     """
     statements = _Parser(path.parent, chroot).read(resolve_in_chroot(chroot, path))
     whole = Statement((), tuple(statements), path)

@@ -119,7 +119,8 @@ def check_for_port(port: int) -> ServiceCheck:
 def check_for_greeting(greeting: bytes, port: int) -> ServiceCheck | None:
     """Return the check for a server that sends ``greeting`` first; None if it is not recognized."""
     if mysql.is_greeting(greeting):
-        # An error instead of the greeting means that this host has no account at all.
+        # MySQL sends an error packet (0xFF) instead of its greeting if no account may connect from
+        # this host.
         return replace(_MYSQL, is_logged=True, limitation="") if greeting[4] == 0xFF else _MYSQL
     if greeting.startswith(b"SSH-"):
         return _SSH

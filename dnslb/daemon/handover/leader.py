@@ -62,7 +62,10 @@ class Handover:
         self._write_s: dict[str, float] = {}
         """The duration of the last successful write to each provider."""
         self._applying: dict[str | None, float] = {}
-        """When each plan that is being written was first seen."""
+        """For each plan that is being written, when the write was first noticed.
+
+        Used to detect hung writes.
+        """
         self._replies: Mapping[str, ProbeReply] = {}
         """Each member's reply in the last probe round."""
 

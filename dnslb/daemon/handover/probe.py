@@ -41,7 +41,7 @@ class ProviderProbe:
         self._running = Watchable(0)
         self._not_before_mono = -math.inf
         self._successes: deque[float] = deque(maxlen=SUCCESSES_MAX)
-        """When each of the latest consecutive successful probes began."""
+        """The start times of the most recent successful probes, since the last failed probe."""
         self._succeeded_mono = -math.inf
         self.reached_mono = -math.inf
         """When the provider last responded, even if only with a rate-limit error."""
@@ -152,8 +152,8 @@ class ProviderProbes:
             return None
         probe = self._probes.get(provider)
         if probe is None or probe.publication is not publication:
-            # Assume at least three members, because the bootstrap member starts probing before the
-            # others have joined.
+            # The members share the provider's rate limit for probes. Assume at least three, because
+            # the bootstrap member starts probing before the others have joined.
             members = max(self._members(), 3)
             probe = self._probes[provider] = ProviderProbe(publication, members, self.nursery)
         return probe

@@ -147,11 +147,11 @@ AT_ONCE_MAX = 8
 async def newest_epoch(
     publication: ProviderBundle | None, owner_id: str, names: Iterable[str]
 ) -> int:
-    """Return the highest epoch among ``owner_id``'s markers in the zones of ``names``, or 0 if
-    none.
+    """Return the highest epoch in the ownership markers that ``owner_id`` has in the zones of
+    ``names``, or 0 if there are none.
 
-    Markers that cannot be read in time are skipped; if the new epoch turns out too low, the fence
-    refuses their zones later.
+    Markers that cannot be read in time are skipped. If one of those has a higher epoch than the
+    caller then chooses, writes to that zone are refused later.
     """
     if publication is None or publication.fence is None:
         return 0

@@ -122,10 +122,10 @@ class WriteGate:
         return self.refuses_token(token) or self._paused(plan)
 
     def refuses_token(self, token: FencingToken | None) -> str | None:
-        """Return why no write, not even of a marker, may be sent under ``token``, or None if one
-        may.
+        """Return why this instance must not write with the fencing ``token``, or None if it may.
 
-        A ``token`` of None stands for the current lease.
+        The refusal applies to ownership markers as well as records. If ``token`` is None, the
+        current lease's token is checked.
         """
         if self.closed is not None:
             return self.closed

@@ -196,10 +196,11 @@ class DnsServerClient:
     async def guard_server_switch(
         self, error: type[ProviderError] = ProviderTemporary
     ) -> AsyncIterator[None]:
-        """Raise ``error`` on exit if the server or key was switched inside this context.
+        """Raise ``error`` at the end of the ``with`` block if a reload switched to another server
+        or key meanwhile.
 
         This keeps results from the old server from being attributed to the new one. If the server
-        rejects the key inside the context, the key file is read again.
+        rejects the key inside the block, the key file is read again.
         """
         server = self.server
         try:

@@ -243,8 +243,8 @@ class Rfc2136Fence:
         rcode = answer.rcode
         if rcode == dns.rcode.NOERROR or rcode in UNMET:
             return rcode == dns.rcode.NOERROR
-        # If the server accepted the prerequisites alone, it refused only the write to the ownership
-        # marker, so name that record in the error.
+        # If the server accepted the no-op version of this update, it refused only the write to the
+        # ownership marker, so name that record in the error.
         names = [marker_name(zone)] if rehearsed else []
         raise update_error(link.server, zone, rcode, marked=True, rehearsed=rehearsed, names=names)
 

@@ -392,10 +392,12 @@ class BrokenFileMonitor:
         self._new[zone] = serial_before
 
     def note_first_serial(self, zone: str, serial: int | None) -> None:
-        """Record the serial that a server may have from before the file got its errors.
+        """Record the serial that a zone file has when dnslb first reads it.
 
-        Call it when the file is first read, since dnslb may raise the serial before the file is
-        checked. May be called from any thread."""
+        A name server may have loaded this serial before errors were added to the file, so serving
+        it does not prove that the file loads. Call this on the first read, because dnslb may raise
+        the serial before the file is checked. Thread-safe.
+        """
         self._first_serial.setdefault(zone, serial)
 
     def schedule_recheck(self, zone: str) -> None:

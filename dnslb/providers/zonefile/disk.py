@@ -535,7 +535,9 @@ LOOK_SHARE_MAX = 0.02
 Signatures = tuple[tuple[int, ...] | None, ...]
 """The metadata signatures of a zone's file and its included files; None for a missing file."""
 Look = Callable[[str], tuple[Signatures, Signatures | None]]
-"""Returns a zone's current file signatures and those from its last read or write. May block."""
+"""A function that returns the metadata of a zone's files twice: as it is now, and as it was when
+dnslb last read or wrote them. It may block.
+"""
 Found = dict[str, Signatures]
 
 

@@ -54,9 +54,9 @@ def running_named_processes(processes: Path = Path("/proc")) -> Iterator[NamedPr
 
 
 def find_denied_process(servers: Iterable[NamedProcess], file: Path) -> NamedProcess | None:
-    """Return a `named` process that can reach ``file`` but not read it, or None.
+    """Return a `named` process that can enter the directory of ``file`` but cannot read the file.
 
-    The result is also None if any other of ``servers`` can read it.
+    Returns None if there is no such process, or if another of ``servers`` can read the file.
     """
     refused = None
     try:

@@ -288,8 +288,9 @@ class ReloadProbe:
 
 
 def _is_served(marker: ReloadMarker, servers: Collection[ServedText]) -> bool:
-    """Return whether at least one server returns the marker; lagging servers are reported
-    elsewhere.
+    """Return whether at least one name server serves the reload test's TXT record.
+
+    One is enough to show that the reload works; servers that lag behind are reported elsewhere.
     """
     return any(marker.text in server.texts for server in servers)
 

@@ -149,7 +149,10 @@ def _may_be_refused(change: Change) -> bool:
 
 
 def rollback_plan(plan: Plan, why: str) -> Rollback:
-    """Build the rollback of the risky changes in ``plan``; plain address changes are kept."""
+    """Build a plan that undoes those changes in ``plan`` that a name server may have rejected.
+
+    Changes that only replace addresses are not undone.
+    """
     undo = []
     for change in filter(_may_be_refused, plan.changes):
         before, after = change.before, change.after
@@ -162,7 +165,10 @@ def rollback_plan(plan: Plan, why: str) -> Rollback:
 OURS_S = 15.0
 """The time that a server gets to load a file after dnslb has written and reloaded it."""
 OTHERS_S = 60.0
-"""The time allowed after an external edit, since the operator may reload the zone later."""
+"""The time that a name server gets to load a zone file that someone else edited.
+
+It is longer than `OURS_S`, because the operator may reload the zone later.
+"""
 LOOK_S = 5.0
 AGAIN_S = 15.0
 AT_ONCE_MAX = 8

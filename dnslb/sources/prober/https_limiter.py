@@ -39,7 +39,9 @@ Place = tuple[str, int]
 
 
 class AdmittedRequest(NamedTuple):
-    """A request that `HandshakeLimiter.enter` has admitted."""
+    """An https request in flight that counts against the concurrency limit of
+    `HandshakeLimiter`.
+    """
 
     place: Place
     began_at: float

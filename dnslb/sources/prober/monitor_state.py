@@ -247,8 +247,9 @@ class Probe:
         # ``is_gone``: the monitor was removed. ``is_silent``: the last check timed out connecting
         # to a host that has been healthy before.
         self.is_gone = self.is_silent = False
-        # Whether, since the last success, a check was discarded after a stall, another agent
-        # reported a failure, or a check exceeded its timeout.
+        # Events since the last successful check. ``was_voided``: a check was discarded after an
+        # event loop stall. ``is_doubted``: another agent reported a failure. ``has_waited``: a
+        # check exceeded its timeout.
         self.was_voided = self.is_doubted = self.has_waited = False
         self.began_at = self._failed_at = self._follow_up_at = -NEVER
         # When a sign of failure prompted a recheck, and when a second check is to start.

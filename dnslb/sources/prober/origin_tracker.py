@@ -11,7 +11,10 @@ from dnslb.model.monitor_list import MonitorList
 from dnslb.model.response_origin import OriginNote, OriginSign
 
 BECAME_FILE_S = 86_400.0
-"""After this long, a page that turned into a file counts as a static site."""
+"""If a checked page changes from a dynamic response to a static file, dnslb warns for this long.
+
+After that, it assumes that the site is meant to be static.
+"""
 SAMPLE_S = 4.5
 """While the sign stays the same, responses are examined this far apart, or every fifth check.
 

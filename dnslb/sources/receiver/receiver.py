@@ -129,9 +129,10 @@ class RecheckQueue:
             self._reader.set()
 
     async def wait(self, closing: trio.Event, clock: Clock) -> list[str]:
-        """Wait up to `DOUBTS_WAIT_S` for queued ids, then remove and return them.
+        """Wait up to `DOUBTS_WAIT_S` for monitor ids to recheck, then remove and return them.
 
-        Only the newest waiter receives them, because an older one's connection may be gone.
+        If several long polls are waiting, only the newest receives the ids, because the connection
+        of an older one may be gone.
         """
         reader = self._reader = trio.Event()
         self._forget_old(clock.now().mono)
