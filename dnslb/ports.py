@@ -228,9 +228,9 @@ class ZoneChangeListener(Protocol):
         """Report that ``zones`` may have changed since they were last read or written."""
 
     def report_unresponsive(self, error: ProviderError | None) -> None:
-        """Report that the server has stopped responding.
+        """Report that the provider's server has stopped responding.
 
-        None clears the report: the server responds again, or is no longer polled.
+        Pass None to clear the report, when the server responds again or is no longer polled.
         """
 
 

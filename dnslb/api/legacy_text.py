@@ -104,7 +104,9 @@ def blocked_reason(reason: str, blocker: str) -> str:
 
 
 def without_dry_run(reason: str) -> str:
-    """Undo `blocked_reason` if the blocker is `DRY_RUN`."""
+    """Return ``reason`` without the dry-run suffix that `blocked_reason` may have
+    appended to it.
+    """
     return reason.removesuffix(blocked_reason("", DRY_RUN))
 
 

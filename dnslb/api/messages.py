@@ -27,7 +27,9 @@ class About(TypedDict, total=False):
     server: str
     """Host and port of the DNS server that does not respond."""
     command: str
-    """A command to run on another member."""
+    """A shell command that the operator should run on another cluster member to resolve
+    the alert.
+    """
 
 
 class Attention(TypedDict):

@@ -14,7 +14,10 @@ VERSION_HEADER = "Dnslb-Version"
 """Header with the daemon's program version. A response without it does not come from dnslb."""
 
 STALE_HEADER = "Dnslb-Stale"
-"""Header that explains why the response may be stale: the leader could not be queried."""
+"""Response header that warns of stale data because the leader could not be queried.
+
+Its value gives the reason.
+"""
 
 MISSING_HEADER = "Dnslb-Missing"
 """Header that explains what may be missing from a response to a history query, and why."""

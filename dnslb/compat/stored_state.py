@@ -69,7 +69,11 @@ def encode_places(
 
 
 def decode_places(stored: Mapping[str, str]) -> tuple[dict[str, str], dict[str, ZoneHolder | None]]:
-    """Split stored ``places`` into write destinations and zone holders; see `encode_places`."""
+    """Split the mapping that `encode_places` merged back into its two parts.
+
+    The first part has a digest of each zone's provider, server and owner id. The second has each
+    zone's `ZoneHolder`.
+    """
     places: dict[str, str] = {}
     naming: dict[str, ZoneHolder | None] = {}
     for key, text in stored.items():
@@ -163,5 +167,9 @@ def _to_known(first: Target, *lived: Target) -> StoredAutoCheck:
 
 
 def is_auto_check_source(source: str) -> bool:
-    """Return whether a stored discovery source stands for an auto-detected check."""
+    """Return whether a stored "discovery source" entry really holds an auto-detected check.
+
+    Auto-detected checks are stored among the discovery sources so that older releases preserve
+    them.
+    """
     return source.startswith(_WAY)

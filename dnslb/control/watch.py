@@ -181,9 +181,11 @@ class Delta:
         yield from (self.new.loadbalancers[name] for name in sorted(other))
 
     def _rows_of(self, view: LoadBalancerView, votes: VoteLookup, lbs: list[bytes]) -> list[int]:
-        """Return the indexes of the load balancer's changed endpoint rows.
+        """Return the indexes of the load balancer's endpoints whose rows changed since the previous
+        state.
 
-        If its set of endpoints changed, the whole load balancer is appended to ``lbs`` instead.
+        If endpoints were added or removed, the whole load balancer is serialized and appended to
+        ``lbs``, and the result is empty.
         """
         voted = {i for i in self.voted.get(view.name, ()) if i < len(view.endpoints)}
         known = self.old.loadbalancers.get(view.name)

@@ -344,7 +344,8 @@ class Balancer:
     def _note_replaced(self, addresses: frozenset[str]) -> None:
         """Record which addresses a reload adds and removes; ``addresses`` is the new set.
 
-        Removed addresses that were already unhealthy need not stay until the new ones are healthy.
+        A removed address normally stays in DNS until the health of the added ones is known. Removed
+        addresses that were already down or drained are noted here, so that they do not stay.
         """
         gone = self.dampers.keys() - addresses
         self._left_dead = (

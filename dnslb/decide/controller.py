@@ -158,8 +158,9 @@ class Controller:
         # The zones for which the verifier reported in this pass.
         self._sighted: set[str] = set()
         self._last_deadline: float | None = None
-        # The seconds of an event loop stall that were already excluded from the `down-after` timers
-        # before the `LoopStalled` event arrived.
+        # Time spent in an event loop stall does not count toward `down-after`. This many seconds
+        # were already deducted before the `LoopStalled` event arrived, and must not be deducted
+        # again.
         self._late_s = 0.0
         self._stalls_unlogged: list[float] = []
         self._stall_logged_mono = float("-inf")

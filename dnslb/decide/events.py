@@ -156,7 +156,10 @@ class PublicationChecked:
 ZoneResult = (
     ZoneLookupEnded | MarkerClaimEnded | MarkerRead | ZoneRead | WriteEnded | PublicationChecked
 )
-"""A result from a provider or the verifier; thousands can arrive at once after a change."""
+"""The events that carry a result from a provider or from the verifier.
+
+After a large change, thousands can arrive at once.
+"""
 
 
 @dataclass(frozen=True, slots=True)

@@ -177,11 +177,12 @@ class Planner:
         zones: Mapping[str, ZoneState],
         inputs: PlanningInputs,
     ) -> Generator[None, None, KeptAddresses]:
-        """Run the withdrawals past the guard, and return the addresses that must stay in DNS.
+        """Apply the withdrawal limit to the draft plans, and return the addresses that must stay in
+        DNS.
 
-        ``others`` has the withdrawals of zones that will be drafted again later. ``zones`` has all
-        zones, because the global limit is a share of all their addresses. Withdrawals that cannot
-        be written anyway do not count against the limit.
+        ``others`` has the withdrawals of zones whose plans will be drafted again later. ``zones``
+        has all zones, because the global limit is a fraction of all published addresses.
+        Withdrawals that cannot be written now anyway do not count against the limit.
         """
         kept: KeptAddresses = {}
         if inputs.no_withdrawals is not None:
@@ -602,8 +603,9 @@ def _count_published(
 ) -> Iterator[None]:
     """Fill ``published`` with the number of addresses in DNS for each name.
 
-    For an unread zone, or a name that another zone hides, the last written addresses count. That
-    way the guard's limit does not depend on which zones respond first.
+    If a zone has not been read yet, or a name is hidden by another zone, the addresses that dnslb
+    last wrote are counted instead. This keeps the withdrawal limit independent of the order in
+    which zones are read.
     """
     unread: set[str] = set()
     hidden: set[str] = set()
@@ -635,9 +637,11 @@ def _no_difference(balancer: Balancer, existing: RRset) -> RRsetDifference:
 def _held_addresses(
     d: RRsetDifference, episode: HoldEpisode, exempt: AbstractSet[str]
 ) -> frozenset[str]:
-    """Return the addresses of a held withdrawal: those still to withdraw or currently unknown.
+    """Return the addresses that a held withdrawal covers.
 
-    An approval refers to a hash of this set, so an agent that stops reporting must not change it.
+    These are the held addresses that should still be withdrawn, plus those whose health has become
+    unknown. The latter are included because an approval refers to a hash of this set, which must
+    not change just because an agent stops reporting.
     """
     waiting = episode.addresses.intersection(d.before) - exempt
     if d.balancer.desired.rule in _UNKNOWN_HEALTH_RULES:

@@ -23,10 +23,10 @@ from dnslb.model.records import (
 )
 
 _STUCK_S_MAX, _UNVERIFIED_S_MAX = 5.0, 20.0
-"""Limits on deferring verification while many writes are queued.
+"""Limits on how long verification is postponed while many DNS writes are queued.
 
-Both compete for the same CPU and name server. Verification resumes `_STUCK_S_MAX` after the last
-successful write, and after `_UNVERIFIED_S_MAX` at the latest.
+It is postponed because verification and writes compete for the CPU and the name server. It resumes
+when no write has succeeded for `_STUCK_S_MAX`, and after `_UNVERIFIED_S_MAX` at the latest.
 """
 _ZONES_AT_ONCE = 50
 _ZONES_APART_S = 0.05
@@ -183,7 +183,9 @@ class PropagationTracker:
                 self._expected[name] = expected
 
     def _drop_mismatched(self, zone: ZoneState) -> None:
-        """Drop the expectations that no longer match the zone's records, or are now proxied."""
+        """Stop verifying RRsets that have since changed at the provider, or are now behind its
+        proxy.
+        """
         expected = self._expected[zone.name]
         for key, one in list(expected.items()):
             if zone.rrsets.get(key) != one.rrset or key.name in zone.proxied:

@@ -99,7 +99,9 @@ class _AgentState:
     """The agent's votes, one byte per monitor, in the order of ``votes_list``."""
     votes_list: MonitorList | None = None
     is_unsure: bool = False
-    """Whether the latest check of every reachable anchor failed or is still pending."""
+    """Whether the agent may be losing its network: for every anchor that still counts as reachable,
+    the latest check failed or has no result yet.
+    """
     is_back: bool = False
     """Whether the agent had just regained its network when its unconfirmed "down" votes began."""
     proven: bytes = b""
@@ -135,7 +137,9 @@ class VoteDetails(NamedTuple):
 
     monitors: MonitorList
     fresh: tuple[tuple[bytes, Report], ...]
-    """For each fresh agent, its votes in the order of ``monitors``, and its report."""
+    """For each agent whose report has not expired: its votes, in the order of ``monitors``, and the
+    report.
+    """
 
     def failures(self, index: int) -> list[Reason | None]:
         """Return the failure seen by each agent that has tried this monitor; None if it is up."""
@@ -206,8 +210,8 @@ class AgentTracker:
         if agent is None:
             return False
         seen_mono = _seen_mono(report, agent.skew_s)
-        # Accept an older report from an agent that was disconnected, because such an agent resends
-        # its latest report after reconnecting.
+        # An agent that reconnects resends its latest report. Accept that report even if it is older
+        # than the last one recorded for the agent.
         is_back = agent.report is not None and agent.report.cut_off
         if (
             seen_mono < agent.seen_mono
@@ -245,7 +249,9 @@ class AgentTracker:
                 self._reworded.add(report.monitors.monitors[index])
 
     def first_failure_mono(self, monitor: Monitor) -> float | None:
-        """Return when a monitor first failed, or None unless most agents report it failing."""
+        """Return when a majority of agents first saw this monitor's check fail, or None if no
+        majority does.
+        """
         fresh = (agent.failures for agent in self._agents.values() if agent.fresh)
         return first_failure(fresh, monitor, len(self._agents) // 2 + 1)
 
@@ -277,11 +283,15 @@ class AgentTracker:
     def _mark_unconfirmed_failures(
         self, agent: _AgentState, before: bytes | None, now_mono: float
     ) -> None:
-        """Mark an agent's new "down" votes as unconfirmed until it has rechecked its anchors.
+        """Mark an agent's new "down" votes as unconfirmed until the agent has rechecked its
+        anchors.
 
-        An agent that loses its network can fail an endpoint before its anchors, and can reach an
-        anchor again before the endpoints. ``before`` has its previous votes, or is None if it
-        reached no anchor.
+        When an agent loses its network, its endpoint checks may fail before its anchor checks do.
+        When the network is back, its anchor checks may pass before its endpoint checks do. Either
+        would produce false "down" votes.
+
+        ``before`` has the agent's previous votes, or is None if the agent could not reach any
+        anchor.
         """
         until_mono = now_mono + self._anchors_checked_s
         if before is None:
@@ -293,10 +303,12 @@ class AgentTracker:
             agent.doubted_until_mono = until_mono
 
     def _votes_without_unconfirmed(self, now: Now) -> list[bytes]:
-        """Return the fresh agents' votes, with unconfirmed "down" votes changed to unknown.
+        """Return the votes of all agents with a current report, with doubtful "down" votes set to
+        unknown.
 
-        An unconfirmed vote is changed only if another agent reports the endpoint up, or if the
-        agent's anchors are failing now or were unreachable until now.
+        A new "down" vote is unconfirmed until the agent has rechecked its anchors. Such a vote is
+        doubtful if another agent reports the endpoint up, or if the agent's own anchor checks are
+        failing or have only just recovered.
         """
         fresh = [agent for agent in self._agents.values() if agent.fresh]
         ups = reduce(or_, (_to_bitmask(agent.votes, _IS_UP) for agent in fresh), 0)
@@ -507,7 +519,10 @@ class VoteCount:
         return _verdict(self.states[index], self.ups[index], self.downs[index], self.agents)
 
     def changed_since(self, older: VoteCount) -> Iterable[int]:
-        """Return the indexes of monitors whose counts changed; all if the list or agents did."""
+        """Return the indexes of the monitors whose vote counts differ from those in ``older``.
+
+        If the number of monitors or agents has changed, all indexes are returned.
+        """
         if len(older.states) != len(self.states) or older.agents != self.agents:
             return range(len(self.states))
         if older.ups == self.ups and older.downs == self.downs:

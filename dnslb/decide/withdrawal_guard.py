@@ -43,7 +43,10 @@ class FailedAddresses:
     addresses: dict[str, float] = field(default_factory=dict)
     """When each address that has not recovered was withdrawn for failing (monotonic)."""
     down_since: float | None = None
-    """When all addresses were known to be down; kept until the recovery grace period ends."""
+    """The time at which all addresses were found to be down, or None.
+
+    It is cleared when the grace period after the first recovery ends; see `RETURN_S`.
+    """
 
 
 class OutageTracker:
@@ -285,9 +288,10 @@ class _LimitWindow:
         return self.lost_total + (self.spent[lb] >= self.lost[plain_name(lb)])
 
     def uncount_republished(self) -> bool:
-        """Stop counting the addresses that are in DNS again, and return whether there were any.
+        """Stop counting withdrawn addresses that are back in DNS toward the withdrawal limit.
 
-        This is called only at the limit; otherwise every recovery would need a commit.
+        Returns whether there were any. This is called only when the limit is reached, because doing
+        it on every recovery would need a state commit each time.
         """
         if not self.back:
             return False
@@ -540,7 +544,9 @@ class WithdrawalGuard:
 
     @property
     def version(self) -> int:
-        """A counter that increases with each change that must be durable before a withdrawal."""
+        """A counter of the changes to the guard's state that must be stored before an address is
+        withdrawn.
+        """
         return self._version + self.outages.version
 
 

@@ -59,7 +59,9 @@ _PAUSES = "waiting for the minimum interval between writes (zone-sync-interval-u
 WRITTEN_SOON = (_UNDER_WAY, _PAUSES)
 """The values of `ZoneView.blocked` that mean the next write is only briefly delayed."""
 _FEW_WRITES = 16
-"""While more writes than this are queued, verification of new zones is deferred."""
+"""While more than this many DNS writes are queued, verification does not start for any further
+zones.
+"""
 FEW_NAMES = 250
 """Above this many names, commits and statuses are expensive enough to be batched."""
 
@@ -187,7 +189,9 @@ class WriteDispatcher:
 
     @property
     def due_mono(self) -> float:
-        """When a plan may change without an event, or deferred verification is due."""
+        """The next time at which a zone must be planned again, or postponed verification must
+        start.
+        """
         return min(self._due.soonest, self.verification.due_mono)
 
     @property
@@ -625,14 +629,17 @@ class WriteDispatcher:
             if after is not None:
                 owned = owned_after_write(plan.zone, stored.get(change.key, after), after.ttl)
             if change.key in under_way and known is not None:
-                # A later write is in flight, and the next leader must recognize its values too.
+                # Another write to this RRset is still in flight. Store its addresses as well, so
+                # that the next leader recognizes them as written by dnslb.
                 owned = owned or OwnedRRset(plan.zone, known.ttl, ())
                 earlier = earlier_possible_values(known.intended, owned.values, known)
                 owned = replace(owned, intended=known.intended, earlier=earlier)
             decisions.set_owned(change.key, owned)
 
     def _consume_approval(self, approval: str, key: RRsetKey, addresses: frozenset[str]) -> None:
-        """Consume an approval whose change has been written, and end the hold on its addresses."""
+        """Mark an approval as used now that its change is written, and stop holding its
+        addresses.
+        """
         self._store.decisions.guard.release_held(key, addresses)
         self._store.mark_consumed(held_ids=[approval])
 

@@ -285,7 +285,7 @@ class RunStart:
     clean_start: bool
     """Whether the previous run shut down cleanly."""
     runs: tuple[str, ...] = ()
-    """The nonces of the most recent runs, oldest first."""
+    """The nonces of the latest dnslb processes that used this state directory, oldest first."""
 
 
 class StateFileStore:

@@ -377,9 +377,10 @@ class EventWriter:
             del self._newest[known]
 
     def _guard_age_s(self, state: StoredState, now: Now) -> float:
-        """Return the age of the withdrawal guard's stored state.
+        """Return the seconds since the withdrawal guard's part of ``state`` was last updated.
 
-        A commit that only stores an operator's command does not reset that age.
+        A commit that only stores an operator's command leaves that part unchanged, and does not
+        reset the age.
         """
         match self._newest.get("state"):
             case (StateLoaded(before, age_s), then) if before.checkpoint.guard is (

@@ -23,7 +23,9 @@ from dnslb.model.instant import Now
 from dnslb.model.status import ChangeView, LogEntry, Status
 
 _PAUSE_S = 1.0
-"""How long after a run's last entry dnslb is still assumed to have been running."""
+"""dnslb is assumed to have been running for this many seconds after a process's last
+journal entry.
+"""
 
 
 class JournalArchive:
@@ -171,7 +173,10 @@ class JournalArchive:
                     yield LogEntry(line.wall, line.kind, line.message, line.fields)
 
     def changes(self, since_wall: float) -> list[ChangeView]:
-        """Return the last state of each DNS change decided or finished since then, newest first."""
+        """Return the DNS changes that were decided or finished since ``since_wall``, newest first.
+
+        Each change appears once, in its latest state.
+        """
         changes = ChangeCollector()
         for file in files_since(self.directory, since_wall):
             changes.add_file(file)

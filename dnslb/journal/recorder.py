@@ -129,9 +129,10 @@ class JournalRecorder:
             self._drop_waiting()
 
     def _drop_waiting(self) -> None:
-        """Drop the queue, leaving a gap.
+        """Discard all entries that are waiting to be written, which leaves a gap in the journal.
 
-        The next file's snapshot still reflects the dropped steps.
+        Their effect on the state is kept, so the snapshot at the start of the next journal file is
+        correct.
         """
         self._has_gap = True
         while self._waiting:

@@ -21,7 +21,10 @@ class StepEncoder:
         self._status: Status | None = None
 
     def skip(self, event: Event, now: Now, actions: Sequence[Action]) -> None:
-        """Remember a step's effect on the state for `snapshot_lines`, without producing lines."""
+        """Track the state after a controller step without producing journal lines for it.
+
+        The state is needed for a later call of `snapshot_lines`.
+        """
         self._inputs.remember(event, now)
         for action in actions:
             if isinstance(action, PublishStatus):

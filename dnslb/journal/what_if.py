@@ -201,8 +201,8 @@ class _WhatIfRun:
             case LoopStalled():
                 self._simulation.deliver(event)
             case StateLoaded() if self._is_behind:
-                # Ignore the state that a restarted member loads, because it may be outdated until
-                # the member has found a leader.
+                # After a restart, a member's stored state may be outdated until the member has
+                # found a leader. Ignore that state.
                 pass
             case StateLoaded(state) | Committed(_, state):
                 before, self._real = self._real, state

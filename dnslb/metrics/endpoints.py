@@ -45,7 +45,7 @@ class EndpointTotals:
 
     seen: AvailabilityStats
     withdrawals: int = 0
-    """How many times its address was withdrawn from DNS while it was down."""
+    """How many times the endpoint's address was withdrawn from DNS while the endpoint was down."""
     withdrawal_s: float = 0.0
     """The seconds from the endpoint's failure until its address was withdrawn, summed over all
     withdrawals.

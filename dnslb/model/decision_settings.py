@@ -175,9 +175,11 @@ class Settings:
         return "" if lb is None else lb.sites.get(member[1], "")
 
     def with_provider_naming(self, before: Naming, places: Mapping[str, str]) -> Settings:
-        """Return these settings with load balancers named ``name`` or ``name@provider``.
+        """Return these settings with an ``@provider`` suffix on the load balancer names that need
+        one.
 
-        ``before`` and ``places`` come from the stored state; see `dnslb.model.zone_holder`.
+        The suffix is needed if several providers host a zone; see `dnslb.model.zone_holder`.
+        ``before`` and ``places`` are the ``naming`` and ``places`` of the stored checkpoint.
         """
         has_tables = any(one.name for one in self.providers)
         naming = naming_for(self._providers_by_zone, before, places) if has_tables else {}
@@ -244,7 +246,10 @@ class Settings:
 
     @cached_property
     def are_zones_shared_out(self) -> bool:
-        """Whether the provider must be looked up per zone, because no single one hosts them all."""
+        """Whether a zone's provider has to be looked up.
+
+        False if one default provider hosts all zones.
+        """
         return any(one.name or one.zones for one in self.providers) or len(self.providers) != 1
 
     @property

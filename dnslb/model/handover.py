@@ -50,5 +50,9 @@ class ProbeReply:
     """A member's reply that lists the providers it can reach."""
 
     successes: Mapping[str, int]
-    """Consecutive successful probes by provider, the last of them recent. For a provider that the
-    leader cannot reach, only those count that began after the leader's first failure."""
+    """For each provider that the member probed successfully just now, its number of successes in a
+    row.
+
+    If the leader cannot reach the provider, only probes that began after the leader's first failure
+    count.
+    """

@@ -58,7 +58,9 @@ class Report:
     sent_wall: float | None = None
     """The sender's timestamp (``Time``), if the transport has one."""
     stored: bool = False
-    """Whether the report was read from a store on connecting, so only ``sent_wall`` gives its age.
+    """Whether the report was already in a store when this instance connected to that store.
+
+    Such a report may be old, and only ``sent_wall`` shows its age.
     """
     via: str = ""
     expiring: Mapping[int, float] = field(default_factory=dict)

@@ -12,7 +12,9 @@ EPOCH_MAX = 10**18 - 1
 """The largest epoch that fits into a marker."""
 _RUN = re.compile(r"r([1-9][0-9]{0,8})\..+")
 NOBODYS_EPOCH = 0
-"""The epoch of a marker written by an operator command; any instance of its owner may replace it.
+"""The epoch in an ownership marker that an operator's command wrote.
+
+Any instance with the marker's owner id may replace such a marker.
 """
 
 
@@ -38,7 +40,9 @@ class Takeover:
     """Options for taking over the ownership marker of a zone."""
 
     over: str | None = None
-    """The foreign owner id from which the operator has chosen to adopt the zone, if any."""
+    """The other installation's owner id, if the operator has chosen to take the zone
+    over from it.
+    """
     runs: frozenset[str] | None = None
     """The nonces of a single instance's current and recent runs; see `Lease.runs`."""
     names: tuple[str, ...] = ()

@@ -19,7 +19,9 @@ _ORIGIN_TEXTS: Mapping[OriginNote, str] = {
 
 
 def describe_origin(note: OriginNote, endpoints: str, status: int = 0) -> str:
-    """Return what ``note`` says about the response of ``endpoints``."""
+    """Return a sentence that says what produced the HTTP response of ``endpoints``, such as a
+    cache.
+    """
     return f"the {f'{status} ' if status else ''}response of {endpoints} {_ORIGIN_TEXTS[note]}"
 
 

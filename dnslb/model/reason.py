@@ -13,7 +13,7 @@ from typing import Literal, NamedTuple
 from dnslb.model.bounded_text import bounded_message
 
 ReasonKind = Literal[
-    "other",  # no decision depends on it; `Reason.detail` is the whole text
+    "other",  # any other reason; `Reason.detail` has the whole text
     "refused",
     "timeout",
     "status",  # an unexpected HTTP status code
@@ -50,7 +50,10 @@ _TEXTS: Mapping[ReasonKind, str] = {
 }
 
 Cause = Literal["client-certificate", "intermediate-certificate", "proxy-protocol"]
-"""A known cause behind a failure. It selects advice, and never affects a result."""
+"""A recognized cause of a failed health check.
+
+It only selects the advice shown to the operator, and never changes the check's result.
+"""
 
 CAUSE_TEXTS: Mapping[Cause, str] = {
     "client-certificate": "the server requires a client certificate",

@@ -32,9 +32,9 @@ class MinuteLevels(NamedTuple):
     """The levels of all agents combined."""
     by_agent: Mapping[str, str]
     run: tuple[int, str]
-    """The first minute with votes, and the levels since.
+    """The first minute that has votes, and one level character for each minute from then on.
 
-    The last level holds until a vote changes.
+    The last character also applies to all later minutes, until a vote changes.
     """
 
 
@@ -69,7 +69,9 @@ class RecentVotes:
         return replace(before, said=said, votes=votes)
 
     def at(self, wall: float) -> RecentVotes:
-        """Return the history advanced to time ``wall``, assuming that no vote has changed."""
+        """Return the vote history extended to time ``wall``, assuming that no vote changed in the
+        meantime.
+        """
         minute = int(wall // 60)
         passed = min(minute - self.minute, MINUTES)
         if passed == 0:

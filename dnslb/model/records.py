@@ -286,7 +286,7 @@ class SerialComparison(NamedTuple):
     answers: int
     newest: int
     at: str
-    """Where the ``newest`` serial was seen: another server, or the zone file."""
+    """The source of the ``newest`` SOA serial: another name server, or the zone file."""
 
 
 class ServerSerial(NamedTuple):
@@ -356,7 +356,7 @@ class ServerLag:
     """The first few of the ``count`` RRsets that are not up to date on the server."""
     count: int
     since_wall: float
-    """When the oldest of those RRsets was applied."""
+    """When the provider accepted the oldest change that this name server still lacks."""
     overdue: bool
     """Whether the lag exceeds `--verify-timeout`."""
     other_view: bool = False
@@ -370,7 +370,9 @@ class ServerLag:
     is_fault: bool = True
     """Whether the operator must act once the lag is ``overdue``."""
     is_here: bool = False
-    """Whether the server runs on this machine and no other server has the change either."""
+    """Whether this name server runs on the same machine as dnslb, and all other name servers lack
+    the change too.
+    """
     rcode: str = ""
     """The DNS response code, if the server responds but the response is unusable."""
 

@@ -47,7 +47,7 @@ class AlertFacts(NamedTuple):
     """What programs need to know about an alert beyond its kind and subject."""
 
     held: tuple[str, ...] = ()
-    """The arguments of the ``approve`` command in the next step."""
+    """The held change ids that the alert's advice passes to ``dnslbctl approve``."""
     name: str = ""
     """The load balancer that the next step refers to, if the subject is something else."""
     names: tuple[str, ...] = ()
@@ -314,7 +314,9 @@ class ZoneView:
     not_serving: tuple[str, ...] = ()
     """The entries of ``unasked`` whose servers respond, but do not serve the zone."""
     blockers: Mapping[RRsetKey, Blocker] = field(default_factory=dict)
-    """The RRsets that failed the last readiness check."""
+    """The RRsets that a failover could not write, each with the cause that the last readiness check
+    found.
+    """
 
     @property
     def is_observed(self) -> bool:

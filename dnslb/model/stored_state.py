@@ -38,7 +38,7 @@ class OwnedRRset:
     intended: tuple[str, ...] | None = None
     """The addresses of a write that was about to be sent and is not yet confirmed."""
     earlier: tuple[tuple[str, ...], ...] = ()
-    """The addresses that earlier writes with an unknown outcome may have left in DNS."""
+    """The address sets that may be in DNS because of earlier writes whose outcome is unknown."""
     asked_ttl: int | UnsetType = UNSET
     """The TTL that our write asked for, if the provider stored ``ttl`` instead. Otherwise it is
     left out of the stored state. Releases before 0.4.0 ignore it."""
@@ -74,8 +74,9 @@ class HeldWithdrawals:
     """The withdrawals from one RRset that are held for approval."""
 
     episode: int
-    """The sequence number of this period of held withdrawals, which ends when none is held any
-    more.
+    """The sequence number of this hold period.
+
+    A hold period lasts until the RRset has no held withdrawals left.
     """
     age_s: float
     addresses: frozenset[str]

@@ -18,7 +18,7 @@ class Wildcard:
     owner: str
     """The wildcard's own name, such as ``*.example.org``."""
     rtypes: tuple[str, ...]
-    """The types of its records, sorted; never empty."""
+    """The record types that exist at the wildcard name, sorted; never empty."""
 
     def branch(self, name: str) -> str:
         """Return ``name`` or its ancestor that is directly below the wildcard's parent domain.

@@ -36,9 +36,11 @@ TTL_MAX = 2**31 - 1
 
 
 class PeriodicChecker:
-    """Cycles through the published names and queries their name servers for unexpected responses.
+    """Periodically queries the name servers for each published name, to detect unexpected
+    responses.
 
-    It reports nothing itself: `PropagationWatcher` first queries the affected records again.
+    An unexpected response is not reported directly. It is passed to `PropagationWatcher`, which
+    confirms it by querying again.
     """
 
     def __init__(

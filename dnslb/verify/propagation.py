@@ -54,8 +54,8 @@ BATCHES_MAX = 32
 New records are added and results are reported between rounds.
 """
 UNHURRIED_S = 0.05
-"""The pause between batches when verifying the records found on acquiring the lease, of which there
-may be many.
+"""The pause between batches of queries when a new leader verifies all existing records, of which
+there may be many.
 """
 NAMES_TOLD_MAX = 3
 ANSWER_S = (0.5, 1.0, 2.0)
@@ -171,7 +171,9 @@ class ServerWatch:
         self._replaced.pop(key, None)
 
     async def round(self) -> bool:
-        """Query one round of missing records; return whether every response was as expected."""
+        """Query this server for a batch of the records it lacked; return whether it now has all of
+        the batch.
+        """
         size, missed = 1, False
         for _ in range(BATCHES_MAX):
             asked = list(islice(self.missing.values(), size))
@@ -213,8 +215,10 @@ class ServerWatch:
         return False
 
     def _note_progress(self, key: RRsetKey, answer: Records) -> None:
-        """If the server returns a superseded version of the records, count it as caught up to that
-        version.
+        """Record partial progress if the server returns an earlier version of the RRset that dnslb
+        wrote.
+
+        The server then counts as lagging only behind the later versions.
         """
         replaced = self._replaced.get(key, [])
         for i, earlier in enumerate(replaced):
@@ -256,7 +260,12 @@ class ServerWatch:
         return answer
 
     async def _without_wildcard(self, answer: Records, name: str, rtype: str) -> Answer:
-        """Treat the response for a deleted name as empty if it comes from a wildcard record."""
+        """Return an empty answer if a wildcard record produced ``answer``, and otherwise ``answer``
+        itself.
+
+        After a name is deleted, a wildcard may still answer for it. That must not look like a
+        lagging server.
+        """
         while name != self._zone and "." in name:
             name = name.partition(".")[2]
             above = await self._query_with_timeout(f"*.{name}", rtype)
@@ -330,10 +339,11 @@ class ServerWatch:
         return {key: answer.values for key, answer in misses if isinstance(answer, Records)}
 
     def _has_our_zone(self) -> bool:
-        """Return whether an auto-detected server serves an older version of our zone.
+        """Return whether an auto-detected name server seems to serve an outdated version of our
+        zone.
 
-        The alternative is an unrelated zone of the same name, which may be correct for this
-        machine.
+        If not, it may serve an unrelated zone of the same name, such as an internal view, and its
+        different responses are no fault.
         """
         if self._last_miss.silent or self._is_older:
             return True
@@ -431,7 +441,9 @@ class PropagationWatcher:
                 watch.reset_last_report()
 
     def set_suspects_nowait(self, zone: str, doubts: Mapping[RRsetKey, ExpectedRRset]) -> None:
-        """Set the zone's records to query again because a server may have stopped serving them."""
+        """Set the records that must be queried again because a name server may have stopped serving
+        them.
+        """
         if (watch := self._zone(zone, is_new=bool(doubts))) is not None:
             watch.set_suspects(doubts)
 

@@ -173,7 +173,8 @@ class HistoryQueries:
         """Serve another member's history query from the local journal only.
 
         Returns compressed JSON for `_query_members` to decode, or b"" if there is no data.
-        ``heard`` has the same meaning as in `changes`.
+        ``heard`` has the DNS changes that a leader reported to this member; they are included
+        because that leader may be down by now.
         """
         wall = from_time(parameters.get("at") or parameters.get("since", ""))
 

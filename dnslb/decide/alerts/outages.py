@@ -365,7 +365,11 @@ def _describe_dns_status(outage: _Outage, waiting: _HeldWithdrawals, limit: str)
 
 
 def _describe_limit(waiting: _HeldWithdrawals, settings: Settings) -> str:
-    """Describe the global withdrawal limit, or return "" if a held name has its own limit."""
+    """Return the global withdrawal limit as a suffix for an alert, such as " (limit 50% per
+    minute)".
+
+    Returns "" if any load balancer with a held withdrawal has a limit of its own.
+    """
     guard = settings.guard
     shares = {settings.by_name[n].policy.max_withdraw for n in waiting.names}
     if shares != {1.0}:

@@ -217,7 +217,9 @@ class ActiveConfiguration:
 
     @property
     def current(self) -> ConfigDigests | None:
-        """The active configuration; None if no other instance takes part or none is stored."""
+        """The cluster's active configuration, or None if none is stored or this is a single
+        instance.
+        """
         judged_by = self.due or self._stored
         return judged_by if self._digest and judged_by.digest else None
 

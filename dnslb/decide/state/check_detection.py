@@ -183,7 +183,10 @@ class CheckDetector:
             self._news[balancer.lb.name] = known._replace(lived=lived)
 
     def _agreed_responses(self, lb: LoadBalancer, details: VoteDetails) -> list[DetectionResult]:
-        """Return each server's HTTP responses, or [] until a quorum has checked them all."""
+        """Return the majority's result for each HTTP check of the load balancer's servers.
+
+        Returns [] until a quorum of agents has reported on every one of these checks.
+        """
         found = []
         for one in (*lb.visits.checks, *lb.visits.asked):
             if one.monitor.protocol in HTTP_PROTOCOLS and not is_options_check(one.monitor):
@@ -199,7 +202,10 @@ class CheckDetector:
     def _redetect(
         self, lb: LoadBalancer, old: AutoCheck, seen: list[DetectionResult], now: Now
     ) -> None:
-        """Replace a name's check once all servers have consistently responded in a new way."""
+        """Replace a name's auto-detected check if the servers' responses have changed for good.
+
+        The new check must not be weaker than the old one, and must work for most of the servers.
+        """
         way = detect_check(seen)
         if way is None or is_weaker(way, old) or not works_for_majority(way, seen):
             self._turning.pop(lb.name, None)

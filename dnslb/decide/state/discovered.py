@@ -41,7 +41,9 @@ class DiscoveredEndpoints:
         self._news.clear()
 
     def propose(self, settings: Settings, store: StoreClient, now: Now) -> list[Commit]:
-        """Return a commit that stores new results and removes sources that are no longer
+        """Return a state commit with newly discovered endpoints, or [] if none is needed now.
+
+        The commit also removes the stored results of discovery sources that are no longer
         configured.
         """
         if not self._news and settings is self._compared_with:

@@ -98,7 +98,10 @@ class AcceptedCommand:
     forget: tuple[str, ...] = ()
     """The names that dnslb stops owning."""
     reread: frozenset[str] = frozenset()
-    """The zones, or names in them, to read again."""
+    """The zones that must be read from the provider again.
+
+    A DNS name stands for the zone that contains it.
+    """
 
 
 def validate_command(command: Command, live: CommandContext, now: Now) -> AcceptedCommand:

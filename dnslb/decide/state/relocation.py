@@ -124,10 +124,11 @@ class RelocatedOwnership:
                 self._zones.assign_name(name, zone.name)
 
     def record_reading(self, zone: ZoneState, now: Now) -> None:
-        """Use a zone read to settle which of the zone's records are ours.
+        """Use the zone's newly read records to determine which of them dnslb owns.
 
-        Unconfigured names that the ownership marker listed are recorded as owned. In a zone without
-        a marker, the records that are unchanged stay ours.
+        If the ownership marker lists a name that is no longer configured, that name's records are
+        recorded as owned. If the provider has no markers, previously owned records stay owned only
+        if they are unchanged.
         """
         capabilities = self._settings.provider_of(zone.name).capabilities
         decisions = self._store.decisions

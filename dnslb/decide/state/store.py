@@ -570,11 +570,15 @@ class StoreClient:
     def propose_decisions(
         self, balancers: Iterable[Balancer], now: Now, *, awaited: bool = True, more: bool = False
     ) -> Commit | None:
-        """Return a commit of all decisions that are not durable yet, or None if none is due.
+        """Return a commit of all decisions that are not stored yet, or None if no commit is needed
+        now.
 
-        None is due if nothing changed, a commit is in flight, or back-off or batching delays it.
-        ``awaited`` means that a write waits for the commit, and ``more`` that further writes are
-        expected soon. ``balancers`` has those that may have flap history to store.
+        The result is None if nothing changed, if another commit is in flight, or if back-off or
+        batching delays the commit.
+
+        ``awaited`` means that a DNS write is waiting for this commit, and ``more`` that further
+        writes are expected soon. ``balancers`` are the load balancers that may have flap history to
+        store.
         """
         decisions = self.decisions
         if self._record is not None or decisions.version == decisions.committed:
@@ -708,8 +712,8 @@ class StoreClient:
             i for i, a in operator.approvals.items() if _is_approval_expired(a.created_wall, now)
         }
         settled = RemoveSettledEntries(tuple(sorted(ids)), tuple(sorted(self._spent_names)))
-        # After a store error, commit an empty change to detect when the store recovers, because a
-        # failed command is not retried.
+        # A failed operator command is not retried, so nothing else may show that the state store
+        # has recovered from an error. Commit an empty change to find out.
         must_probe = self.error is not None and decisions.version == decisions.committed
         if settled.held_ids or settled.names or must_probe:
             changes.append(settled)

@@ -136,7 +136,9 @@ class RateLimitPacer:
 
     @property
     def due_mono(self) -> float:
-        """When the next waiting zone gets its turn."""
+        """The next time at which the provider's rate limit allows a waiting zone to make its API
+        calls.
+        """
         return min((account.due_mono for account in self._accounts.values()), default=math.inf)
 
     def issue_grants(self, mono: float) -> list[str]:

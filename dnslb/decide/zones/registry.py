@@ -145,7 +145,11 @@ class ZoneRegistry:
                 self.mark_possibly_changed([zone])
 
     def _to_probe(self, zone: str, names: Iterable[str]) -> frozenset[RRsetKey]:
-        """Return the RRsets that a failover of ``names`` may write, if the provider probes them."""
+        """Return the RRsets whose write permission the provider should test when it reads the zone.
+
+        These are the RRsets that a failover of ``names`` could write. The set is empty if the
+        provider does not test individual RRsets.
+        """
         settings = self._settings
         if not settings.provider_of(zone).capabilities.probes_rrsets:
             return frozenset()

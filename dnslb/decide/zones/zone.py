@@ -130,8 +130,9 @@ class ZoneState:
     in the zone.
     """
     in_doubt: bool = False
-    """Whether the zone is on hold until `RelocatedOwnership` has determined which
-    records are ours.
+    """Whether writes to the zone wait because its provider, server or owner id has changed.
+
+    They resume once `RelocatedOwnership` has determined which records dnslb still owns.
     """
     came_from: dict[str, str] = field(default_factory=dict)
     """The previous zone of each name that moved here, until this zone has been read."""
@@ -228,7 +229,9 @@ class ZoneState:
         self.not_before_mono = max(self.not_before_mono, until_mono)
 
     def is_confirmed_by(self, reading: ZoneReading) -> bool:
-        """Return whether a read only confirms what was already known and current."""
+        """Return whether ``reading`` matches the cached records, and the cache was not marked as
+        outdated.
+        """
         known = (self.names_read, self.rrsets, self.cnames, self.hidden)
         if self.wildcards != reading.wildcards or self.proxied != reading.proxied:
             return False
@@ -328,10 +331,11 @@ class ZoneState:
         self._back_off(self.read_trouble, failure, now)
 
     def record_write_failure(self, failure: Failure, now: Now) -> None:
-        """Record a failed write, and schedule a read after a back-off.
+        """Record a failed write, and schedule the zone to be read again after a back-off.
 
-        A first conflict has no back-off, since it only means that another writer was faster. If the
-        marker is no longer ours, it is claimed again first, if fencing allows that.
+        The first conflict has no back-off, because it only means that someone else changed the zone
+        first. If the write failed because the ownership marker is no longer ours, the marker is
+        claimed again before the read, provided that fencing allows it.
         """
         self.stale = True
         if failure.kind == "unmarked":

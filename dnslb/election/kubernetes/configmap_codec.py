@@ -49,10 +49,11 @@ class Claim(NamedTuple):
     nonce: str
 
     def keeps_epoch_of(self, before: Claim | None) -> bool:
-        """Return whether this claim can keep the epoch of the previous claim, ``before``.
+        """Return whether this claim on the state may reuse the epoch of the previous claim,
+        ``before``.
 
-        It cannot if the Lease was recreated or its term went backwards: fencing tokens must only
-        increase.
+        Fencing tokens, ordered by (epoch, term), must only increase. A new epoch is therefore
+        needed if the Lease was recreated or its term went backwards.
         """
         if before is None or before.lease_uid != self.lease_uid:
             return False
@@ -103,8 +104,8 @@ def encode_configmap(kept: ClaimedState, where: str) -> Payload:
     if additions != SavedState():
         data[ADDITIONS] = to_bytes(additions).decode()
     if _size(data) > STATE_BYTES_MAX - _CLAIM_BYTES_MAX:
-        # Older releases reject a ConfigMap without the `STATE` key, so they cannot misread this
-        # one.
+        # The compressed form has no `STATE` key. Older releases reject such a ConfigMap, so they
+        # cannot misread the compressed data.
         data = {PACKED: _compress(_in_whole_seconds(kept.saved))}
     has_flaps = bool(kept.saved.state.checkpoint.guard.flaps)
     if has_flaps and _size(data) > STATE_BYTES_MAX - _CLAIM_BYTES_MAX:
@@ -157,9 +158,9 @@ def decode_configmap(found: KubernetesObject, where: str, namespace: str) -> Cla
 
 
 def _in_whole_seconds(saved: SavedState, *, with_flaps: bool = True) -> SavedState:
-    """Return ``saved`` with the ages that the withdrawal limit tracks rounded to whole seconds.
+    """Return ``saved`` with the ages in the withdrawal guard's state rounded to whole seconds.
 
-    The fractions take more space than everything else, and the limit works in minutes.
+    Fractional digits make up most of the encoded size, and the guard does not need that precision.
     """
     checkpoint = saved.state.checkpoint
     guard = checkpoint.guard

@@ -149,7 +149,7 @@ class LeaseTenure:
     uid: str
     term: int
     good_until: float
-    """When the right expires, on the boot clock."""
+    """When this instance's right to write DNS expires, on the boot clock."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -298,7 +298,10 @@ class LeaseElection:
             self._must_look = True
 
     def _is_own_term(self, found: KubernetesObject | None, record: LeaseRecord | None) -> bool:
-        """Return whether this is a version, current or older, of the Lease in our own term."""
+        """Return whether ``found`` is the Lease of the term that this instance holds.
+
+        Its renewal time and duration may differ, so a version from an earlier renewal also matches.
+        """
         ours = self.record
         if found is None or record is None or ours is None or self._holding is None:
             return False
@@ -437,8 +440,8 @@ class LeaseElection:
         assert sent is not None
         self._sent, self._conflicts, existing = None, 0, sent.write.existing
         if existing is not None and (answer.uid != existing.uid or record != sent.write.record):
-            # The server returned a different object or content than we sent, so this is not a
-            # renewal.
+            # The API server's response differs from the Lease that we sent, so do not count the
+            # update as a renewal. Read the Lease again.
             self._must_look = True
             return
         self._observe(answer, record, now.boot)

@@ -31,7 +31,8 @@ from dnslb.election.kubernetes.elector import KubernetesElector, LeaseIdentity
 from dnslb.errors import KubernetesConflict, KubernetesError
 from dnslb.model.handover import REPLY_S_MAX, ROUND_S, ProbeReply, ProbeRequest
 
-log = logging.getLogger("dnslb.election.kubernetes.successors")  # JSON logs show this name
+# this logger name appears in JSON logs
+log = logging.getLogger("dnslb.election.kubernetes.successors")
 
 REQUEST = "dnslb-probe"
 """The key of the request annotation. A reply's key adds a dash and the replica's nonce."""

@@ -92,8 +92,8 @@ def unreachable_member_alert(
         f"permanently lost, run {RAFT} remove_server {member_id}"
     )
     if known_step:
-        # Keep the general advice too: a connection that is accepted and then closed may just be a
-        # proxy whose backend is down.
+        # The specific advice may be wrong, so append the general advice. For example, a connection
+        # that is accepted and then closed may only mean a proxy whose backend is down.
         step = f"{known_step}; otherwise {step}"
     if heard_by:
         step = (

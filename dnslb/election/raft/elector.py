@@ -63,7 +63,8 @@ class RaftElector:
         self._last_token: FencingToken | None = None
         # The term in which this leader resigned, or -1.
         self._given_up = -1
-        # When a leader that resigned steps down, so that a new term can start.
+        # If this leader has given up its lease, the time at which it also gives up the Raft
+        # leadership, so that a new term can start.
         self._again_at = math.inf
         self._resignations = ResignationBackoff()
         self._sleep = trio.CancelScope()

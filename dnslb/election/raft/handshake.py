@@ -214,7 +214,10 @@ class ConnectionFailure:
         *,
         removed: bool = False,
     ) -> Self:
-        """Build a failure from a `why_refused` text, filling in ``address`` in its next step."""
+        """Build a connection failure from the text that `why_refused` returned.
+
+        ``address`` replaces the address placeholder in the text's advice to the operator.
+        """
         kind, why, step = legacy_text.parse_refusal(text)
         step = OTHER_CLUSTER if kind == "other-cluster" else step
         step = step.replace(ADDRESS_PLACEHOLDER, address)
@@ -332,8 +335,8 @@ async def read_frame(stream: trio.abc.Stream, reader: FrameReader) -> bytes:
 ADMISSION_S = 1.0
 """How long a new process waits for unresponsive voters to confirm that it is not a clone."""
 PROOF_S = 3.0
-"""How long a connected member has to prove that it is still running when another process claims its
-name.
+"""When a second process connects with the id of a connected member, the connected member has this
+many seconds to prove that it is still running.
 """
 CLONE_CHECK_S = PROOF_S + ADMISSION_S + 1.0
 RENEWAL_S = 3600.0
@@ -355,7 +358,7 @@ class RunHistory(Protocol):
         """Return the `RunIdMessage` that this process sends to ``peer``."""
 
     def has_run(self, run: str) -> bool:
-        """Return whether this member's directory contains the run id."""
+        """Return whether this member's state directory has a record of the run id ``run``."""
 
     def refused(self, peer: str, failure: ConnectionFailure) -> None: ...
 
@@ -574,7 +577,12 @@ class CloneDetector:
             self._meetings += Counter()
 
     async def _is_connected_elsewhere(self, peer: str, run: str) -> bool:
-        """Return whether another process, still connected and responsive, is the real ``peer``."""
+        """Return whether the process with run id ``run`` is a clone, because the real ``peer`` is
+        connected.
+
+        The process that is already connected as ``peer`` must prove that it is still running, by
+        sending a new run id within `PROOF_S`.
+        """
         known = self._accepted_run(peer)
         if run in self._copies or known in ("", run) or not self._streams.challenge(peer):
             return run in self._copies
@@ -593,7 +601,10 @@ class CloneDetector:
     # ------------------------------------------------------------------------------- probes
 
     async def is_clone(self, stream: trio.abc.Stream, reader: FrameReader, hello: Hello) -> bool:
-        """Return whether a probed process is a clone of a member. Stream errors propagate."""
+        """Return whether the process at the other end of a probe connection is a clone of a member.
+
+        A clone runs on a copy of a member's state directory. Errors from ``stream`` propagate.
+        """
         peer = hello.id
         member = self._directory.identity().configuration.find(peer)
         if member is None or member.incarnation != hello.incarnation:

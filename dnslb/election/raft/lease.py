@@ -48,7 +48,7 @@ class RaftTimings:
     heartbeat_s: float
     """The interval between heartbeat rounds."""
     lease_s: float
-    """How long the leader may write after sending a round that a quorum acknowledged."""
+    """How long the leader may write DNS after sending a heartbeat that a quorum acknowledged."""
 
     def __post_init__(self) -> None:
         for field in fields(self):
@@ -301,14 +301,21 @@ class LeaseState(Struct, frozen=True):
         return heard[len(voters) // 2]
 
     def lease_interval(self, voters: Collection[str]) -> LeaseInterval | None:
-        """Return the lease interval, which may lie in the future or the past, or None."""
+        """Return the interval in which this leader may write DNS. It may not have begun, or may
+        have ended.
+
+        Returns None if the lease was released, or if no recent heartbeat was acknowledged by a
+        quorum.
+        """
         newest = None if self.released else self.newest_confirmed(voters)
         if newest is None:
             return None
         return LeaseInterval(self.waits_until, newest.sent_at + newest.lease_s)
 
     def newest_confirmed(self, voters: Collection[str]) -> HeartbeatRound | None:
-        """Return the latest round that a quorum acknowledged, or None if it is no longer kept."""
+        """Return the latest heartbeat that a quorum acknowledged, or None if its record was
+        discarded.
+        """
         number = self.confirmed_round(voters)
         return next((one for one in self.rounds if one.number == number), None)
 

@@ -198,8 +198,10 @@ class RaftNode:
         self._on_change()
 
     def renew_run(self) -> None:
-        """Store and announce a new random run id, so that peers reject older copies of our
-        directory.
+        """Store a new random run id, and announce it to the peers.
+
+        Copies of this member's state directory that were made earlier lack the new id, so peers
+        reject a process that is started from such a copy.
         """
         run = secrets.token_hex(8)
         self._execute_effects(self.member.begin_run(run, self._now()))

@@ -66,7 +66,9 @@ class RelayedReport(_PeerMessage, frozen=True, tag="report"):
     agent: Name
     votes: Annotated[bytes, Meta(max_length=MONITORS_MAX)]
     age_s: Age
-    """The report's age when it reached the sender, plus the time since then."""
+    """The report's age in seconds: its age when the relaying member received it, plus the time
+    since then.
+    """
     told_age_s: float | None
     """The age by the agent's own timestamp, uncorrected for skew; None if it sent no timestamp."""
     complete: bool

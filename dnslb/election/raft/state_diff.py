@@ -43,8 +43,10 @@ ROWS_MAX = 2000
 A member needs about 20 ms to apply that many.
 """
 _OTHERS = ""
-"""The key under which the address counts of all load balancers without a recent withdrawal are
-summed up, in the state of the withdrawal limit.
+"""The withdrawal guard stores an address count per load balancer.
+
+The counts of all load balancers without a recent withdrawal are added up and stored under this one
+key.
 """
 _SAMPLE = 200
 

@@ -444,7 +444,11 @@ class RaftStateStore:
     # -------------------------------------------------------------------------------- publishing
 
     def after_event(self) -> None:
-        """Publish a changed state, unless a local `propose` call is about to return it."""
+        """Pass the replicated state to the daemon if it has changed.
+
+        A change that this process proposed is skipped, because the `propose` call returns the new
+        state.
+        """
         self._update_guard_age()
         machine = self._machine
         if machine.version == self._seen or self._publish is None:

@@ -133,7 +133,10 @@ class PeerLiveness:
         return LOST_AFTER_ELECTIONS * self._node.member.settings.timings.election_s_max
 
     def send_progress(self) -> None:
-        """Send peers the members that we reach and, as the leader, each member's progress."""
+        """Send each peer the list of members that this member can reach.
+
+        The leader also sends each member's replication progress.
+        """
         member = self._node.member
         hears = ReachablePeersMessage(
             tuple(
@@ -703,9 +706,9 @@ class ClusterStatus:
         return AlertText("warning", sentence, "give both the same configuration, then reload them")
 
     def _add_failure_tolerance_alert(self, rows: _AlertRows, now: float) -> None:
-        """Add an alert if the cluster depends on a single voter.
+        """Add an alert if the failure of one particular voter would cost the cluster its quorum.
 
-        Only the leader can determine that.
+        Only the leader has the information to determine this.
         """
         member = self._node.member
         voters = member.configuration.voters
