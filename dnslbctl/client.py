@@ -131,7 +131,9 @@ class Client:
     """
 
     stranger = "is not dnslb, or sent incomplete response headers"
-    """The end of the error message "the daemon at PATH ..." if the server is not dnslb."""
+    """Completes the error message "the daemon at PATH ..." when the server that responds is not
+    dnslb.
+    """
     mute = "closed the connection without a response"
     """The end of the error message "the daemon at PATH ..." if the server sends no response."""
     host = ""

@@ -115,8 +115,8 @@ def _send_each(session: CommandSession, kind: str, subjects: list[str]) -> None:
                 progress += [f"not attempted: {', '.join(skipped)}"] if skipped else []
                 error.args = (f"{subject}: {error}\n{'; '.join(progress)}",)
                 raise
-            # With --wait the command was sent twice, so drop the sentence that acknowledges the
-            # repeat.
+            # With --wait, each command is sent once to apply it and again to wait for it. Drop the
+            # first sentence of the second reply, which only acknowledges the repeat.
             if wait:
                 del reply["sentences"][:1]
             sentences += reply["sentences"]

@@ -52,8 +52,9 @@ class RefreshResult:
         self.view, self.missing, self.trouble = view, missing, trouble
 
     def lines(self, terminal: Terminal, height: int | None = None) -> list[str]:
-        """Render the watched page, with any warning above it, shortened to `height`
-        lines if given.
+        """Render the watched page, with any warning above it.
+
+        If `height` is given, lines beyond that many may be left as empty placeholders.
         """
         page = [*(self.view.page() if height is None else self.view.top(height))]
         if self.missing and page:

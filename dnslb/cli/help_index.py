@@ -53,7 +53,10 @@ def subcommands(command: str) -> dict[str, HelpPage]:
 
 
 def top_level_pages() -> list[HelpPage]:
-    """Return one page per command. A command with a sole subcommand has only that one's page."""
+    """Return one help page for each top-level command.
+
+    A command that has only one subcommand is represented by the page of that subcommand.
+    """
     return [one for name, one in PAGES.items() if " " not in name or name.split()[0] not in PAGES]
 
 

@@ -136,7 +136,10 @@ def read_arguments(
 
 
 def _origin(argument: ParsedArgument) -> FromFlag:
-    """Return the origin that errors report for a flag, keeping an alias such as ``-c``."""
+    """Return the flag that an error about ``argument`` should name.
+
+    An alias such as ``-c`` is named as it was typed.
+    """
     written = argument.written_name.lstrip("-")
     return FromFlag(written if written in _CONFIG_ALIASES else argument.name)
 

@@ -298,7 +298,10 @@ class Config:
     """
     warnings: tuple[str, ...] = ()
     faults: tuple[str, ...] = ()
-    """Configuration errors of the load balancers that were frozen at startup."""
+    """The errors of load balancers that had an invalid configuration at startup.
+
+    Their records are left unchanged, while the other load balancers run.
+    """
     secrets: tuple[Secret, ...] = field(default=(), repr=False)
     """All configured secrets, so that they can be redacted from output."""
     by_flag: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
@@ -454,8 +457,8 @@ class Config:
 
     @property
     def guesses_name_servers(self) -> bool:
-        """Whether dnslb must guess the name servers, because zone files are written and none is
-        configured.
+        """Whether dnslb must guess which name servers to verify against: it writes zone files, and
+        ``--verify-servers`` lists no servers.
         """
         return self.file is not None and not self.verify.servers
 

@@ -28,7 +28,10 @@ _TEXTS: Mapping[ReasonKind, tuple[str, str]] = {
         "create an account without password or privileges: CREATE USER dnslb@'AGENT_ADDRESS'",
     ),
 }
-"""The sentence and next step for each kind of reason, which is also the kind of the alert."""
+"""The message and suggested next step of each alert.
+
+The key is the kind of reason that a check reports, and also the alert's kind.
+"""
 
 
 class ServiceCheckNotices:

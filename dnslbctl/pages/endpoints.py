@@ -103,7 +103,10 @@ def _row(endpoint: messages.Endpoint, at: str, terminal: Terminal, minutes: int)
 
 
 def _down_cell(history: str, terminal: Terminal) -> Span:
-    """Return the DOWN cell: "none" without down votes, since even the lowest bar suggests some."""
+    """Return the cell for the DOWN column: a sparkline of recent down votes.
+
+    If there were no down votes, show "none", because even the lowest bar would suggest some.
+    """
     health = sparkline.parse_history(history)
     if any(health) and sparkline.has_no_failures(health):
         return "none", "dim"
@@ -111,7 +114,9 @@ def _down_cell(history: str, terminal: Terminal) -> Span:
 
 
 def _active_priorities(endpoints: Sequence[messages.Endpoint]) -> dict[str, int]:
-    """Return, for each load balancer, the lowest priority that is in DNS and not down."""
+    """Return the priority in use for each load balancer: the lowest number among its endpoints that
+    are in DNS and not down.
+    """
     active: dict[str, int] = {}
     for one in endpoints:
         if one["published"] and one["counts_as"] in ("living", "unknown"):

@@ -362,8 +362,9 @@ class CanaryTest:
 
     @contextmanager
     def _sending(self) -> Iterator[None]:
-        """Mark the record as possibly existing while a write is in flight, so that cleanup checks
-        for it.
+        """Wrap a write of the test record.
+
+        From now on the record may exist, so cleanup must look for it.
         """
         self._stands = self._unsure = True
         try:

@@ -275,8 +275,8 @@ class _HostFileBuilder:
         files[f"{SECRETS}/ca.crt"] = authority.certificate
         files[f"{SECRETS}/raft.crt"], files[f"{SECRETS}/raft.key"] = pair.cert, pair.key
         if self._hosts.voting:
-            # The listener for agents gets its own copies of the TLS files, because under systemd
-            # the Raft files may be readable only as credentials of the Raft settings.
+            # The listener for agents gets its own copies of the TLS files. A systemd drop-in may
+            # pass the originals to the service only as the credentials of the Raft port.
             for one, copy in HEALTHD_FILES.items():
                 files[f"{SECRETS}/{copy}"] = files[f"{SECRETS}/{one}"]
         files[SETTINGS] = override_settings(self._text, self._member_settings(name)).encode()

@@ -227,7 +227,11 @@ async def _add_members_after_first_record(demo: DemoState) -> None:
 
 
 async def run_scenario(demo: DemoState, script: DemoScenario) -> None:
-    """Run the scenario in a loop. Only its first step may run before all members have joined."""
+    """Run the demo's scenario repeatedly.
+
+    The first step runs while the other members are still joining the cluster; all later steps wait
+    until they have joined.
+    """
     began = mono_s()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_add_members_after_first_record, demo)

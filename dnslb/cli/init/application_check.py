@@ -26,12 +26,12 @@ HEALTH_PATHS = (
     "/healthz",
     "/readyz",
     "/up",  # Rails, Laravel
-    "/api/health",  # Grafana, Metabase
-    "/api/healthz",  # Gitea
+    "/api/health",  # the health path of Grafana and Metabase
+    "/api/healthz",  # the health path of Gitea
     "/actuator/health",  # Spring Boot
     "/-/ready",  # Prometheus
-    "/status.php",  # Nextcloud
-    "/health_check.php",  # Magento
+    "/status.php",  # the health path of Nextcloud
+    "/health_check.php",  # the health path of Magento
     "/_matrix/client/versions",
     "/minio/health/live",
 )
@@ -82,7 +82,7 @@ class ApplicationCheck:
     may_be_cached: bool = False
     """Whether a cache could answer ``health``, while there is no ``options`` to bypass it."""
     obstacle: Obstacle | None = None
-    """Why a request is missing, if that is known."""
+    """Why no suitable GET or OPTIONS request was found, if the reason is known."""
     down: tuple[str, ...] = ()
     """The servers whose web server responds while their application does not."""
     limits_rate: bool = False
@@ -320,7 +320,7 @@ def _is_from_application(response: ClientResponse) -> bool:
         or headers.get("www-authenticate", "").lower().startswith("basic")
         # An absolute redirect leads to a login service or to another host name.
         or "//" in headers.get("location", "")
-        # A proxy sent this CORS response: an application sends one only if there is an Origin
-        # header.
+        # An empty response with CORS headers comes from a proxy. An application sends those headers
+        # only in response to an Origin header, which this request did not have.
         or (status == 200 and not response.body and "access-control-allow-methods" in headers)
     )

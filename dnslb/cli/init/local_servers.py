@@ -77,9 +77,10 @@ class LocalNameServers:
     """Whether any name server is running."""
 
     def zones_for(self, name: str) -> list[LocalZone]:
-        """Return each server's entry for the closest zone containing ``name``.
+        """Return the closest zone that contains ``name``, once for each local name server that has
+        it.
 
-        Secondaries are returned only if there is no primary.
+        Secondary copies of the zone are returned only if no local server is its primary.
         """
         zone = longest_zone(name, {one.zone for one in self.zones})
         found = [one for one in self.zones if one.zone == zone]

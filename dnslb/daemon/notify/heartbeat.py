@@ -30,7 +30,10 @@ LOOK_S = 1.0
 DEFECT_S = 60.0
 FAILED = "heartbeat-failed"
 _AGAIN = Backoff(first_s=10.0, max_s=EVERY_S)
-"""The backoff after a failed heartbeat. Healthchecks.io drops more than five requests a minute."""
+"""The backoff after a failed heartbeat.
+
+It starts at 10 s because Healthchecks.io accepts only five requests a minute.
+"""
 
 # Keep this logger name, although it differs from the module path: JSON logs show it.
 log = logging.getLogger("dnslb.daemon.heartbeat")

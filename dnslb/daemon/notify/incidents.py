@@ -91,7 +91,9 @@ class Notification:
 
 
 class _PendingAlert(NamedTuple):
-    """When an alert that has not been notified yet was first and last seen (monotonic)."""
+    """An alert that is waiting to be notified: the monotonic times at which it was first and last
+    seen.
+    """
 
     first: float
     last: float

@@ -137,9 +137,10 @@ def _check_copy(zone: str, held: FencingToken | None, token: FencingToken, since
 
 
 SURVEY_S_MAX = 2.0
-"""The time limit for reading the markers' epochs.
+"""The time limit for reading the epochs from the zones' ownership markers.
 
-It is short because the instance already holds the Lease, and cannot use it until then.
+It is short because the instance already holds the Kubernetes Lease, but cannot write to DNS until
+the reading has ended.
 """
 AT_ONCE_MAX = 8
 

@@ -103,7 +103,11 @@ def with_name_mapping(publication: ProviderBundle, provider: str) -> ProviderBun
 
 
 def _qualifier_for(asked: str) -> Rename:
-    """Return a function that qualifies a plain name with the same provider as ``asked``."""
+    """Return a function that adds a provider's name to a plain DNS name.
+
+    The provider is the one that the name ``asked`` is qualified with. If it has none, names are
+    left unchanged.
+    """
     provider = provider_in(asked)
     return (lambda name: qualify_name(name, provider)) if provider else str
 

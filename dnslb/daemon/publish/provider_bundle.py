@@ -37,7 +37,8 @@ class ProviderBundle:
     Returns a description of the result, or raises `ProviderError` if they could not.
     """
     caveat: Callable[[str], Awaitable[Caveat | None]] | None = None
-    """Returns a caveat about a zone that only a real write can settle.
+    """Returns a warning about something in a zone that cannot be verified without a real write, or
+    None.
 
     Raises `ProviderError` if an earlier write has shown that a failover would not work.
     """

@@ -375,9 +375,10 @@ class ZoneWorker:
                 break
 
     def _drop_outdated(self, written: Plan) -> None:
-        """Drop a queued plan that expects the records from before ``written``.
+        """Drop the queued plan if it expects records that the plan ``written`` has just replaced.
 
-        It would only cause a conflict and waste provider calls; the controller makes a new one.
+        Sending it would only cause a conflict and waste provider calls. The controller makes a new
+        plan.
         """
         after = {change.key: change.after for change in written.changes}
         waiting = (change for job in self._jobs if isinstance(job, Plan) for change in job.changes)

@@ -26,7 +26,9 @@ class KnownClass(NamedTuple):
     """The write behaviour of one octoDNS provider class, as found in its source code."""
 
     behaviour: WriteBehaviour | None
-    """None if the class reads no records when it is the target, and would therefore wipe the zone.
+    """How the class writes.
+
+    None if it ignores a zone's existing records when it writes, and would therefore wipe the zone.
     """
     version: str
     """The package version whose source was examined."""

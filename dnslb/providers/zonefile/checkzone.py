@@ -369,8 +369,8 @@ class BrokenFileMonitor:
         self._look = look
         self._ask = ask
         self._clock = clock
-        # Other threads queue zones here, and the event loop assigns their due times, because only
-        # it can read its clock.
+        # The zones that other threads have queued for a check. The event loop assigns their due
+        # times, because trio's clock cannot be read from another thread.
         self._new: dict[str, int | None] = {}
         self._due_mono: dict[str, float] = {}
         # Each zone's serial before the last external edit. A name server that still returns this

@@ -161,7 +161,10 @@ class ResumeForm(Form):
 
 
 def _describe_pending_changes(picture: ViewModel) -> list[Line]:
-    """List the pending changes that resuming may write; some may have other reasons to wait."""
+    """List the pending changes that may be written when DNS updates resume.
+
+    Some of them may still wait for other reasons.
+    """
     waiting = [c for c in picture.changes if c["state"] == "pending"]
     if not waiting:
         return [text_line("no changes are pending")]

@@ -54,7 +54,8 @@ class Adapter:
     def patch_method(self, owner: Any, method: str, replacement: Callable[..., Any]) -> Any:
         """Replace a method of ``owner``, and return the original.
 
-        Raises `ProviderRefusal` if there is no such method, since the correction would be lost.
+        Raises `ProviderRefusal` if there is no such method, because the adapter's fix would then
+        silently have no effect.
         """
         original = getattr(owner, method, None)
         if not callable(original):

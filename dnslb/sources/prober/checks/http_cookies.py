@@ -15,7 +15,10 @@ from dnslb.net.clock import wall_s
 
 COOKIES_MAX = 50
 COOKIE_BYTES_MAX = 4096
-"""The limits that RFC 6265 6.1 asks of a client. Further or larger cookies are ignored."""
+"""The number and size of cookies that RFC 6265 6.1 requires a client to support.
+
+Additional or larger cookies are ignored.
+"""
 
 _CONTROL = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]")
 _NOT_POSITIVE = re.compile(r"-[0-9]+|0+")

@@ -47,7 +47,7 @@ async def _query_role(monitor: Monitor, connection: Connection) -> bytes:
     await connection.send(_command(b"ROLE"))
     if not (line := await connection.read_line()).startswith(b"*"):
         raise _failure(line)
-    await connection.read_line()  # the length of the first element
+    await connection.read_line()  # skip the line with the length of the role's name
     if (role := _ROLES.get(await connection.read_line())) is None:
         raise unexpected("Redis")
     if role != monitor.role:

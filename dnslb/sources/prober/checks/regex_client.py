@@ -52,8 +52,8 @@ class RegexSearcher:
             except _GONE:
                 pass  # the worker was killed during the search
             finally:
-                # Kill a worker that has not replied, also on cancellation, when its reply is still
-                # outstanding.
+                # Kill the worker if it has not replied, even if this task was only cancelled. Its
+                # late reply would otherwise be taken for the result of the next search.
                 if not found:
                     process.kill()
                     self._process = None

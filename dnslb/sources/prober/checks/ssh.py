@@ -11,7 +11,7 @@ _THROTTLED = (b"Not allowed at this time", b"Exceeded MaxStartups")
 
 
 async def exchange(connection: Connection) -> bytes:
-    for _ in range(_LINES_MAX):  # other lines may precede the identification
+    for _ in range(_LINES_MAX):  # other lines may precede the server's version string
         line = await connection.read_line()
         if line.startswith((b"SSH-2.0-", b"SSH-1.99-")):
             return b"SSH-2.0-dnslb\r\n"
