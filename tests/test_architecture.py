@@ -78,7 +78,7 @@ def house(directory: Path, files: dict[str, str]) -> Path:
     (directory / "pyproject.toml").write_text((ROOT / "pyproject.toml").read_text())
     rooms = [
         *re.findall(r"\w+", " ".join(CONTRACTS["layers"]["layers"])),
-        *("decide/zones", "election/raft", "election/kubernetes", "providers/octodns"),
+        *("decide/zones", "election/raft", "net/kubernetes", "providers/octodns"),
         *("../dnslbctl", "../dnslbctl/console"),
     ]
     for room in rooms:
@@ -124,7 +124,7 @@ LIBERTIES = {
     "dnslb/verify/good.py": "import dnslb.net, dnslb.ports, dnslb.model, dnslb.errors, trio",
     "dnslb/control/good.py": "import dnslb.model, dnslb.api",
     "dnslb/election/raft/good.py": "import pysyncobj.node",
-    "dnslb/election/kubernetes/connection.py": "import kubernetes",
+    "dnslb/net/kubernetes/connection.py": "import kubernetes",
     "dnslb/providers/octodns/provider.py": "import octodns",
     "dnslb/providers/octodns/worker.py": "import octodns.manager",
     "dnslbctl/good.py": "import dnslb.api, socket, asyncio",

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from dnslb.cli.check.main import run
-from dnslb.election.kubernetes import client as client_module
+from dnslb.net.kubernetes import session
 from tests.config.loading import MINIMAL
 from tests.net.certificates import Authority
 
@@ -110,7 +110,7 @@ def test_kubeconfig_without_a_context_is_an_error(problems: Problems, tmp_path: 
 def test_a_missing_library_is_named_with_its_package(
     problems: Problems, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(client_module, "find_spec", lambda name: None)
+    monkeypatch.setattr(session, "find_spec", lambda name: None)
     (tmp_path / "kubeconfig").write_text(KUBECONFIG)
     argv = ["-election=k8s", "-k8s-lock-namespace=dns", f"-k8s-kubeconfig={tmp_path}/kubeconfig"]
     (told,) = problems(*argv)

@@ -115,7 +115,7 @@ def test_pods_are_confined_beyond_the_restricted_standard(objects: list[Object])
 
 
 def test_role_grants_only_the_required_permissions() -> None:
-    """What `dnslb.election.kubernetes.connection` says that it asks for, and nothing else."""
+    """What `dnslb.election.kubernetes.client` says that it asks for, and nothing else."""
     role = one(kustomized("lease"), "Role")
     allowed = {
         (group, resource, name, verb)

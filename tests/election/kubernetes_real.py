@@ -7,7 +7,8 @@ from contextlib import aclosing, asynccontextmanager
 
 import trio
 
-from dnslb.election.kubernetes.client import KubernetesClient, connector
+from dnslb.election.kubernetes.client import KubernetesClient
+from dnslb.net.kubernetes.session import connector
 from tests.patience import PATIENCE_S
 from tests.system.kube_namespace import Namespace, Object
 

@@ -9,7 +9,7 @@ import trio
 import trio.lowlevel
 from trio.testing import MockClock
 
-from dnslb.election.kubernetes.client import KubernetesClient, connector
+from dnslb.election.kubernetes.client import KubernetesClient
 from dnslb.election.kubernetes.codec import ObjectKind
 from dnslb.election.kubernetes.error_advice import next_step
 from dnslb.election.kubernetes.state_store import NOTICE
@@ -23,6 +23,7 @@ from dnslb.errors import (
     KubernetesThrottled,
     StoreError,
 )
+from dnslb.net.kubernetes.session import connector
 from tests.conformance.state_store import Published
 from tests.doubles.kubernetes_api.direct import Mishap
 from tests.doubles.kubernetes_api.serving import serving

@@ -7,10 +7,11 @@ from pathlib import Path
 import pytest
 import trio
 
-from dnslb.election.kubernetes import client as kubernetes_client, threads
+from dnslb.election.kubernetes import client as kubernetes_client
 from dnslb.election.kubernetes.codec import ObjectKind
 from dnslb.errors import KubernetesError, KubernetesOutcomeUnknown
 from dnslb.net.clock import Backoff
+from dnslb.net.kubernetes import threads
 from tests.doubles.kubernetes_api.kinds import LEASES
 from tests.doubles.kubernetes_api.place import NAME, NAMESPACE
 from tests.doubles.kubernetes_api.serving import World, idle, serving

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.election.kubernetes.client import KubernetesClient, connector
+from dnslb.election.kubernetes.client import KubernetesClient
 from dnslb.election.kubernetes.codec import KubernetesObject, ObjectKind, Payload
 from dnslb.errors import (
     KubernetesConflict,
@@ -20,6 +20,7 @@ from dnslb.errors import (
     KubernetesTemporary,
     KubernetesThrottled,
 )
+from dnslb.net.kubernetes.session import connector
 from tests.doubles.kubernetes_api.place import NAME, NAMESPACE
 from tests.doubles.kubernetes_api.serving import serving
 from tests.doubles.kubernetes_api.terms import Fault

@@ -12,9 +12,8 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from dnslb.election.kubernetes.client import CALLS_MAX, KubernetesClient, connector
+from dnslb.election.kubernetes.client import KubernetesClient
 from dnslb.election.kubernetes.codec import ObjectKind
-from dnslb.election.kubernetes.threads import CancellableCall
 from dnslb.errors import (
     ConfigError,
     KubernetesOutcomeUnknown,
@@ -22,6 +21,8 @@ from dnslb.errors import (
     KubernetesTemporary,
 )
 from dnslb.net.clock import boot_s
+from dnslb.net.kubernetes.session import CALLS_MAX, connector
+from dnslb.net.kubernetes.threads import CancellableCall
 from tests.doubles.kubernetes_api.place import NAME, NAMESPACE, USER, Place
 from tests.doubles.kubernetes_api.serving import World, idle, serving
 from tests.doubles.kubernetes_api.terms import Fault
@@ -35,7 +36,7 @@ SECRET = "c2VjcmV0-very-secret"
 def connect(*where: Path | None) -> object:
     """To load the package of Kubernetes takes as long as a dozen of these tests: only the process
     that runs them does it."""
-    from dnslb.election.kubernetes.connection import ApiServerConnection
+    from dnslb.net.kubernetes.connection import ApiServerConnection
 
     return ApiServerConnection(*where)
 

@@ -13,9 +13,10 @@ from collections.abc import Callable
 import pytest
 import trio
 
-from dnslb.election.kubernetes.client import KubernetesClient, connector
+from dnslb.election.kubernetes.client import KubernetesClient
 from dnslb.election.kubernetes.lease import LeaseTiming
 from dnslb.net.clock import Clock
+from dnslb.net.kubernetes.session import connector
 from tests.election.kubernetes_stage import Member
 from tests.election.kubernetes_twin import MemoryServer
 from tests.system.kube_namespace import Namespace

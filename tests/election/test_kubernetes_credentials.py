@@ -9,10 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.election.kubernetes.client import KubernetesClient, connector
+from dnslb.election.kubernetes.client import KubernetesClient
 from dnslb.election.kubernetes.codec import ObjectKind
-from dnslb.election.kubernetes.error_advice import captured_root_log
 from dnslb.errors import ConfigError, KubernetesRefusal
+from dnslb.net.kubernetes.credentials import captured_root_log
+from dnslb.net.kubernetes.session import connector
 from tests.doubles.kubernetes_api.place import NAME, NAMESPACE
 from tests.doubles.kubernetes_api.serving import World, serving
 
@@ -187,3 +188,11 @@ def test_log_capture_takes_only_root_logger_messages_within_its_scope(
     root.error("after")
     assert words == ["meanwhile"]
     assert caplog.messages == ["before", "another's", "after"]
+
+
+async def test_token_with_a_line_break_is_refused_without_being_quoted(tmp_path: Path) -> None:
+    async with serving(tmp_path) as world:
+        client = world.client(world.place.kubeconfig("two-lines", {"token": f"{SECRET}\nmore"}))
+        with pytest.raises(KubernetesRefusal, match="token contains a line break") as refused:
+            await client.read(ObjectKind.LEASE, NAME)
+        assert SECRET not in str(refused.value)

@@ -5,12 +5,13 @@ from __future__ import annotations
 import pytest
 import trio
 
-from dnslb.election.kubernetes.client import KubernetesClient, connector
+from dnslb.election.kubernetes.client import KubernetesClient
 from dnslb.election.kubernetes.codec import ObjectKind
 from dnslb.election.kubernetes.lease import LeaseTiming, from_spec
 from dnslb.election.kubernetes.state_store import KubernetesStateStore
 from dnslb.errors import KubernetesConflict, KubernetesRefusal
 from dnslb.net.clock import Clock
+from dnslb.net.kubernetes.session import connector
 from tests.conformance.state_store import CHANGES, applied, running
 from tests.election.kubernetes_ground import Ground, Holder
 from tests.election.kubernetes_stage import Member, wait_holder

@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 import pytest
 import trio
 
-from dnslb.election.kubernetes.client import KubernetesClient, connector
+from dnslb.election.kubernetes.client import KubernetesClient
 from dnslb.election.kubernetes.codec import ObjectKind
 from dnslb.election.kubernetes.configmap_codec import STATE
 from dnslb.election.kubernetes.error_advice import next_step
@@ -18,6 +18,7 @@ from dnslb.errors import KubernetesRefusal, StoreError
 from dnslb.model.lease import FencingToken, Lease
 from dnslb.model.stored_state import StoredState
 from dnslb.net.clock import Clock
+from dnslb.net.kubernetes.session import connector
 from tests.conformance.state_store import DRAIN, PAUSE, Published, applied, running
 from tests.election.kubernetes_ground import Alerts
 from tests.patience import PATIENCE_S, looks

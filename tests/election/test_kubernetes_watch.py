@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 import trio
 
-from dnslb.election.kubernetes.client import WATCHES_MAX
 from dnslb.election.kubernetes.codec import Changes, KubernetesObject, ObjectKind
 from dnslb.errors import KubernetesInvalidResponse, KubernetesTemporary
+from dnslb.net.kubernetes.session import WATCHES_MAX
 from tests.doubles.kubernetes_api.kinds import CONFIG_MAPS, LEASES, Document, Resource
 from tests.doubles.kubernetes_api.place import NAME, NAMESPACE
 from tests.doubles.kubernetes_api.serving import World, serving

@@ -33,7 +33,7 @@ LOADED = (
     "dnslb.daemon.coordinators.kubernetes",
     "dnslb.daemon.process",
     "dnslb.daemon.coordinators.raft",
-    "dnslb.election.kubernetes.connection",
+    "dnslb.net.kubernetes.connection",
     "dnslb.providers.autodns.provider",
     "dnslb.providers.bind.provider",
     "dnslb.providers.zonefile.provider",

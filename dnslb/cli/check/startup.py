@@ -111,7 +111,7 @@ def _raft_files(config: Config) -> None:
 
 def _kubernetes_library(config: Config) -> None:
     if config.kubernetes is not None:
-        from dnslb.election.kubernetes.client import connector  # noqa: PLC0415 - lazy: start-up
+        from dnslb.net.kubernetes.session import connector  # noqa: PLC0415 - lazy: start-up
 
         connector(None)
 
@@ -122,7 +122,7 @@ def _kubeconfig(config: Config) -> None:
     Without one, dnslb uses in-pod credentials, which this check usually lacks.
     """
     if config.kubernetes is not None and config.kubernetes.kubeconfig is not None:
-        from dnslb.election.kubernetes.client import (  # noqa: PLC0415 - lazy: start-up
+        from dnslb.net.kubernetes.session import (  # noqa: PLC0415 - lazy: start-up
             connector,
             is_installed,
         )

@@ -15,7 +15,7 @@ from dnslb.control.handlers import ControlHandlers
 from dnslb.daemon.alerts import CONFIG_REFUSED
 from dnslb.daemon.coordinators.base import Coordinator
 from dnslb.election.interfaces import DaemonServices
-from dnslb.election.kubernetes.client import KubernetesClient, connector
+from dnslb.election.kubernetes.client import KubernetesClient
 from dnslb.election.kubernetes.cluster_status import KubernetesCluster
 from dnslb.election.kubernetes.elector import (
     CALLS,
@@ -34,6 +34,7 @@ from dnslb.model.handover import PROVIDER_UNREACHABLE
 from dnslb.model.lease import Lease
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.net.clock import Clock
+from dnslb.net.kubernetes.session import connector
 
 
 class KubernetesCoordinator(Coordinator):

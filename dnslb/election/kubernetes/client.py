@@ -1,24 +1,29 @@
 """An async Kubernetes client that reads, writes and watches objects in one namespace.
 
-The underlying calls block, so they run in a bounded number of threads. Once its caller has been
-cancelled, a thread sends no further request, and its response is discarded.
+The election needs these RBAC permissions in the namespace given by -k8s-lock-namespace. NAME is
+-k8s-lock-name for both kinds:
+
+    apiGroups                resources   resourceNames  verbs
+    coordination.k8s.io      leases      NAME           get, list, watch, update
+    coordination.k8s.io      leases                     create
+    (core, "")               configmaps  NAME           get, list, watch, update
+    (core, "")               configmaps                 create
+
+`create` cannot be limited to a name, because the server authorizes it before reading the body. It
+is not needed if both objects already exist. `list` and `watch` name the object in a field selector,
+as a rule with resourceNames requires. Nothing is deleted or patched, and no other object is read.
 """
 
 from __future__ import annotations
 
 import random
-from collections import deque
 from collections.abc import AsyncIterator, Callable
-from functools import partial
-from importlib.util import find_spec
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 import trio
 
 from dnslb.election.kubernetes.codec import (
     ApiRequest,
-    ApiResponse,
     KubernetesObject,
     ObjectKind,
     Payload,
@@ -30,30 +35,24 @@ from dnslb.election.kubernetes.codec import (
     encode_create,
     encode_update,
 )
-from dnslb.election.kubernetes.threads import CancellableCall, cancellable_call, run_in_thread
 from dnslb.errors import (
-    ConfigError,
     KubernetesInvalidResponse,
     KubernetesOutcomeUnknown,
-    KubernetesRefusal,
     KubernetesTemporary,
     KubernetesThrottled,
 )
-from dnslb.net.clock import Backoff, mono_s
+from dnslb.net.clock import Backoff
+from dnslb.net.kubernetes.api import ApiResponse
+from dnslb.net.kubernetes.session import ApiSession, WatchStream
 
 if TYPE_CHECKING:
-    from dnslb.election.kubernetes.connection import ApiServerConnection, WatchLines
+    from dnslb.net.kubernetes.connection import ApiServerConnection
 
-CALLS_MAX = 8
-"""The limit on threads making API calls, including those whose caller was cancelled."""
-WATCHES_MAX = 4
 _AGAIN = Backoff(first_s=0.25, max_s=30.0)
-_LASTING_S = 5.0
-"""A watch that ends within this many seconds counts as failed, not as timed out normally."""
 
 
 class KubernetesClient:
-    """Implements `KubernetesObjects` by running a blocking `Connection` in worker threads.
+    """Implements `KubernetesObjects` on an `ApiSession`.
 
     ``connect`` is a blocking function that loads the client configuration and may raise
     `ConfigError`.
@@ -61,31 +60,29 @@ class KubernetesClient:
 
     def __init__(self, namespace: str, connect: Callable[[], ApiServerConnection]) -> None:
         self.namespace = namespace
-        self._connect = connect
-        self._connection: ApiServerConnection | None = None
-        self._loading = trio.Lock()
-        self._calls = trio.CapacityLimiter(CALLS_MAX)
-        self._watches = trio.CapacityLimiter(WATCHES_MAX)
+        self._session = ApiSession(connect)
 
     async def load_config(self) -> str:
         """Load the client configuration and return the API server's URL, without sending a request.
 
         Raises `ConfigError` if the configuration is unusable.
         """
-        return (await self._connected()).server
+        return (await self._session.connected()).server
 
     async def read(self, kind: ObjectKind, name: str) -> KubernetesObject | None:
         call = self._describe_request("get", kind, name)
-        return decode_response(call, await self._request(call))
+        return decode_response(call, await self._session.request(call))
 
     async def create(self, kind: ObjectKind, name: str, payload: Payload) -> KubernetesObject:
         call = self._describe_request("create", kind, name)
-        return _decode_write_response(call, await self._request(call, encode_create(call, payload)))
+        return _decode_write_response(
+            call, await self._session.request(call, encode_create(call, payload))
+        )
 
     async def replace(self, existing: KubernetesObject, payload: Payload) -> KubernetesObject:
         call = self._describe_request("update", existing.kind, existing.name)
         return _decode_write_response(
-            call, await self._request(call, encode_update(call, existing, payload))
+            call, await self._session.request(call, encode_update(call, existing, payload))
         )
 
     def watch(self, kind: ObjectKind, name: str) -> ObjectWatch:
@@ -94,64 +91,25 @@ class KubernetesClient:
     async def list_one(self, kind: ObjectKind, name: str) -> tuple[KubernetesObject | None, str]:
         """Return the named object (None if absent) and the resource version to watch from."""
         call = self._describe_request("list", kind, name)
-        return decode_list_response(call, await self._request(call))
+        return decode_list_response(call, await self._session.request(call))
 
     async def open_watch(self, kind: ObjectKind, name: str, since: str) -> WatchStream:
         """Open a watch stream on the named object, starting at resource version ``since``."""
         call = self._describe_request("watch", kind, name)
-        connection = await self._connected_for(call)
-        cancellable = cancellable_call()
-        follow = partial(connection.open_watch, call, since, cancellable)
-        stream = await run_in_thread(follow, self._watches, cancellable)
-        return WatchStream(call, stream, cancellable, self._watches)
+        return await self._session.open_watch(call, since)
 
     @property
     def threads_busy(self) -> int:
         """The number of threads in calls and watches, including those of cancelled callers."""
-        return int(self._calls.borrowed_tokens + self._watches.borrowed_tokens)
+        return self._session.threads_busy
 
     def _describe_request(self, verb: Verb, kind: ObjectKind, name: str) -> ApiRequest:
         return ApiRequest(verb, kind, self.namespace, name)
 
-    async def _request(self, call: ApiRequest, body: bytes | None = None) -> ApiResponse:
-        connection = await self._connected_for(call)
-        cancellable = cancellable_call()
-        ask = partial(connection.request, call, body, cancellable)
-        answer = await run_in_thread(ask, self._calls, cancellable)
-        if answer.status == 401:
-            # A 401 means the request had no effect, so retry with freshly loaded credentials.
-            # Tokens and certificates get rotated, and the kubernetes package does not reload every
-            # kind.
-            self._discard_connection(connection)
-            connection = await self._connected_for(call)
-            ask = partial(connection.request, call, body, cancellable)
-            answer = await run_in_thread(ask, self._calls, cancellable)
-        return answer
-
-    async def _connected_for(self, call: ApiRequest) -> ApiServerConnection:
-        try:
-            return await self._connected()
-        except ConfigError as error:
-            raise KubernetesRefusal(f"The {call} was not sent: {error}") from error
-
-    async def _connected(self) -> ApiServerConnection:
-        async with self._loading:
-            if self._connection is None:
-                self._connection = await run_in_thread(
-                    self._connect, self._calls, cancellable_call()
-                )
-            return self._connection
-
-    def _discard_connection(self, connection: ApiServerConnection) -> None:
-        if self._connection is connection:
-            self._connection = None
-        connection.close()
-
     async def aclose(self) -> None:
         """Close the connection. Call this only after the last request has finished."""
         await trio.lowlevel.checkpoint()
-        if self._connection is not None:
-            self._discard_connection(self._connection)
+        self._session.disconnect()
 
 
 class ObjectWatch:
@@ -211,11 +169,13 @@ class ObjectWatch:
         """Return the next watch event, or None if the stream ended and must be reopened."""
         if self._stream is None:
             self._stream = await self._client.open_watch(self._kind, self._name, self._version)
-        event = await self._stream.next()
-        if event is None:
+        line = await self._stream.next_line()
+        if line is None:
             self._failures = 0 if self._stream.is_long_lived else self._failures + 1
             self._stop()
-        return event
+            return None
+        call = ApiRequest("watch", self._kind, self._client.namespace, self._name)
+        return decode_watch_event(call, line)
 
     def _stop(self) -> None:
         stream, self._stream = self._stream, None
@@ -223,69 +183,8 @@ class ObjectWatch:
             stream.close()
 
 
-class WatchStream:
-    """One open watch request, read as a sequence of events."""
-
-    def __init__(
-        self,
-        call: ApiRequest,
-        stream: WatchLines,
-        cancellable: CancellableCall,
-        limiter: trio.CapacityLimiter,
-    ) -> None:
-        self._call = call
-        self._stream = stream
-        self._errand = cancellable
-        self._limiter = limiter
-        self._lines: deque[bytes] = deque()
-        self._since = mono_s()
-
-    @property
-    def is_long_lived(self) -> bool:
-        """Whether the stream has been open long enough for its end to count as a normal timeout."""
-        return mono_s() - self._since >= _LASTING_S
-
-    async def next(self) -> WatchEvent | None:
-        """Return the next event, or None at the end of the stream."""
-        while not self._lines:
-            lines = await run_in_thread(self._stream.next_lines, self._limiter, self._errand)
-            if lines is None:
-                return None
-            self._lines.extend(lines)
-        return decode_watch_event(self._call, self._lines.popleft())
-
-    def close(self) -> None:
-        self._errand.abandon()
-
-
 def _decode_write_response(call: ApiRequest, answer: ApiResponse) -> KubernetesObject:
     written = decode_response(call, answer)
     if written is None:
         raise KubernetesOutcomeUnknown(f"The response to the {call} does not contain the object.")
     return written
-
-
-def is_installed() -> bool:
-    """Return whether the `kubernetes` package is installed; dnslb's Debian package omits it."""
-    return find_spec("kubernetes") is not None
-
-
-def connector(kubeconfig: Path | None) -> Callable[[], ApiServerConnection]:
-    """Return the blocking ``connect`` function for `KubernetesClient`.
-
-    The slow import of the `kubernetes` package happens in the thread that connects. Raises
-    `ConfigError` if the package is not installed.
-    """
-    if not is_installed():
-        raise ConfigError(
-            "Kubernetes election needs the Python package kubernetes. If you installed dnslb "
-            "from a Debian package, also install dnslb-kubernetes; otherwise run: pip install "
-            "kubernetes"
-        )
-
-    def connect() -> ApiServerConnection:
-        from dnslb.election.kubernetes.connection import ApiServerConnection  # noqa: PLC0415 - lazy
-
-        return ApiServerConnection(kubeconfig)
-
-    return connect

@@ -7,7 +7,6 @@ missing only if a Status with reason NotFound names it. A write with an ambiguou
 
 from __future__ import annotations
 
-import math
 from collections.abc import AsyncIterator, Mapping
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field
@@ -20,12 +19,18 @@ import msgspec
 from dnslb.errors import (
     KubernetesAdmissionRefusal,
     KubernetesConflict,
-    KubernetesError,
     KubernetesInvalidResponse,
     KubernetesOutcomeUnknown,
     KubernetesRefusal,
     KubernetesTemporary,
     KubernetesThrottled,
+)
+from dnslb.net.kubernetes.api import (
+    ApiResponse,
+    error_message,
+    parse_json_object,
+    parse_retry_after,
+    text_field,
 )
 
 JsonValue = str | int | float | bool | None | list["JsonValue"] | dict[str, "JsonValue"]
@@ -104,10 +109,6 @@ class KubernetesObjects(Protocol):
         """
 
 
-BYTES_MAX = 4 * 1024 * 1024
-"""The response size limit. A ConfigMap holds at most 1 MiB, which JSON escapes can double."""
-_MESSAGE_CHARS_MAX = 400
-_RETRY_AFTER_S_MAX = 3600.0
 _TEMPORARY = frozenset({408, 410, 500, 502, 503, 504})
 """HTTP statuses worth retrying. 410 means that a watch's resource version has expired."""
 
@@ -162,20 +163,13 @@ class ApiRequest:
             return f"{collection}?{urlencode({'fieldSelector': f'metadata.name={self.name}'})}"
         return f"{collection}/{quote(self.name, safe='')}"
 
+    def raise_failure(self, answer: ApiResponse) -> NoReturn:
+        raise_failure(self, answer)
+
     def __str__(self) -> str:
         return f"request to {self.verb} {self.kind.value} {self.namespace}/{self.name}"
 
 
-class ApiResponse(NamedTuple):
-    """An HTTP response from the API server."""
-
-    status: int
-    body: bytes
-    retry_after: str = ""
-    """The Retry-After header, or "" if absent."""
-
-
-_decoder = msgspec.json.Decoder(dict[str, Any])
 _encoder = msgspec.json.Encoder()
 
 
@@ -246,7 +240,7 @@ def decode_response(call: ApiRequest, answer: ApiResponse) -> KubernetesObject |
     """
     if answer.status in (200, 201):
         try:
-            return decode_object(call, _parse_json_object(answer.body))
+            return decode_object(call, parse_json_object(answer.body))
         except KubernetesInvalidResponse as error:
             if call.writes:
                 raise KubernetesOutcomeUnknown(
@@ -264,8 +258,8 @@ def decode_list_response(
     """Decode a list response into its single object (or None) and the version to watch from."""
     if answer.status != 200:
         raise_failure(call, answer)
-    document = _parse_json_object(answer.body)
-    items, version = document.get("items"), _text(document.get("metadata"), "resourceVersion")
+    document = parse_json_object(answer.body)
+    items, version = document.get("items"), text_field(document.get("metadata"), "resourceVersion")
     if document.get("kind") != f"{call.kind.value}List" or version is None:
         raise _invalid_response(call, "it is not a list")
     # Go encodes an empty (nil) slice as null, so null is valid but a missing key is not.
@@ -299,7 +293,7 @@ def decode_watch_event(call: ApiRequest, line: bytes) -> WatchEvent:
 
     An ERROR event raises like a failed response, unless it only reports an expired version.
     """
-    event = _parse_json_object(line)
+    event = parse_json_object(line)
     what, document = event.get("type"), event.get("object")
     if not isinstance(document, dict):
         raise _invalid_response(call, "a watch event has no object")
@@ -310,7 +304,7 @@ def decode_watch_event(call: ApiRequest, line: bytes) -> WatchEvent:
         status = code if isinstance(code, int) else 500
         raise_failure(call, ApiResponse(status, _encoder.encode(document)))
     if what == "BOOKMARK":
-        version = _text(document.get("metadata"), "resourceVersion")
+        version = text_field(document.get("metadata"), "resourceVersion")
         if version is None:
             raise _invalid_response(call, "a bookmark has no resourceVersion")
         return WatchEvent(False, None, version)
@@ -334,10 +328,13 @@ def decode_object(call: ApiRequest, document: Mapping[str, Any]) -> KubernetesOb
     ):
         raise _invalid_response(call, f"it is not a {call.kind.value} of {resource.api_version}")
     metadata = document.get("metadata")
-    uid, version = _text(metadata, "uid"), _text(metadata, "resourceVersion")
+    uid, version = text_field(metadata, "uid"), text_field(metadata, "resourceVersion")
     if uid is None or version is None:
         raise _invalid_response(call, "it has no uid or no resourceVersion")
-    if (_text(metadata, "namespace"), _text(metadata, "name")) != (call.namespace, call.name):
+    if (text_field(metadata, "namespace"), text_field(metadata, "name")) != (
+        call.namespace,
+        call.name,
+    ):
         raise _invalid_response(call, "it is not the requested object")
     payload: dict[str, JsonValue] | None = document.get(resource.payload_key, {})
     if not isinstance(payload, dict | None):
@@ -351,12 +348,12 @@ def decode_object(call: ApiRequest, document: Mapping[str, Any]) -> KubernetesOb
 
 def raise_failure(call: ApiRequest, answer: ApiResponse) -> NoReturn:
     """Raise the `KubernetesError` subclass that matches an unsuccessful response."""
-    status, said = answer.status, _error_message(answer.body)
+    status, said = answer.status, error_message(answer.body)
     what = f"The API server returned {status} for the {call}: {said}"
     if status == 409 or (status == 404 and call.verb == "update"):
         raise KubernetesConflict(what)
     if status == 429:
-        raise KubernetesThrottled(what, _parse_retry_after(answer.retry_after))
+        raise KubernetesThrottled(what, parse_retry_after(answer.retry_after))
     if status in _TEMPORARY or status >= 500:
         # A write that timed out in the API server's etcd has usually been applied anyway.
         raise (KubernetesOutcomeUnknown if call.writes else KubernetesTemporary)(what)
@@ -377,7 +374,7 @@ def _is_denied_by_rbac(call: ApiRequest, body: bytes) -> bool:
     gives causes, and a webhook gives no details.
     """
     try:
-        details = _parse_json_object(body).get("details")
+        details = parse_json_object(body).get("details")
     except KubernetesInvalidResponse:
         return False
     return (
@@ -417,66 +414,16 @@ def _advice(call: ApiRequest, status: int) -> str:
 def _is_not_found(call: ApiRequest, body: bytes) -> bool:
     """Return whether a 404 body names this object; proxies and unknown paths also return 404."""
     try:
-        document = _parse_json_object(body)
+        document = parse_json_object(body)
     except KubernetesInvalidResponse:
         return False
     details = document.get("details")
     return (
         document.get("kind") == "Status"
         and document.get("reason") == "NotFound"
-        and _text(details, "name") == call.name
-        and _text(details, "kind") == _RESOURCES[call.kind].plural
+        and text_field(details, "name") == call.name
+        and text_field(details, "kind") == _RESOURCES[call.kind].plural
     )
-
-
-def _parse_json_object(body: bytes) -> dict[str, Any]:
-    if len(body) > BYTES_MAX:
-        raise KubernetesInvalidResponse(
-            f"The API server's response is larger than {BYTES_MAX} bytes."
-        )
-    try:
-        return _decoder.decode(body)
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as e:
-        raise KubernetesInvalidResponse(
-            f"The API server's response is not a JSON object: {e}"
-        ) from e
-
-
-def _text(mapping: object, key: str) -> str | None:
-    value = mapping.get(key) if isinstance(mapping, Mapping) else None
-    return value if isinstance(value, str) and value else None
-
-
-def _error_message(body: bytes) -> str:
-    """Return the message of a Status response, or the start of any other response body."""
-    text: str | None = None
-    try:
-        text = _text(_parse_json_object(body), "message")
-    except KubernetesError:
-        text = body[: _MESSAGE_CHARS_MAX * 4].decode("utf-8", "replace")
-    return one_line(text or "") or "nothing."
-
-
-def one_line(text: str) -> str:
-    """Return ``text`` as one printable line of bounded length that ends with a period."""
-    line = " ".join(
-        "".join(c if c.isprintable() else " " for c in text[: _MESSAGE_CHARS_MAX * 2]).split()
-    )
-    if len(line) > _MESSAGE_CHARS_MAX:
-        line = line[: _MESSAGE_CHARS_MAX - 1] + "…"
-    return line if not line or line.endswith((".", "…", "!")) else line + "."
-
-
-def _parse_retry_after(text: str) -> float | None:
-    """Parse a Retry-After value in seconds.
-
-    Dates are ignored: they depend on the server's clock.
-    """
-    try:
-        seconds = float(text)
-    except ValueError:
-        return None
-    return min(seconds, _RETRY_AFTER_S_MAX) if math.isfinite(seconds) and seconds >= 0 else None
 
 
 def _invalid_response(call: ApiRequest, why: str) -> KubernetesInvalidResponse:

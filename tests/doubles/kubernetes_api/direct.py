@@ -15,7 +15,6 @@ import trio
 
 from dnslb.election.kubernetes.codec import (
     ApiRequest,
-    ApiResponse,
     Changes,
     KubernetesObject,
     ObjectKind,
@@ -26,6 +25,7 @@ from dnslb.election.kubernetes.codec import (
     encode_update,
 )
 from dnslb.errors import KubernetesError
+from dnslb.net.kubernetes.api import ApiResponse
 from tests.doubles.kubernetes_api.kinds import CONFIG_MAPS, LEASES, Document, Refused, Resource
 from tests.doubles.kubernetes_api.objects import Objects, read_body
 

@@ -5,19 +5,6 @@ thread. It uses the package's configuration loading (in-cluster, kubeconfig, cre
 connection pool. It does not use the generated models: they drop unknown keys, and turn a MicroTime
 into a `datetime`, which they serialize differently than client-go does.
 
-dnslb needs these RBAC permissions in the namespace given by -k8s-lock-namespace. NAME is
--k8s-lock-name for both kinds:
-
-    apiGroups                resources   resourceNames  verbs
-    coordination.k8s.io      leases      NAME           get, list, watch, update
-    coordination.k8s.io      leases                     create
-    (core, "")               configmaps  NAME           get, list, watch, update
-    (core, "")               configmaps                 create
-
-`create` cannot be limited to a name, because the server authorizes it before reading the body. It
-is not needed if both objects already exist. `list` and `watch` name the object in a field selector,
-as a rule with resourceNames requires. Nothing is deleted or patched, and no other object is read.
-
 Each request is sent once, and redirects are not followed. No error contains a credential. Every
 response is limited in size and time.
 """
@@ -50,20 +37,6 @@ from urllib3.exceptions import (
 from urllib3.util.ssl_ import create_urllib3_context, resolve_cert_reqs
 
 from dnslb import __version__
-from dnslb.election.kubernetes.codec import (
-    BYTES_MAX,
-    ApiRequest,
-    ApiResponse,
-    one_line,
-    raise_failure,
-)
-from dnslb.election.kubernetes.error_advice import (
-    captured_root_log,
-    credentials_advice,
-    describe_plugin_failure,
-    is_about_plugin,
-)
-from dnslb.election.kubernetes.threads import CancellableCall
 from dnslb.errors import (
     ConfigError,
     DnslbError,
@@ -74,6 +47,14 @@ from dnslb.errors import (
 )
 from dnslb.net.clock import boot_s
 from dnslb.net.http.proxy import proxy_for
+from dnslb.net.kubernetes.api import BYTES_MAX, ApiResponse, Request, one_line
+from dnslb.net.kubernetes.credentials import (
+    captured_root_log,
+    credentials_advice,
+    describe_plugin_failure,
+    is_about_plugin,
+)
+from dnslb.net.kubernetes.threads import CancellableCall
 from dnslb.net.tls import trust_as_curl_does
 
 # Keep this logger name, although it differs from the module path: JSON logs show it.
@@ -106,16 +87,22 @@ class ApiServerConnection:
 
     ``kubeconfig`` is None inside a pod, where the environment gives the server's address and the
     ``service_account`` directory holds the token and CA certificate. Raises `ConfigError` if the
-    configuration is unusable.
+    configuration is unusable; ``outside_pod`` is that error's advice if no service account exists.
     """
 
-    def __init__(self, kubeconfig: Path | None, service_account: Path = SERVICE_ACCOUNT) -> None:
+    def __init__(
+        self,
+        kubeconfig: Path | None,
+        service_account: Path = SERVICE_ACCOUNT,
+        outside_pod: str = "Outside a pod, set --k8s-kubeconfig.",
+    ) -> None:
         self._configuration = configuration = Configuration()
         configuration.socket_options = _SOCKET_OPTIONS
         # Ignore the kubernetes package's proxy detection; dnslb's own `proxy_for` is applied below.
         configuration.proxy, configuration.no_proxy = None, ""
         self._kubeconfig = kubeconfig
         self._where = f"The kubeconfig {kubeconfig}" if kubeconfig else _POD
+        self._outside_pod = outside_pod
         self._lock = threading.Lock()
         self._trouble = ""
         try:
@@ -160,7 +147,7 @@ class ApiServerConnection:
         self._pool.clear()
 
     def request(
-        self, call: ApiRequest, body: bytes | None, cancellable: CancellableCall
+        self, call: Request, body: bytes | None, cancellable: CancellableCall
     ) -> ApiResponse:
         """Send one request and return the complete response.
 
@@ -170,7 +157,7 @@ class ApiServerConnection:
         with _translate_errors(call), self._send(call, call.target, body, cancellable) as response:
             return _read_response(call, response, cancellable)
 
-    def open_watch(self, call: ApiRequest, since: str, cancellable: CancellableCall) -> WatchLines:
+    def open_watch(self, call: Request, since: str, cancellable: CancellableCall) -> WatchLines:
         """Open a watch from resource version ``since``. Raises the same errors as any read."""
         query = urlencode(
             {
@@ -184,7 +171,7 @@ class ApiServerConnection:
             response = self._send(call, f"{call.target}&{query}", None, cancellable)
             if response.status != 200:
                 with response:
-                    raise_failure(call, _read_response(call, response, cancellable))
+                    call.raise_failure(_read_response(call, response, cancellable))
             # The headers arrived within the caller's deadline; from here on, long idle periods are
             # normal.
             if isinstance(connection := response.connection, _SocketKeeper):
@@ -194,7 +181,7 @@ class ApiServerConnection:
             return stream
 
     def _send(
-        self, call: ApiRequest, target: str, body: bytes | None, cancellable: CancellableCall
+        self, call: Request, target: str, body: bytes | None, cancellable: CancellableCall
     ) -> urllib3.BaseHTTPResponse:
         try:
             headers = self._headers()
@@ -235,6 +222,9 @@ class ApiServerConnection:
                 if setting["in"] == "header" and len(str(setting["value"] or "").split()) > 1:
                     headers[setting["key"]] = str(setting["value"]).strip()
         self._warn_plugin_failure(words)
+        if not all(value.isprintable() for value in headers.values()):
+            # The error with which `http.client` rejects such a header would quote the token.
+            raise ConfigError("its token contains a line break or another control character")
         return headers
 
     def _warn_plugin_failure(self, words: list[str]) -> None:
@@ -257,7 +247,7 @@ class ApiServerConnection:
                 f"{self._where} provided no credentials. "
                 f"{credentials_advice(self._kubeconfig, [said])}"
             )
-        hint = "" if self._kubeconfig else " Outside a pod, set --k8s-kubeconfig."
+        hint = "" if self._kubeconfig else f" {self._outside_pod}"
         return f"{self._where} cannot be used: {_describe_config_error(error)}{hint}"
 
 
@@ -313,7 +303,7 @@ def _install_connection_classes(manager: urllib3.PoolManager) -> urllib3.PoolMan
 class WatchLines:
     """The raw lines of one watch response. Only one thread at a time may read them."""
 
-    def __init__(self, call: ApiRequest, response: urllib3.BaseHTTPResponse) -> None:
+    def __init__(self, call: Request, response: urllib3.BaseHTTPResponse) -> None:
         self._call = call
         self._response = response
         self._rest = b""
@@ -384,7 +374,7 @@ def _describe_config_error(error: Exception) -> str:
 
 
 def _read_response(
-    call: ApiRequest, response: urllib3.BaseHTTPResponse, cancellable: CancellableCall
+    call: Request, response: urllib3.BaseHTTPResponse, cancellable: CancellableCall
 ) -> ApiResponse:
     parts: list[bytes] = []
     size = 0
@@ -405,7 +395,7 @@ def _read_response(
 
 
 @contextmanager
-def _translate_errors(call: ApiRequest) -> Iterator[None]:
+def _translate_errors(call: Request) -> Iterator[None]:
     """Convert network and HTTP exceptions into the matching `KubernetesError`."""
     try:
         yield
@@ -420,7 +410,7 @@ def _translate_errors(call: ApiRequest) -> Iterator[None]:
         _raise_unreachable(call, e)
 
 
-def _raise_unreachable(call: ApiRequest, error: Exception) -> NoReturn:
+def _raise_unreachable(call: Request, error: Exception) -> NoReturn:
     # urllib3 also classifies a refused connection or a failed DNS lookup as a timeout.
     was_sent = not isinstance(error, NewConnectionError | ConnectTimeoutError)
     is_late = isinstance(error, LateError) and not isinstance(error, NewConnectionError)

@@ -1,0 +1,96 @@
+"""Requests to the Kubernetes API server and its responses, for any kind of object. No I/O."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping
+from typing import Any, NamedTuple, NoReturn, Protocol
+
+import msgspec
+
+from dnslb.errors import KubernetesError, KubernetesInvalidResponse
+
+BYTES_MAX = 4 * 1024 * 1024
+"""The response size limit. A ConfigMap holds at most 1 MiB, which JSON escapes can double."""
+_MESSAGE_CHARS_MAX = 400
+_RETRY_AFTER_S_MAX = 3600.0
+_decoder = msgspec.json.Decoder(dict[str, Any])
+
+
+class ApiResponse(NamedTuple):
+    """An HTTP response from the API server."""
+
+    status: int
+    body: bytes
+    retry_after: str = ""
+    """The Retry-After header, or "" if absent."""
+
+
+class Request(Protocol):
+    """One API request. Its `str` describes the request for messages, and is safe to log."""
+
+    @property
+    def verb(self) -> str:
+        """The RBAC name of the operation, such as "list"."""
+
+    @property
+    def writes(self) -> bool: ...
+
+    @property
+    def target(self) -> str:
+        """The URL path and query. A watch needs a query, to which it appends its parameters."""
+
+    def raise_failure(self, answer: ApiResponse) -> NoReturn:
+        """Raise the `KubernetesError` subclass that matches an unsuccessful response."""
+
+
+def parse_json_object(body: bytes) -> dict[str, Any]:
+    """Parse a response body. Raises `KubernetesInvalidResponse` unless it is a JSON object."""
+    if len(body) > BYTES_MAX:
+        raise KubernetesInvalidResponse(
+            f"The API server's response is larger than {BYTES_MAX} bytes."
+        )
+    try:
+        return _decoder.decode(body)
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as e:
+        raise KubernetesInvalidResponse(
+            f"The API server's response is not a JSON object: {e}"
+        ) from e
+
+
+def text_field(mapping: object, key: str) -> str | None:
+    """Return the non-empty string under ``key`` of a JSON object, or None."""
+    value = mapping.get(key) if isinstance(mapping, Mapping) else None
+    return value if isinstance(value, str) and value else None
+
+
+def error_message(body: bytes) -> str:
+    """Return the message of a Status response, or the start of any other response body."""
+    text: str | None = None
+    try:
+        text = text_field(parse_json_object(body), "message")
+    except KubernetesError:
+        text = body[: _MESSAGE_CHARS_MAX * 4].decode("utf-8", "replace")
+    return one_line(text or "") or "nothing."
+
+
+def one_line(text: str) -> str:
+    """Return ``text`` as one printable line of bounded length that ends with a period."""
+    line = " ".join(
+        "".join(c if c.isprintable() else " " for c in text[: _MESSAGE_CHARS_MAX * 2]).split()
+    )
+    if len(line) > _MESSAGE_CHARS_MAX:
+        line = line[: _MESSAGE_CHARS_MAX - 1] + "…"
+    return line if not line or line.endswith((".", "…", "!")) else line + "."
+
+
+def parse_retry_after(text: str) -> float | None:
+    """Parse a Retry-After value in seconds.
+
+    Dates are ignored: they depend on the server's clock.
+    """
+    try:
+        seconds = float(text)
+    except ValueError:
+        return None
+    return min(seconds, _RETRY_AFTER_S_MAX) if math.isfinite(seconds) and seconds >= 0 else None

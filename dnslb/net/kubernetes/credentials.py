@@ -1,0 +1,124 @@
+"""Advice for the operator when a kubeconfig provides no credentials.
+
+For a credential plugin, only the command name and the way it failed are shown. Its arguments,
+environment and output may contain secrets.
+"""
+
+from __future__ import annotations
+
+import logging
+import re
+import threading
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+
+from dnslb.net.kubernetes.api import one_line
+
+_ENDED = re.compile(r"(?:exec|cmd-path): process returned (-?\d+)")
+_NOT_STARTED = re.compile(r"\[Errno \d+\] ([A-Za-z ]+)")
+_BY_HAND = "Run it manually, with the same user, arguments and environment as dnslb"
+
+
+class _RootLogCapture(threading.local):
+    """A per-thread logging filter that captures and suppresses the root logger's messages."""
+
+    words: list[str] | None = None
+    """The captured messages, or None while this thread is not capturing."""
+
+    def filter(self, record: logging.LogRecord) -> bool:
+        if self.words is None:
+            return True
+        self.words.append(record.getMessage())
+        return False
+
+
+_capture = _RootLogCapture()
+# Attach the filter to the root logger, not to its handlers, so that it does not capture records
+# that propagate from dnslb's own loggers.
+logging.getLogger().addFilter(_capture.filter)
+
+
+@contextmanager
+def captured_root_log() -> Iterator[list[str]]:
+    """Capture and suppress the messages that this thread sends to the root logger."""
+    words: list[str] = []
+    before, _capture.words = _capture.words, words
+    try:
+        yield words
+    finally:
+        _capture.words = before
+
+
+def describe_plugin_failure(words: list[str]) -> str:
+    """Describe how a credential plugin failed, without its output; "" if nothing was logged."""
+    if not words:
+        return ""
+    text = words[-1]
+    if ended := _ENDED.match(text):
+        return f"it exited with {ended[1]}"
+    if not_started := _NOT_STARTED.match(text):
+        return f"it could not be started ({not_started[1].strip()})"
+    return "its output is invalid"
+
+
+def is_about_plugin(text: str) -> bool:
+    """Return whether an error from the `kubernetes` package may quote a plugin's output."""
+    return text.startswith(("exec:", "cmd-path:"))
+
+
+def credentials_advice(kubeconfig: Path, words: list[str]) -> str:
+    """Return a sentence that explains why the kubeconfig gave no credentials, and what to do."""
+    user = _user(kubeconfig)
+    why = describe_plugin_failure(words)
+    if command := _command(user):
+        became = f": {why}" if why else ""
+        return f"Its credential plugin {command} failed{became}. {_BY_HAND}, and check its output."
+    if "exec" in user:
+        return "It configures a credential plugin (`exec`) without a `command`."
+    if "auth-provider" in user:
+        name = one_line(str(_mapping(user["auth-provider"]).get("name", ""))).rstrip(".")
+        return (
+            f"Its auth-provider {name} failed; test it with `kubectl --kubeconfig {kubeconfig} "
+            "get lease`, or replace it with an exec plugin."
+        )
+    return (
+        "Give the user in its current context a token, a client certificate (for https), a "
+        "username and password, or a credential plugin."
+    )
+
+
+def _command(user: Mapping[str, object]) -> str:
+    """Return the user's exec or auth-provider command without its arguments, or "" if none."""
+    provider = _mapping(user.get("auth-provider"))
+    for text in (
+        _mapping(user.get("exec")).get("command"),
+        _mapping(provider.get("config")).get("cmd-path"),
+    ):
+        if isinstance(text, str) and text.split():
+            return one_line(text.split()[0]).rstrip(".")
+    return ""
+
+
+def _user(kubeconfig: Path) -> Mapping[str, object]:
+    """Return the user entry of the kubeconfig's current context, or {} if it cannot be found."""
+    import yaml  # noqa: PLC0415 - lazy: seldom needed
+
+    try:
+        whole = _mapping(yaml.safe_load(kubeconfig.read_text(encoding="utf-8")))
+    except (OSError, ValueError, RecursionError, yaml.YAMLError):
+        # Loading the client configuration reports this error, so it can be ignored here.
+        return {}
+    context = _named(whole.get("contexts"), whole.get("current-context"), "context")
+    return _named(whole.get("users"), context.get("user"), "user")
+
+
+def _named(items: object, name: object, key: str) -> Mapping[str, object]:
+    for item in items if isinstance(items, list) else ():
+        if _mapping(item).get("name") == name:
+            return _mapping(item[key]) if key in item else {}
+    return {}
+
+
+def _mapping(value: object) -> Mapping[str, object]:
+    return value if isinstance(value, Mapping) else {}

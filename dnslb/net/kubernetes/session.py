@@ -1,0 +1,170 @@
+"""Async access to a Kubernetes API server, for the election and for endpoint discovery.
+
+The underlying calls block, so they run in a bounded number of threads. Once its caller has been
+cancelled, a thread sends no further request, and its response is discarded.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from functools import partial
+from importlib.util import find_spec
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import trio
+
+from dnslb.errors import ConfigError, KubernetesRefusal
+from dnslb.net.clock import mono_s
+from dnslb.net.kubernetes.api import ApiResponse, Request
+from dnslb.net.kubernetes.threads import CancellableCall, cancellable_call, run_in_thread
+
+if TYPE_CHECKING:
+    from dnslb.net.kubernetes.connection import ApiServerConnection, WatchLines
+
+CALLS_MAX = 8
+"""The limit on threads making API calls, including those whose caller was cancelled."""
+WATCHES_MAX = 4
+_LASTING_S = 5.0
+"""A watch that ends within this many seconds counts as failed, not as timed out normally."""
+
+
+class ApiSession:
+    """Sends requests through a blocking `ApiServerConnection`, in worker threads.
+
+    ``connect`` is a blocking function that loads the client configuration and may raise
+    `ConfigError`. A request that gets a 401 had no effect, and is repeated once with freshly loaded
+    credentials: tokens and certificates get rotated, and the `kubernetes` package does not reload
+    every kind.
+    """
+
+    def __init__(self, connect: Callable[[], ApiServerConnection]) -> None:
+        self._connect = connect
+        self._connection: ApiServerConnection | None = None
+        self._loading = trio.Lock()
+        self._calls = trio.CapacityLimiter(CALLS_MAX)
+        self._watches = trio.CapacityLimiter(WATCHES_MAX)
+
+    @property
+    def threads_busy(self) -> int:
+        """The number of threads in calls and watches, including those of cancelled callers."""
+        return int(self._calls.borrowed_tokens + self._watches.borrowed_tokens)
+
+    async def connected(self) -> ApiServerConnection:
+        """Return the connection, loading its configuration if necessary. Raises `ConfigError`."""
+        async with self._loading:
+            if self._connection is None:
+                self._connection = await run_in_thread(
+                    self._connect, self._calls, cancellable_call()
+                )
+            return self._connection
+
+    def disconnect(self) -> None:
+        """Close the connection. The next request loads the client configuration again."""
+        if self._connection is not None:
+            self._discard(self._connection)
+
+    async def request(self, call: Request, body: bytes | None = None) -> ApiResponse:
+        """Send a request and return its response, whatever the status. Raises `KubernetesError`."""
+        connection = await self._connected_for(call)
+        cancellable = cancellable_call()
+        ask = partial(connection.request, call, body, cancellable)
+        answer = await run_in_thread(ask, self._calls, cancellable)
+        if answer.status == 401:
+            self._discard(connection)
+            connection = await self._connected_for(call)
+            ask = partial(connection.request, call, body, cancellable)
+            answer = await run_in_thread(ask, self._calls, cancellable)
+        return answer
+
+    async def open_watch(self, call: Request, since: str) -> WatchStream:
+        """Open a watch from resource version ``since``. Raises `KubernetesError`."""
+        connection = await self._connected_for(call)
+        try:
+            return await self._open_watch(connection, call, since)
+        except KubernetesRefusal as refusal:
+            if refusal.status != 401:
+                raise
+        self._discard(connection)
+        return await self._open_watch(await self._connected_for(call), call, since)
+
+    async def _open_watch(
+        self, connection: ApiServerConnection, call: Request, since: str
+    ) -> WatchStream:
+        cancellable = cancellable_call()
+        follow = partial(connection.open_watch, call, since, cancellable)
+        lines = await run_in_thread(follow, self._watches, cancellable)
+        return WatchStream(lines, cancellable, self._watches)
+
+    async def _connected_for(self, call: Request) -> ApiServerConnection:
+        try:
+            return await self.connected()
+        except ConfigError as error:
+            raise KubernetesRefusal(f"The {call} was not sent: {error}") from error
+
+    def _discard(self, connection: ApiServerConnection) -> None:
+        if self._connection is connection:
+            self._connection = None
+        connection.close()
+
+
+class WatchStream:
+    """One open watch request, read as a sequence of lines with one event each."""
+
+    def __init__(
+        self, stream: WatchLines, cancellable: CancellableCall, limiter: trio.CapacityLimiter
+    ) -> None:
+        self._stream = stream
+        self._cancellable = cancellable
+        self._limiter = limiter
+        self._lines: deque[bytes] = deque()
+        self._since = mono_s()
+
+    @property
+    def is_long_lived(self) -> bool:
+        """Whether the stream has been open long enough for its end to count as a normal timeout."""
+        return mono_s() - self._since >= _LASTING_S
+
+    async def next_line(self) -> bytes | None:
+        """Return the next event as JSON, or None at the end of the stream."""
+        while not self._lines:
+            lines = await run_in_thread(self._stream.next_lines, self._limiter, self._cancellable)
+            if lines is None:
+                return None
+            self._lines.extend(lines)
+        return self._lines.popleft()
+
+    def close(self) -> None:
+        self._cancellable.abandon()
+
+
+def is_installed() -> bool:
+    """Return whether the `kubernetes` package is installed; dnslb's Debian package omits it."""
+    return find_spec("kubernetes") is not None
+
+
+def require_package(feature: str) -> None:
+    """Raise `ConfigError` if the `kubernetes` package, which ``feature`` needs, is missing."""
+    if not is_installed():
+        raise ConfigError(
+            f"{feature} needs the Python package kubernetes. If you installed dnslb "
+            "from a Debian package, also install dnslb-kubernetes; otherwise run: pip install "
+            "kubernetes"
+        )
+
+
+def connector(kubeconfig: Path | None) -> Callable[[], ApiServerConnection]:
+    """Return the blocking ``connect`` function for the election's `ApiSession`.
+
+    The slow import of the `kubernetes` package happens in the thread that connects. Raises
+    `ConfigError` if the package is not installed.
+    """
+    require_package("Kubernetes election")
+
+    def connect() -> ApiServerConnection:
+        from dnslb.net.kubernetes.connection import ApiServerConnection  # noqa: PLC0415 - lazy
+
+        return ApiServerConnection(kubeconfig)
+
+    return connect
