@@ -122,9 +122,9 @@ class MonitorListStore(Protocol):
         """Wait until the stored list is known to be missing or to differ from ``monitors``."""
 
     async def prepare(self, monitors: MonitorList) -> PreparedMonitorListWrite | None:
-        """Read the stored list and prepare its update; return None if it is already up to date.
+        """Read the stored monitor list, and prepare the write that replaces it with ``monitors``.
 
-        Raises `SourceError`.
+        Returns None if the list is already up to date. Raises `SourceError`.
         """
 
 

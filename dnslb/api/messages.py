@@ -237,7 +237,7 @@ class Status(TypedDict):
     at: str
     revision: int
     cluster_id: str | None
-    """Null for a standalone instance."""
+    """The id of the cluster; null for a standalone instance."""
     socket: str
     endpoints: EndpointCounts
     published_addresses: int
@@ -448,14 +448,16 @@ class Why(TypedDict):
     Present only if they differ from ``published``.
     """
     alone: NotRequired[str]
-    """The name to use in a command that should affect only this provider.
+    """The ``name@provider`` form with which a command affects this load balancer only.
 
-    Present if ``name`` matches several.
+    Present only if ``name`` by itself matches load balancers at several providers.
     """
     blockers: NotRequired[list[str]]
     """Each reason why the name cannot fail over, with its fix; missing if none is known."""
     notes: NotRequired[list[str]]
-    """Checks that pass without reaching the application, with the fix; missing if none do."""
+    """One note, with a fix, for each health check that passes without reaching the application, for
+    example because a cache responds. Omitted if there are none.
+    """
 
 
 class CommandRequest(TypedDict):
@@ -512,7 +514,9 @@ class Preview(TypedDict):
     left_out: list[int]
     """Positions of the commands that would be refused."""
     insist: list[int]
-    """Positions of the commands that succeed only with ``insist`` set."""
+    """The positions, in the command list, of the commands that need confirmation (``insist``, or
+    ``--yes``).
+    """
 
 
 class CommandReply(TypedDict):
@@ -546,7 +550,9 @@ class Error(TypedDict):
     error: str
     kind: str
     socket: NotRequired[str]
-    """With "control-socket": the path of the socket to use instead."""
+    """If ``kind`` is "control-socket": the path of the control socket to send the request to
+    instead.
+    """
     leader: NotRequired[Leader]
     """With "not-leader": the member to send the request to."""
 

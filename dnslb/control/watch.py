@@ -150,9 +150,10 @@ class Delta:
         yield b"}\n\n"
 
     def _row_chunks(self, votes: VoteLookup, lbs: list[bytes]) -> Iterator[bytes]:
-        """Yield the delta's ``rows`` field, if any endpoint changed.
+        """Yield, in chunks, the ``rows`` field of a delta event, which holds the endpoints that
+        changed.
 
-        Entries for the ``lbs`` field are appended to ``lbs``.
+        Load balancers that must be sent whole are appended to ``lbs`` instead.
         """
         per_piece = serializers.endpoints_per_chunk(self.new)
         piece: list[bytes] = []

@@ -554,10 +554,11 @@ class Balancer:
     def _record_overrides(
         self, overrides: Sequence[Override | None], standing: frozenset[str]
     ) -> None:
-        """Record the override of each address, for explaining changes.
+        """Record the override of each address, so that DNS changes can name the override that
+        caused them.
 
-        An override that has ended is kept until its effect on DNS is undone, or until the agents'
-        votes agree with it.
+        An override that has ended is remembered until DNS no longer reflects it, or until the
+        agents' votes would have the same effect.
         """
         before, self._orders = self._orders, {}
         ended = self._ended | before

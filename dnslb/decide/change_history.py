@@ -243,7 +243,11 @@ class ChangeHistory:
         self.revision += 1
 
     def _add_failed(self, view: ChangeView) -> None:
-        """Add a failed attempt, replacing the previous one so that retries evict no history."""
+        """Add a failed write attempt to the history, replacing the previous attempt at the same
+        change.
+
+        The history is bounded, so repeated retries would otherwise push out older changes.
+        """
         before = (view.id, "failed", view.attempts - 1)
         self._done = [one for one in self._done if (one.id, one.state, one.attempts) != before]
         self._done.append(view)

@@ -198,8 +198,8 @@ class Controller:
         self._detect_checks(evaluated, now)
         self._gate.refresh(self._agents, self._settings, now)
         is_behind = yield from self._plan(evaluated, now)
-        # Mark the zones that have new verification results as changed only after planning. Those
-        # results never affect a plan, so planning the zones again would be wasted.
+        # Verification results affect the status, but never a plan. Mark their zones as changed only
+        # after planning, so that these zones are not planned again needlessly.
         self._zones.news |= self._sighted
         self._sighted.clear()
         leads = self._lease is not None
@@ -415,11 +415,11 @@ class Controller:
             )
 
     def _request_markers(self, zones: Collection[str]) -> None:
-        """Request the ownership markers of zones that changed externally.
+        """Read the ownership markers of zones that someone else has changed.
 
-        The other writer may have taken over the zone, and that should be known before a failover.
-        Only providers that compare the marker on each write need this; for the others, zone reads
-        include it.
+        Another instance may have taken over such a zone, and dnslb should find that out before it
+        needs to fail over. Only providers with fencing need this extra read; other providers return
+        the marker with every zone read.
         """
         if self._lease is None:
             return
@@ -639,10 +639,10 @@ class Controller:
                 self._zones.invalidate(moved, self._lease.clean_start, now.mono)
 
     def _rebuild_balancers(self, *, is_alike: bool) -> Iterator[None]:
-        """Create, update and remove balancers to match the current settings.
+        """Create, update and remove `Balancer` objects to match the current settings.
 
-        ``is_alike`` means that only the load balancers differ from the previous settings.
-        Unchanged, idle balancers then need no evaluation.
+        ``is_alike`` is true if no setting changed apart from the load balancers. In that case, a
+        load balancer that is unchanged and idle is not evaluated again.
         """
         old, self._balancers = self._balancers, {}
         monitors = self._settings.monitors

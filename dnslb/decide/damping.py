@@ -131,10 +131,10 @@ class FlapDamper:
             self.since_mono = min(now.mono, self.since_mono + seconds)
 
     def settle(self, policy: Policy, published: bool, now: Now) -> float | None:
-        """Put the current state into effect if it has lasted long enough.
+        """Let the voted health state take effect once it has lasted for `up-after` or `down-after`.
 
-        Return the time at which to call again, or None if no transition is pending. An address that
-        is already in DNS counts as healthy as soon as it is up.
+        Returns the time at which to call again, or None if no transition is pending. An address
+        that is already in DNS does not have to wait for `up-after`.
         """
         if self.state == "up":
             if self.settled != "living":
@@ -210,9 +210,10 @@ class FlapDamper:
         return Flaps(0, returned_age_s, max(0.0, mono - self.deaths_mono[-1]), failures=deaths)
 
     def restore(self, flaps: Flaps, older_s: float, mono: float) -> None:
-        """Merge in flap history that was stored ``older_s`` seconds ago.
+        """Merge stored flap history, which is ``older_s`` seconds old, into this address's current
+        history.
 
-        Stored counts are used only where they are at least as high as this process's own.
+        Where the stored and the current flap or failure counts differ, the higher one is kept.
         """
         changed_mono = mono - flaps.changed_age_s - older_s
         unseen = min(flaps.count or flaps.failures, _FAILURES_MAX) - self.recent_failure_count(

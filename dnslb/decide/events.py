@@ -112,7 +112,7 @@ class MarkerClaimEnded:
     failure: Failure | None = None
     """Why the zone's ownership marker could not be claimed; None on success."""
     names: tuple[str, ...] = ()
-    """The names that the marker listed before it was claimed."""
+    """The DNS names that the zone's ownership marker listed before this instance claimed it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -250,7 +250,11 @@ class ReadZone:
     scan: bool = False
     """Whether this is a periodic re-read that nothing waits for, so it may be slow."""
     configured: frozenset[RRsetKey] = frozenset()
-    """The RRsets of all endpoints and fallbacks, if the provider probes its permission for each."""
+    """The RRsets that a failover could write, so that the provider can test its permission for each
+    one.
+
+    Empty if the provider does not test individual RRsets.
+    """
 
 
 @dataclass(frozen=True, slots=True)

@@ -28,9 +28,10 @@ class HeldChange(NamedTuple):
 
     kind: HeldChangeKind
     change: ChangeView
-    """The effect of approving only this change, and the reason for holding it.
+    """The DNS change that approving only this held change would make, with the reason why it is
+    held.
 
-    The ``approve`` and ``drop`` commands take its id.
+    Its id is the argument for ``dnslbctl approve`` and ``dnslbctl drop``.
     """
     addresses: frozenset[str]
     """The addresses that the change is about."""

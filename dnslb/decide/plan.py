@@ -254,8 +254,8 @@ class Planner:
             ):
                 continue
             if key in under_way:
-                # A write to this RRset is in flight, and its recorded intent must not be
-                # overwritten until the write ends.
+                # A write to this RRset is in flight. Its ownership record lists the addresses being
+                # written, and must not be replaced until the write ends.
                 continue
             self.rewrites.note_reverted(key)
             if existing is not None:

@@ -51,7 +51,9 @@ class RepairBackoff:
     def __init__(self) -> None:
         self._streaks: dict[RRsetKey, _EditStreak] = {}
         self._seen: dict[RRsetKey, RRset | None] = {}
-        """The last counted edit of each RRset, kept until that edit is reverted."""
+        """The contents of each RRset after its last external edit, so that the edit is counted only
+        once. The entry is removed when the edit is reverted.
+        """
 
     def note_drift(self, key: RRsetKey, existing: RRset | None, mono: float) -> None:
         """Count a drifted RRset as an edit, unless it has been counted already."""

@@ -47,7 +47,7 @@ class PropagationTracker:
         self._settings = Settings()
         self._expected: dict[str, dict[RRsetKey, ExpectedRRset]] = {}
         self._revisions: dict[str, int] = {}
-        # The zones whose expectations changed since the verifier was last updated.
+        # The zones whose expected records changed since they were last sent to the verifier.
         self._changed: set[str] = set()
         # The zones that the verifier is watching.
         self._watched: set[str] = set()
@@ -195,7 +195,9 @@ class PropagationTracker:
     def record_result(
         self, sighting: VerificationReport, zone: ZoneState | None, now: Now
     ) -> list[ExpectedRRset]:
-        """Record a result from the verifier, and return the expectations that are now fulfilled."""
+        """Record a report from the verifier, and return the RRsets that all name
+        servers now serve.
+        """
         if zone is None or not self._leads:
             return []
         expected = self._expected.get(sighting.zone, {})

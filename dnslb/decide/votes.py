@@ -142,7 +142,10 @@ class VoteDetails(NamedTuple):
     """
 
     def failures(self, index: int) -> list[Reason | None]:
-        """Return the failure seen by each agent that has tried this monitor; None if it is up."""
+        """Return one result for each agent that has tried this monitor's check.
+
+        The result is None if the agent votes up, and otherwise the failure reason that it reported.
+        """
         found = [(v[index], _reason(report, self.monitors, index)) for v, report in self.fresh]
         return [
             None if vote == UP else reason
@@ -323,10 +326,10 @@ class AgentTracker:
         return votes
 
     def _update_anchor_state(self, agent: _AgentState) -> None:
-        """Update whether an agent reaches its anchors; one that does not would vote everything
-        down.
+        """Update whether an agent can reach any of its anchors.
 
-        If it has not checked them yet, as after a reload, its previous state stays.
+        An agent that cannot has probably lost its network, and would vote every endpoint down. If
+        the agent has not checked its anchors yet, as after a reload, its previous state is kept.
         """
         if self._anchors:
             votes = self._votes_of(agent)

@@ -143,9 +143,10 @@ class OutageTracker:
             del self._losses[lb]
 
     def to_stored(self, now: Now) -> dict[Member, float]:
-        """Return how long ago each withdrawal and total outage began, in seconds, for storing.
+        """Return, for the state store, the seconds since each address was withdrawn as unhealthy.
 
-        Entries that are too old to matter are dropped.
+        The result also has the age of each load balancer's total outage. Entries older than
+        `LOST_S_MAX` are dropped.
         """
         mono = now.mono
         if self._oldest_mono < mono - LOST_S_MAX:
@@ -257,8 +258,9 @@ class _LimitWindow:
         name = plain_name(lb)
         more = published - self.sizes[name]
         if more > 0:
-            # A window loaded from the store has one combined total for the names without
-            # withdrawals. That total may already include this name, so do not count it twice.
+            # In a time window that was loaded from the store, the addresses of all names without
+            # withdrawals are counted together under `_OTHERS`. That count may include this name, so
+            # move its addresses from there instead of counting them twice.
             known = min(more, self.sizes[_OTHERS])
             self.sizes[_OTHERS] -= known
             self.sizes[name] += more
@@ -342,11 +344,12 @@ class WithdrawalGuard:
         now: Now,
         held: dict[RRsetKey, frozenset[str]],
     ) -> Iterator[None]:
-        """Count the allowed withdrawals against the window, and put the others in ``held``.
+        """Count the withdrawals that fit within the current time window's limits, and add the rest
+        to ``held``.
 
-        ``published`` has the number of addresses in DNS per load balancer, on which a new window's
-        limits are based. This is a generator, since thousands of withdrawals would block the event
-        loop.
+        ``published`` has each load balancer's number of addresses in DNS, from which the limits of
+        a new window are computed. This is a generator because handling thousands of withdrawals at
+        once would block the event loop.
         """
         if self._window and now.mono - self._window.opened_mono >= settings.window_s:
             self._window = None
@@ -595,9 +598,9 @@ class StartupGate:
 
     @property
     def is_waiting(self) -> bool:
-        """Whether the gate is waiting for the agents to check all endpoints.
+        """Whether writes or withdrawals are blocked until the agents have checked all endpoints.
 
-        A further stall of the event loop does not restart that wait.
+        If the event loop stalls again during this wait, the wait does not start over.
         """
         return self._stalled_mono is not None or not self._opened
 

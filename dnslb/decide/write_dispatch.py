@@ -351,8 +351,10 @@ class WriteDispatcher:
             self._replanned.clear()
 
     def _is_in_sync(self, balancer: Balancer) -> bool:
-        """Return whether a load balancer needs no planning: DNS matches, is owned, and has no
-        holds.
+        """Return whether a load balancer needs no planning.
+
+        That is the case if its DNS records are as desired, dnslb owns them, and no change to them
+        is held.
         """
         name = balancer.lb.name
         zone = self._zones.by_name.get(self._zones.of_owner.get(name, ""))
@@ -443,11 +445,13 @@ class WriteDispatcher:
     def _apply_guard(
         self, drafts: list[ZoneDraft], inputs: PlanningInputs, *, is_whole: bool
     ) -> Generator[None, None, tuple[list[ZoneDraft], KeptAddresses]]:
-        """Apply the withdrawal limit; return the drafts that can be finished, and the addresses
-        that must stay in DNS.
+        """Apply the withdrawal limit to the zones' draft plans.
 
-        The guard must see all withdrawals of a failure together, however many zones it affects.
-        ``is_whole`` means that all are known; until then, zones with new withdrawals wait.
+        Returns the drafts that can be finished now, and the addresses that must stay in DNS.
+
+        One failure can cause withdrawals in many zones, and the guard must judge them together.
+        ``is_whole`` is true once the withdrawals of all zones are known. Until then, zones with new
+        withdrawals wait.
         """
         others: list[Withdrawal] = []
         if is_whole:
@@ -484,7 +488,11 @@ class WriteDispatcher:
         return {zone for zone in found if zone is not None}
 
     def _pop_durable(self, unevaluated: WorkQueue, now: Now) -> list[_ReadyPlan]:
-        """Remove and return the ready plans whose intent is durable, at most one pass's worth."""
+        """Remove and return the plans that can be sent because their intended changes are durably
+        stored.
+
+        At most `_WORK_PER_PASS` plans are returned.
+        """
         committed = self._store.decisions.committed
         # Plans are in the order in which they were made, so the durable ones come first.
         oldest = islice(self._ready.values(), _WORK_PER_PASS)
@@ -543,9 +551,9 @@ class WriteDispatcher:
             decisions.set_owned(change.key, owned)
         before = self._replanned.pop(zone.name, None)
         if before is not None and before.has_same_changes(changes):
-            # The changes are the same as before, so keep the time at which they were decided. A
-            # later time would require another round of Raft heartbeats to confirm the lease
-            # (`safety.md` 1.8).
+            # The new plan has the same changes as the one that it replaces, so keep the earlier
+            # decision time. With a later time, the write would have to wait for another Raft
+            # heartbeat to confirm the lease (`safety.md` 1.8).
             now = before.made
         # Wait for the current state version, which includes both the write's intent and the
         # withdrawals that the guard counted for it.

@@ -72,7 +72,10 @@ class HandoverPolicy:
         self._last_handover_mono = mono
 
     def record_attempt(self, member: str, mono: float) -> None:
-        """Record the start of a handover to ``member``. The backoff applies even if it fails."""
+        """Record the start of a leadership handover to ``member``.
+
+        The wait before the next handover applies even if this one fails.
+        """
         self.record_handover(0, mono)
         # Drop old entries, because a Kubernetes replica has a new identity after each restart.
         recent = {one: at for one, at in self._tried_mono.items() if mono - at < _CALM_S}

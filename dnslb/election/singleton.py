@@ -271,8 +271,9 @@ RUNS_MAX = 64
 A copy of the directory that is used for more runs than this is mistaken for an earlier run.
 """
 MIRROR_AFTER_S = 0.1
-"""The delay before a change is mirrored to the second slot, so that the next change need not wait
-for it.
+"""How long to wait before copying a stored change to the state file's other slot.
+
+The delay keeps a change that follows immediately from having to wait for the copy.
 """
 
 

@@ -135,7 +135,10 @@ class JournalArchive:
         return reader.timelines
 
     def term_at(self, wall: float) -> int | None:
-        """Return the term of the latest leader that the process knew at ``wall``, or None."""
+        """Return the term of the last leader election that dnslb had logged by time ``wall``.
+
+        Returns None if the process that was running at that time had not logged any election yet.
+        """
         files = [file for file in all_files(self.directory) if file.began.wall <= wall]
         for file in reversed(files):
             terms = [

@@ -281,6 +281,10 @@ class ReconstructedState:
 
 
 def _zone(sighting: VerificationReport) -> ZoneView:
-    """Build a zone view with only the name servers' responses; the rest is not recorded."""
+    """Build a zone's status from a verification report.
+
+    Only the name servers' responses are filled in, because the journal does not record the other
+    fields.
+    """
     answered = dict(sighting.answered)
     return ZoneView(sighting.zone, None, None, False, 0, None, None, answered=answered)

@@ -77,9 +77,10 @@ class VoteMapper:
         self.monitors = monitors
         self._of: MonitorList | None = None
         self._places: list[int | None] | None = None
-        """For each target monitor, its index in the report's list.
+        """For each monitor in ``monitors``, its index in the report's monitor list, or None if it
+        is absent.
 
-        None if both lists match exactly.
+        The whole attribute is None if the two lists are identical.
         """
 
     def __call__(self, report: Report) -> Report:

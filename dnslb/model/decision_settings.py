@@ -69,9 +69,9 @@ class ProviderSettings:
     unverified: str | None = "verification is off"
     """Why changes are not verified against the name servers; None if they are."""
     place: str = ""
-    """A digest of the write destination and owner id.
+    """A digest of the owner id and of the server or account that this provider writes to.
 
-    Stored record ownership is valid only for it.
+    The stored list of records that dnslb owns is valid only as long as this digest stays the same.
     """
     guesses: bool = False
     """Whether the verifier has to guess which name servers to query."""

@@ -31,7 +31,9 @@ VOTE_WORDS: tuple[VerdictState, ...] = ("unknown", "up", "down")
 STALL_S = 0.1
 """The event loop counts as stalled if it is blocked for longer than this (`safety.md` 3.2)."""
 LONG_STALL_S = 2.0
-"""After a stall of this length, reports received before it may be outdated."""
+"""If the event loop stalls for this long, the health reports received before the stall may be
+outdated.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,8 +50,9 @@ class Report:
     """When this instance received the report; ``arrived_wall`` is the same instant."""
     arrived_wall: float
     reasons: Mapping[int, Reason] = field(default_factory=dict)
-    """By monitor index: why the vote is not up or, if it is up, why the last check failed or
-    warned.
+    """By monitor index, the reason why the agent does not vote up.
+
+    A monitor that is still up has an entry if its latest check failed or gave a warning.
     """
     complete: bool = True
     """Whether the agent has checked each of its monitors at least once."""

@@ -18,7 +18,10 @@ calls.
 PROBE_SHARE = 0.1
 """The fraction of each rate limit that the probes of all followers together may use."""
 _BURST = 0.2
-"""The part of a share that may be used at once. The rest is spread over the limit's window."""
+"""The fraction of an API call budget that may be spent in one burst.
+
+The rest is spread over the rate limit's time window.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,7 +111,7 @@ class RoutineBudget:
         return all(bucket.tokens(Cost(calls)) <= bucket.burst for bucket in self._buckets)
 
     def interval_s(self, cost: Cost) -> float:
-        """Return how long the budget takes to earn ``cost``."""
+        """Return the seconds that the budget needs to refill by ``cost``."""
         return max((b.tokens(cost) * b.token_s for b in self._buckets), default=0.0)
 
     def spend(self, cost: Cost, mono: float) -> None:

@@ -67,7 +67,10 @@ class Reason(NamedTuple):
 
     kind: ReasonKind
     detail: str = ""
-    """Free text that directly follows the text of the kind, with its own leading separator."""
+    """Free text that is appended to the standard text for ``kind``.
+
+    It includes any leading separator, such as ": ".
+    """
     status: int = 0
     """The HTTP status code, for ``status`` and ``external-redirect``."""
     leads_to: str = ""

@@ -157,7 +157,10 @@ class Plan:
     term: int
     """The term of the lease under which the plan was made."""
     basis: object = None
-    """The `ZoneReading.basis` that the plan relies on, for providers that compare whole zones."""
+    """The version of the zone that the plan was made for (`ZoneReading.basis`).
+
+    Providers that compare whole zones use it to detect a concurrent change.
+    """
     made_boot: float = field(default=math.inf, compare=False, repr=False)
     """When the plan was made, on the boot clock; infinite if unknown."""
 

@@ -55,7 +55,9 @@ class AlertFacts(NamedTuple):
     server: str = ""
     """Host and port of the DNS server that does not respond."""
     command: str = ""
-    """The command to run on another member."""
+    """A shell command that the operator should run on another cluster member to resolve
+    the alert.
+    """
     provider_error: str = ""
     """The provider's error, verbatim. It is opaque, and only links alerts with the same cause."""
 
@@ -135,7 +137,10 @@ class EndpointView(NamedTuple):
     monitor_index: int | None
     """The index of the endpoint's monitor in the agents' reports; None if it is not in the list."""
     settles_wall: float | None = None
-    """When ``counts_as`` will change to match the health state, if that holds; None if it matches.
+    """When the effective state (``counts_as``) will follow the voted health state, if the votes
+    stay the same.
+
+    None if the two states already agree.
     """
     asks: str = ""
     """For an auto-detected check, the URL that it requests, written as a client would enter it."""

@@ -27,7 +27,11 @@ class ZoneHolder(NamedTuple):
 
 
 Naming = Mapping[str, ZoneHolder]
-"""The holder of each zone and its subzones; "" is the default. Empty without named providers."""
+"""Maps each zone to the provider whose names in it have no ``@provider`` suffix.
+
+An entry also covers subzones, and the key "" covers all other zones. The mapping is empty if the
+configuration has no named providers.
+"""
 
 
 class ProviderIdentity(Protocol):

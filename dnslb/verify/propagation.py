@@ -323,7 +323,9 @@ class ServerWatch:
         return min((*self.missing.values(), *replaced), key=attrgetter("applied_mono"))
 
     def pause_s(self, mono: float, timeout_s: float, jitter: float) -> float:
-        """Return the delay before the next round, given that records are still missing."""
+        """Return how long to wait before querying this server again for the records that it still
+        lacks.
+        """
         if self.unreachable is not None and self.server.guessed:
             return GUESS_S
         newest_mono = max(expected.applied_mono for expected in self.missing.values())

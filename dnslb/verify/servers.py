@@ -105,7 +105,8 @@ class ServerFinder:
             try:
                 primary = await self.find_primary()
             except NameServersUnknown:
-                # Continue with the configured servers, treating none of them as the primary.
+                # The primary server could not be looked up. Continue with the configured name
+                # servers, and treat none of them as the primary.
                 primary = ()
             return await self._look_up(self._named, primary, asked=None)
         if self._guesses:

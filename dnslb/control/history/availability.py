@@ -67,7 +67,11 @@ class _Segment(NamedTuple):
 
 
 def merge_timelines(lines: Sequence[Sequence[StateTransition]]) -> list[StateTransition]:
-    """Merge the members' timelines, using at each time the first member that knew the state."""
+    """Merge the health timelines that several members recorded into one.
+
+    For each point in time, the state comes from the first timeline in ``lines`` that has a state
+    for it.
+    """
     kept: list[_Segment] = []
     for piece in _segments(lines):
         if len(kept) > 1 and _is_spurious_transition(kept[-2], kept[-1], piece):

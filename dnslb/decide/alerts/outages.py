@@ -254,7 +254,10 @@ class OutageGrouper:
         return max(found, key=_first).subject if found else None
 
     def _held_by_outage(self, held: Iterable[HeldChange]) -> dict[_Outage, _HeldWithdrawals]:
-        """Group the held withdrawals that have not been rejected by outage."""
+        """Return, for each outage, its withdrawals that still await approval.
+
+        Rejected ones are left out.
+        """
         waiting: dict[_Outage, _HeldWithdrawals] = {}
         for question in held:
             if question.kind != "withdrawal" or question.dropped_by is not None:

@@ -110,9 +110,10 @@ class CheckDetector:
         details: VoteDetails,
         now: Now,
     ) -> None:
-        """Detect checks from the current reports, and update ``notes``.
+        """Auto-detect health checks from the agents' current reports, and record problems in
+        ``notes``.
 
-        ``evaluated`` has the names whose health may have changed.
+        ``evaluated`` names the load balancers whose health may have changed.
         """
         if not self._configured:
             return
@@ -234,7 +235,10 @@ class CheckDetector:
         return {**self.in_force, **news}
 
     def propose(self, store: StoreClient, now: Now) -> list[Commit]:
-        """Return a commit that stores new checks and removes unconfigured names."""
+        """Return a state commit with the newly auto-detected checks, or [] if none is needed now.
+
+        The commit also removes the stored checks of names that no longer use auto-detection.
+        """
         if self._ticket is not None or now.mono < self._not_before_mono:
             return []
         changes: dict[str, StoredAutoCheck | None] = {

@@ -27,7 +27,11 @@ Overrides = Mapping[tuple[str, str], Override]
 
 
 def providers_by_name(settings: Settings, names: Iterable[str]) -> dict[str, dict[str, str]]:
-    """Map each load balancer's DNS name to its providers, and each of those to the name there."""
+    """Return the load balancers that share a DNS name with one of ``names``.
+
+    The result has the form ``{DNS name: {provider: load balancer name}}``. A load balancer name may
+    have an ``@provider`` suffix.
+    """
     found: dict[str, dict[str, str]] = {plain_name(name): {} for name in names}
     for name in settings.by_name:
         if (providers := found.get(plain_name(name))) is not None:

@@ -213,7 +213,11 @@ def _build_overrides(
     live: CommandContext,
     now: Now,
 ) -> tuple[Override, ...]:
-    """Build an override for each (load balancer, subject), noting the providers of its name."""
+    """Build an override for each (load balancer, endpoint or site) pair in ``keys``.
+
+    Each override lists the providers that serve its DNS name now, so that a provider added later
+    can inherit the override.
+    """
     reason, until = _require_reason(command), command.expires_wall
     found = providers_by_name(live.settings, (lb for lb, _ in keys))
     providers = {name: tuple(sorted(present)) for name, present in found.items()}
@@ -613,7 +617,7 @@ def _release(command: Command, live: CommandContext, now: Now) -> AcceptedComman
     )
     owned = {key.name for key in live.owned}
     if name not in owned:
-        # A release can delete records, so require a name that identifies one provider.
+        # Releasing a name can delete its records, so refuse a name that matches several providers.
         name, *others = live.resolve_names(name, owned) or [name]
         if others:
             names = explanations.join_limited([name, *others])

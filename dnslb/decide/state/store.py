@@ -353,7 +353,7 @@ class CommandResult(NamedTuple):
 
 
 class _PendingCommit(NamedTuple):
-    """A commit of decisions that is in flight, with its version and the time it was built."""
+    """A commit of the controller's decisions that the state store has not confirmed yet."""
 
     ticket: int
     record: RecordDecisions
@@ -449,10 +449,10 @@ class StoreClient:
             self._inherited = inherited_overrides(overrides, self._settings, self.decisions.names())
 
     def load(self, state: StoredState, guard_age_s: float, now: Now, force: bool) -> None:
-        """Adopt a state from the store.
+        """Use a state that was loaded from the state store.
 
-        The decisions are replaced only on the first load or with ``force``, because a lease
-        holder's own are newer than the store's.
+        The in-memory decisions are replaced only on the first load or with ``force``, because on
+        the leader they are newer than the stored ones.
         """
         self._set_state(state)
         self.ends.adopt(state.operator, now, first=not self.loaded)
@@ -690,9 +690,11 @@ class StoreClient:
         return self._upkeep is None and not self._commands and now.mono >= self._backoff.until_mono
 
     def propose_cleanup(self, lapsed: Iterable[str], now: Now) -> list[Action]:
-        """Return a commit that stores inherited overrides and removes expired or consumed entries.
+        """Return a housekeeping commit for the state store, or [] if none is needed now.
 
-        ``lapsed`` has the ids of rejected changes that are no longer held.
+        The commit stores the overrides that new providers inherit, and removes the overrides,
+        pauses, approvals and deletion requests that have expired or been carried out. It also
+        removes the rejections in ``lapsed``, whose changes are no longer held.
         """
         if not self._can_clean_up(now):
             return []

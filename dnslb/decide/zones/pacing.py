@@ -34,10 +34,14 @@ _SEARCH_SHARE = 0.25
 
 
 class RoutineWork(IntEnum):
-    """The kinds of routine work, in the order in which they get their turn."""
+    """The kinds of non-urgent provider calls, in the order in which they receive rate
+    limit budget.
+    """
 
     RECHECK = 0
-    """Re-reading a zone that may have changed, for example because a name server lacks a name."""
+    """Reading a zone again because it may have changed, for example when a name server lacks an
+    expected record.
+    """
     REPAIR = 1
     """Reverting an external edit."""
     SCAN = 2
@@ -213,14 +217,16 @@ class RateLimitPacer:
         granted = account.request_grant(zone, RoutineWork.REPAIR, wanted, mono)
         left_out = {name for name, cost in costs.items() if granted is None or cost > granted}
         if granted is not None and len(left_out) == len(costs):
-            # The changes have grown while the zone waited, and the granted budget covers none of
-            # them. Request a new grant.
+            # More changes were added while the zone waited for rate limit budget, and the budget
+            # that it got is now too small for any of them. Request budget again.
             account.drop(zone, RoutineWork.REPAIR)
             return self.admit_changes(zone, changes, repairs, mono)
         return [change for change in changes if change.key.name not in left_out]
 
     def record_write(self, zone: str) -> None:
-        """Use up the zone's grant for a repair, if it has one."""
+        """Record a write to the zone, which uses up any rate limit budget that was reserved for
+        repairing it.
+        """
         if (account := self._account(zone)) is not None:
             account.grants.pop((zone, RoutineWork.REPAIR), None)
 

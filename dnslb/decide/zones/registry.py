@@ -48,7 +48,9 @@ class _ProviderState:
     searches: int = 0
     """The number of zone lookups in flight."""
     read_from_mono: float = float("-inf")
-    """Until this time, reads wait for those lookups."""
+    """Until this time, reads of the provider's zones wait for the zone lookups that are
+    in flight.
+    """
     waiting: DueTimes = field(default_factory=DueTimes)
     """The zones whose read is waiting, each with the end of its wait."""
     missed: set[str] = field(default_factory=set)
@@ -112,7 +114,9 @@ class ZoneRegistry:
         self.to_ask: set[str] = set()
         self._due = DueTimes()
         self._paused: set[str] = set()
-        """The zones whose marker claim is delayed by one of ``_pauses``."""
+        """The zones whose ownership marker is not claimed yet because an operator paused their DNS
+        updates.
+        """
         self._pauses: frozenset[str] = frozenset()
         self.pacing = RateLimitPacer()
 

@@ -385,10 +385,11 @@ class KubernetesElector:
         await self._give_up(reason, backs_off=True)
 
     async def step_aside(self, reason: str) -> None:
-        """Release the Lease because the state cannot be stored, and compete again shortly.
+        """Release the Lease because the state cannot be stored, and try to acquire it again
+        shortly.
 
-        There is no backoff: a retry sends nothing to a provider, and failover must resume soon
-        after the cause is fixed.
+        The delay does not grow with repeated attempts, because they put no load on the DNS
+        provider, and failover must resume soon after the cause is fixed.
         """
         await self._give_up(reason, backs_off=False)
 

@@ -415,8 +415,9 @@ class LeaseElection:
                 duration_s = self.timing.duration_s
                 record = LeaseRecord(self.identity, duration_s, time, time, record.transitions)
             case "create":
-                # client-go before 0.17 panics on a missing time, so set both. They must differ, or
-                # a Lease with a duration of 1 s would look released.
+                # client-go before 0.17 panics if acquireTime or renewTime is missing, so set both.
+                # Use different values, because a Lease with equal times and a duration of 1 s looks
+                # released.
                 record = replace(record, acquired=micro_time(0), renewed=time)
         return WriteLease(step, self._object, record, self._request_timeout_s(now.boot))
 
@@ -501,11 +502,12 @@ class LeaseElection:
         self._renew_at = self._again_at = -math.inf
 
     def give_up(self, candidate_from: float, successor: str = "") -> None:
-        """Give up the right to write at once, and do not compete before ``candidate_from``.
+        """Give up the right to write DNS at once, and do not try to acquire the Lease before
+        ``candidate_from``.
 
         ``candidate_from`` is on the boot clock; infinity means never. The Lease object stays
-        unchanged until `allow_release`. ``successor`` is the identity to release it to, or "" for
-        any candidate.
+        unchanged until `allow_release` is called. It is then released to the instance
+        ``successor``, or to any candidate if that is "".
         """
         self._holding, self._successor = None, successor
         self._candidate_from = max(candidate_from, self._candidate_from or -math.inf)

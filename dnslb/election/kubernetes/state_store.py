@@ -72,7 +72,9 @@ PROBE_EVERY_S = 30.0
 RETRY_S = 2.0
 """The polling interval after a failure, and while the watch is down."""
 CHECKS_APART_S = 0.5
-"""The minimum interval between rewrites, in case another controller keeps reverting them."""
+"""The minimum interval between two repairs of the ConfigMap, in case another controller keeps
+reverting them.
+"""
 HAND_OVER_AFTER_S = 10.0
 """How long the holder retries failing updates of an intact ConfigMap before it steps down."""
 LOST_ALERT_S = 3600.0
@@ -241,7 +243,9 @@ class KubernetesStateStore:
     # ---------------------------------------------------------------------------------- checking
 
     async def _keep_checking(self) -> None:
-        """Check the ConfigMap when it changed, after a failure, and when a probe is due."""
+        """Verify the state ConfigMap whenever it changes, after a failure, and at each periodic
+        write test.
+        """
         while True:
             is_polling = self._failing_since is not None or self._watch_alert is not None
             due = self._clock.now().mono + RETRY_S if is_polling else self._probe_at
@@ -551,8 +555,11 @@ class KubernetesStateStore:
     # ------------------------------------------------------------------------------------ alerts
 
     async def _report_lost_state(self) -> None:
-        """Alert if this instance took over with no state, although a marker shows earlier DNS
-        writes.
+        """Alert if this instance became the leader without any stored state, although there should
+        be one.
+
+        The evidence is an ownership marker which shows that this installation has written DNS
+        before.
         """
         await self._began_without_state.wait()
         sentence = (
@@ -572,7 +579,11 @@ class KubernetesStateStore:
         return f"{next_step(error, self._namespace)}; {meanwhile}"
 
     def _set_alert(self, alert: _Alert | None) -> None:
-        """Show ``alert``; if it is None, show the watch's alert, or else clear the alert."""
+        """Set the state store's alert.
+
+        With None, show the alert about a failing ConfigMap watch if there is one, and otherwise
+        clear the alert.
+        """
         self._alert = alert
         if (shown := alert or self._watch_alert) is None:
             self._alerts.clear(NOTICE)

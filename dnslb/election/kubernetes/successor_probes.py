@@ -35,7 +35,11 @@ from dnslb.model.handover import REPLY_S_MAX, ROUND_S, ProbeReply, ProbeRequest
 log = logging.getLogger("dnslb.election.kubernetes.successors")
 
 REQUEST = "dnslb-probe"
-"""The key of the request annotation. A reply's key adds a dash and the replica's nonce."""
+"""The key of the Lease annotation in which the leader asks the other replicas to probe the
+providers.
+
+Each replica replies in an annotation with this key plus a dash and the replica's nonce.
+"""
 _WAIT_S = (REPLY_S_MAX + ROUND_S) / 2
 _EDIT_S_MAX = 2.0
 _OTHERS_ASSUMED = 2

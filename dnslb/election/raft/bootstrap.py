@@ -33,10 +33,10 @@ OTHER_CLUSTER_GRACE_S = 5.0
 Usually that is the bootstrap member, which is about to add this one.
 """
 OLD_LEASE_S = max(promise_s(profile.lease_s) for profile in PROFILES.values())
-"""How long a new cluster waits before it may write.
+"""How long a newly bootstrapped cluster waits before it may write DNS.
 
-A host that lost its directory may have acknowledged a lease in an earlier cluster; this long after
-the host became a voter here, that lease has expired.
+A host that lost its state directory may have acknowledged a leader's lease in an earlier cluster.
+That lease has certainly expired once the host has been a voter in the new cluster for this long.
 """
 
 

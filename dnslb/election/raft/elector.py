@@ -215,10 +215,11 @@ class RaftElector:
         )
 
     async def _start_transfer(self, target: str | None, term: int) -> str:
-        """Freeze proposals until the successor has the whole log, then send it `TimeoutNow`.
+        """Block new proposals until the successor has the whole log, then tell it to start an
+        election.
 
-        The lease ends in the same turn of the event loop, so `after_event` revokes it before the
-        request is sent.
+        This member's lease ends in the same turn of the event loop, so `after_event` stops DNS
+        writes before the successor is sent the `TimeoutNow` message.
         """
         member = self._member
         deadline = self._clock.now().mono + CATCH_UP_S

@@ -235,11 +235,11 @@ class LeaseState(Struct, frozen=True):
         )
 
     def record_vote(self, term: int, *, left_s: float, at: float) -> Self:
-        """Record a vote received at ``at``, which obliges the winner to wait ``left_s`` before
-        writing.
+        """Record a vote for this candidate that arrived at time ``at``.
 
-        That is the rest of the last lease that the voter acknowledged. It counts from receipt, not
-        from the vote request, because the voter may have acknowledged another lease in between.
+        ``left_s`` is the time left on the last lease that the voter acknowledged. If this member
+        wins, it must wait that long before it writes DNS. The wait starts when the vote arrives,
+        not when it was requested, because the voter may have acknowledged another lease in between.
         """
         if not self.standing or term != self.term:
             return self

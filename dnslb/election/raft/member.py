@@ -138,10 +138,10 @@ class RaftElection:
         self.watched_elector = DirectoryGuardedElector(self.elector, self.watch)
 
     def _bootstrap(self, options: MemberOptions) -> None:
-        """Bootstrap a cluster if requested.
+        """Bootstrap a new cluster if the options request it.
 
-        A new member refuses if a directory next to its own holds the Raft state of a stopped
-        member. That state may be its own, from before it was renamed.
+        A new member does not bootstrap if a sibling of its state directory holds the Raft state of
+        a stopped member. This instance may be that same member under a new name.
         """
         is_new = not self._journal.hard_state.cluster_id
         left = last_stopped_sibling(options.directory) if is_new else None
@@ -468,7 +468,9 @@ class RaftElection:
     # ------------------------------------------------------------------------------ markers
 
     def knows_marker(self, zone: str) -> bool:
-        """Return whether the zone's ownership marker has ever held a token of this cluster."""
+        """Return whether this cluster has ever written its fencing token to the zone's ownership
+        marker.
+        """
         return zone in self.machine.marked
 
     def sole_voter_since(self) -> int | None:

@@ -134,8 +134,10 @@ class TimeoutNow(_RaftMessage, frozen=True, tag="stand-now"):
     """Tells a follower to start an election at once, after the leader has given up its lease."""
 
     wait_s: PromiseLeft
-    """How long the successor must wait before writing, because the lease of the leader before the
-    sender may not have expired yet.
+    """How long the new leader must wait before it writes DNS.
+
+    The sender has given up its own lease, but the lease of the sender's predecessor may not have
+    expired yet.
     """
 
 

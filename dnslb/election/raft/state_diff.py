@@ -36,7 +36,9 @@ from dnslb.model.stored_state import (
 from dnslb.model.zone_holder import PLACE_OF_ALL
 
 AGE_S_OFF_MAX = 0.5
-"""Ages within this tolerance count as equal, since a decision is recorded with some delay."""
+"""When two versions of the state are compared, ages that differ by at most this many seconds count
+as equal. Small differences only reflect the delay in recording a decision.
+"""
 ROWS_MAX = 2000
 """The maximum number of changed items in one `DecisionStep`.
 

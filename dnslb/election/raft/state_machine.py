@@ -61,10 +61,10 @@ Increment it for every new kind of command or field, and update `_required_versi
 proposes only commands that all members have announced support for (`safety.md` 5.5).
 """
 PLAIN_ADDRESSES_SINCE = 5
-"""The first command version that supports auto-detected checks.
+"""The first Raft command version that supports auto-detected checks.
 
-Their results are encoded as discovered endpoints, which version 4 can read, so members can still be
-rolled back.
+These checks are encoded as if they were discovered endpoints. Version 4 can read that encoding, so
+members can still be rolled back to it.
 """
 
 
@@ -376,8 +376,8 @@ class ReplicatedStateMachine:
         # These values are immutable, so another thread can safely encode them.
         saved = SavedState(self.state, guard_wall=self.composed_wall)
         marked, language = self.marked, self.language
-        # Omit the newer fields until the cluster uses a command version above 2, because older
-        # releases cannot read a snapshot that has them.
+        # Older releases cannot read a snapshot with these two newer fields, so omit them until the
+        # cluster has used a command version above 2.
         new = (self._parts, self.anchor_age_s) if language > 2 else ()
         return lambda: _encode((state_codec.to_bytes(saved), sorted(marked), language, *new))
 

@@ -64,10 +64,10 @@ def disconnected_pairs(
 def irreplaceable_voters(
     voters: Collection[str], unreached: Collection[frozenset[str]]
 ) -> tuple[str, ...]:
-    """Return, sorted, the voters whose failure would leave no voter able to become leader.
+    """Return the voters without which no other voter could become the leader, sorted by id.
 
-    A leader needs its own connections to a quorum, so it is not enough that all voters reach the
-    current leader.
+    A leader needs its own connections to a quorum. It is therefore not enough that all voters reach
+    the current leader.
     """
 
     def could_lead(one: str, lost: str) -> bool:
@@ -333,7 +333,7 @@ class ClusterStatus:
         self.liveness = PeerLiveness(node, clock, forwarding.send)
         self.inquiries = PeerPoller(me.id, forwarding.query_member)
         self._leader_alerts: tuple[str, _AlertRows] = ("", {})
-        # By peer: the alerts sent last, and whether their facts were included.
+        # For each peer, the alerts last sent to it, and whether their `AlertFacts` were sent too.
         self._sent_alerts: dict[str, tuple[tuple[StatusAlert, ...], bool]] = {}
         # This member's own alerts. While it is the leader, the other members show them too.
         self.alerts: Sequence[StatusAlert] = ()
