@@ -198,7 +198,10 @@ def _lines(found: Mapping[str, str], word: str) -> list[str]:
 
 
 def _options(options: Sequence[cli.Option], word: str) -> dict[str, str]:
-    """Return option names with their help, spelled with one dash if the user started so."""
+    """Return option names with their help texts.
+
+    If ``word`` starts with a single dash, long options are spelled with one dash too.
+    """
     one_dash = word != "-" and not word.startswith("--")
     return {o.name[1:] if one_dash and o.name[1] == "-" else o.name: o.text for o in options}
 

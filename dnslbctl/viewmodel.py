@@ -393,9 +393,7 @@ class ViewModel:
         return voters_of(self.members)
 
     def failure_tolerance(self, reached: int) -> int:
-        """Return the cluster's failure tolerance with `reached` voters up; see
-        `failure_tolerance`.
-        """
+        """Return how many more voters may fail, given that `reached` voters are up."""
         return failure_tolerance(len(self.voters()), reached, self.status)
 
 

@@ -95,7 +95,8 @@ def scan_arguments(argv: Sequence[str], flags: Mapping[str, Flag[Any]]) -> Itera
 def _is_next_flag(text: str, flag: Flag[Any] | None, flags: Mapping[str, Flag[Any]]) -> bool:
     """Return whether ``text`` is the next flag rather than the value of ``flag``.
 
-    A value may start with a dash, so after a known flag only another known flag counts.
+    A value may start with a dash. So if ``flag`` is known, ``text`` counts as a flag only if it is
+    a known flag too.
     """
     if not text.startswith("-"):
         return False

@@ -405,7 +405,9 @@ class Config:
 
     @property
     def _unlisted_instance(self) -> str:
-        """This instance's ID if it is not an agent and no other agent can report; otherwise ""."""
+        """This instance's ID if it is missing from ``agents`` and has no way to receive other
+        agents' reports; otherwise "".
+        """
         others_report = self.raft is not None or self.healthd is not None or self.etcd is not None
         return "" if others_report or self.local_agent else self.instance_id
 

@@ -251,7 +251,7 @@ class Discovery:
         first, *others = problems
         if others:
             first += f" (and {plural(len(others), 'more problem')})"
-        # Both suggested commands use the search domains in /etc/resolv.conf, as dnslb does.
+        # `getent` and `dig +search` use the search domains in /etc/resolv.conf, as dnslb does.
         step = f"run `getent ahosts {place}` on this machine to check the lookup"
         if place.startswith(SRV):
             step = (

@@ -343,10 +343,11 @@ loop, whereas a controller pass may take several milliseconds.
 """
 _REST_SHARE = 10.0
 _REST_S_MAX = 0.05
-"""The longest time for which zone results are batched after a controller pass.
+"""The longest time for which the results of zone reads and writes are collected before the next
+controller pass.
 
-They are batched for `_REST_SHARE` times the duration of the pass, so that thousands of them need
-few passes. Other events are not delayed.
+They are collected for `_REST_SHARE` times the duration of the previous pass, so that thousands of
+results need only a few passes. Other events are not delayed.
 """
 FOLLOWER_REST_S = 0.2
 """After a controller pass, a follower collects reports and state updates for this long before the

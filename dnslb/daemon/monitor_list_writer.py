@@ -69,8 +69,9 @@ class MonitorListWorker:
         self._writes: deque[float] = deque(maxlen=WRITES_KEPT)
 
     def keep_nowait(self, wanted: PublishMonitorList) -> None:
-        """Set the monitor list to maintain (none if it has no token), cancelling any write of an
-        older one.
+        """Set the monitor list to keep in the store, and cancel any write of an older list.
+
+        If ``wanted`` has no fencing token, nothing is written until the next call.
         """
         self._wanted = wanted
         self._changed.set()

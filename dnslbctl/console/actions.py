@@ -428,7 +428,8 @@ class CommandActions(App[None]):
         try:
             index = str((await self.client.post(membership.TARGET, asked)).value["values"]["index"])
         except Failed:
-            # Without a fetched index, the form's field keeps its default of 0 (no check).
+            # The index could not be fetched, so the form keeps its default of 0, which makes the
+            # command unconditional.
             return None
         return membership.PREVIOUS, index
 

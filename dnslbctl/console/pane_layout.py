@@ -426,7 +426,8 @@ class PaneLayout(CommandActions):
         picture, rows = self.picture, self.rows
         detail = sanitize(headline(picture.status, picture.members).detail)
         status: list[Line] = []
-        # Explain the status only if no alerts are listed, since they would explain it.
+        # Show the headline's explanation only if no alerts are listed, because the alerts already
+        # explain the status.
         if detail and not self._panes["now"].rows.keys:
             status = [[(f"{'status':12}", "dim"), (detail, "")]]
         return [*status, *client_impact_lines(picture, rows), *overview(picture, rows)]

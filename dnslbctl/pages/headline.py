@@ -49,7 +49,9 @@ def headline(status: messages.Status, members: Sequence[messages.Member] = ()) -
 
 
 def is_health_unknown(status: messages.Status) -> bool:
-    """Return whether no endpoint is known to be up, although no name is known to be down."""
+    """Return whether health is unknown overall: no endpoint is up, no name is down, and some names
+    are unknown.
+    """
     names = status["loadbalancers"]
     return not status["endpoints"]["living"] and names["unknown"] > 0 and not names["down"]
 

@@ -96,9 +96,10 @@ class _BudgetSpent(Exception):
 async def find_application_check(
     send: Send, servers: Sequence[str], path: str = ""
 ) -> ApplicationCheck:
-    """Search ``servers``, which all pass the page check, for requests that reach the application.
+    """Search ``servers`` for requests that reach the application rather than only its web server.
 
-    ``path`` is the health path that the operator has chosen, if any.
+    All of ``servers`` must already pass the auto-detected check. ``path`` is the health path that
+    the operator has chosen, if any.
     """
     search = _Search(send, servers, path)
     with trio.move_on_after(SEARCH_S_MAX):
@@ -132,7 +133,9 @@ class _Search:
         self.failing: set[str] = set()
 
     async def search_on(self, server: str) -> ApplicationCheck:
-        """Search on one server, and try what is found on the others."""
+        """Search ``server`` for requests that reach the application, and verify them on the other
+        servers.
+        """
         front = await self._probe(server, "GET", "/")
         if front and front.status == 401 and _is_web_server(front) and not self._given_path:
             return ApplicationCheck(obstacle="login")
@@ -286,8 +289,8 @@ def _matches(response: ClientResponse | Failure, evidence: Evidence) -> bool:
 def _is_web_server(response: ClientResponse) -> bool:
     """Return whether a response is a file or the proxy's own, even if a cache has passed it on."""
     headers = {name: value for name, value in response.headers.items() if name in _ORIGIN_HEADERS}
-    # The status is ignored, since an error page can be a file too. nginx sends such a page without
-    # Last-Modified.
+    # A response counts as a static file even if it has an error status, because an error page can
+    # be a file too. nginx sends such a page without Last-Modified, so it is recognized by its ETag.
     is_error_file = response.status >= 400 and _NGINX_ETAG.fullmatch(headers.get("etag", ""))
     is_varnish_page = b"<h3>Guru Meditation:</h3>" in response.body
     return bool(origin_of(200, headers, response.body) or is_error_file or is_varnish_page)
@@ -305,7 +308,8 @@ def _is_catch_all(
     pages = [one for one in (front, control) if one is not None and one.status == response.status]
     if any(one.body == response.body for one in pages):
         return True
-    # An application's HTML often contains a token that differs with each request.
+    # Different bodies do not prove different pages: an application's HTML often contains a token
+    # that changes with each request.
     is_generated = control is not None and control in pages and not _is_web_server(control)
     return is_generated and "html" in response.headers.get("content-type", "")
 

@@ -247,7 +247,10 @@ def _expand_knot_formatters(file: str, zone: str) -> str:
 
 
 def _query_address(listens: list[str], port: str | None) -> tuple[str, int]:
-    """Return where to query the server. ``listens``: addresses, with or without ``@PORT``."""
+    """Return the address and port at which to query the name server.
+
+    ``listens`` has the server's listen addresses, each with or without ``@PORT``.
+    """
     usual = int(port or 0) or DNS_PORT
     parts = (one.partition("@") for one in listens if not one.startswith("/"))
     return choose_query_address([(host, int(at or 0) or usual) for host, _, at in parts], usual)

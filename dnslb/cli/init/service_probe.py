@@ -101,7 +101,7 @@ _CLIENT_FIRST = {
     1883: ServiceCheck("mqtt", " with an MQTT CONNECT", is_logged=True),
     5432: _POSTGRES,
     6379: _REDIS,
-    6432: _POSTGRES,  # PgBouncer
+    6432: _POSTGRES,  # PgBouncer, a proxy for PostgreSQL
     11211: ServiceCheck(
         "tcp", " with a version request", send="version\r\n", expect_text="VERSION"
     ),

@@ -187,7 +187,9 @@ async def _probe_name(site: SurveyedName, visitor: WebProber) -> SurveyedName:
 
 
 async def choose_service_checks(sites: Sequence[SurveyedName]) -> list[SurveyedName]:
-    """Return the sites with a check for each one that has a port."""
+    """Choose a health check for each name that was given with a port, and return all names with
+    their checks.
+    """
     chosen = list(sites)
 
     async def choose(index: int, site: SurveyedName) -> None:

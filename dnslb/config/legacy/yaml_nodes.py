@@ -19,7 +19,10 @@ from dnslb.net.file_access import decode_text, read_file
 FILE_BYTES_MAX = 1024 * 1024
 DEPTH_MAX = 20
 NODES_MAX = 100_000
-"""Maximum number of nodes, with aliases expanded. 20,000 endpoints use two fifths of it."""
+"""The maximum number of YAML nodes, with aliases expanded.
+
+A file with 20,000 endpoints has about 40,000.
+"""
 _TAG = "tag:yaml.org,2002:"
 _SCALARS = frozenset(_TAG + name for name in ("str", "int", "float", "bool", "null", "timestamp"))
 _BREAK = re.compile("\r\n|[\r\n\x85\u2028\u2029]")

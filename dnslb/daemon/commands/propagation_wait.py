@@ -81,10 +81,11 @@ def _why_stopped(status: Status, view: LoadBalancerView, address: str) -> str | 
 def effective_wall(
     status: Status, command: Command, answer: RespondToCommand, began_wall: float
 ) -> float | None:
-    """Return the time from which clients see the command's effect, or None if it is not known yet.
+    """Return the time from which all clients see the command's effect, or None if it is not known
+    yet.
 
-    The time is in the future while cached responses have yet to expire. ``began_wall`` is the start
-    of the known change history.
+    That time lies in the future if resolvers may still have the old records cached. ``began_wall``
+    is the time from which the history of DNS changes is known.
     """
     found = [began_wall]
     done = [c for c in status.changes if c.state in ("applied", "published")]

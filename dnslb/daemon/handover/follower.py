@@ -43,7 +43,9 @@ class Follower:
         """The leader's count of recent hand-overs, from its last request."""
         self._silent_servers: Mapping[str, str] = {}
         self._unreachable: dict[str, tuple[ProbeTarget, str]] = {}
-        """The providers for which this member gave up the leadership, with their errors."""
+        """The providers that this member could not reach when it gave up the leadership, each with
+        its probe target and error.
+        """
         self._handed_over_mono = -math.inf
 
     async def run(self) -> int | None:

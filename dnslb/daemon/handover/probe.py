@@ -76,8 +76,9 @@ class ProviderProbe:
         await self._running.wait_value(lambda count: not count or self.reached_mono > reached_mono)
 
     def successes(self, since_mono: float) -> int:
-        """Return the number of consecutive successful probes since ``since_mono``; 0 if the last is
-        not recent.
+        """Return the number of consecutive successful probes that began after ``since_mono``.
+
+        Returns 0 if the last success is older than `RECENT_S`.
         """
         if mono_s() - self._succeeded_mono > RECENT_S:
             return 0

@@ -157,7 +157,10 @@ class NewZoneFileCheck:
         return next((error.reason for error in found if error.reason not in known), None)
 
     async def _passes_batch_check(self, zone: str, file: Path, directory: Path) -> bool:
-        """Return whether ``file`` passes a batched check; False if there was no batch to join."""
+        """Check ``file`` together with other waiting zone files, and return whether it passed.
+
+        Also returns False if no other file was waiting, in which case the file was not checked.
+        """
         if (waiting := self._bunches.get(directory)) is not None and zone not in waiting.files:
             waiting.files[zone] = file
             await waiting.done.wait()
@@ -230,7 +233,7 @@ class BackgroundZoneFileCheck:
 
     @property
     def bytes_max(self) -> int:
-        """The maximum total file size for one run."""
+        """The maximum total size of the zone files in one background check."""
         return BYTES_MAX if self.command else OWN_BYTES_MAX
 
     @cached_property

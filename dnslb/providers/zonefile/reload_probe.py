@@ -32,8 +32,9 @@ from dnslb.providers.zonefile.reload_marker import ReloadMarker, marker_owner
 
 TICK_S = 2.0
 STARTS_PER_TICK = 10
-"""The limit on new tests per tick: each costs a reload and a zone transfer, and zones can number
-thousands.
+"""The most reload tests that start per `TICK_S`.
+
+Each test costs a reload and a zone transfer, and there may be thousands of zones.
 """
 QUERIES_AT_ONCE = 8
 FAILED_AGAIN_S = 10.0
@@ -199,8 +200,8 @@ class ReloadProbe:
         if test.lacks_server:
             test.due_mono = mono + RESTART_S
         elif file.marker is not None and self._is_overdue(file.marker, servers):
-            # The file has a marker from an earlier dnslb process that the servers never loaded.
-            # Resume that test, so that a restart does not hide its failure.
+            # An earlier dnslb process wrote a test record that the name servers never loaded.
+            # Resume that reload test, so that a restart does not hide its failure.
             test.stage, test.marker, test.deadline_mono = _Stage.WRITTEN, file.marker, mono
             self._evaluate_test(zone, test, file, servers)
         else:

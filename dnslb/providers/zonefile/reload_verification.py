@@ -44,8 +44,8 @@ Serials = Mapping[str, int]
 class ZoneLoadCheck:
     """Checks whether a name server loads a new zone file, by polling SOA serials.
 
-    Only local servers that had loaded the previous version count against the file, since others may
-    be lagging secondaries.
+    The file counts as rejected only if a local server that had loaded the previous version does not
+    load it. Any other server may just be a secondary that lags behind.
     """
 
     def __init__(self, ask: Ask, clock: Clock) -> None:
@@ -205,8 +205,8 @@ class LoadedSerialMonitor:
         self._due: dict[str, _Due] = {}
         self._expected: dict[str, int] = {}
         self._told: set[str] = set()
-        # Other threads queue new serials here, and the event loop assigns their due times, because
-        # only it can read its clock.
+        # The expected serials that other threads have queued. The event loop assigns their due
+        # times, because trio's clock cannot be read from another thread.
         self._new: dict[str, tuple[int, float]] = {}
 
     def expect(self, zone: str, serial: int, within_s: float) -> None:

@@ -121,7 +121,12 @@ class ZoneVersionStore:
         return known is not None and known.loaded == loaded
 
     def record_disabled_limits(self, zone: str, limits: Collection[str]) -> None:
-        """Record that the file exceeded ``limits``, in case it is regenerated without them."""
+        """Remember that the zone's name server does not enforce these BIND ``limits``, because its
+        file exceeded them.
+
+        That evidence would otherwise be lost if the file is regenerated without the records in
+        question.
+        """
         known = self._by_zone.get(zone)
         if known is not None and not set(limits) <= set(known.lifted):
             self._put(zone, known._replace(lifted=sorted({*known.lifted, *limits})))

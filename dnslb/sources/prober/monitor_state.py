@@ -299,7 +299,9 @@ class Probe:
         self._extra_at = min(self._extra_at, at)
 
     def stagger(self, share: float, ahead_s: float, now: float) -> None:
-        """Shift the regular schedule to this agent's phase; see `Schedule.stagger`."""
+        """Shift this monitor's regular checks by ``share`` of its interval, so that the agents take
+        turns checking it; see `Schedule.stagger`.
+        """
         interval_s, due_at = self.monitor.interval_s, self.cadence.next_at
         phase_s = (self.turn + share) % 1.0 * interval_s
         # Start times are rounded to multiples of `GRID_S`. Give each agent its own offset within

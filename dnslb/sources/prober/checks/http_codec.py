@@ -95,7 +95,9 @@ class CheckResponse(NamedTuple):
 
     @property
     def origin_sign(self) -> OriginSign | None:
-        """The sign of what produced the response; None if its headers have not all arrived."""
+        """A hint at what produced the response, such as the application or a cache; None if its
+        headers have not all arrived.
+        """
         arrived = self.arrived
         if (blank := _blank_line(arrived)) is None:
             return None
