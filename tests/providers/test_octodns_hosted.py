@@ -221,7 +221,7 @@ async def test_auto_ttl_stays_unless_another_is_wanted(
 async def test_page_rule_does_not_block_a_name(cf: HostedBench[Cloudflare]) -> None:
     cf.api.add(WWW, ONE, proxied=True)
     cf.restart(pagerules=True)
-    with pytest.raises(ProviderRefusal, match="GET /zones/z/pagerules returned HTTP 403"):
+    with pytest.raises(ProviderRefusal, match="/pagerules returned HTTP 403"):
         await cf.read()
     target = {"target": "url", "constraint": {"operator": "matches", "value": f"{WWW}/old*"}}
     action = {"id": "forwarding_url", "value": {"url": f"https://{WWW}/", "status_code": 301}}

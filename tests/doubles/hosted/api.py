@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import json
 import threading
+import time
 from abc import ABC, abstractmethod
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from http.server import BaseHTTPRequestHandler, HTTPServer
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any, NamedTuple
 from urllib.parse import parse_qsl, unquote, urlsplit
 
@@ -91,15 +92,20 @@ class HostedApi(ABC):
                 self.history.append(self.rrsets())
 
     @contextmanager
-    def serving(self) -> Iterator[None]:
-        api = self
+    def serving(self, port: int = 0, delay_s: float = 0.0) -> Iterator[None]:
+        """Serve on a loopback ``port``. Calls take ``delay_s`` each, and those delays overlap."""
+        api, one_at_a_time = self, threading.Lock()
 
         class Handler(BaseHTTPRequestHandler):
             def serve(self) -> None:
                 url = urlsplit(self.path)
                 body = self.rfile.read(int(self.headers.get("Content-Length") or 0))
                 query, headers = dict(parse_qsl(url.query)), dict(self.headers)
-                reply = api.reply_to(Call(self.command, unquote(url.path), query, headers, body))
+                if delay_s:
+                    time.sleep(delay_s)
+                with one_at_a_time:
+                    call = Call(self.command, unquote(url.path), query, headers, body)
+                    reply = api.reply_to(call)
                 text = reply.body if isinstance(reply.body, str) else json.dumps(reply.body)
                 self.send_response(reply.status)
                 for name, value in {**reply.headers, "Content-Length": str(len(text))}.items():
@@ -112,7 +118,8 @@ class HostedApi(ABC):
             def log_message(self, *_: object) -> None:
                 """`calls` is the log."""
 
-        with HTTPServer(("127.0.0.1", 0), Handler) as server:
+        with ThreadingHTTPServer(("127.0.0.1", port), Handler) as server:
+            server.daemon_threads = False  # Closing the server then waits for its handlers.
             self.url = f"http://127.0.0.1:{server.server_port}"
             thread = threading.Thread(target=server.serve_forever, args=(0.002,))
             thread.start()

@@ -1,7 +1,14 @@
-"""Cloudflare's API v4 for DNS records, with a token that has no permission for page rules.
+"""A strict double of Cloudflare's API v4 for zones and DNS records.
 
-As documented: single records with ids, PUT resets omitted fields and PATCH keeps them, a proxied
-record has the TTL 1 ("Auto") and needs a public address, and listings contain no NS of the apex.
+From Cloudflare's documentation and SDK: records have ids; PUT resets omitted fields and PATCH keeps
+them; a batch is one transaction (deletes, patches, puts, posts) whose operations reach the name
+servers separately; a proxied record has the TTL 1 ("Auto"), needs a public address, and makes all
+addresses of its name proxied; listings have no NS records of the apex. Undocumented behaviour is
+assumed, and has a switch: `accepts_idle_patch` and `checks_batch_ids`. Cloudflare publishes no list
+of error codes: 81044, 81053 and 81058 appear in public bug reports, and some others are guesses.
+Unknown fields and parameters are rejected, although Cloudflare ignores some.
+
+`cloudflare_server.py` runs the double as a program.
 """
 
 from __future__ import annotations
@@ -9,9 +16,9 @@ from __future__ import annotations
 import ipaddress
 import itertools
 import json
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, NoReturn
 
 from tests.doubles.hosted.api import (
     INNER_ZONE,
@@ -24,36 +31,81 @@ from tests.doubles.hosted.api import (
     RRsets,
 )
 
-_DEFAULTS: dict[str, Any] = {
-    "ttl": 1,
-    "proxied": False,
-    "comment": None,
-    "tags": [],
-    "settings": {},
-}
+Record = dict[str, Any]
+ZONE_ID, INNER_ZONE_ID = "a" * 32, "b" * 32
+BATCH_MAX = 200
+"""The number of operations in a batch on the Free plan."""
+_DEFAULTS: Record = {"ttl": 1, "proxied": False, "comment": None, "tags": [], "settings": {}}
 _FIELDS = {"id", "name", "type", "content", *_DEFAULTS}
-_PRIVATE = tuple(map(ipaddress.ip_network, ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16")))
+_PROXIABLE = ("A", "AAAA", "CNAME")
+_PRIVATE = tuple(
+    map(ipaddress.ip_network, ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "127.0.0.0/8"))
+)
+_STEPS = {"deletes": "DELETE", "patches": "PATCH", "puts": "PUT", "posts": "POST"}
+_FILTERS: dict[str, Callable[[Record, str], bool]] = {
+    "name": lambda record, text: record["name"] == text.lower(),
+    "name.exact": lambda record, text: record["name"] == text.lower(),
+    "name.startswith": lambda record, text: record["name"].startswith(text.lower()),
+    "name.endswith": lambda record, text: record["name"].endswith(text.lower()),
+    "type": lambda record, text: record["type"] == text,
+    "proxied": lambda record, text: record["proxied"] == (text == "true"),
+}
+_TIME = "2024-01-01T00:00:00Z"
 
 
 def error(status: int, code: int, message: str) -> Reply:
-    return Reply(status, {"success": False, "errors": [{"code": code, "message": message}]})
+    errors = [{"code": code, "message": message}]
+    return Reply(status, {"success": False, "errors": errors, "messages": [], "result": None})
 
 
 DENIED = error(403, 9109, "Unauthorized to access requested resource")
+FORBIDDEN = error(403, 10000, "Authentication error")
+THROTTLED = error(429, 971, "Please wait and consider throttling your request speed")
+NO_RECORD = error(404, 81044, "Record does not exist.")
+
+
+def _reject(code: int, message: str) -> NoReturn:
+    raise Rejected(error(400, code, message))
 
 
 @dataclass
 class Cloudflare(HostedApi):
-    records: dict[str, dict[str, Any]] = field(default_factory=dict)
+    records: dict[str, Record] = field(default_factory=dict)
+    """The records of `ZONE`, by id."""
     page_rules: list[object] | None = None
     """None: the token may not read them."""
-    ids: Iterator[int] = field(default_factory=itertools.count)
+    token: str = SECRET
+    may_list_zones: bool = True
+    zones: list[Record] = field(
+        default_factory=lambda: [
+            {"id": ZONE_ID, "name": ZONE},
+            {"id": INNER_ZONE_ID, "name": INNER_ZONE},
+        ]
+    )
+    """The zones, with the fields that differ from those of an active zone on the Free plan."""
+    page_size_max: int = 5000
+    accepts_idle_patch: bool = True
+    """Whether a PATCH that changes nothing is accepted."""
+    checks_batch_ids: bool = True
+    """Whether an unknown record id fails a batch; if not, that operation is skipped."""
+    before_write: Callable[[], object] = lambda: None
+    """Called before each write, to let a test edit the zone between a read and a write."""
+    served: list[dict[str, Record]] = field(default_factory=list)
+    """The records after each single operation, as the name servers may briefly see them."""
+    ids: Iterator[int] = field(default_factory=lambda: itertools.count(1))
+
+    # ------------------------------------------------------------------------------ for tests
 
     def add(self, name: str, content: str, **fields: Any) -> None:
         rtype = fields.pop("type", "AAAA" if ":" in content else "A")
-        id_ = f"r{next(self.ids)}"
+        id_ = self._new_id()
         self.records[id_] = {**_DEFAULTS, "id": id_, "name": name, "type": rtype} | fields
         self.records[id_]["content"] = content
+
+    def edit(self, name: str, value: str, **fields: Any) -> None:
+        """Change one record in place, as the dashboard does."""
+        (record,) = (r for r in self.records.values() if (r["name"], r["content"]) == (name, value))
+        self.records[record["id"]] = record | fields
 
     def at(self, name: str, *fields: str) -> dict[str, tuple[Any, ...]]:
         """Return these fields of the records at ``name``, by content."""
@@ -73,53 +125,173 @@ class Cloudflare(HostedApi):
             values.append(record["content"])
         return found
 
+    def responses(self, name: str) -> set[str]:
+        """Return what DNS gave for ``name`` during all writes: "proxy", "origin" or "nothing"."""
+        found = set()
+        for records in self.served:
+            own = [r for r in records.values() if r["name"] == name and r["type"] in _PROXIABLE]
+            is_proxied = any(record["proxied"] for record in own)
+            found.add("proxy" if is_proxied else "origin" if own else "nothing")
+        return found
+
+    # -------------------------------------------------------------------------------- the API
+
     def handle(self, call: Call) -> Reply:
-        if call.headers.get("Authorization") != f"Bearer {SECRET}":
-            return DENIED
+        if call.headers.get("Authorization") != f"Bearer {self.token}":
+            return error(403, 9109, "Invalid access token")
         if call.method != "GET" and self.is_read_only:
-            return DENIED
-        match call.method, call.path.split("/")[1:]:
+            return FORBIDDEN
+        match call.method, call.path.removeprefix("/client/v4").split("/")[1:]:
             case "GET", ["zones"]:
-                return _page(call, [{"id": "z", "name": ZONE}, {"id": "y", "name": INNER_ZONE}])
-            case "GET", ["zones", "z", "pagerules"]:
+                return self._list_zones(call)
+            case _, ["zones", zone_id, *_] if all(zone["id"] != zone_id for zone in self.zones):
+                return FORBIDDEN
+            case "GET", ["zones", _, "pagerules"]:
                 return DENIED if self.page_rules is None else _ok(self.page_rules)
-            case "GET", ["zones", "z", "dns_records"]:
-                return _page(call, list(self.records.values()))
-            case "POST", ["zones", "z", "dns_records"]:
-                return self._store({**_DEFAULTS, "id": f"r{next(self.ids)}"}, call)
-            case _, ["zones", "z", "dns_records", id_] if id_ not in self.records:
-                return error(404, 81044, "Record does not exist.")
-            case "PUT", ["zones", "z", "dns_records", id_]:
-                return self._store({**_DEFAULTS, "id": id_}, call)
-            case "PATCH", ["zones", "z", "dns_records", id_]:
-                return self._store(self.records[id_], call)
-            case "DELETE", ["zones", "z", "dns_records", id_]:
-                return _ok({"id": self.records.pop(id_)["id"]})
+            case "GET", ["zones", zone_id, "dns_records"]:
+                return self._list_records(call, zone_id)
+            case _, ["zones", zone_id, "dns_records", *rest] if zone_id == ZONE_ID:
+                return self._write(call, rest)
         return error(404, 7003, "No route for that URI")
 
-    def _store(self, base: dict[str, Any], call: Call) -> Reply:
-        record = base | json.loads(call.body)
-        if record.keys() != _FIELDS:
-            raise Rejected(error(400, 9207, "Request body is invalid."))
-        if record["ttl"] != 1 and not 60 <= record["ttl"] <= 86400:
-            raise Rejected(error(400, 9021, "Invalid TTL."))
-        if record["proxied"]:
-            record["ttl"] = 1
-            if any(ipaddress.ip_address(record["content"]) in network for network in _PRIVATE):
-                raise Rejected(error(400, 9003, "Target is not allowed for a proxied record."))
-        for other in self.records.values():
-            is_same = all(other[key] == record[key] for key in ("name", "type", "content"))
-            if is_same and other["id"] != record["id"]:
-                raise Rejected(error(400, 81057, "Record already exists."))
-        self.records[record["id"]] = record
-        return _ok(record)
+    def _list_zones(self, call: Call) -> Reply:
+        if not self.may_list_zones:
+            return DENIED
+        usual = {"status": "active", "type": "full", "paused": False}
+        usual |= {
+            "name_servers": ["ada.ns.invalid", "bob.ns.invalid"],
+            "plan": {"legacy_id": "free"},
+        }
+        zones = [usual | one for one in self.zones if call.query.get("name") in (None, one["name"])]
+        if int(call.query.get("per_page", 20)) > 50:
+            _reject(1001, "per_page must be at most 50")
+        return _page(call, zones, ("name",), 50)
+
+    def _list_records(self, call: Call, zone_id: str) -> Reply:
+        filters = [(_FILTERS[key], text) for key, text in call.query.items() if key in _FILTERS]
+        combine = any if filters and call.query.get("match") == "any" else all
+        records = [
+            _shown(record)
+            for record in (self.records.values() if zone_id == ZONE_ID else ())
+            if combine(matches(record, text) for matches, text in filters)
+        ]
+        return _page(call, records, ("match", *_FILTERS), self.page_size_max)
+
+    def _write(self, call: Call, path: list[str]) -> Reply:
+        """Apply all operations of ``call``, or none."""
+        self.before_write()
+        body = json.loads(call.body or "{}")
+        steps = [self.records]
+
+        def apply(method: str, fields: Record) -> Record:
+            steps.append(dict(steps[-1]))
+            return _shown(self._apply(steps[-1], method, fields))
+
+        match call.method, path:
+            case "POST", ["batch"]:
+                if body.keys() - _STEPS.keys():
+                    _reject(9207, "Request body is invalid.")
+                if sum(map(len, body.values())) > BATCH_MAX:
+                    _reject(81062, "The batch has too many operations.")
+                result: Record = {
+                    step: [
+                        apply(method, one)
+                        for one in body.get(step, ())
+                        if self.checks_batch_ids or method == "POST" or one["id"] in steps[-1]
+                    ]
+                    for step, method in _STEPS.items()
+                }
+            case "POST", []:
+                result = apply("POST", body)
+            case "DELETE", [id_]:
+                result = {"id": apply("DELETE", {"id": id_})["id"]}
+            case "PUT" | "PATCH", [id_]:
+                result = apply(call.method, {**body, "id": id_})
+            case _:
+                return error(405, 10000, "Method not allowed")
+        self.records = steps[-1]
+        self.served += steps[1:]
+        return _ok(result)
+
+    def _apply(self, records: dict[str, Record], method: str, fields: Record) -> Record:
+        old = None if method == "POST" else records.get(fields.get("id", ""))
+        if method != "POST" and old is None:
+            raise Rejected(NO_RECORD)
+        if old is not None and old.get("meta", {}).get("read_only"):
+            _reject(
+                1043, "Unable to edit this record because this has been configured as read only."
+            )
+        if old is not None and method == "DELETE":
+            return records.pop(old["id"])
+        base = old if old is not None and method == "PATCH" else _DEFAULTS
+        record = _validated({**base, **fields, "id": old["id"] if old else self._new_id()})
+        if method == "PATCH" and record == old and not self.accepts_idle_patch:
+            _reject(81058, "An identical record already exists.")
+        for other in records.values():
+            if other["name"] != record["name"] or other["id"] == record["id"]:
+                continue
+            if (other["type"], other["content"]) == (record["type"], record["content"]):
+                _reject(81058, "An identical record already exists.")
+            types = {other["type"], record["type"]}
+            if "CNAME" in types and types <= set(_PROXIABLE):
+                _reject(81053, "An A, AAAA, or CNAME record with that host already exists.")
+        records[record["id"]] = record
+        return record
+
+    def _new_id(self) -> str:
+        return f"{next(self.ids):032x}"
+
+
+def _validated(record: Record) -> Record:
+    """Return ``record`` as Cloudflare stores it, or raise `Rejected`."""
+    if record.keys() - {"private_routing"} != _FIELDS:
+        _reject(9207, "Request body is invalid.")
+    name = record["name"].lower().removesuffix(".")
+    if name != ZONE and not name.endswith(f".{ZONE}"):
+        record["name"] = ZONE if name == "@" else f"{name}.{ZONE}"
+    if record["ttl"] != 1 and not 60 <= record["ttl"] <= 86400:
+        _reject(9021, "Invalid TTL. Must be between 60 and 86400 seconds, or 1 for Automatic.")
+    record["comment"] = record["comment"] or None
+    if len(record["comment"] or "") > 100:
+        _reject(9313, "DNS record comment exceeds the maximum length of 100 characters.")
+    if record["type"] == "CNAME":
+        record["content"] = record["content"].removesuffix(".")
+    elif record["type"] in _PROXIABLE:
+        _validate_address(record)
+    if record["proxied"]:
+        if record["type"] not in _PROXIABLE:
+            _reject(9004, "This record type cannot be proxied.")
+        record["ttl"] = 1
+    return record
+
+
+def _validate_address(record: Record) -> None:
+    kind = ipaddress.IPv4Address if record["type"] == "A" else ipaddress.IPv6Address
+    try:
+        address = kind(record["content"])
+    except ValueError:
+        _reject(9005, f"Content for {record['type']} record is invalid.")
+    is_private = any(address in network for network in _PRIVATE)
+    if record["proxied"] and is_private and not record.get("private_routing"):
+        _reject(9003, "Target is not allowed for a proxied record.")
+
+
+def _shown(record: Record) -> Record:
+    """Return ``record`` with the read-only fields that responses have."""
+    more = {"meta": {}, "created_on": _TIME, "modified_on": _TIME}
+    return {**more, "proxiable": record["type"] in _PROXIABLE, **record}
 
 
 def _ok(result: object, **more: object) -> Reply:
-    return Reply(200, {"success": True, "errors": [], "result": result, **more})
+    body = {"success": True, "errors": [], "messages": [], "result": result, **more}
+    return Reply(200, body, {"Content-Type": "application/json"})
 
 
-def _page(call: Call, items: Sequence[object]) -> Reply:
-    page, size = int(call.query.get("page", 1)), int(call.query.get("per_page", 100))
+def _page(call: Call, items: Sequence[object], filters: Sequence[str], size_max: int) -> Reply:
+    if unknown := call.query.keys() - {"page", "per_page", *filters}:
+        _reject(1001, f"Invalid parameters: {sorted(unknown)}")
+    page = int(call.query.get("page", 1))
+    size = min(int(call.query.get("per_page", 100)), size_max)
     part = items[(page - 1) * size : page * size]
-    return _ok(part, result_info={"page": page, "per_page": size, "count": len(part)})
+    info = {"page": page, "per_page": size, "count": len(part), "total_count": len(items)}
+    return _ok(part, result_info=info | {"total_pages": -(-len(items) // size)})

@@ -1,0 +1,76 @@
+"""Runs the Cloudflare double on a loopback port, for trials and benchmarks.
+
+    python -m tests.doubles.hosted.cloudflare_server --port 8787 --proxied www=192.0.2.1
+
+It serves the zone example.org, prints each call, and enforces Cloudflare's rate limit.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import math
+import time
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+from tests.doubles.hosted.api import ZONE, Call, Reply, full_name
+from tests.doubles.hosted.cloudflare import THROTTLED, ZONE_ID, Cloudflare
+
+CALLS_MAX, WINDOW_S = 1200, 300.0
+
+
+@dataclass
+class LimitedCloudflare(Cloudflare):
+    """A Cloudflare double that rejects all calls for five minutes once its limit is exceeded."""
+
+    clock: Callable[[], float] = time.monotonic
+    log: Callable[[str], object] = lambda line: None
+    recent: deque[float] = field(default_factory=lambda: deque(maxlen=CALLS_MAX))
+    blocked_until: float = -math.inf
+
+    def reply_to(self, call: Call) -> Reply:
+        now = self.clock()
+        is_full = len(self.recent) == CALLS_MAX and now - self.recent[0] < WINDOW_S
+        if is_full and now >= self.blocked_until:
+            self.blocked_until = now + WINDOW_S
+        if now < self.blocked_until:
+            wait_s = math.ceil(self.blocked_until - now)
+            reply = THROTTLED._replace(headers={"Retry-After": str(wait_s)})
+        else:
+            self.recent.append(now)
+            reply = super().reply_to(call)
+        self.log(f"{reply.status} {call.method} {call.path} {call.body.decode() or call.query}")
+        return reply
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    add = parser.add_argument
+    add("--port", type=int, default=8787)
+    add("--record", action="append", default=[], metavar="LABEL=ADDRESS", help="a DNS-only record")
+    add("--proxied", action="append", default=[], metavar="LABEL=ADDRESS", help="a proxied record")
+    add("--filler", type=int, default=0, help="the number of unrelated records to add")
+    add("--delay", type=float, default=0.0, help="the seconds that each call takes")
+    add("--read-only", action="store_true", help="the token lacks DNS:Edit")
+    add("--no-zone-list", action="store_true", help="the token lacks Zone:Read")
+    add("--seconds", type=float, default=3600.0, help="when to stop")
+    options = parser.parse_args()
+    api = LimitedCloudflare(
+        is_read_only=options.read_only,
+        may_list_zones=not options.no_zone_list,
+        log=lambda line: print(line, flush=True),
+    )
+    for given, proxied in ((options.record, False), (options.proxied, True)):
+        for label, _, address in (one.partition("=") for one in given):
+            api.add(full_name(label), address, proxied=proxied)
+    for number in range(options.filler):
+        api.add(f"host{number}.{ZONE}", "198.51.100.1")
+    with api.serving(options.port, options.delay), contextlib.suppress(KeyboardInterrupt):
+        api.log(f"url {api.url}/client/v4, token {api.token}, zone {ZONE} with the id {ZONE_ID}")
+        time.sleep(options.seconds)
+
+
+if __name__ == "__main__":
+    main()
