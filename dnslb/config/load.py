@@ -224,8 +224,8 @@ def _healthd(v: SettingValues, raft: RaftConfig | None) -> HealthdConfig:
 def _raft(v: SettingValues) -> RaftConfig:
     address: Address = v[RaftConfig.address]
     if is_host_name(address.host) and not is_loopback(address.host):
-        # Listen on all interfaces, because on this host the member's name may resolve to a
-        # non-local address or to loopback (Debian's /etc/hosts).
+        # Listen on all interfaces instead of the member's host name. On its own host, that name may
+        # resolve to loopback (as in Debian's /etc/hosts) or to an address that is not local.
         address = Address("", address.port)
     return v.make(
         RaftConfig,

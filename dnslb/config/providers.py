@@ -55,7 +55,7 @@ class ProviderTable:
     If empty, it writes all zones that no other provider lists.
     """
     values: SettingValues
-    """The table's own settings together with all global settings."""
+    """The settings in this provider's table, together with all global settings."""
     provider: ProviderParts
 
 

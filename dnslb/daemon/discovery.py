@@ -321,9 +321,11 @@ class TargetFile:
         return await trio.to_thread.run_sync(work, abandon_on_cancel=True, limiter=self._thread)
 
     def _signature(self) -> object:
-        """Return a value that changes whenever the file does.
+        """Return the targets file's inode, modification time and size, or the errno if `stat`
+        fails.
 
-        While one `stat` call hangs, no other is started.
+        The result changes whenever the file does. If a `stat` call hangs, the next poll waits for
+        that call instead of starting another.
         """
         look = self._look = self._look or BackgroundCall(lambda: os.stat(self._path))
         try:

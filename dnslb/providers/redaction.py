@@ -72,10 +72,10 @@ def _escaped(text: str) -> Iterator[str]:
 
 
 def _base64_fragments(data: bytes) -> Iterator[str]:
-    """Yield the substrings that encode ``data`` within the base64 of a longer text.
+    """Yield the ways in which ``data`` can appear when it is part of a longer base64-encoded text.
 
-    An example is the password in ``user:password``. All three byte alignments are covered, and
-    characters that also depend on neighbouring bytes are left out.
+    An example is the password in an encoded ``user:password``. All three byte alignments are
+    covered. Characters that also depend on the neighbouring bytes are left out.
     """
     for before in range(3):
         whole = b64encode(bytes(before) + data)

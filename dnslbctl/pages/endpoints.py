@@ -45,8 +45,9 @@ def endpoints_page(
 ) -> list[str]:
     """Render the endpoint table, with a heading line for each load balancer.
 
-    With `mixed`, the endpoints are not grouped, and each row names its load balancer instead.
-    If `endpoints` is a selection, `unfiltered` is the full list, which shows what is a standby.
+    With `mixed`, the endpoints are not grouped, and each row names its load balancer instead. If
+    `endpoints` has been filtered, pass the full list as `unfiltered`; it is needed to tell which
+    endpoints are standbys.
     """
     if not endpoints:
         return ["no endpoints are configured"]

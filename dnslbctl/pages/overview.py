@@ -80,7 +80,8 @@ def client_impact_lines(picture: ViewModel, sight: RenderContext) -> list[Line]:
     unknown = picture.counts()["unknown"]
     dead = status.get("dead_in_dns")
     said, tone = "get no failed addresses", "ok"
-    if dead and dead["addresses"]:  # A failed address normally stays in DNS for only a few seconds.
+    # Only a warning: a failed address normally leaves DNS within seconds.
+    if dead and dead["addresses"]:
         said = f"currently get {count(dead['addresses'], 'failed address', 'failed addresses')}"
         tone = "warn"
     elif cached := still_cached(picture.changes, sight.now_s):

@@ -25,11 +25,11 @@ HEALTH_PATHS = (
     "/health",  # Mastodon, Synapse
     "/healthz",
     "/readyz",
-    "/up",  # Rails, Laravel
+    "/up",  # the health path of Rails and Laravel
     "/api/health",  # the health path of Grafana and Metabase
     "/api/healthz",  # the health path of Gitea
-    "/actuator/health",  # Spring Boot
-    "/-/ready",  # Prometheus
+    "/actuator/health",  # the health path of Spring Boot
+    "/-/ready",  # the health path of Prometheus
     "/status.php",  # the health path of Nextcloud
     "/health_check.php",  # the health path of Magento
     "/_matrix/client/versions",
@@ -203,7 +203,9 @@ class _Search:
         return None
 
     async def _works_everywhere(self, evidence: Evidence) -> bool:
-        """Return whether each server responds as in ``evidence`` or has a failed application."""
+        """Return whether the request in ``evidence`` works on every server, apart from servers
+        whose application is down.
+        """
         differing: set[str] = set()
         down: set[str] = set()
 
@@ -230,7 +232,9 @@ class _Search:
         return True
 
     async def _probe(self, server: str, method: Method, path: str) -> ClientResponse | None:
-        """Return the response to a request of the search; None if it failed or was not sent."""
+        """Send one request while searching for a check, and return the response; None if the
+        request failed or was not sent.
+        """
         if self._timeouts[server] >= TIMEOUTS_MAX:
             return None
         try:

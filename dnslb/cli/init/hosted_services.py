@@ -41,8 +41,8 @@ class HostedDnsService:
 
     @property
     def unsafe_write_behaviour(self) -> WriteBehaviour | None:
-        """The unsafe write behaviour that the operator must accept explicitly; None if writes are
-        safe.
+        """The way in which this service's octoDNS class writes unsafely, which the operator must
+        accept in the configuration; None if it writes safely.
         """
         known = KNOWN.get(self.class_name)
         if known is None or known.behaviour is None or known.behaviour == "rrset":

@@ -47,7 +47,9 @@ class ServiceCheck:
     expect_text: str = ""
     server_name: str = ""
     limitation: str = ""
-    """What the check cannot see and what to do about it; "" if it detects a hung server."""
+    """A note for the operator on which failures this check misses, and what to do about it; "" if
+    the check detects even a hung server.
+    """
     is_usable: bool = True
     """False if dnslb has no way to check the service."""
 

@@ -159,9 +159,10 @@ class Handover:
         return due
 
     async def _round(self, providers: set[str]) -> None:
-        """Run one probe round.
+        """Probe each of ``providers`` once.
 
-        During an outage, also ask the other members, and hand over if one qualifies.
+        If this leader cannot reach a provider, also ask the other members to probe, and hand the
+        leadership over to a member that qualifies.
         """
         policy, began_mono = self._policy, mono_s()
         targets = {
@@ -205,8 +206,9 @@ class Handover:
                 self._targets[provider] = target
         elif provider in self._context.publications and (probe.is_running or probe.error):
             if not policy.outages:
-                # Probe all providers when an outage begins. One fault often cuts off several, and
-                # an idle provider would not reveal that.
+                # When the first provider becomes unreachable, probe all the others too. One fault
+                # often cuts off several providers, and dnslb would not notice that for a provider
+                # that it is not using.
                 self._suspects.update(self._context.publications)
             policy.record_failure(provider, began_mono)
 

@@ -18,7 +18,9 @@ from dnslb.net.clock import mono_s
 from dnslb.net.watchable import Watchable
 
 RECENT_S = 10.0
-"""How long a successful probe qualifies a member as the successor."""
+"""A member can receive the leadership only if it has successfully probed the provider within this
+many seconds.
+"""
 REFUSED_S = 30.0
 """The pause after a refusal by a hosted service, which may lock an account that keeps trying."""
 _AT_ONCE_MAX = 4

@@ -164,8 +164,8 @@ class Delivery:
         except (InvalidValue, ValueError):
             is_whole = False
         if not is_whole:
-            # The secret files are being rewritten, so keep the old values until the next failed
-            # delivery.
+            # The reread secrets are invalid, probably because their files are still being written.
+            # Keep the old values; the files are read again after the next failed delivery.
             return
         for one in config.secrets:
             mask_secret(one.reveal())

@@ -241,8 +241,10 @@ class IncidentLog:
     # -------------------------------------------------------------------------------- what is new
 
     def _next_firing(self, now: Now) -> Notification | None:
-        """Return a due notification for all new alerts, or else for a known incident that got
-        worse.
+        """Return the next firing notification that is due, if any.
+
+        New alerts come first, together as one incident. Otherwise the notification is for an
+        incident that was already notified and has got worse.
         """
         known = self._known()
         present = [key for key in self._new if key in self._rows]

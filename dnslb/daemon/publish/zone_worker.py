@@ -304,7 +304,9 @@ class WorkerContext:
     turns: JobLimiters = field(default_factory=JobLimiters)
 
     def timeout_with_queueing_s(self, limit_s: float) -> float:
-        """Return the timeout ``limit_s`` plus the queueing time at a rate-limited provider."""
+        """Return the timeout ``limit_s``, extended if the provider has a rate limit that requests
+        must queue for.
+        """
         return limit_s + (0 if self.provider.capabilities.calls_per_s is None else TURN_S_MAX)
 
     def failure(self, error: ProviderError) -> Failure:
@@ -629,8 +631,8 @@ class ZoneFinder:
             try:
                 return await self._context.provider.find_zone(name)
             except ProviderError as error:
-                # Do not apply the provider's shorter retry interval: there can be thousands of
-                # names, each retried separately.
+                # Some providers ask for quick retries after a refusal. Ignore that for zone
+                # lookups, because there can be thousands of names and each is retried separately.
                 return replace(self._context.failure(error), refused_s_max=None)
         sentence = f"finding the zone of {name} took longer than {FIND_S_MAX:g} s"
         return Failure("temporary", sentence, jitter=self._context.jitter())

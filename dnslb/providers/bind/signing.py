@@ -90,7 +90,11 @@ class ZoneSigningMonitor:
         )
 
     async def run(self, news: ZoneChangeListener) -> None:
-        """Query the markers until cancelled, and have a zone read again if its result changes."""
+        """Keep querying for ownership markers that the server has accepted but not yet served,
+        until cancelled.
+
+        When a zone starts or stops serving its marker, ask the controller to read that zone again.
+        """
         while True:
             await trio.sleep(TICK_S)
             ours = news.zones() if self._written else ()

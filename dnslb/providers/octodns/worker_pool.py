@@ -274,7 +274,8 @@ class WorkerJob:
     ) -> A:
         """Run ``task`` like `Worker.run_task`, starting the worker if necessary.
 
-        If the first task fails and the settings' files have changed, it is retried in a new worker.
+        If the worker's first task fails and a secret file used by the provider's settings has
+        changed, the task is retried in a new worker.
         """
         if self._worker is not None:
             return await self._worker.run_task(task, expected, limit_s, doing, writes=writes)

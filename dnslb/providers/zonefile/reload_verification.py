@@ -30,9 +30,9 @@ _AGAIN = Backoff(first_s=0.02, max_s=1.0, jitter=0.2)
 
 
 RiskyChange = tuple[RRsetKey, int | None]
-"""A change that a server might reject, as an RRset and its new TTL.
+"""A change that a name server might reject: an RRset is created, deleted or given a new TTL.
 
-The RRset is created or changes its TTL; if it is deleted, the TTL is None.
+The value is the RRset's key and its new TTL, which is None for a deletion.
 """
 Ask = Callable[[str], Awaitable[Collection[ServerSerial]]]
 """Queries the name servers of a zone for their serials; returns nothing if there are none to query.
@@ -105,7 +105,9 @@ class RollbackAlerts:
             self._alerts.put("critical", KIND, zone, sentence, step)
 
     def clear(self, zone: str, risky: frozenset[RiskyChange]) -> None:
-        """Clear the zone's alert if the changes ``risky``, now loaded, cover a rejected RRset."""
+        """Clear the zone's rollback alert if a name server has now loaded a change (in ``risky``)
+        to an RRset that it rejected before.
+        """
         refused, _ = self._refused.get(zone, (frozenset(), 0.0))
         if {key for key, _ in refused} & {key for key, _ in risky}:
             self._end(zone)

@@ -98,10 +98,10 @@ class HandshakeLimiter:
         return AdmittedRequest(place, mono_s(), timeout_s)
 
     def leave(self, whose: object, request: AdmittedRequest, delayed_s: float) -> None:
-        """Finish a request, and adjust the limit according to its latency.
+        """Finish a request, and adjust the concurrency limit according to the request's latency.
 
-        ``delayed_s`` is the time for which its response waited for this process, which does not
-        count.
+        ``delayed_s`` is how long the response went unread because dnslb was busy; it is subtracted
+        from the latency.
         """
         self._places.release_on_behalf_of(whose)
         took_s = mono_s() - request.began_at - delayed_s

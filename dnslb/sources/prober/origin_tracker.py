@@ -25,7 +25,7 @@ Examining each one would add about 4% to the cost of an http check.
 @dataclass(slots=True)
 class _History:
     last: OriginSign
-    """The sign in the latest response."""
+    """What seemed to have produced the latest response, such as a cache or a static file."""
     was_dynamic: bool = False
     """Whether the last sign that came twice in a row, other than "file", was "none"."""
     file_since: float = 0.0
@@ -53,7 +53,10 @@ class OriginTracker:
         return history is None or now >= history.due_at
 
     def record(self, monitor: Monitor, sign: OriginSign | None, now: float) -> bool:
-        """Record the sign in a response, if known; return whether the monitor's note changed."""
+        """Record ``sign``, a hint at what produced the monitor's latest response.
+
+        Returns whether that changed the conclusion about what answers this monitor's checks.
+        """
         if sign is None:
             return False
         history = self._histories.get(monitor)

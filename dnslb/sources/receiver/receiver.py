@@ -104,7 +104,10 @@ class PostRateExceeded(SourceError):
 
 @dataclass(slots=True)
 class _PendingPost:
-    """The POSTs of one agent that wait for the next token; only the newest is delivered."""
+    """The POSTs of one agent that are waiting for the rate limit.
+
+    Only the newest of them is delivered.
+    """
 
     post: Post
     waiting: int = 0

@@ -156,8 +156,8 @@ class FormScreen(OverlayScreen):
         self.query_one("#so").display = bool(found.so)
         confirm = self.query_one(f"#{CONFIRM}", Input)
         if not found.forbids:
-            # Keep the confirmation row while the command is blocked, so that it does not lose the
-            # focus.
+            # While the command is forbidden, leave the confirmation row as it is. Hiding it would
+            # take the focus away from a user who is typing there.
             self.query_one(f"#row-{CONFIRM}").display = found.needs_confirmation
         for field in self.form.fields:
             self.query_one(f"#row-{field.name}").display = field.name not in found.unused

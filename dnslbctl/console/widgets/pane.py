@@ -34,7 +34,9 @@ class Pane(Vertical):
         self._is_told = is_told
         self._said = ""
         self.reserved_lines = DETAIL_LINES
-        """The lines that the list leaves to the details, if `is_told` is set."""
+        """The minimum number of lines for the details, in a pane whose list is sized to fit its
+        rows.
+        """
         self.rows = rows
         self.detail = StyledText(ink, classes="detail")
 
@@ -90,7 +92,9 @@ class Pane(Vertical):
         self.fit()
 
     def fit(self) -> None:
-        """Give the list only the lines that it needs, if the details get the rest."""
+        """Shrink the list to the height of its rows, if this pane gives its spare lines to the
+        details.
+        """
         if self._is_told:
             room = self.content_size.height - self.reserved_lines
             self.rows.styles.height = max(self.rows.full_height(room), 2)
