@@ -68,7 +68,10 @@ def unresponsive_server(server: object) -> str:
 
 
 def approve_step(ids: Iterable[str], alternative: str = "") -> str:
-    """Return the next step that approves held changes; older releases read ids up to the comma."""
+    """Return an alert's advice to run ``dnslbctl approve`` for the held changes ``ids``.
+
+    Older releases parse the ids out of this text, up to the first comma.
+    """
     command = _APPROVE + " ".join(ids)
     return f"{command}, {alternative}" if alternative else command
 

@@ -21,7 +21,7 @@ class About(TypedDict, total=False):
     held: list[str]
     """Ids of the held changes that the alert's next step approves or rejects."""
     name: str
-    """The load balancer for which `Why` gives details."""
+    """The load balancer that the alert's advice refers to. ``dnslbctl why`` gives details on it."""
     names: list[str]
     """The load balancers that an outage affects."""
     server: str
@@ -187,7 +187,10 @@ class DeadInDns(TypedDict):
     are none.
     """
     observed: bool
-    """True if this is based on name server responses, false if only on what dnslb wrote."""
+    """True if the name servers were seen to return the failed addresses.
+
+    False if that is only inferred from what dnslb wrote.
+    """
     of: list[DeadName]
     """At most twenty of the affected names, oldest failure first."""
 

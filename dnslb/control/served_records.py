@@ -75,10 +75,10 @@ def served_addresses(view: LoadBalancerView, rtype: str, zone: ZoneView | None) 
 
 
 def _to_message(found: list[_FailedAddresses]) -> messages.DeadInDns:
-    """Summarize the failed addresses in DNS.
+    """Summarize the addresses that are down but still in DNS.
 
-    Those confirmed by name servers take precedence. The others are reported only if none is
-    confirmed.
+    If the name servers were seen to return some of them, only those are reported. Otherwise the
+    summary is based on what dnslb wrote.
     """
     dead = sorted(one for one in found if one.is_observed) or sorted(found)
     return {

@@ -226,8 +226,9 @@ class FlapDamper:
         if remembered.flap_count(mono) >= self.flap_count(mono):
             self.flaps, self.flaps_changed_mono = remembered.flaps, changed_mono
             if flaps.returned_age_s is None and changed_mono > (self.returned_mono or math.inf):
-                # The leader saw the failure before this instance did, and the stored flap count
-                # includes it. Forget the recovery, so that the flap is not counted twice.
+                # The leader saw the address fail again before this instance did, and the stored
+                # count already includes that flap. Forget the last recovery, so that this instance
+                # does not count the same flap again.
                 self.returned_mono = None
         if flaps.returned_age_s is not None and self.settled != "dead":
             returned_mono = mono - flaps.returned_age_s - older_s

@@ -99,9 +99,7 @@ class _AgentState:
     """The agent's votes, one byte per monitor, in the order of ``votes_list``."""
     votes_list: MonitorList | None = None
     is_unsure: bool = False
-    """Whether the agent may be losing its network: for every anchor that still counts as reachable,
-    the latest check failed or has no result yet.
-    """
+    """Whether the agent may be losing its network: no anchor is up and passed its latest check."""
     is_back: bool = False
     """Whether the agent had just regained its network when its unconfirmed "down" votes began."""
     proven: bytes = b""
@@ -252,8 +250,9 @@ class AgentTracker:
                 self._reworded.add(report.monitors.monitors[index])
 
     def first_failure_mono(self, monitor: Monitor) -> float | None:
-        """Return when a majority of agents first saw this monitor's check fail, or None if no
-        majority does.
+        """Return when a monitor's current outage was first seen by an agent.
+
+        Returns None unless most agents report that the monitor's check is failing.
         """
         fresh = (agent.failures for agent in self._agents.values() if agent.fresh)
         return first_failure(fresh, monitor, len(self._agents) // 2 + 1)

@@ -556,7 +556,11 @@ class WithdrawalGuard:
 def held_change_id(
     kind: str, zone: str, key: RRsetKey, addresses: Iterable[str], episode: int
 ) -> str:
-    """Return the id of a held change: eight hex digits hashed from its content and episode."""
+    """Return the id of a held change: eight hex digits of a hash of its content.
+
+    The hash includes ``episode``, the sequence number of the hold period, so that the same change
+    gets a new id if it is held again later.
+    """
     return digest_of((kind, zone, key.name, key.rtype, sorted(addresses), episode), 4).hex()
 
 
@@ -616,7 +620,10 @@ class StartupGate:
         self._stalled_mono = ended_mono
 
     def refresh(self, agents: AgentTracker, settings: Settings, now: Now) -> None:
-        """Open the gate if enough agents have reported, and update the reasons."""
+        """Allow writes and withdrawals again once enough agents have reported.
+
+        Until then, keep the messages that explain the wait up to date.
+        """
         if self._started_mono is None:
             return
         heard = 0

@@ -324,10 +324,11 @@ class StateFileStore:
             return saved.state
 
     async def begin_run(self, random_text: str = "") -> RunStart:
-        """Start a run: durably clear the clean shutdown flag, and choose an epoch if there is none.
+        """Record in the state file that a new dnslb process has started. Call this once, before any
+        other write.
 
-        ``random_text`` seeds this run's nonce, which is stored. Call this once, before any other
-        write.
+        This clears the clean shutdown flag, chooses an epoch if there is none, and stores the
+        process's nonce, which is built from ``random_text``.
         """
         async with self._turn:
             saved = await self._load()

@@ -90,10 +90,11 @@ class FailedWrites:
         return SimulatedWriteOutcome(None, wall)
 
     def _pop_unanswered(self, zone: str, wall: float) -> float | None:
-        """Return when a write that had no response at time ``wall`` was confirmed as applied, or
-        None.
+        """Find a write to ``zone`` whose outcome was unknown at time ``wall``, but that turned out
+        to be applied.
 
-        Each such write is returned only once.
+        Returns the time at which it was confirmed, or None if there is no such write. Each write is
+        returned only once.
         """
         writes = self._unanswered.get(zone, {})
         for sent_wall, known_wall in writes.items():

@@ -1,4 +1,7 @@
-"""Estimates the detection and DNS update parts of the failover time, excluding the decision."""
+"""Estimates two parts of the failover time: detecting a failure, and updating DNS.
+
+The time that dnslb takes to decide, between the two, is not included.
+"""
 
 from __future__ import annotations
 

@@ -59,7 +59,9 @@ class Report:
     age_s: float = 0.0
     """How old the report already was on arrival, for example because it was relayed."""
     sent_wall: float | None = None
-    """The sender's timestamp (``Time``), if the transport has one."""
+    """When the report was sent, by the sender's clock (the ``Time`` field); None if the report has
+    no timestamp.
+    """
     stored: bool = False
     """Whether the report was already in a store when this instance connected to that store.
 

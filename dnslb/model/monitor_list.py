@@ -47,8 +47,9 @@ class MonitorList:
 
     monitors: tuple[Monitor, ...] = ()
     slots: tuple[int, ...] = ()
-    """One index into ``monitors`` per endpoint, as the Go programs list them
-    (`health-protocol.md`).
+    """For each configured endpoint, the index of its monitor in ``monitors``.
+
+    The Go programs list one monitor per endpoint, in this order (`health-protocol.md`).
     """
     names: tuple[tuple[str, ...], ...] = ()
     """For each monitor, its published names and addresses, to which it may follow redirects.
@@ -107,10 +108,10 @@ class MonitorList:
 
     @cached_property
     def ids(self) -> tuple[str, ...]:
-        """The id under which agents and members know each monitor, unique within this list.
+        """The id of each monitor in messages between agents and members, unique within this list.
 
-        A service check has the same `Monitor.id` as the plain TCP check of its port. It gets a
-        suffix only if the list has both.
+        A service check (such as MySQL) has the same `Monitor.id` as a plain TCP check of the same
+        port. If the list has both, the service's name is appended to the id of the service check.
         """
         counts = Counter(monitor.id for monitor in self.monitors)
         return tuple(

@@ -57,7 +57,10 @@ class PassingCheck(NamedTuple):
 
 
 def unreached_applications(checks: Iterable[PassingCheck]) -> list[PassingCheck]:
-    """Return the checks with a note, except where another check of the address shows no sign."""
+    """Return the passing checks whose responses evidently do not come from the application.
+
+    A check is left out if another check of the same address seems to reach the application.
+    """
     checks = list(checks)
     reached = {one.address for one in checks if one.note is None}
     return [one for one in checks if one.address not in reached]

@@ -29,7 +29,7 @@ class MinuteLevels(NamedTuple):
     """
 
     together: str
-    """The levels of all agents combined."""
+    """The health of each minute as one character, from the votes of all agents combined."""
     by_agent: Mapping[str, str]
     run: tuple[int, str]
     """The first minute that has votes, and one level character for each minute from then on.
@@ -124,7 +124,10 @@ class RecentVotes:
 
     @cached_property
     def _levels(self) -> dict[bytes, MinuteLevels]:
-        """A cache of `MinuteLevels` by vote history, which most monitors have in common."""
+        """A cache that maps a monitor's vote history to its `MinuteLevels`.
+
+        Most monitors have the same history.
+        """
         return {}
 
     def _to_levels(self, said: bytes) -> MinuteLevels:

@@ -260,9 +260,9 @@ class Failure:
     sentence: str
     retry_after_s: float | None = None
     jitter: float = 0.5
-    """A random number in [0, 1) for the back-off.
+    """A random number in [0, 1) that adds jitter to the retry delay.
 
-    The worker draws it; the controller is deterministic.
+    The task that called the provider generates it, because the controller must stay deterministic.
     """
     refused_s_max: float | None = None
     """The longest delay before a rejected request is retried; see `Capabilities.refused_s_max`."""
@@ -373,8 +373,8 @@ class ServerLag:
     is_fault: bool = True
     """Whether the operator must act once the lag is ``overdue``."""
     is_here: bool = False
-    """Whether this name server runs on the same machine as dnslb, and all other name servers lack
-    the change too.
+    """Whether this name server runs on dnslb's machine, and no other server on that machine has the
+    change.
     """
     rcode: str = ""
     """The DNS response code, if the server responds but the response is unusable."""

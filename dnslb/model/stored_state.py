@@ -93,7 +93,10 @@ class Flaps:
     changed_age_s: float
     """Seconds since the last flap, failure or halving of ``count``."""
     failures: int = 0
-    """The failures within the last hour. Set only while ``count`` is 0."""
+    """The number of times that the address failed in the last hour.
+
+    Stored only while the flap ``count`` is 0.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -153,7 +156,9 @@ class RecordDecisions:
     `Checkpoint.places`). "" removes the zone's entry.
     """
     naming: Mapping[str, ZoneHolder | None] = field(default_factory=dict)
-    """The changed entries of `Checkpoint.naming`; None removes one."""
+    """For each zone where it changed, the provider whose names have no ``@provider`` suffix (see
+    `Checkpoint.naming`). None removes the zone's entry.
+    """
 
     def apply(self, checkpoint: Checkpoint) -> Checkpoint:
         kept = dict(checkpoint.owned)

@@ -31,7 +31,9 @@ PAUSE_S, PAUSE_S_MAX = 10.0, 300.0
 records.
 """
 LOOK_S = 1.0
-"""The interval for checking whether the mismatched records are still the expected ones."""
+"""How often to check whether dnslb still expects the records that a name server failed
+to return.
+"""
 TTL_MAX = 2**31 - 1
 
 

@@ -71,7 +71,9 @@ A NOTIFY and zone transfer normally take less.
 SLOW_S = 10.0
 """The longest interval between polling rounds once all missing records are overdue."""
 ANSWERED_S = 30.0
-"""The minimum interval between reports whose only news is further addresses on lagging servers."""
+"""The minimum interval between two reports if the only change is which outdated addresses the
+lagging servers return.
+"""
 REPLACED_MAX = 16
 """The number of superseded versions remembered for each RRset that a server has not caught up on.
 """
@@ -171,8 +173,9 @@ class ServerWatch:
         self._replaced.pop(key, None)
 
     async def round(self) -> bool:
-        """Query this server for a batch of the records it lacked; return whether it now has all of
-        the batch.
+        """Query this server for the records that it lacked, until a response is unexpected.
+
+        Returns whether all responses were as expected. At most `BATCHES_MAX` batches are sent.
         """
         size, missed = 1, False
         for _ in range(BATCHES_MAX):
@@ -371,9 +374,9 @@ class ServerWatch:
         oldest_s = mono - oldest.applied_mono
         if oldest_s < TOLD_AFTER_S:
             return None
-        # Always describe the mismatch of the first RRset in sort order, so that the message stays
-        # stable. Use the latest mismatch instead if the server has since started or stopped
-        # responding.
+        # Describe the unexpected response for the alphabetically first RRset, so that the alert
+        # text does not keep changing. If the server has since started or stopped responding,
+        # describe the latest unexpected response instead.
         miss = self._misses[min(self._misses)]
         if miss.silent != self._last_miss.silent:
             miss = self._last_miss
@@ -540,7 +543,9 @@ class ZoneWatch:
         self.views = watch.views
 
     def had_serial(self, serial: int) -> bool:
-        """Return whether the serial is within the range that the zone file is known to have had."""
+        """Return whether the SOA serial lies between the first and the newest serial seen in the
+        zone file.
+        """
         if (serials := self._watch.file_serials(self.zone)) is None:
             return False
         first, newest = serials

@@ -92,9 +92,11 @@ def _segments(lines: Sequence[Sequence[StateTransition]]) -> Iterator[_Segment]:
 
 
 def _is_spurious_transition(before: _Segment, between: _Segment, after: _Segment) -> bool:
-    """Return whether ``between`` is a spurious transition.
+    """Return whether the segment ``between`` is only an artifact of merging several members'
+    timelines.
 
-    These arise because members notice the same transition at slightly different times.
+    Members notice the same health transition at slightly different times, so the merged timeline
+    can briefly switch to another state and back.
     """
     is_short = after.wall - between.wall < CLOCK_SKEW_S_MAX
     is_same = before.state == after.state

@@ -19,9 +19,9 @@ _WRITE_S_MAX = 10.0
 
 
 def is_applied_by_peer(change: messages.Change) -> bool:
-    """Return whether another instance applied the change, like `ChangeView.is_from_other_instance`.
+    """Return whether another instance applied this change; see `ChangeView.is_from_other_instance`.
 
-    The write happened slightly later than such a change's timestamps show.
+    The timestamps of such a change are slightly earlier than the actual DNS write.
     """
     return change["state"] == "applied" and change["plan_id"] is None
 

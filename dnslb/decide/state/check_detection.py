@@ -256,7 +256,11 @@ class CheckDetector:
         return [commit]
 
     def on_committed(self, ticket: int) -> dict[str, str]:
-        """Handle a successful commit; if it was ours, describe each name's changed check."""
+        """Handle a successful state commit, and return a log message for each name whose check it
+        changed.
+
+        The result is empty if the commit did not come from `propose`.
+        """
         if self._ticket != ticket:
             return {}
         self._ticket, self._refusal = None, ""

@@ -43,8 +43,9 @@ class RelocatedOwnership:
         self._journal = journal
         # The zones whose ownership marker is being read.
         self._asked: set[str] = set()
-        # For each zone whose records turned out not to be ours, the state version that records this
-        # result. That version must be durable before we write the zone's ownership marker.
+        # For each zone whose records turned out not to be owned by dnslb, the version of the
+        # decisions that records this. The zone's ownership marker may be written only after that
+        # version is stored.
         self._judged: dict[str, int] = {}
         # Maps each name that an ownership marker lists, but that is no longer configured, to its
         # zone. The entry is removed once the name's records have been read.
@@ -106,10 +107,11 @@ class RelocatedOwnership:
         return self._zones.names_in(zone.name)
 
     def record_listed_names(self, zone: ZoneState, names: Iterable[str]) -> None:
-        """Start tracking the unconfigured names that a zone's marker listed before it was claimed.
+        """Start tracking the names that the zone's previous ownership marker listed but that are
+        not configured.
 
-        This applies only if no record in the zone is known as ours. Otherwise an unknown name was
-        released on purpose.
+        This is done only if the stored state has no owned records in the zone, as after the state
+        was lost. Otherwise, a listed name that is missing from the state was released on purpose.
         """
         left = [
             name

@@ -141,10 +141,12 @@ class RefusalQuarantine:
             self._disproved.intersection_update(blockers.values())
 
     def is_explained_by_blocker(self, changes: Collection[Change], failure: Failure) -> bool:
-        """Return whether the readiness check has already found a cause for this failed write.
+        """Return whether a problem that the readiness check found earlier explains this failed
+        write.
 
-        The failure then does not count against the whole zone. Not every refusal is recognizable as
-        one: Knot's is unsigned, so the write's outcome is reported as unknown.
+        If so, the failure does not count against the whole zone. This is needed because some
+        refusals look like other failures. For example, Knot does not sign its refusal, so the
+        write's outcome is reported as unknown.
         """
         return failure.kind in ("unknown", "temporary") and bool(self._blockers_of(changes))
 
@@ -187,9 +189,11 @@ class RefusalQuarantine:
         return float("-inf") if refused is None else refused.trouble.last_wall, unit
 
     def record_refusal(self, changes: Collection[Change], failure: Failure, now: Now) -> bool:
-        """Record a refused write, and return whether the zone may be written again at once.
+        """Record a write that the provider refused, and return whether the zone may be written
+        again at once.
 
-        It may if the refused RRset is now known, or if the search for it continues.
+        That is allowed if the RRset that caused the refusal is now identified, or if smaller
+        batches are still being tried to identify it.
         """
         units = _group_into_write_units(changes)
         if len(units) != 1:
@@ -207,8 +211,8 @@ class RefusalQuarantine:
         self._refused[unit] = _RefusedRRset(trouble, now.mono + wait_s)
         self._blocked_until_mono |= dict.fromkeys(self._blockers_of(changes), now.mono + wait_s)
         if failure.refused_s_max is not None:
-            # Retrying any one RRset shows whether the cause is gone, so the refused RRsets share
-            # one retry time and take turns.
+            # A retry of any one refused RRset shows whether the common cause is fixed. Give them
+            # all the same retry time, so that they take turns.
             next_mono = now.mono + min(wait_s, REFUSED_S_MAX / len(self._refused))
             for one, refused in self._refused.items():
                 self._refused[one] = refused._replace(not_before_mono=next_mono)

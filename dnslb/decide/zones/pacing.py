@@ -77,7 +77,9 @@ class _ProviderBudget:
         return math.inf if first is None else self._ready_mono(*first[1:])
 
     def issue_grants(self, mono: float) -> list[str]:
-        """Issue all grants that the budget allows now, and return their zones."""
+        """Reserve budget for as many waiting zones as the provider's rate limit allows now, and
+        return those zones.
+        """
         served = []
         while (first := self._first()) and self._ready_mono(*first[1:]) <= mono:
             zone, kind, cost = first
@@ -146,7 +148,9 @@ class RateLimitPacer:
         return min((account.due_mono for account in self._accounts.values()), default=math.inf)
 
     def issue_grants(self, mono: float) -> list[str]:
-        """Return the zones whose turn has come."""
+        """Give rate limit budget to the waiting zones as far as it is available, and return those
+        zones.
+        """
         return [zone for account in self._accounts.values() for zone in account.issue_grants(mono)]
 
     def forget(self, zone: str) -> None:

@@ -68,10 +68,11 @@ class ClaimedState(NamedTuple):
     """None until a leader has claimed the state for the first time."""
 
     def predates(self, known: ClaimedState) -> bool:
-        """Return whether this is an earlier copy of ``known``, such as a restored backup.
+        """Return whether this state is an older version of ``known``, such as a restored backup.
 
-        Both the term and the save time must indicate that, since either one alone can go backwards.
-        Copies made under different Leases cannot be ordered.
+        The save time must be earlier and the term must not be higher, because either one alone can
+        go backwards. States that were saved under different Lease objects cannot be compared, and
+        give False.
         """
         if self.claim is None or known.claim is None:
             return False

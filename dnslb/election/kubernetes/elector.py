@@ -260,8 +260,8 @@ class KubernetesElector:
             self._context.alerts.put("critical", STATE, self._identity.subject, sentence, step)
             return False
         self._context.alerts.clear(STATE)
-        # The Lease may have been lost during the claim. `_publish_lease` checks that before it
-        # allows any write.
+        # This instance may have lost the Lease while it was claiming the stored state. That is
+        # safe, because `_publish_lease` checks the Lease again before it allows any DNS write.
         self._epoch, self._claimed = epoch, (holding.uid, holding.term)
         return True
 

@@ -286,10 +286,10 @@ class LeaseElection:
     # --------------------------------------------------------------------------- what is heard
 
     def on_watch_event(self, found: KubernetesObject | None, now: Now) -> None:
-        """Process a watch event. Raises `InvalidValue` if the Lease is malformed.
+        """Process a watch event for the Lease. Raises `InvalidValue` if the Lease is malformed.
 
-        Watch events can be stale, so the holder does not act on a surprising one but reads the
-        Lease itself.
+        Watch events can be stale. If an event suggests that this instance no longer holds the
+        Lease, the instance reads the Lease to find out, instead of trusting the event.
         """
         record = None if found is None else from_spec(found.payload)
         if self._holding is None:

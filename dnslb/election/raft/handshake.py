@@ -480,7 +480,8 @@ class CloneDetector:
     async def check_peer(
         self, stream: trio.abc.Stream, reader: FrameReader, hello: Hello
     ) -> str | None:
-        """Run the clone check and admission that follow the greeting.
+        """After the `Hello` messages, check that neither the peer nor this process is a clone of a
+        member.
 
         Returns the peer's run id if both sides accept each other, "" if the peer's release has no
         run ids, and None if either side rejects the other.

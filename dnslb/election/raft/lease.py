@@ -108,7 +108,10 @@ class LeaseRelease(Struct, frozen=True):
 
     term: int
     wait_s: float
-    """The rest of the leader's own wait for its predecessor's lease, which the successor inherits.
+    """The seconds that the releasing leader still had to wait for its predecessor's lease to
+    expire.
+
+    The next leader must wait that long before it writes DNS.
     """
 
 
@@ -331,9 +334,11 @@ class LeaseState(Struct, frozen=True):
         return replace(self, released=True), release
 
     def forget_rounds(self) -> Self:
-        """Invalidate the lease after the wall clock jumped relative to the boot clock.
+        """Invalidate the lease by forgetting all heartbeats, after the wall clock jumped relative
+        to the boot clock.
 
-        The boot clock may have been suspended, so only rounds that start from now on count.
+        The jump may mean that the boot clock stood still, so the lease may have expired unnoticed.
+        Only heartbeats sent from now on can renew it.
         """
         return replace(self, rounds=())
 

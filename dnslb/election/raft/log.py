@@ -502,7 +502,7 @@ class RaftLog:
         self._new_runs.append(run)
 
     def has_run(self, run: str) -> bool:
-        """Return whether this directory has recorded the run id."""
+        """Return whether this member's state directory has a record of the run id ``run``."""
         return run in self._new_runs or self._store.has_run(run)
 
     def accepted_run(self, member_id: str) -> str:

@@ -105,8 +105,8 @@ class PeerPoller:
                     nursery.start_soon(self._ask_features, peer)
 
     async def _ask_features(self, peer: str) -> None:
-        # A failed query is retried at the next poll: it may be a timeout rather than an older
-        # release.
+        # Do not remember a failure, so that the next poll asks again. The cause may be a timeout,
+        # rather than an older release that does not know the query.
         with suppress(CommandRefused, msgspec.MsgspecError):
             self._features[peer] = _features(await self._ask(peer, FEATURES))
 

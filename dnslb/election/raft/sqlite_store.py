@@ -333,7 +333,11 @@ class SqliteStore:
             ) from e
 
     def _note_own_write(self) -> None:
-        """Update the file stamps after our own write, noting any file replaced meanwhile."""
+        """Remember the database files' metadata after our own write, so that external changes can
+        be detected.
+
+        Also records whether one of the files was deleted or replaced since the previous call.
+        """
         before, self._stamps = self._stamps, self._read_stamps()
         self._was_disturbed |= any(
             old is not None and (new is None or new.inode != old.inode)

@@ -86,7 +86,11 @@ class DecisionStep(Struct, frozen=True, array_like=True, forbid_unknown_fields=T
     """
 
     def apply(self, checkpoint: Checkpoint) -> Checkpoint:
-        """Return ``checkpoint`` with this step applied. Its ages are relative to the anchor."""
+        """Return ``checkpoint`` with this step applied.
+
+        The ages in the result are measured at the diff's fixed reference time (the anchor), not at
+        the present.
+        """
         old, past_s = checkpoint.guard, self.anchor_age_s
         held = {
             key: one and replace(one, age_s=one.age_s - past_s) for key, one in self.held.items()
@@ -196,11 +200,12 @@ def diff_decisions(record: RecordDecisions, old: GuardMemory, *, since_wall: flo
 
 
 def _anchor_age_s(old: GuardMemory, new: GuardMemory) -> float:
-    """Estimate the seconds since the reference time (the anchor) of the stored ages.
+    """Estimate the seconds since the reference time (the anchor) at which the ages in ``old`` were
+    measured.
 
-    The estimate is the median growth of the ages that both states contain. A clock would be less
-    accurate, because decisions wait for varying times before they are proposed. If the states have
-    nothing in common, the anchor is now.
+    The estimate is the median increase of the ages that appear in both ``old`` and ``new``. A clock
+    would be less accurate, because decisions wait for varying times before they are proposed. If
+    the two states have no ages in common, the result is 0.
     """
     grew = [
         new.lost[member] - age_s
