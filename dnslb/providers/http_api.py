@@ -1,13 +1,14 @@
-"""A client for the JSON HTTP APIs of DNS providers.
+"""A client for the HTTP APIs of DNS providers.
 
 Credentials are sent only over TLS or to loopback, and are redacted from errors and HTTP dumps.
 """
 
 from __future__ import annotations
 
+import random
 from collections.abc import Callable, Mapping
 from ipaddress import ip_address
-from typing import TypeVar
+from typing import Literal, NamedTuple, Protocol, TypeVar, runtime_checkable
 
 import httpx
 import msgspec
@@ -16,15 +17,19 @@ import trio
 from dnslb.errors import (
     ConfigError,
     OutcomeUnknown,
+    ProviderConflict,
     ProviderError,
     ProviderRefusal,
     ProviderTemporary,
 )
+from dnslb.net.clock import Clock
 from dnslb.net.http.client import ClientResponse, HttpClient, HttpFailure, ResponseTimeout
 from dnslb.net.http.proxy import proxy_for
 from dnslb.net.tls import TlsFiles, client_context
+from dnslb.providers.call_budget import CallBudget
 from dnslb.providers.http_dump import Dump, HttpDumpFormatter, escape_unprintable
 from dnslb.providers.redaction import Scrubber
+from dnslb.providers.suspend import check_not_suspended
 
 T = TypeVar("T")
 
@@ -69,13 +74,19 @@ async def send_request(
     s_max: float,
     bytes_max: int,
     may_connect: bool = True,
+    may_repeat: bool = False,
     on_sent: Callable[[], None] = lambda: None,
 ) -> ClientResponse:
     """Send ``request``, and pass the redacted request and response to ``dump``."""
     if dump is not None:
         dump(redactor.request(request.method, str(request.url), request.headers, request.content))
     answer = await client.send(
-        request, s_max=s_max, bytes_max=bytes_max, may_connect=may_connect, on_sent=on_sent
+        request,
+        s_max=s_max,
+        bytes_max=bytes_max,
+        may_connect=may_connect,
+        may_repeat=may_repeat,
+        on_sent=on_sent,
     )
     if dump is not None:
         dump(redactor.response(answer.status, answer.headers, answer.body))
@@ -87,30 +98,74 @@ CONNECT_S_MAX, READ_S_MAX, WRITE_S_MAX = 5.0, 20.0, 10.0
 BODY_BYTES_MAX = 64 * 1024 * 1024
 CONNECTIONS_MAX = 8
 ERROR_LENGTH_MAX = 200
+DETAIL_LENGTH_MAX = 400
+RETRY_AFTER_S_MAX = 300.0
+THROTTLE_PAUSES_S = (0.25, 0.5, 1.0)
+"""The longest pause before each repetition of a throttled request, unless Retry-After is given."""
+DENIED = (401, 403)
+
+
+class Authorization(NamedTuple):
+    """The headers that authenticate one request, and the secrets from which they were made."""
+
+    headers: Mapping[str, str]
+    secrets: tuple[str, ...]
+
+
+@runtime_checkable
+class RequestSigner(Protocol):
+    """Credentials whose headers depend on the request."""
+
+    async def sign(self, method: str, url: str, body: bytes) -> Authorization:
+        """Return the headers for a request that is about to be sent, or raise `ProviderError`."""
+
+
+class Diagnosis(NamedTuple):
+    """What the body of an error response adds to its HTTP status."""
+
+    kind: Literal["throttled", "denied", "conflict"] | None = None
+    """The cause, if the status alone does not show it.
+
+    ``denied``: the credentials were rejected. ``conflict``: the records differ from those read.
+    """
+    code: str = ""
+    """The service's error code."""
+    detail: str = ""
+    """The service's error message, shown instead of the raw body."""
+    advice: str = ""
+    """What the operator should do; replaces the advice for the HTTP status."""
 
 
 class ErrorStatus(Exception):
-    """The HTTP status of a failed `JsonApi` request, attached as the `ProviderError`'s cause."""
+    """The HTTP status of a failed `HttpApi` request, attached as the `ProviderError`'s cause."""
 
-    def __init__(self, status: int) -> None:
+    def __init__(self, status: int, code: str = "") -> None:
         super().__init__(f"HTTP {status}")
         self.status = status
+        self.code = code
 
 
 def http_status_of(error: ProviderError) -> int | None:
-    """Return the HTTP status for which `JsonApi` raised ``error``, or None for other errors."""
+    """Return the HTTP status for which `HttpApi` raised ``error``, or None for other errors."""
     return error.__cause__.status if isinstance(error.__cause__, ErrorStatus) else None
 
 
-class JsonApi:
-    """A client for a JSON API that reports success or failure through the HTTP status.
+def error_code_of(error: ProviderError) -> str:
+    """Return the `Diagnosis.code` for which `HttpApi` raised ``error``; empty for other errors."""
+    return error.__cause__.code if isinstance(error.__cause__, ErrorStatus) else ""
+
+
+class HttpApi:
+    """A client for an API that reports success or failure through the HTTP status.
 
     The API must leave everything unchanged when it returns a 4xx status.
 
     - ``who``: the service's name, for error messages.
     - ``url``: the base URL, as returned by `validate_api_url`.
-    - ``credentials``: returns the authentication headers; called for each request.
-    - ``renew``: reloads the credentials after a 401 and returns whether they changed. It may block.
+    - ``credentials``: returns the authentication headers, or signs; called for each request.
+    - ``renew``: reloads the credentials after they were rejected. It runs in a thread.
+    - ``diagnose``: interprets the body of an error response.
+    - ``budget``: paces the requests. With a budget, a throttled request is repeated briefly.
     - ``advice``: troubleshooting advice to add to the error message, by HTTP status.
     - ``hang_up_advice``: the likely cause if the server closes the connection without a response.
     """
@@ -119,72 +174,108 @@ class JsonApi:
         self,
         who: str,
         url: str,
-        credentials: Callable[[], Mapping[str, str]],
+        credentials: Callable[[], Mapping[str, str]] | RequestSigner,
         *,
-        renew: Callable[[], bool] = lambda: False,
+        media_type: str = "application/json",
+        renew: Callable[[], object] = lambda: None,
+        diagnose: Callable[[ClientResponse], Diagnosis] = lambda answer: Diagnosis(),
+        budget: CallBudget | None = None,
         advice: Mapping[int, str] = {},
         hang_up_advice: str = "",
         dump: Dump | None = None,
         tls: TlsFiles | None = None,
+        clock: Clock | None = None,
     ) -> None:
         self._who = f"{who} at {url}"
         self._url = url
         self._credentials = credentials
+        self._media_type = media_type
         self._renew = renew
+        self._diagnose = diagnose
+        self._budget = budget
         self._advice = advice
         self._hang_up_advice = hang_up_advice
         self._dump = dump
         self._tls = tls or TlsFiles()
+        self._clock = clock or Clock()
         self._client: HttpClient | None = None
 
-    async def read(self, path: str, what: str, kind: type[T]) -> T:
-        """GET ``path`` and decode the JSON response as ``kind``.
+    async def call(
+        self,
+        method: str,
+        path: str,
+        what: str,
+        body: bytes | None = None,
+        *,
+        advice: Mapping[int, str] = {},
+    ) -> bytes:
+        """Send a request and return the body of its 2xx response. A request with ``body`` writes.
 
-        ``what`` names the operation in error messages, such as "reading example.org". Raises
-        `ProviderError` on any failure.
+        ``what`` names the operation in error messages, such as "reading example.org". ``advice``
+        adds to the client's advice, for example the permission that this request needs. Raises
+        `OutcomeUnknown` if a write failed but may have been applied, and else `ProviderError`.
         """
-        answer = await self._call("GET", path, what)
-        try:
-            return msgspec.json.decode(answer.body, type=kind)
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-            raise ProviderTemporary(
-                f"{self._who} returned an invalid response while {what}: {error}."
-            ) from error
+        began, pauses_s = self._clock.now(), iter(THROTTLE_PAUSES_S)
+        url, may_renew = f"{self._url}{path}", True
+        while True:
+            if self._budget is not None:
+                await self._budget.spend()
+            used = await self._authorize(method, url, body or b"")
+            if body is not None:
+                check_not_suspended(began, self._clock.now())
+            answer = await self._send(method, url, what, body, used)
+            if 200 <= answer.status < 300:
+                return answer.body
+            found = self._diagnosis(answer, {**self._advice, **advice})
+            if found.kind == "denied" and may_renew:
+                may_renew = False
+                await trio.to_thread.run_sync(self._renew, abandon_on_cancel=True)
+                # Compare the secrets, because a concurrent request may have reloaded them first.
+                if (await self._authorize(method, url, body or b"")).secrets != used.secrets:
+                    continue
+            elif found.kind == "throttled" and self._budget is not None:
+                pause_s = next(pauses_s, 0.0) * random.uniform(0.5, 1.0)
+                self._budget.close_for(_retry_after_s(answer) or pause_s)
+                if pause_s:
+                    continue
+            error = self._status_error(answer, found, what, used, writes=body is not None)
+            raise error from ErrorStatus(answer.status, found.code)
 
-    async def write(self, method: str, path: str, what: str, body: object) -> None:
-        """Send a request that changes data, with ``body`` as JSON.
+    def invalid_response(self, what: str, why: object, *, writes: bool = False) -> ProviderError:
+        """Return the error to raise for a 2xx response whose body cannot be used."""
+        said = f"{self._who} returned an invalid response while {what}: {why}"
+        if writes:
+            return OutcomeUnknown(f"{said}. The outcome is unknown; the zone will be read again.")
+        return ProviderTemporary(f"{said}.")
 
-        Raises `OutcomeUnknown` if the request failed but may have been applied, and another
-        `ProviderError` if it was certainly not applied.
-        """
-        await self._call(method, path, what, msgspec.json.encode(body))
+    async def aclose(self) -> None:
+        """Close the idle connections. A later request reconnects."""
+        await trio.lowlevel.checkpoint()
+        if self._client is not None:
+            await self._client.aclose()
 
-    async def _call(
-        self, method: str, path: str, what: str, body: bytes | None = None
+    async def _authorize(self, method: str, url: str, body: bytes) -> Authorization:
+        if isinstance(self._credentials, RequestSigner):
+            return await self._credentials.sign(method, url, body)
+        headers = self._credentials()
+        return Authorization(headers, tuple(v.removeprefix("Bearer ") for v in headers.values()))
+
+    async def _send(
+        self, method: str, url: str, what: str, body: bytes | None, used: Authorization
     ) -> ClientResponse:
-        """Send a request, retrying once with reloaded credentials after a 401; raise unless 2xx."""
-        answer = await self._send(method, path, what, body)
-        if answer.status == 401 and await trio.to_thread.run_sync(self._renew):
-            answer = await self._send(method, path, what, body)
-        if not 200 <= answer.status < 300:
-            raise self._status_error(answer, what, writes=body is not None) from ErrorStatus(
-                answer.status
-            )
-        return answer
-
-    async def _send(self, method: str, path: str, what: str, body: bytes | None) -> ClientResponse:
-        headers = {"Accept": "application/json", **self._credentials()}
+        headers = {"Accept": self._media_type, **used.headers}
         if body is not None:
-            headers["Content-Type"] = "application/json"
+            headers["Content-Type"] = self._media_type
         try:
             client = await self._get_client()
             return await send_request(
                 client,
-                client.build_request(method, f"{self._url}{path}", headers=headers, content=body),
-                HttpDumpFormatter(self._credentials().values()),
+                client.build_request(method, url, headers=headers, content=body),
+                HttpDumpFormatter(used.secrets),
                 self._dump,
                 s_max=READ_S_MAX if body is None else WRITE_S_MAX,
                 bytes_max=BODY_BYTES_MAX,
+                may_repeat=body is None,
             )
         except HttpFailure as error:
             if body is not None and error.sent:
@@ -216,19 +307,67 @@ class JsonApi:
             )
         return self._client
 
-    def _status_error(self, answer: ClientResponse, what: str, *, writes: bool) -> ProviderError:
+    def _diagnosis(self, answer: ClientResponse, advice: Mapping[int, str]) -> Diagnosis:
+        """Combine the service's own diagnosis with what the HTTP status means everywhere."""
+        found = self._diagnose(answer)
+        if found.kind is None and answer.status == 429:
+            found = found._replace(kind="throttled")
+        elif found.kind is None and answer.status in DENIED:
+            found = found._replace(kind="denied")
+        return found._replace(advice=found.advice or advice.get(answer.status, ""))
+
+    def _status_error(
+        self,
+        answer: ClientResponse,
+        found: Diagnosis,
+        what: str,
+        used: Authorization,
+        *,
+        writes: bool,
+    ) -> ProviderError:
         said = f"{self._who} returned HTTP {answer.status} while {what}"
+        length_max = DETAIL_LENGTH_MAX if found.detail else ERROR_LENGTH_MAX
         # Redact before truncating: a secret that is cut in half would no longer be recognized.
-        scrub = Scrubber(self._credentials().values())
-        words = scrub(answer.body[: 4 * ERROR_LENGTH_MAX].decode(errors="replace"))
-        if shown := " ".join(escape_unprintable(words).split())[:ERROR_LENGTH_MAX]:
+        words = Scrubber(used.secrets)(found.detail or answer.body.decode(errors="replace"))
+        if shown := " ".join(escape_unprintable(words[: 4 * length_max]).split())[:length_max]:
             said += f" ({shown})"
-        if (advice := self._advice.get(answer.status)) is not None:
-            said += f": {advice}"
-        if answer.status == 429:
-            return ProviderTemporary(f"{said}; will retry.")
+        if found.advice:
+            said += f": {found.advice}"
+        if found.kind == "throttled":
+            return ProviderTemporary(f"{said}; will retry.", _retry_after_s(answer))
+        if found.kind == "conflict":
+            return ProviderConflict(f"{said}. Nothing was written; the zone will be read again.")
         if answer.status < 500 and answer.status != 408:
             return ProviderRefusal(f"{said}.")
         if writes:
             return OutcomeUnknown(f"{said}; the outcome is unknown.")
-        return ProviderTemporary(f"{said}; will retry.")
+        return ProviderTemporary(f"{said}; will retry.", _retry_after_s(answer))
+
+
+def _retry_after_s(answer: ClientResponse) -> float | None:
+    """Return the response's Retry-After in seconds, or None if it has no such number."""
+    text = answer.headers.get("retry-after", "").strip()
+    return min(float(text), RETRY_AFTER_S_MAX) if text.isascii() and text.isdecimal() else None
+
+
+class JsonApi(HttpApi):
+    """An `HttpApi` whose requests and responses are JSON."""
+
+    async def read(
+        self, path: str, what: str, kind: type[T], *, advice: Mapping[int, str] = {}
+    ) -> T:
+        """GET ``path`` and decode the JSON response as ``kind``; see `HttpApi.call`."""
+        return self.decode(await self.call("GET", path, what, advice=advice), what, kind)
+
+    async def write(
+        self, method: str, path: str, what: str, body: object, *, advice: Mapping[int, str] = {}
+    ) -> bytes:
+        """Send a request that changes data, with ``body`` as JSON; see `HttpApi.call`."""
+        return await self.call(method, path, what, msgspec.json.encode(body), advice=advice)
+
+    def decode(self, body: bytes, what: str, kind: type[T], *, writes: bool = False) -> T:
+        """Decode the JSON ``body`` of a response as ``kind``, or raise `ProviderError`."""
+        try:
+            return msgspec.json.decode(body, type=kind)
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+            raise self.invalid_response(what, error, writes=writes) from error

@@ -1,0 +1,88 @@
+"""The interface that a provider for a hosted DNS service implements, such as Route 53's."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Protocol
+
+from dnslb.model.readiness import Blocker
+from dnslb.providers.service import AsyncCache
+from dnslb.providers.service_zone import RRsetEdit, ServiceRecord, ZoneContents
+
+
+@dataclass(frozen=True, slots=True)
+class Listing:
+    """The records that a service returned for a whole zone, or for some of its names."""
+
+    records: Sequence[ServiceRecord]
+    complete: frozenset[str] = frozenset()
+    """After a read by name: the other names whose records are all in ``records``, too."""
+    refused: Mapping[str, Blocker] = field(default_factory=dict)
+    """Names that cannot be written for a service-specific reason."""
+    proxied: frozenset[str] = frozenset()
+    """The names whose traffic the service proxies; see `ZoneReading.proxied`."""
+    calls: int = 1
+    """The number of API calls that were made for this listing."""
+
+
+@dataclass(frozen=True, slots=True)
+class Batch:
+    """Edits of one zone that the service must apply completely or not at all."""
+
+    zone: str
+    contents: ZoneContents
+    """The records on which the edits are based."""
+    edits: Sequence[RRsetEdit]
+    """The edits; empty if the batch only tests whether the service accepts ``condition``."""
+    condition: Sequence[ServiceRecord] = ()
+    """The records of one TXT RRset as they were read, normally the ownership marker.
+
+    The batch must leave this RRset as it is, and must fail if it has been edited since. No edit
+    concerns this RRset. Empty if the batch is unconditional.
+    """
+
+
+class HostedApi(Protocol):
+    """The API of a hosted DNS service that can read single names and apply atomic batches.
+
+    Every method raises `ProviderError` if its result is uncertain.
+    """
+
+    name: str
+    """The service's name, for messages."""
+    compares: bool
+    """Whether a batch fails unless each edited RRset has exactly its `RRsetEdit.present` records.
+
+    If so, only the ownership marker has to be read before a write.
+    """
+    keeps_ttls: bool
+    """Whether the service stores TTLs as given; False if it may adjust them."""
+    reads_marker_with_name: bool
+    """Whether `read_name` always returns the ownership marker too, in the same call."""
+
+    @property
+    def zones(self) -> AsyncCache[Collection[str]]:
+        """The cached list of all zones. Loading must fail if the list may be incomplete."""
+
+    async def calls_to_read_zone(self, zone: str) -> int:
+        """Estimate the number of calls that `read_zone` would make, without reading any record."""
+
+    async def read_zone(self, zone: str) -> Listing:
+        """Fetch all records of the zone."""
+
+    async def read_name(self, zone: str, name: str) -> Listing:
+        """Fetch the records of all types at ``name``, normally in one call."""
+
+    def batch_share(self, edit: RRsetEdit) -> float:
+        """Return the fraction of the largest batch that ``edit`` fills, besides a condition."""
+
+    async def send(self, batch: Batch) -> None:
+        """Apply ``batch`` in one call. Raises `ProviderConflict` if the records have changed.
+
+        An edit of a TXT RRset must make every `Batch.condition` fail that was read before it. At a
+        service that identifies records by id, such an edit therefore replaces the records.
+        """
+
+    async def aclose(self) -> None:
+        """Close the connections to the service."""

@@ -1,0 +1,139 @@
+"""The provider for any hosted DNS service with a `HostedApi`."""
+
+from __future__ import annotations
+
+import logging
+
+import trio
+
+from dnslb.errors import (
+    OutcomeUnknown,
+    ProviderConflict,
+    ProviderError,
+    ProviderRefusal,
+    ProviderTemporary,
+)
+from dnslb.model.names import marker_name
+from dnslb.model.rate_limit import CallLimits, RateLimit
+from dnslb.model.records import Capabilities, WriteReceipt
+from dnslb.net.clock import Clock
+from dnslb.ports import PreparedWrite
+from dnslb.providers import http_api
+from dnslb.providers.call_budget import urgent_calls
+from dnslb.providers.hosted.api import HostedApi
+from dnslb.providers.hosted.session import HostedService, HostedSession
+from dnslb.providers.service import MarkerWrite, PendingEdits, ServiceProvider, ZoneWrite
+from dnslb.providers.suspend import check_not_suspended
+
+log = logging.getLogger(__name__)
+
+WRITES_AT_ONCE = 4
+"""The most zones that are updated at once.
+
+The others wait before their lease check, so that a started write is never slowed down for long by
+the rate limit.
+"""
+PAUSE_S = 0.1
+"""The shortest pause between two writes to one zone."""
+
+
+class HostedProvider(ServiceProvider):
+    """Implements `dnslb.ports.Provider` with a `HostedApi`.
+
+    ``limit`` is the service's rate limit, and ``ttl_min`` the lowest TTL that it accepts. The
+    provider never reports ``fenced``, because no service documents the condition that it relies on.
+    """
+
+    def __init__(
+        self,
+        api: HostedApi,
+        owner_id: str,
+        limit: RateLimit,
+        *,
+        ttl_min: int = 1,
+        clock: Clock | None = None,
+    ) -> None:
+        capabilities = Capabilities(
+            batch_max=200,
+            ttl_min=ttl_min,
+            calls_per_s=limit.calls / limit.window_s,
+            write_s_max=http_api.WRITE_S_MAX,
+            verifiable=True,
+            pause_s=PAUSE_S,
+            call_limits=CallLimits((limit,)),
+        )
+        self.hosted = HostedService(api)
+        self._turns = trio.CapacityLimiter(WRITES_AT_ONCE)
+        super().__init__(self.hosted, owner_id, capabilities, clock=clock)
+
+    async def prepare_write(self, write: ZoneWrite) -> PreparedWrite:
+        """Wait for a turn to write. The zone is read only after the lease check, in `send_now`."""
+        prepared = _PreparedBatch(self, write, self._turns)
+        await self._turns.acquire_on_behalf_of(prepared)
+        return prepared
+
+    async def send_now(self, write: ZoneWrite) -> WriteReceipt:
+        """Read, compare, write and read back. This runs inside the write gate's cancel scope."""
+        reader = self.hosted.zone(write.zone).reader
+        began = self._clock.now()
+        work = self.wrap_session(HostedSession(self.hosted, write.names))
+        try:
+            view = await work.read(write.zone, write.names)
+            try:
+                compared = PendingEdits(view, write.edits(view))
+            except (ProviderConflict, ProviderRefusal):
+                # The obstacle may exist only in the remembered records, so look at current ones.
+                reader.forget()
+                compared = await work.compute_edits(write)
+            check_not_suspended(began, self._clock.now())
+            return await work.apply_and_confirm(write, compared)
+        except BaseException:
+            reader.forget()
+            raise
+
+    async def write(self, write: ZoneWrite) -> None:
+        """Change the ownership marker. After taking a zone, try a batch that depends on it."""
+        await super().write(write)
+        if not isinstance(write, MarkerWrite):
+            return
+        known = self.hosted.zone(write.zone)
+        known.accepts_condition = None
+        contents, _ = await known.reader.read_some({marker_name(write.zone)}, ())
+        try:
+            await known.try_condition(contents)
+        except (ProviderTemporary, OutcomeUnknown) as error:
+            # The zone has been taken, and a failover may be waiting for it.
+            _log_untested(write.zone, error)
+
+    async def aclose(self) -> None:
+        await self.hosted.api.aclose()
+
+
+def _log_untested(zone: str, error: ProviderError) -> None:
+    log.info(
+        "could not test whether updates of %s can depend on the ownership marker; the next update "
+        "will show it: %s",
+        zone,
+        error,
+    )
+
+
+class _PreparedBatch:
+    """Implements `dnslb.ports.PreparedWrite`, and holds one of the turns to write until closed."""
+
+    def __init__(
+        self, provider: HostedProvider, write: ZoneWrite, turns: trio.CapacityLimiter
+    ) -> None:
+        self._provider = provider
+        self._write = write
+        self._turns: trio.CapacityLimiter | None = turns
+
+    async def send(self) -> WriteReceipt:
+        with urgent_calls():
+            return await self._provider.send_now(self._write)
+
+    async def aclose(self) -> None:
+        turns, self._turns = self._turns, None
+        if turns is not None:
+            turns.release_on_behalf_of(self)
+        await trio.lowlevel.checkpoint()

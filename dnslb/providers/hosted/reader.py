@@ -1,0 +1,143 @@
+"""Reads names at a hosted DNS service in as few calls as possible: one by one, or the whole zone.
+
+The last records read at each name are remembered. A write may rely on them for the names that it
+does not have to read again, which keeps the cost of a failover independent of the zone's size.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass, field, replace
+
+from dnslb.model.names import ancestors, marker_name
+from dnslb.model.readiness import Blocker
+from dnslb.model.wildcards import find_wildcards, wildcards_above
+from dnslb.providers.hosted.api import HostedApi, Listing
+from dnslb.providers.service_zone import ServiceRecord, ZoneContents
+
+
+@dataclass(slots=True)
+class _NameRecords:
+    """Everything that one listing showed at one name."""
+
+    records: list[ServiceRecord] = field(default_factory=list)
+    refused: Blocker | None = None
+    is_proxied: bool = False
+
+
+@dataclass(slots=True)
+class _Fetched:
+    """What the calls of one read have returned so far."""
+
+    names: dict[str, _NameRecords] = field(default_factory=dict)
+    """The names that were read completely, including those without records."""
+    whole: Listing | None = None
+    """The whole zone, if it was read."""
+    calls: int = 0
+
+    def add(self, listing: Listing, complete: Iterable[str]) -> None:
+        found = {
+            name: _NameRecords([], listing.refused.get(name), name in listing.proxied)
+            for name in complete
+        }
+        for record in listing.records:
+            if record.name in found:
+                found[record.name].records.append(record)
+        self.names |= found
+        self.calls += listing.calls
+
+
+class HostedReader:
+    """Reads one zone at a hosted service. Each read returns the contents and the calls made."""
+
+    def __init__(self, api: HostedApi, zone: str) -> None:
+        self._api = api
+        self._zone = zone
+        self._marker = marker_name(zone)
+        self._remembered: dict[str, _NameRecords] = {}
+
+    def forget(self) -> None:
+        """Drop the remembered records, so that the next read fetches every name."""
+        self._remembered = {}
+
+    async def read_all(self, names: Collection[str]) -> tuple[ZoneContents, int]:
+        """Fetch all ``names``, and find the wildcards that answer for those without records."""
+        wanted = frozenset(names)
+        fetched = await self._fetch(wanted, wanted)
+        if fetched.whole is None and (possible := self._possible_wildcards(wanted, fetched)):
+            await self._fetch_more(fetched, possible, wanted | possible)
+            if any(fetched.names[one].records for one in possible):
+                # A wildcard does not cover a name that has other names below it, and only the whole
+                # zone shows those names.
+                await self._fetch_zone(fetched, wanted)
+        contents = self._contents(wanted, fetched, {})
+        if fetched.whole is not None:
+            served = ((one.name, one.rtype) for one in fetched.whole.records)
+            wildcards = find_wildcards(self._zone, wanted - {self._marker}, served)
+            contents = replace(contents, wildcards=wildcards)
+        return contents, fetched.calls
+
+    async def read_some(
+        self, names: Collection[str], required: Collection[str]
+    ) -> tuple[ZoneContents, int]:
+        """Fetch the ``required`` names; fetch the other ``names`` only if that costs no call."""
+        wanted, remembered = frozenset(names), self._remembered
+        fetched = await self._fetch(frozenset(required) | (wanted - remembered.keys()), wanted)
+        return self._contents(wanted, fetched, remembered), fetched.calls
+
+    async def _fetch(self, required: frozenset[str], wanted: frozenset[str]) -> _Fetched:
+        fetched = _Fetched()
+        await self._fetch_more(fetched, required, wanted)
+        is_empty = not any(one.records for one in fetched.names.values())
+        if self._marker in fetched.names and is_empty:
+            # Finding nothing at all may be a fault of the service. The whole zone shows whether it
+            # is, because `ZoneSession` distrusts a zone that has become empty.
+            await self._fetch_zone(fetched, wanted)
+        return fetched
+
+    async def _fetch_more(
+        self, fetched: _Fetched, required: frozenset[str], wanted: frozenset[str]
+    ) -> None:
+        """Fetch the ``required`` names, or the whole zone if that is cheaper or shows more."""
+        zone_calls = await self._api.calls_to_read_zone(self._zone)
+        if zone_calls <= self._calls_by_name(required) and zone_calls < self._calls_by_name(wanted):
+            await self._fetch_zone(fetched, wanted)
+            return
+        # Read the ownership marker last, so that it is as fresh as possible when a write follows.
+        for name in sorted(required, key=lambda one: (one == self._marker, one)):
+            if name not in fetched.names:
+                listing = await self._api.read_name(self._zone, name)
+                also = {self._marker} if self._api.reads_marker_with_name else set()
+                fetched.add(listing, {name, *also, *(listing.complete & wanted)})
+
+    async def _fetch_zone(self, fetched: _Fetched, wanted: frozenset[str]) -> None:
+        if fetched.whole is not None:
+            return
+        fetched.whole = await self._api.read_zone(self._zone)
+        fetched.add(fetched.whole, wanted)
+
+    def _calls_by_name(self, names: frozenset[str]) -> int:
+        if self._api.reads_marker_with_name:
+            return max(1, len(names - {self._marker}))
+        return len(names)
+
+    def _possible_wildcards(self, wanted: frozenset[str], fetched: _Fetched) -> frozenset[str]:
+        """Return the wildcard names that could answer for a wanted name that does not exist."""
+        present = (name for name, found in fetched.names.items() if found.records)
+        existing = {above for name in present for above in ancestors(name, self._zone)}
+        absent = wanted - existing - {self._marker}
+        return frozenset(one for name in absent for one in wildcards_above(name, self._zone))
+
+    def _contents(
+        self, wanted: frozenset[str], fetched: _Fetched, remembered: dict[str, _NameRecords]
+    ) -> ZoneContents:
+        found = {name: fetched.names.get(name) or remembered[name] for name in sorted(wanted)}
+        self._remembered |= found
+        records = [record for one in found.values() for record in one.records]
+        return ZoneContents(
+            records,
+            # After a read by name the zone's size is unknown, but other records are assumed.
+            len(records) + 1 if fetched.whole is None else len(fetched.whole.records),
+            refused={name: one.refused for name, one in found.items() if one.refused is not None},
+            proxied=frozenset(name for name, one in found.items() if one.is_proxied),
+        )

@@ -1,0 +1,180 @@
+"""Adapts a `HostedApi` to `dnslb.providers.service`: what a write reads, and how it is batched.
+
+A write takes three calls. The first reads the ownership marker, and the edited names too unless the
+service compares them itself. The second is a batch that depends on the marker. The third reads the
+edited names back. Where a call shows more than that, all of it is compared.
+
+No service documents that a batch can depend on an unchanged record. So the condition is tried when
+a zone is taken, and left out for that zone if the service rejects it (`safety.md` 2.4).
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import replace
+from itertools import groupby
+
+import trio
+
+from dnslb.errors import OutcomeUnknown, ProviderConflict, ProviderError, ProviderRefusal
+from dnslb.model.names import marker_name
+from dnslb.providers.hosted.api import Batch, HostedApi
+from dnslb.providers.hosted.reader import HostedReader
+from dnslb.providers.service_zone import RRsetEdit, ServiceRecord, ZoneContents
+
+log = logging.getLogger(__name__)
+
+
+def text_records(contents: ZoneContents, name: str) -> tuple[ServiceRecord, ...]:
+    """Return the TXT records at ``name``, as the service returned them."""
+    return tuple(one for one in contents.records if (one.name, one.rtype) == (name, "TXT"))
+
+
+class HostedZone:
+    """What dnslb knows about one zone at a hosted service, shared by all sessions."""
+
+    def __init__(self, api: HostedApi, zone: str) -> None:
+        self.reader = HostedReader(api, zone)
+        self.accepts_condition: bool | None = None
+        """Whether the service accepts batches that depend on the marker; None if not yet known."""
+        self._api = api
+        self._zone = zone
+
+    async def try_condition(self, contents: ZoneContents) -> None:
+        """Send a batch with nothing but the condition on the marker in ``contents``.
+
+        This sets `accepts_condition`. Raises `ProviderError` if the result is unclear.
+        """
+        name = marker_name(self._zone)
+        condition = text_records(contents, name)
+        try:
+            await self._api.send(Batch(self._zone, contents, (), condition))
+        except (ProviderConflict, ProviderRefusal) as rejection:
+            now, _ = await self.reader.read_some({name}, {name})
+            if _identities(text_records(now, name)) != _identities(condition):
+                raise ProviderConflict(
+                    f"Another writer changed the ownership marker of {self._zone} after dnslb had "
+                    "read it, so nothing was written."
+                ) from rejection
+            self.accepts_condition = False
+            log.warning(
+                "%s rejected a test update of %s that depends on the ownership marker. dnslb will "
+                "update the zone without that condition, and still reads the marker before and "
+                "after each update; a stalled former leader could write once. The response: %s",
+                self._api.name,
+                self._zone,
+                rejection,
+            )
+        else:
+            self.accepts_condition = True
+
+    async def send(self, batch: Batch) -> None:
+        """Send ``batch``, without its condition if the service turns out to reject conditions."""
+        if batch.condition and self.accepts_condition is not False:
+            try:
+                await self._api.send(batch)
+            except (ProviderConflict, ProviderRefusal):
+                if self.accepts_condition is None:
+                    await self.try_condition(batch.contents)
+                if self.accepts_condition:
+                    raise
+            else:
+                self.accepts_condition = True
+                return
+        await self._api.send(replace(batch, condition=()))
+
+
+def _identities(records: Sequence[ServiceRecord]) -> list[tuple[str, int, object]]:
+    return [(one.value, one.ttl, one.raw) for one in sorted(records, key=lambda one: one.value)]
+
+
+class HostedService:
+    """Implements `dnslb.providers.service.DnsService` with a `HostedApi`."""
+
+    compares = False
+    """False for every hosted service: none is known to compare the ownership marker."""
+
+    def __init__(self, api: HostedApi) -> None:
+        self.api = api
+        self.name, self.keeps_ttls, self.zones = api.name, api.keeps_ttls, api.zones
+        self._known: dict[str, HostedZone] = {}
+
+    def zone(self, zone: str) -> HostedZone:
+        if zone not in self._known:
+            self._known[zone] = HostedZone(self.api, zone)
+        return self._known[zone]
+
+    def session(self, purpose: str = "") -> HostedSession:
+        return HostedSession(self)
+
+
+class HostedSession:
+    """Implements `dnslb.providers.service.ServiceSession` with a `HostedApi`.
+
+    ``edited`` are the names that the session is going to change. Without them, each read fetches
+    every requested name.
+    """
+
+    def __init__(self, service: HostedService, edited: frozenset[str] | None = None) -> None:
+        self.calls = 0
+        self._service = service
+        self._edited = edited
+        self._has_written = False
+
+    async def read(self, zone: str, names: Collection[str]) -> ZoneContents:
+        known = self._service.zone(zone)
+        if self._edited is None:
+            contents, calls = await known.reader.read_all(names)
+        else:
+            required = set(self._edited)
+            if not self._has_written and self._service.api.compares:
+                required.clear()
+            if not self._has_written or not known.accepts_condition:
+                required.add(marker_name(zone))
+            contents, calls = await known.reader.read_some(names, required)
+        self.calls += calls
+        return contents
+
+    async def prepare_edits(
+        self, zone: str, contents: ZoneContents, edits: Sequence[RRsetEdit]
+    ) -> None:
+        """Do nothing: a batch needs no preparation."""
+        await trio.lowlevel.checkpoint()
+
+    async def change(self, zone: str, contents: ZoneContents, edits: Sequence[RRsetEdit]) -> None:
+        """Send the edits in one batch, or in several if they exceed the service's limits."""
+        name = marker_name(zone)
+        edits_marker = any(edit.key.name == name for edit in edits)
+        condition = () if edits_marker else text_records(contents, name)
+        self._has_written = True
+        for done, some in enumerate(_batches(self._service.api, edits)):
+            try:
+                await self._service.zone(zone).send(Batch(zone, contents, some, condition))
+            except ProviderError as error:
+                if not done:
+                    raise
+                raise OutcomeUnknown(
+                    f"The update of {zone} needed several batches and was only partly written, so "
+                    f"the zone will be read again: {error}"
+                ) from error
+
+    async def aclose(self) -> None:
+        """Do nothing: all sessions share the API's connections."""
+        await trio.lowlevel.checkpoint()
+
+
+def _batches(api: HostedApi, edits: Sequence[RRsetEdit]) -> Iterator[list[RRsetEdit]]:
+    """Split ``edits`` into batches that fit the service's limits, keeping each name in one."""
+    batch: list[RRsetEdit] = []
+    filled = 0.0
+    for _, group in groupby(sorted(edits, key=lambda one: one.key), lambda one: one.key.name):
+        at_name = list(group)
+        share = sum(map(api.batch_share, at_name))
+        if batch and filled + share > 1.0:
+            yield batch
+            batch, filled = [], 0.0
+        batch += at_name
+        filled += share
+    if batch:
+        yield batch

@@ -1,0 +1,22 @@
+"""Stops a write if the machine was suspended after the lease had been checked."""
+
+from __future__ import annotations
+
+from dnslb.errors import ProviderTemporary
+from dnslb.model.instant import Now
+
+SUSPEND_S_MAX = 0.2
+"""If the boot clock gains more than this on the monotonic clock, the machine was suspended."""
+
+
+def check_not_suspended(before: Now, after: Now) -> None:
+    """Raise `ProviderTemporary` if the machine was suspended between two clock readings.
+
+    The lease keeps running down during a suspend, but the timeout that should stop a write at lease
+    expiry does not.
+    """
+    if (after.boot - before.boot) - (after.mono - before.mono) > SUSPEND_S_MAX:
+        raise ProviderTemporary(
+            "This machine was suspended while the zone was being read, so the lease may "
+            "have expired: nothing was written."
+        )

@@ -1,0 +1,87 @@
+"""A `HostedApi` in memory, for testing the layer that the hosted providers share."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Collection, Sequence
+
+import trio
+
+from dnslb.errors import ProviderConflict, ProviderError, ProviderRefusal
+from dnslb.model.names import marker_name
+from dnslb.providers.hosted.api import Batch, Listing
+from dnslb.providers.service import AsyncCache
+from dnslb.providers.service_zone import RRsetEdit, ServiceRecord
+
+PAGE = 10
+
+
+class MemoryHostedApi:
+    """With ``compares`` it behaves like Route 53, and otherwise like Cloudflare."""
+
+    name = "The service"
+    keeps_ttls = True
+
+    def __init__(self, *zones: str, compares: bool) -> None:
+        self.compares, self.reads_marker_with_name = compares, not compares
+        self.records: dict[str, list[ServiceRecord]] = {zone: [] for zone in zones}
+        self.zones: AsyncCache[Collection[str]] = AsyncCache(self._list)
+        self.calls: list[str] = []
+        self.batches: list[Batch] = []
+        self.condition_error: ProviderError | None = None
+        """The error with which every conditional batch fails."""
+        self.ignores_condition = False
+        self._ids = itertools.count()
+
+    def put(self, zone: str, name: str, rtype: str, ttl: int, values: Sequence[str]) -> None:
+        kept = [one for one in self.records[zone] if (one.name, one.rtype) != (name, rtype)]
+        new = [ServiceRecord(name, rtype, ttl, value, next(self._ids)) for value in values]
+        self.records[zone] = kept + new
+
+    def values(self, zone: str, name: str, rtype: str) -> list[str]:
+        return sorted(r.value for r in self.records[zone] if (r.name, r.rtype) == (name, rtype))
+
+    async def _list(self) -> Collection[str]:
+        return set(self.records)
+
+    async def _call(self, zone: str, *calls: str) -> list[ServiceRecord]:
+        await trio.lowlevel.checkpoint()
+        if zone not in self.records:
+            raise ProviderRefusal(f"The service has no zone {zone}.")
+        self.calls += calls
+        return self.records[zone]
+
+    async def calls_to_read_zone(self, zone: str) -> int:
+        return len(await self._call(zone)) // PAGE + 1
+
+    async def read_zone(self, zone: str) -> Listing:
+        pages = await self.calls_to_read_zone(zone)
+        return Listing(await self._call(zone, *["page"] * pages), calls=pages)
+
+    async def read_name(self, zone: str, name: str) -> Listing:
+        names = {name, marker_name(zone)} if self.reads_marker_with_name else {name}
+        return Listing([one for one in await self._call(zone, name) if one.name in names])
+
+    def batch_share(self, edit: RRsetEdit) -> float:
+        return 1 / 64
+
+    async def send(self, batch: Batch) -> None:
+        zone, records = batch.zone, await self._call(batch.zone, "batch")
+        if batch.condition and self.condition_error is not None:
+            raise self.condition_error
+        ids = {one.raw for one in records}
+        if not self.ignores_condition and any(one.raw not in ids for one in batch.condition):
+            raise ProviderConflict("The condition failed.")
+        deleted = {edit.key for edit in batch.edits if not edit.values}
+        for edit in batch.edits if self.compares else ():
+            if self.values(zone, *edit.key) != sorted(one.value for one in edit.present):
+                raise ProviderConflict(f"{edit.key} has changed.")
+            alias = edit.key._replace(rtype="CNAME")
+            if alias not in (edit.key, *deleted) and edit.values and self.values(zone, *alias):
+                raise ProviderConflict(f"{edit.key.name} is a CNAME.")
+        self.batches.append(batch)
+        for edit in batch.edits:
+            self.put(zone, *edit.key, edit.ttl, edit.values)
+
+    async def aclose(self) -> None:
+        await trio.lowlevel.checkpoint()

@@ -1,0 +1,214 @@
+"""The layer that the hosted providers share: calls per failover, batches and their condition."""
+
+from __future__ import annotations
+
+import pytest
+import trio
+import trio.testing
+
+from dnslb.errors import FenceLost, ProviderConflict, ProviderRefusal, ProviderTemporary
+from dnslb.model.lease import FencingToken
+from dnslb.model.rate_limit import RateLimit
+from dnslb.model.records import RRset, RRsetKey
+from dnslb.providers import marker
+from dnslb.providers.call_budget import CallBudget, urgent_calls
+from dnslb.providers.hosted.api import Batch
+from dnslb.providers.hosted.provider import HostedProvider
+from tests.conformance.fence import FenceBench, FenceSuite, fence_of
+from tests.conformance.provider import (
+    ALIAS,
+    ALIAS_TARGET,
+    API,
+    INNER_ZONE,
+    NAMES,
+    NEW,
+    RECORDS,
+    TOKEN,
+    WWW,
+    ZONE,
+    ProviderSuite,
+    carry_out,
+    plan_for,
+    rrset,
+    write,
+)
+from tests.doubles.memory_hosted_api import MemoryHostedApi
+
+MARKER = f"_dnslb.{ZONE}"
+NEWER = TOKEN._replace(term=2)
+WITHDRAWN = rrset(WWW, "192.0.2.1")
+
+
+class Bench:
+    def __init__(self, *, compares: bool = True, others: int = 200) -> None:
+        self.api = api = MemoryHostedApi(ZONE, INNER_ZONE, compares=compares)
+        for one in RECORDS:
+            api.put(ZONE, *one.key, one.ttl, one.values)
+        api.put(ZONE, ALIAS, "CNAME", 60, [ALIAS_TARGET])
+        for number in range(others):
+            api.put(ZONE, f"host{number}.{ZONE}", "A", 60, ["198.51.100.1", "198.51.100.2"])
+        self.mark(TOKEN)
+        self.provider = HostedProvider(api, TOKEN.owner_id, RateLimit(5, 1.0))
+
+    def mark(self, token: FencingToken) -> None:
+        self.api.put(ZONE, MARKER, "TXT", 300, [marker.format_marker(token)])
+
+    async def edit(self, key: RRsetKey, new: RRset | None) -> None:
+        self.api.put(ZONE, *key, new.ttl if new else 0, new.values if new else ())
+
+    async def set_cname(self, name: str, target: str) -> None:
+        self.api.put(ZONE, name, "CNAME", 60, [target])
+
+    async def break_zone(self) -> None:
+        del self.api.records[ZONE]
+
+    async def foreign(self) -> object:
+        return {one for one in self.api.records[ZONE] if one.name not in (WWW, API, NEW)}
+
+    async def fail_over(self, *wanted: RRset) -> list[str]:
+        """Read the names, write ``wanted``, and return the calls that the write made."""
+        reading = await self.provider.read(ZONE, frozenset(one.key.name for one in wanted))
+        self.api.calls.clear()
+        await carry_out(self.provider, plan_for(reading, {one.key: one for one in wanted}))
+        return self.api.calls
+
+
+class TestReadByName(ProviderSuite, FenceSuite):
+    async def mark(self, bench: FenceBench, token: FencingToken) -> None:
+        assert isinstance(bench, Bench)
+        bench.mark(token)
+
+    @pytest.fixture(params=[True, False], ids=["compares", "ids"])
+    def bench(self, request: pytest.FixtureRequest) -> Bench:
+        return Bench(compares=request.param, others=50)
+
+
+@pytest.mark.parametrize(
+    ("compares", "others", "calls"),
+    [
+        (True, 200, [MARKER, "batch", WWW]),
+        (True, 0, ["page", "batch", "page"]),
+        (False, 200, [WWW, "batch", WWW]),
+    ],
+)
+async def test_failover_takes_three_calls(compares: bool, others: int, calls: list[str]) -> None:
+    assert await Bench(compares=compares, others=others).fail_over(WITHDRAWN) == calls
+
+
+async def test_names_share_a_batch_and_the_zone_is_read_if_that_takes_fewer_calls() -> None:
+    wanted = [rrset(f"host{number}.{ZONE}", "198.51.100.1") for number in range(50)]
+    assert await Bench(others=50).fail_over(*wanted) == [MARKER, "batch", *["page"] * 6]
+
+
+async def test_oversized_change_is_split_into_conditional_batches() -> None:
+    bench = Bench()
+    await bench.fail_over(*(rrset(f"host{n}.{ZONE}", "198.51.100.1") for n in range(100)))
+    assert [(len(one.edits), len(one.condition)) for one in bench.api.batches] == [(64, 1), (36, 1)]
+
+
+async def test_read_by_name_reports_its_calls_and_finds_a_delegation() -> None:
+    bench, name = Bench(), f"a.deep.{ZONE}"
+    bench.api.put(ZONE, name, "A", 60, ["192.0.2.1"])
+    bench.api.put(ZONE, f"deep.{ZONE}", "NS", 60, ["ns.example.net."])
+    reading = await bench.provider.read(ZONE, frozenset({name}))
+    assert reading.calls == len(bench.api.calls) == 3
+    assert "below the NS records" in str(reading.blockers[RRsetKey(name, "A")])
+
+
+async def test_read_by_name_finds_the_wildcard_that_covers_an_absent_name() -> None:
+    bench = Bench()
+    bench.api.put(ZONE, f"*.{ZONE}", "MX", 60, ["10 mail.example.net."])
+    reading = await bench.provider.read(ZONE, NAMES)
+    assert {name: one.owner for name, one in reading.wildcards.items()} == {NEW: f"*.{ZONE}"}
+
+
+async def test_outdated_remembered_records_do_not_block_a_write() -> None:
+    bench = Bench()
+    reading = await bench.provider.read(ZONE, NAMES)
+    await bench.edit(WITHDRAWN.key, rrset(WWW, "192.0.2.77"))
+    await bench.provider.read(ZONE, NAMES)
+    await bench.edit(WITHDRAWN.key, RECORDS[0])
+    await carry_out(bench.provider, plan_for(reading, {WITHDRAWN.key: WITHDRAWN}))
+    assert bench.api.values(ZONE, WWW, "A") == ["192.0.2.1"]
+
+
+async def test_zone_that_suddenly_reads_as_empty_is_an_error() -> None:
+    bench = Bench()
+    await bench.provider.read(ZONE, NAMES)
+    bench.api.records[ZONE] = []
+    with pytest.raises(ProviderTemporary, match="returned no records"):
+        await bench.provider.read(ZONE, NAMES)
+
+
+async def test_takeover_between_read_and_batch_fails_the_batch(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    bench = Bench()
+    await fence_of(bench).take(ZONE, TOKEN)
+    send = bench.api.send
+
+    async def take_over_first(batch: Batch) -> None:
+        bench.mark(NEWER)
+        await send(batch)
+
+    monkeypatch.setattr(bench.api, "send", take_over_first)
+    with pytest.raises(ProviderConflict):
+        await bench.fail_over(WITHDRAWN)
+    assert bench.api.values(ZONE, WWW, "A") == ["192.0.2.1", "192.0.2.2"]
+    assert not bench.provider.capabilities.fenced
+
+
+async def test_marker_is_read_before_a_write_even_if_the_service_ignores_the_condition() -> None:
+    bench = Bench()
+    bench.api.ignores_condition = True
+    reading = await bench.provider.read(ZONE, NAMES)
+    bench.mark(NEWER)
+    with pytest.raises(FenceLost):
+        await carry_out(bench.provider, plan_for(reading, {WITHDRAWN.key: WITHDRAWN}))
+    assert bench.api.batches == []
+
+
+@pytest.mark.parametrize("error", [ProviderRefusal("no"), ProviderConflict("no")])
+async def test_rejected_condition_is_reported_and_left_out(
+    error: ProviderRefusal, caplog: pytest.LogCaptureFixture
+) -> None:
+    bench = Bench()
+    bench.api.condition_error = error
+    await fence_of(bench).take(ZONE, TOKEN)
+    assert "will update the zone without that condition" in caplog.text
+    assert await bench.fail_over(WITHDRAWN) == [MARKER, "batch", WWW, MARKER]
+
+
+async def test_condition_that_could_not_be_tried_is_settled_by_the_first_write() -> None:
+    bench = Bench()
+    bench.api.condition_error = ProviderTemporary("busy")
+    await fence_of(bench).take(ZONE, TOKEN)
+    bench.api.condition_error = ProviderRefusal("no")
+    await write(bench.provider, {WITHDRAWN.key: WITHDRAWN}, NAMES)
+    assert bench.api.values(ZONE, WWW, "A") == ["192.0.2.1"]
+
+
+async def test_urgent_call_overtakes_waiting_reads(autojump_clock: trio.testing.MockClock) -> None:
+    budget, began = CallBudget("The service", RateLimit(5, 1.0)), []
+
+    async def read() -> None:
+        await budget.spend()
+        began.append(trio.current_time())
+
+    async with trio.open_nursery() as nursery:
+        for _ in range(12):
+            nursery.start_soon(read)
+        await trio.sleep(0.5)
+        with urgent_calls():
+            await budget.spend()
+        assert trio.current_time() == 0.5
+    began = sorted([*began, 0.5])
+    assert all(late - early >= 1.0 for early, late in zip(began, began[5:], strict=False))
+
+
+async def test_long_throttling_fails_calls_at_once(autojump_clock: trio.testing.MockClock) -> None:
+    budget = CallBudget("The service", RateLimit(5, 1.0))
+    budget.close_for(300)
+    with pytest.raises(ProviderTemporary) as raised:
+        await budget.spend()
+    assert (raised.value.retry_after_s, trio.current_time()) == (300, 0)
