@@ -26,8 +26,8 @@ def send_command(
     """
     call, client = session.call, session.command_client()
     timeout_s = call.seconds("--timeout", WAIT_TIMEOUT_S if wait else COMMAND_TIMEOUT_S)
-    # With --wait, --timeout is meant for the later wait for DNS, so cap this first request at the
-    # normal command timeout.
+    # With --wait, a second request waits for DNS, and --timeout is meant for that one. Cap this
+    # first request at the normal command timeout.
     if call.has("--wait") and not wait:
         timeout_s = min(timeout_s, COMMAND_TIMEOUT_S)
     request = {"kind": kind, "subjects": subjects, "timeout": timeout_s, **fields}

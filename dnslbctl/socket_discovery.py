@@ -29,10 +29,11 @@ def find_instance(environ: Mapping[str, str], timeout_s: float) -> Client:
 
 
 def find_process(environ: Mapping[str, str], timeout_s: float) -> Client:
-    """Return a client for one specific process, for commands such as `reload`.
+    """Return a client for one specific process, for commands such as `reload` that another member
+    cannot run in its place.
 
-    Another member of the same cluster is no substitute, so it must be the only local instance or
-    the one that systemd is reloading (MAINPID). Raises `Unreached` or `Ambiguous`.
+    The process is the one that systemd is reloading (MAINPID), or else the only local instance.
+    Raises `Unreached` or `Ambiguous`.
     """
     uid = os.geteuid()
     directories = search_directories(environ, uid)

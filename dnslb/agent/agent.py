@@ -304,7 +304,10 @@ class ResolvedUpstream:
         self._asked.set()
 
     async def run(self, keep: Callable[[UpstreamSession], Awaitable[None]]) -> None:
-        """Resolve the host name periodically and run ``keep`` for each session, until cancelled."""
+        """Resolve the upstream's host name periodically, until cancelled.
+
+        Each address gets a session, and ``keep`` runs as a task for each session.
+        """
         failures = 0
         async with trio.open_nursery() as nursery:
             while True:
@@ -398,7 +401,7 @@ class HealthAgent:
     It runs until cancelled; network errors are never raised.
 
     - ``links``: the upstreams for mode "first", used one at a time in order of preference.
-    - ``fans``: the upstreams for mode "all", whose links are all used concurrently.
+    - ``fans``: the upstreams for mode "all". The agent reports to every address of each of them.
     - ``doubt``: called with the monitors that other agents see failing.
     - ``recheck``: called with the monitors to check immediately, regardless of their votes.
     """

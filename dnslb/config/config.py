@@ -290,9 +290,10 @@ class Config:
     providers: tuple[Config, ...] = ()
     """One configuration per [provider.NAME] table, with the load balancers that it publishes."""
     provider_name: str = ""
-    """In an item of ``providers``, the name of its table; otherwise ""."""
+    """NAME, if this is the configuration of one [provider.NAME] table; otherwise ""."""
     zones: tuple[str, ...] = ()
-    """In an item of ``providers``, its zones.
+    """The zones that the provider writes, if this is the configuration of one [provider.NAME]
+    table.
 
     Empty means all zones that no other provider lists.
     """

@@ -36,7 +36,9 @@ class TargetWarning(NamedTuple):
     text: str
     """The warning message, starting with the file name and line."""
     is_ignored: bool
-    """Whether a part of the file has no effect. False if a value was only converted."""
+    """True if the warning is about a part of the file that is ignored; False if it is about a value
+    that was converted and is still used.
+    """
 
 
 Warn = Callable[[TargetWarning], None]

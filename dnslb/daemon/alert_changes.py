@@ -3,9 +3,10 @@
 Each pass compares the active alerts with what was last logged about them. A line that a limit holds
 back is therefore delayed, not lost: a later pass finds the same difference, unless it has vanished.
 
-- A new alert, or one that got more severe, is logged at once; a new `info` alert after `INFO_S`.
-- So is one that resolved or got less severe, unless it is flapping: then that must last `STABLE_S`.
-- A new text is logged at growing intervals, since many texts contain a counter.
+- A new or more severe alert is logged at once. A new `info` alert is logged only after `INFO_S`.
+- A resolved or less severe alert is also logged at once. If the alert is flapping, it must first
+  stay that way for `STABLE_S`.
+- Changes of an alert's text are logged at growing intervals, since many texts contain a counter.
 - Each combination of kind, severity and transition has its own rate limit, so that a flood of one
   kind never delays another kind, or a more severe alert.
 """
@@ -33,8 +34,9 @@ FLAP_RECOVERIES, FLAP_WINDOW_S = 2, 600.0
 """An alert is flapping if it fires again after this many recoveries within this time."""
 STABLE_S = 60.0
 UPDATE_S = (10.0, 60.0, 300.0, 900.0, 3600.0)
-"""The minimum interval before each successive log line about an alert's changed text; the last
-value repeats.
+"""The minimum seconds before logging the first, second, third... change of an alert's text.
+
+The last value applies to all further changes.
 """
 
 Transition = Literal["firing", "flapping", "updated", "resolved"]

@@ -14,7 +14,9 @@ _OF_NAMES = _OF_FAILED_ADDRESSES | {
     *("awaited", "cname", "disagreement", "drift", "drift-restored", "frozen", "held-return"),
     *("long-ttl", "rival-writer", "unknown", "visitors", "would-empty"),
 }
-"""Kinds whose subject is a load balancer even if a zone has the same name."""
+"""The kinds of alert whose subject always names a load balancer, even if a zone has the
+same name.
+"""
 
 
 class AlertSubjects:

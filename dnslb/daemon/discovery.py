@@ -180,7 +180,8 @@ class Discovery:
             for name, lookup in lookups.items():
                 nursery.start_soon(find, name, lookup)
         hosts = {row: found[row.name] if row.name else (row.target.host,) for row in rows}
-        # Check the limits before building the targets, since there may be very many.
+        # Check the limits on the number of endpoints first, so that an oversized list is never
+        # built.
         here = sum(map(len, hosts.values()))
         others = self._index().count - len(self.in_force.get(place, ()))
         for count, most in ((here, ADDRESSES_MAX), (here + others, ENDPOINTS_MAX)):

@@ -31,8 +31,8 @@ LINE_LENGTH_MAX = 16_384
 # Secrets shorter than this are not masked in logs, because that would also mask ordinary words. The
 # `Secret` type still keeps them out of messages.
 MASKED_LENGTH_MIN = 6
-# The `_NOISY` libraries log headers and full URLs, including credentials; --dump-http logs a
-# redacted version to this logger instead.
+# The logger for --dump-http, which writes redacted requests and responses. The HTTP libraries' own
+# logs (`_NOISY`) are not used, because they show headers and full URLs, including credentials.
 _exchanges = logging.getLogger("dnslb.http")
 _LIKE_FIELD = re.compile(r'\A"|(?:\A|\s)[\w.-]+=')
 _UNSAFE = re.compile(r'[\s="]|\A\Z')

@@ -117,7 +117,7 @@ def _summary_rows(why: messages.Why, now: str, *, in_past: bool) -> list[Sequenc
     if sources:
         rows.append(("discovery", ", ".join(map(sanitize, sources))))
     if why["plan_id"]:
-        # A single instance has term 0, which means nothing to its operator.
+        # Omit term 0: it belongs to a single instance, which has no leader elections.
         term = f" (leader term {why['term']})" if why["term"] else ""
         rows.append(("plan ID", f"{why['plan_id']}{term}"))
     elif in_past and why["term"]:

@@ -94,7 +94,11 @@ def _endpoint_warnings(trial: EndpointCheckSummary) -> Iterator[str]:
 
 
 def _origin_lines(trial: EndpointCheckSummary | None, *, is_stale: bool) -> list[str]:
-    """Return the lines on checks that miss the application; only stale responses are warnings."""
+    """Return the output lines about checks that pass without reaching the application.
+
+    With ``is_stale``, return those about stale cached responses, which are shown as warnings.
+    Otherwise return all the others.
+    """
     lines = [
         str(Problem(format_key_path(("lb", name)), sentence))
         for name, note, sentence in (trial.origins if trial else ())

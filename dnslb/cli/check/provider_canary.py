@@ -109,8 +109,9 @@ class CanaryTest:
     async def _handle_signals(
         self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
     ) -> None:
-        """Cancel the test on the first signal, which starts the cleanup, and the cleanup on the
-        second.
+        """Handle SIGINT and SIGTERM.
+
+        The first signal cancels the test and starts the cleanup, and a second cancels the cleanup.
         """
         with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
             task_status.started()

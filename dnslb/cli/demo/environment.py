@@ -19,9 +19,10 @@ NAME = "www.demo.test"
 ZONE = "demo.test"
 AGENTS = ("frankfurt", "virginia", "osaka")
 AGENT_VARIABLE = "DEMO_AGENT"
-"""The environment variable with an agent's number, which its checks send as a header.
+"""The environment variable that holds an agent's number, which its checks send as a header.
 
-A name would be redacted in the logs, like every value from ``env:``.
+It is a number rather than the agent's name, because every value read from ``env:`` is redacted
+wherever it appears in the logs.
 """
 ADDRESSES = ("192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4")
 

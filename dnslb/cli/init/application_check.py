@@ -22,7 +22,7 @@ from dnslb.model.response_origin import origin_of, passed_through_cache
 from dnslb.net.http.client import ClientResponse
 
 HEALTH_PATHS = (
-    "/health",  # Mastodon, Synapse
+    "/health",  # the health path of Mastodon and Synapse
     "/healthz",
     "/readyz",
     "/up",  # the health path of Rails and Laravel

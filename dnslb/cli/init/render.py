@@ -111,7 +111,7 @@ def _service_check(site: SurveyedName) -> ServiceCheck:
 
 
 def _check_keys(site: SurveyedName) -> dict[str, object]:
-    """Return the keys that a name needs besides its endpoints."""
+    """Return the TOML keys that a load balancer's health check needs, such as ``path``."""
     if site.port:
         return _service_check(site).keys
     keys: dict[str, object] = {"path": site.path} if site.path else {}

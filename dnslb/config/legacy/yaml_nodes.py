@@ -105,7 +105,8 @@ def parse_yaml(name: str, text: str) -> YamlFile | Problem:
         if r"'\t'" in said:
             why = ": found a tab; indent with spaces"
         line = mark.line + 1 if mark else 1
-        # Check the previous line too: a look-alike character there can cause the error here.
+        # Search the previous line too for Unicode look-alikes of spaces, hyphens or quotes. YAML
+        # may report the resulting error one line later.
         hint = lookalike_hint("".join(_BREAK.split(text)[max(line - 2, 0) : line]))
         return Problem(f"{name}:{line}", f"invalid YAML{why}{hint}")
     except yaml.YAMLError as error:

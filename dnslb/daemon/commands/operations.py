@@ -62,7 +62,10 @@ class DaemonOperations:
         self._tickets = count(1)
         self._waiting: dict[int, tuple[trio.Event, list[RespondToCommand]]] = {}
         self.began_wall = clock.now().wall
-        """When the current lease began. Earlier writes are not in the status's list of changes."""
+        """When this instance acquired the lease.
+
+        The status lists no DNS changes from before that time.
+        """
         self.stopping = False
 
     @property

@@ -164,9 +164,11 @@ def _cache_expiries(
 def why_too_late(
     status: Status, answer: RespondToCommand, done_wall: float, *, is_over: bool
 ) -> str:
-    """Return the message for a wait that cannot finish in time because of resolver caches.
+    """Return the error message for a ``--wait`` that cannot succeed, because resolvers will cache
+    the address for too long.
 
-    ``is_over`` means that the drain expires before the cached responses do.
+    ``is_over`` means that the drain expires before the cached responses do; otherwise the timeout
+    does.
     """
     unseen = next(_verification_gaps(status, answer), None)
     gone = "no name server returns the address any more"

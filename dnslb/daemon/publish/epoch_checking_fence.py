@@ -43,13 +43,15 @@ class MarkerMemory(Protocol):
 
 
 class EpochCheckingFence:
-    """A `dnslb.ports.Fence` that checks a marker's epoch and writer before the provider's fence
-    takes it.
+    """A `dnslb.ports.Fence` wrapper that checks the epoch and writer of a zone's ownership marker
+    before replacing it.
 
-    With ``new_epoch`` (--raft-new-epoch), zones of another epoch may be taken over, but each only
-    once per process, so that two clusters with that flag do not take a zone from each other
-    forever. ``alone_since`` returns the term after which only this process can have been leader, or
-    None if there are other voters.
+    With ``new_epoch`` (--raft-new-epoch), zones of another epoch may be taken over. Each zone is
+    taken over only once per process, so that two clusters with that flag do not take it from each
+    other forever.
+
+    ``alone_since`` returns the term after which only this process can have been leader, or None if
+    there are other voters.
     """
 
     def __init__(

@@ -49,8 +49,8 @@ class _InFlightRequests:
     def one(self, *, is_new: bool = True) -> Iterator[None]:
         """Count one request as in flight for the duration of the ``with`` block.
 
-        Raises `ProviderTemporary` if the provider has been removed, unless ``is_new`` is False,
-        which marks the continuation of a request that has just finished.
+        Raises `ProviderTemporary` if a reload has removed the provider. Pass ``is_new=False`` for
+        the follow-up to a request that has just finished, which is allowed even then.
         """
         if self._has_left and is_new:
             raise ProviderTemporary(f"provider {self._provider} was removed from the configuration")

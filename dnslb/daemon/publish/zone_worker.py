@@ -403,7 +403,8 @@ class ZoneWorker:
             if not is_first:
                 continue
             try:
-                # While we waited, the job may have been cancelled or overtaken by another.
+                # While this worker waited for the concurrency limit, the job may have been
+                # cancelled, or another kind of job may have been queued ahead of it.
                 if self._jobs and turns is self._context.turns.of(self._jobs[0]):
                     await self._do(self._jobs.popleft())
             finally:
@@ -682,8 +683,8 @@ class ZoneChangeForwarder:
 
     def report_unresponsive(self, error: ProviderError | None) -> None:
         if error is None:
-            # Clear the alert only if this listener raised it. A follower shows the leader's alert
-            # under the same kind and subject.
+            # Clear the alert only if this instance raised it. On a follower, the alert with this
+            # kind and subject may be a copy of the leader's.
             if self._tells:
                 self._alerts.clear(SERVER_SILENT)
                 self._end_back_off()
@@ -697,10 +698,10 @@ class ZoneChangeForwarder:
         self._alerts.put("critical", SERVER_SILENT, DNS_SERVER, sentence, step, facts)
 
     def _end_back_off(self) -> None:
-        """Retry the failing zones now that the server is back.
+        """Retry the failing zones at once, because the DNS server is responding again.
 
-        Endpoints that failed in the meantime are then withdrawn immediately, and stale errors leave
-        the status.
+        Endpoints that failed in the meantime are then withdrawn immediately, and outdated errors
+        disappear from the status.
         """
         zones = self._status.value.zones
         failing = [name for name, zone in zones.items() if zone.failures]

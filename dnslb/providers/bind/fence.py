@@ -46,12 +46,13 @@ NAMES_ALONG_MAX = (PIPELINE_MAX - 2) // len(ADDRESS_TYPES)
 class Rfc2136Fence:
     """Implements `dnslb.ports.Fence` with RFC 2136 prerequisites.
 
-    A prerequisite must match the whole record, so the last seen marker of each zone, including its
-    list of names, is remembered.
+    A prerequisite must match the whole record, so this class remembers each zone's last seen
+    ownership marker, including its list of names.
 
-    If a zone has few managed names, they are queried together with the marker and confirmed by the
-    same update. The result is handed to ``watch``, which saves the read that would otherwise
-    follow. ``on_written`` is called with the zone and rdata of each marker that the server accepts.
+    If a zone has few managed names, their records are queried together with the marker, and the
+    update that writes the marker also confirms them. They are then cached in ``watch``, so that the
+    controller's first read needs no queries. ``on_written`` is called with the zone and rdata of
+    each marker that the server accepts.
     """
 
     def __init__(

@@ -36,7 +36,9 @@ ROUND_S = 2.0
 QUESTIONS_PER_S = 200
 GIVE_WAY_S = 0.1
 GIVE_WAY_MAX = 20
-"""How many times in a row one batch of polls may be postponed for waiting updates."""
+"""How many times in a row a batch of SOA polls may be postponed, to let waiting updates
+go first.
+"""
 KEPT_S = 10.0
 """How long to cache the records that were read while acquiring a zone's ownership marker.
 
@@ -207,9 +209,11 @@ class SoaPoller:
         return self._with_update_count(SoaPoll(zone, watched, watched.next_name() or zone))
 
     def cache_records(self, look: SoaPoll, answer: bytes, observed: ObservedRecords) -> None:
-        """Cache the records ``observed``, which were read together with the SOA ``answer``.
+        """Cache the records ``observed``, which were read together with the SOA response
+        ``answer``.
 
-        They can replace one read, for a short time, as long as the zone is not changed externally.
+        The next read of the zone can use them instead of querying the server, if it comes soon and
+        nobody else has changed the zone.
         """
         look.watched.observed = _CachedRecords(observed, self._clock.now().mono)
         self._record_response(look, answer)

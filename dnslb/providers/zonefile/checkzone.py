@@ -208,7 +208,10 @@ FILES_MAX = 500
 BYTES_MAX = 4 * 1024 * 1024
 """The maximum total file size of one background check, about half a second of CPU time."""
 OWN_BYTES_MAX = 256 * 1024
-"""The size limit when our own parser does the check, which takes 0.3 s in a thread."""
+"""Replaces `BYTES_MAX` if BIND's tools are missing and dnslb's own parser checks the files.
+
+This much takes it 0.3 s in a thread.
+"""
 IDLE_TIMEOUT_S = 60.0
 _VERDICT = re.compile(r"^zone (\S+)/IN: (loaded serial|not loaded)")
 

@@ -39,7 +39,9 @@ Each test costs a reload and a zone transfer, and there may be thousands of zone
 QUERIES_AT_ONCE = 8
 FAILED_AGAIN_S = 10.0
 RESTART_S = 60.0
-"""The wait before a test that could not start, or whose marker was removed, is tried again."""
+"""The wait before a reload test is tried again, if it could not start or its TXT record was
+removed.
+"""
 REPORT_AFTER_S = 3.0
 """A reload test that takes longer than this raises an ``info`` alert."""
 
@@ -78,7 +80,7 @@ class _Test:
 
     @property
     def is_pending(self) -> bool:
-        """Whether the test is running, or is waiting for its first or another attempt."""
+        """Whether the zone's reload test is running, or is waiting to start or to be retried."""
         if self.stage is not _Stage.UNTESTED:
             return self.stage is not _Stage.PASSED
         is_queued = self.due_mono == float("-inf")

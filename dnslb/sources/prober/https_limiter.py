@@ -27,10 +27,10 @@ that is, above half of the limit at the last overload.
 """
 LATE_MAX = 3.0
 LATE_SHARE = 0.125
-"""The amount by which a timely response reduces the count of late ones.
+"""The amount by which each timely response reduces the count of late responses.
 
-The limit is halved when that count reaches `LATE_MAX`. The reduction keeps a few hanging servers
-from throttling all others.
+The concurrency limit is halved when that count reaches `LATE_MAX`. The reduction keeps a few
+hanging servers from throttling the checks of all others.
 """
 FORGETTING = 1.0001
 """The factor by which an endpoint's baseline latency grows with each slower response."""
@@ -84,7 +84,8 @@ class HandshakeLimiter:
 
     async def take_turn(self) -> None:
         """Wait for a turn to do CPU-intensive work; one task runs per event loop iteration."""
-        # Releasing the lock wakes the next waiter in the next iteration of the event loop.
+        # Passing through the lock is enough: its release wakes the next task only in the next
+        # iteration of the event loop.
         async with self._turns:
             pass
 

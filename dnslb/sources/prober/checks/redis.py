@@ -41,7 +41,8 @@ async def check_role(monitor: Monitor, keeper: CheckServices | None) -> CheckRes
 async def _query_role(monitor: Monitor, connection: Connection) -> bytes:
     if monitor.password is not None:
         await connection.send(_command(b"AUTH", monitor.password.value.encode()))
-        # ERR may only mean that the server needs no password; otherwise ROLE fails too.
+        # Tolerate -ERR, which Redis also sends if it needs no password. If the login really failed,
+        # the ROLE command below fails too.
         if not (line := await connection.read_line()).startswith((b"+OK", b"-ERR")):
             raise _failure(line)
     await connection.send(_command(b"ROLE"))
