@@ -18,6 +18,8 @@ class Blocker:
     """What is wrong, without a final period. RRsets with equal blockers are reported together."""
     fix: str = ""
     """What the operator has to do, in the imperative; empty if ``cause`` says that already."""
+    is_conflict: bool = False
+    """Whether the name cannot hold the configured CNAME, so that writing it must not be tried."""
 
     def __str__(self) -> str:
         return f"{self.cause}; {self.fix}" if self.fix else self.cause
