@@ -17,17 +17,16 @@ ADDRESS_TYPES = ("A", "AAAA")
 _STAND_INS = {
     "A": ("192.0.2.254", "192.0.2.253"),
     "AAAA": ("2001:db8::fffe", "2001:db8::fffd"),
+    "CNAME": ("a.dnslb.example.", "b.dnslb.example."),
 }
-"""Documentation addresses (RFC 5737, RFC 3849) that act as the new address in a
-simulated failover.
-"""
+"""The new values in a simulated failover; reserved for documentation (RFC 5737, 3849 and 2606)."""
 _REASON = "readiness check"
 
 
 def trial_withdrawal(rrset: RRset) -> Change:
     """Return a change that withdraws the RRset's first address, for a dry run.
 
-    If the RRset has only one address, the change replaces that address instead.
+    If the RRset has only one address or CNAME target, the change replaces that value instead.
     """
     others = (value for value in _STAND_INS[rrset.key.rtype] if value not in rrset.values)
     values = rrset.values[1:] or (next(others),)

@@ -1,6 +1,6 @@
 """Zone data returned by a DNS service, and its interpretation for the managed names. No I/O.
 
-A managed name with unparsable records, or with more than plain addresses (an alias or a
+A managed name with unparsable records, or with more than plain records (a vendor's alias or a
 delegation), is marked as blocked. It is never treated as having no records.
 """
 
@@ -10,6 +10,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from dnslb.errors import OutcomeUnknown, ProviderConflict
+from dnslb.model.cname import ADDRESS_RTYPES, CNAME
 from dnslb.model.lease import FencingToken
 from dnslb.model.loadbalancer import address_of
 from dnslb.model.names import ancestors, is_within, marker_name
@@ -18,12 +19,12 @@ from dnslb.model.readiness import Blocker, WriteBlocked
 from dnslb.model.records import Change, RRset, RRsetKey, WriteReceipt
 from dnslb.model.wildcards import Wildcard
 from dnslb.providers import marker
+from dnslb.providers.cname import cname_conflict, conflict_error, stored_target
 from dnslb.providers.readiness import block_names, refused_changes, trial_withdrawal
 
 VALUE_SHOWN_MAX = 60
-_ADDRESSES = ("A", "AAAA")
-_ALIASES = frozenset({"CNAME", "ALIAS", "LUA", "PROCEED", "PROCEED_MUC", "URLFWD"})
-"""Record types that take a name's addresses from elsewhere. All but CNAME are vendor-specific."""
+_ALIASES = frozenset({"ALIAS", "LUA", "PROCEED", "PROCEED_MUC", "URLFWD"})
+"""Vendor-specific record types that take a name's addresses from elsewhere."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,6 +58,8 @@ class ZoneContents:
     """The wildcards that cover the requested names, as returned by `find_wildcards`."""
     proxied: frozenset[str] = frozenset()
     """The names whose traffic the service proxies; see `ZoneReading.proxied`."""
+    no_cname: Mapping[str, Blocker] = field(default_factory=dict)
+    """Names at which no CNAME may be written, for a reason that ``records`` do not show."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,6 +97,8 @@ class ZoneSnapshot:
         self.refused: dict[str, Blocker] = {}
         # The target of each name that has a CNAME or a vendor-specific alias record.
         self.cnames: dict[str, str] = {}
+        # The record types that exist at each of ``names`` that has any.
+        self.rtypes: dict[str, set[str]] = {}
         self._who = who
         self._records: dict[RRsetKey, list[ServiceRecord]] = {}
         for record in contents.records:
@@ -113,16 +118,19 @@ class ZoneSnapshot:
             self._block_names_below(name, f"is below the DNAME record of {name}", but=name)
         if name not in self.names:
             return
-        if rtype in _ADDRESSES:
+        self.rtypes.setdefault(name, set()).add(rtype)
+        if rtype in ADDRESS_RTYPES:
             self._add_address(key, record)
+        elif rtype == CNAME:
+            self.cnames[name] = record.value.removesuffix(".")
+            self._store_record(record, stored_target(record.value))
         elif rtype in _ALIASES or "/" in rtype:  # A slash marks a vendor type, as in Route53/ALIAS.
-            self.cnames[name] = record.value.removesuffix(".") if rtype == "CNAME" else record.value
-            if rtype != "CNAME":
-                self.refused[name] = Blocker(
-                    f"{name} has the {self._who} record {rtype}, which cannot coexist "
-                    "with dnslb's address records",
-                    "delete that record, or remove the name from the configuration",
-                )
+            self.cnames[name] = record.value
+            self.refused[name] = Blocker(
+                f"{name} has the {self._who} record {rtype}, which cannot coexist "
+                "with dnslb's address records",
+                "delete that record, or remove the name from the configuration",
+            )
 
     def _block_names_below(self, cut: str, why: str, but: str = "") -> None:
         """Block all managed names at or below ``cut``, except for the name ``but``."""
@@ -156,6 +164,15 @@ class ZoneSnapshot:
         """
         return marker.newest_token(self.zone, self.marker_texts)
 
+    def cname_conflict(self, name: str) -> Blocker | None:
+        """Return why ``name`` cannot hold a CNAME, or None if it can."""
+        conflict = cname_conflict(name, self.zone, self.rtypes.get(name, ()))
+        if conflict is not None and name != self.zone:
+            # Prefer the service's own reason, because its fix may have to come first.
+            conflict = self.contents.refused.get(name, conflict)
+        conflict = conflict or self.contents.no_cname.get(name)
+        return conflict and replace(conflict, is_conflict=True)
+
     # ---------------------------------------------------------------------- before and after
 
     def edit(self, key: RRsetKey, ttl: int, values: Iterable[str]) -> RRsetEdit:
@@ -171,6 +188,9 @@ class ZoneSnapshot:
         self._check_proxied(changes)
         for change in changes:
             name, after = change.key.name, change.after
+            is_cname = change.key.rtype == CNAME
+            if is_cname and after is not None and (conflict := self.cname_conflict(name)):
+                raise conflict_error(conflict, self.zone)
             if (why := self.refused.get(name)) is not None:
                 raise WriteBlocked(why, f"Nothing was written to {self.zone}: {why}.")
             if self.rrsets.get(change.key) != change.before:
@@ -178,7 +198,7 @@ class ZoneSnapshot:
                     f"{change.key} in {self.zone} has changed since it was read, so nothing "
                     "was written."
                 )
-            if after is not None and name in self.cnames:
+            if after is not None and not is_cname and name in self.cnames:
                 raise ProviderConflict(
                     f"{name} in {self.zone} has become a CNAME since it was read, so nothing was "
                     "written."
@@ -192,7 +212,7 @@ class ZoneSnapshot:
         removed = {c.key.name for c in changes if c.after is None and c.cause != "release"}
         for name in sorted(removed & self.contents.proxied):
             after = self.rrsets | {change.key: change.after for change in changes}
-            if not any(after.get(RRsetKey(name, rtype)) for rtype in _ADDRESSES):
+            if not any(after.get(RRsetKey(name, rtype)) for rtype in ADDRESS_RTYPES):
                 why = last_proxied_record(name)
                 raise WriteBlocked(why, f"Nothing was written to {self.zone}: {why}.")
 
@@ -200,12 +220,15 @@ class ZoneSnapshot:
         """Return a simulated address withdrawal for each RRset at ``names``, to test that failover
         works.
 
-        Names with a CNAME are skipped.
+        RRsets that cannot coexist with the other records at their name are skipped.
         """
         return [
             trial_withdrawal(rrset)
             for key, rrset in self.rrsets.items()
-            if key.name in names and key.name not in self.cnames
+            if key.name in names
+            if not (
+                self.cname_conflict(key.name) if key.rtype == CNAME else key.name in self.cnames
+            )
         ]
 
     def blockers(self, names: Collection[str]) -> dict[RRsetKey, Blocker]:

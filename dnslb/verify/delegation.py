@@ -195,7 +195,12 @@ class DelegationChecker:
         if any((server.name or "").lower() in referral.hosts for server in servers):
             return ""
         key = min(records)
-        if not set(records[key]).isdisjoint(await self._addresses(key.name)):
+        ours = set(records[key])
+        if (
+            key.rtype == "CNAME"
+        ):  # The resolver follows a CNAME, and returns the target's addresses.
+            ours = {one for target in ours for one in await self._addresses(target[:-1])}
+        if not ours.isdisjoint(await self._addresses(key.name)):
             return ""
         asked = Question(*key)
         host, response = await self._first_answer(referral.hosts, asked)

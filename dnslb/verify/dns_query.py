@@ -44,13 +44,13 @@ _SHOWN_MAX = 4
 
 @dataclass(frozen=True, slots=True)
 class Records:
-    """An authoritative answer to an address query."""
+    """An authoritative answer to an A, AAAA or CNAME query."""
 
     values: tuple[str, ...] = ()
-    """The addresses in canonical form, unordered; empty if the server has no such record."""
+    """The addresses or the CNAME target, canonical and unordered; empty if there is no record."""
     ttl: int = 0
     alias: str | None = None
-    """The CNAME target, if the name is an alias instead."""
+    """The CNAME target, if addresses were queried but the name is an alias."""
 
     def __str__(self) -> str:
         """Describe the answer, worded to follow the server's name in a message."""
@@ -98,11 +98,14 @@ def is_authoritative(response: DnsResponse) -> bool:
 
 
 def to_answer(asked: Question, response: DnsResponse) -> Answer:
-    """Extract the queried addresses from a response, or the reason why it is unusable."""
+    """Extract the queried records from a response, or the reason why it is unusable."""
     if (silence := _failure_in(response)) is not None:
         return silence
     if (alias := response.find(asked.name, CNAME)) is not None:
-        return Records(ttl=alias.ttl, alias=decode_name(alias.rdatas[0]))
+        target = decode_name(alias.rdatas[0])
+        if asked.rtype == "CNAME":
+            return Records((f"{target.lower()}.",), alias.ttl)
+        return Records(ttl=alias.ttl, alias=target)
     rtype = {"A": A, "AAAA": AAAA}.get(asked.rtype)
     found = None if rtype is None else response.find(asked.name, rtype)
     if found is None:

@@ -129,12 +129,14 @@ class ProviderSuite:
         reading = await bench.provider.read(ZONE, frozenset({API}))
         assert set(reading.rrsets) == {RRsetKey(API, "A")}
 
-    async def test_read_reports_cnames_separately_from_address_records(
+    async def test_read_reports_a_cname_both_as_an_alias_and_as_an_rrset(
         self, bench: ProviderBench
     ) -> None:
         reading = await bench.provider.read(ZONE, frozenset({ALIAS}))
         assert dict(reading.cnames) == {ALIAS: ALIAS_TARGET}
-        assert dict(reading.rrsets) == {}
+        values = {key: one.values for key, one in reading.rrsets.items()}
+        assert values == {(ALIAS, "CNAME"): (f"{ALIAS_TARGET}.",)}
+        assert reading.blockers == {}
 
     async def test_unknown_zone_is_an_error_and_not_empty(self, bench: ProviderBench) -> None:
         with pytest.raises(ProviderError, match=r"example\.net"):

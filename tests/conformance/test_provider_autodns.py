@@ -10,6 +10,7 @@ import trio
 
 from dnslb.model.lease import FencingToken
 from dnslb.model.records import RRset, RRsetKey
+from tests.conformance.cname import CnameSuite
 from tests.conformance.fence import FenceBench, FenceSuite
 from tests.conformance.provider import (
     ALIAS_TARGET,
@@ -64,7 +65,7 @@ class AutoDnsBench:
         return zone
 
 
-class TestAutoDnsProvider(ProviderSuite, FenceSuite):
+class TestAutoDnsProvider(ProviderSuite, FenceSuite, CnameSuite):
     async def mark(self, bench: FenceBench, token: FencingToken) -> None:
         assert isinstance(bench, AutoDnsBench)
         bench.api.zones.records(ZONE).append(marker_record(token))

@@ -10,6 +10,7 @@ import pytest
 from dnslb.model.records import RRset, RRsetKey
 from dnslb.net.clock import FakeClock
 from dnslb.providers.zonefile.provider import ZoneFileProvider
+from tests.conformance.cname import CnameSuite
 from tests.conformance.provider import ALIAS_TARGET, API, INNER_ZONE, NEW, WWW, ZONE, ProviderSuite
 
 TEXT = f"""\
@@ -61,13 +62,13 @@ class FileBench:
         return [re.sub(r"\d+ ; serial", "", line) for line in lines]
 
 
-class TestZoneFileProvider(ProviderSuite):
+class TestZoneFileProvider(ProviderSuite, CnameSuite):
     @pytest.fixture
     def bench(self, tmp_path: Path) -> FileBench:
         return FileBench(tmp_path)
 
 
-class TestZoneFileProviderWithCarriageReturns(ProviderSuite):
+class TestZoneFileProviderWithCarriageReturns(ProviderSuite, CnameSuite):
     @pytest.fixture
     def bench(self, tmp_path: Path) -> FileBench:
         return FileBench(tmp_path, TEXT.replace("\n", "\r\n"))

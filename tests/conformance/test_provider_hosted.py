@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from dnslb.model.lease import FencingToken
+from tests.conformance.cname import CnameSuite
 from tests.conformance.convergence import ConvergenceSuite
 from tests.conformance.fence import FenceBench, FenceSuite
 from tests.conformance.provider import ProviderSuite
@@ -31,6 +32,7 @@ class TestHostedServices:
     test_withdrawal_succeeds_if_ready = (
         ProviderSuite.test_first_withdrawal_succeeds_if_the_readiness_check_passes
     )
+    test_cname_life_cycle = CnameSuite.test_cname_is_created_switched_and_deleted
     test_writes_converge = (
         ConvergenceSuite.test_no_further_write_follows_within_a_minute_of_each_change
     )
@@ -40,7 +42,7 @@ class TestHostedServices:
 
 
 @pytest.mark.long
-class TestHostedServicesInFull(ProviderSuite, FenceSuite, ConvergenceSuite):
+class TestHostedServicesInFull(ProviderSuite, FenceSuite, ConvergenceSuite, CnameSuite):
     async def mark(self, bench: FenceBench, token: FencingToken) -> None:
         assert isinstance(bench, HostedBench)
         bench.mark(token)

@@ -6,6 +6,7 @@ import pytest
 
 from dnslb.errors import ProviderTemporary
 from dnslb.model.records import Capabilities, RRset, RRsetKey
+from tests.conformance.cname import CnameSuite
 from tests.conformance.fence import FenceSuite
 from tests.conformance.provider import (
     ALIAS,
@@ -45,7 +46,7 @@ class MemoryBench:
         return self.provider.rrset("other.example.org", "A")
 
 
-class TestMemoryProvider(ProviderSuite):
+class TestMemoryProvider(ProviderSuite, CnameSuite):
     @pytest.fixture
     def bench(self) -> MemoryBench:
         return MemoryBench()

@@ -17,6 +17,7 @@ from dnslb.model.lease import FencingToken
 from dnslb.model.records import RRset, RRsetKey
 from dnslb.providers import marker
 from dnslb.providers.octodns.provider import OctodnsProvider
+from tests.conformance.cname import CnameSuite
 from tests.conformance.fence import FenceBench, FenceSuite
 from tests.conformance.provider import (
     ALIAS_TARGET,
@@ -72,7 +73,9 @@ class YamlBench:
     async def edit(self, key: RRsetKey, rrset: RRset | None) -> None:
         zone, short = self._zone(), key.name.removesuffix(f".{ZONE}")
         records = [r for r in zone.get(short, []) if r["type"] != key.rtype]
-        if rrset is not None:
+        if rrset is not None and key.rtype == "CNAME":
+            records.append({"type": key.rtype, "ttl": rrset.ttl, "value": rrset.values[0]})
+        elif rrset is not None:
             records.append({"type": key.rtype, "ttl": rrset.ttl, "values": list(rrset.values)})
         self.file.write_text(yaml.safe_dump({**zone, short: records}))
 
@@ -105,6 +108,11 @@ class TestOctodnsProviderWithYaml(ProviderSuite, FenceSuite):
     @pytest.fixture
     def bench(self, tmp_path: Path) -> YamlBench:
         return YamlBench(tmp_path)
+
+
+@pytest.mark.long
+class TestOctodnsCnamesWithYaml(CnameSuite):
+    bench = TestOctodnsProviderWithYaml.bench
 
 
 class TestOctodnsProviderWithBind:

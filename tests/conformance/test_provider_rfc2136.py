@@ -10,6 +10,7 @@ import trio
 
 from dnslb.model.records import RRset, RRsetKey
 from dnslb.providers.bind.provider import Rfc2136Provider
+from tests.conformance.cname import CnameSuite
 from tests.conformance.fence import FencedProvider, FenceSuite
 from tests.conformance.provider import (
     ALIAS_TARGET,
@@ -21,7 +22,7 @@ from tests.conformance.provider import (
     ZONE,
     ProviderSuite,
 )
-from tests.system.named import KEY, POLICY, Named, NamedZone, StartNamed
+from tests.system.named import CNAME_POLICY, KEY, POLICY, Named, NamedZone, StartNamed
 
 RECORDS = f"""\
 www 60 A 192.0.2.1
@@ -90,6 +91,23 @@ class BindSuite(ProviderSuite):
 
 class TestRfc2136Provider(BindSuite, FenceSuite):
     """With the marker, as is usual."""
+
+
+class TestRfc2136Cnames(CnameSuite):
+    options = CNAME_POLICY
+    ownership = True
+    coexists = False
+    bench = BindSuite.bench
+
+
+@pytest.mark.long
+class TestRfc2136CnamesInSignedZone(TestRfc2136Cnames):
+    options = CNAME_POLICY + " dnssec-policy default;"
+
+
+@pytest.mark.long
+class TestRfc2136CnamesInInlineSignedZone(TestRfc2136Cnames):
+    options = CNAME_POLICY + " dnssec-policy default; inline-signing yes;"
 
 
 class TestRfc2136ProviderWithoutOwnership(BindSuite):

@@ -15,10 +15,13 @@ from typing import Literal, get_args
 import trio
 
 from dnslb.errors import OutcomeUnknown, ProviderConflict, ProviderError, ProviderRefusal
+from dnslb.model.cname import CNAME, MANAGED_RTYPES
 from dnslb.model.lease import FencingToken, Takeover
 from dnslb.model.names import longest_zone
+from dnslb.model.readiness import Blocker
 from dnslb.model.records import Capabilities, Plan, RRset, RRsetKey, WriteReceipt, ZoneReading
 from dnslb.providers import marker
+from dnslb.providers.cname import cname_conflict, cname_names, conflict_error, with_cname_blockers
 
 Call = Literal["find_zone", "read", "prepare", "send", "fence"]
 WRITES_KEPT_MAX = 10_000
@@ -34,10 +37,13 @@ class _Fault:
 @dataclass(slots=True)
 class _Zone:
     rrsets: dict[RRsetKey, RRset] = field(default_factory=dict)
-    cnames: dict[str, str] = field(default_factory=dict)
     marker: FencingToken | None = None
     listed: tuple[str, ...] = ()
     serial: int = 1
+
+
+def _cname(name: str, target: str) -> RRset:
+    return RRset(RRsetKey(name, CNAME), 60, (f"{target}.",))
 
 
 class MemoryProvider:
@@ -56,7 +62,7 @@ class MemoryProvider:
     ) -> None:
         self._zones = {zone: _Zone({r.key: r for r in rrsets}) for zone, rrsets in zones.items()}
         for name, target in (cnames or {}).items():
-            self._zone_of(name).cnames[name] = target
+            self._zone_of(name).rrsets[RRsetKey(name, CNAME)] = _cname(name, target)
         self._capabilities = capabilities or Capabilities()
         self._faults: dict[Call, deque[_Fault]] = {}
         self.writes: deque[Plan] = deque(maxlen=WRITES_KEPT_MAX)
@@ -74,14 +80,15 @@ class MemoryProvider:
         zone = self._zone_of(key.name)
         zone.rrsets.pop(key, None)
         if rrset is not None:
-            zone.rrsets[key] = rrset
+            values = tuple(value.lower() for value in rrset.values)
+            zone.rrsets[key] = replace(rrset, values=values) if key.rtype == CNAME else rrset
         zone.serial += 1
 
     def set_cname(self, name: str, target: str) -> None:
         """Somebody else puts a CNAME at a name, in place of what was there."""
         zone = self._zone_of(name)
         zone.rrsets = {k: r for k, r in zone.rrsets.items() if k.name != name}
-        zone.cnames[name] = target
+        zone.rrsets[RRsetKey(name, CNAME)] = _cname(name, target)
         zone.serial += 1
 
     def fail_next(self, call: Call, error: ProviderError, times: int = 1) -> None:
@@ -117,13 +124,21 @@ class MemoryProvider:
     ) -> ZoneReading:
         await self._suffer("read")
         there = self._get(zone)
+        found = {k: r for k, r in there.rrsets.items() if k.name in names}
         return ZoneReading(
             zone=zone,
             names=names,
-            rrsets={k: r for k, r in there.rrsets.items() if k.name in names},
-            cnames={n: t for n, t in there.cnames.items() if n in names},
+            rrsets={k: r for k, r in found.items() if k.rtype in MANAGED_RTYPES},
+            cnames={k.name: r.values[0][:-1] for k, r in found.items() if k.rtype == CNAME},
             basis=there.serial,
+            blockers=with_cname_blockers(
+                {}, cname_names(configured), partial(self._cname_conflict, zone)
+            ),
         )
+
+    def _cname_conflict(self, zone: str, name: str) -> Blocker | None:
+        rtypes = (key.rtype for key in self._get(zone).rrsets if key.name == name)
+        return cname_conflict(name, zone, rtypes)
 
     async def prepare(self, plan: Plan, token: FencingToken) -> PreparedMemoryWrite:
         await self._suffer("prepare")
@@ -162,8 +177,13 @@ class MemoryProvider:
         for change in plan.changes:
             if zone.rrsets.get(change.key) != change.before:
                 raise ProviderConflict(f"{change.key} in {plan.zone} is not as it was read.")
-            if change.after is not None and change.key.name in zone.cnames:
-                raise ProviderConflict(f"{change.key.name} in {plan.zone} has become a CNAME.")
+            name, rtype = change.key
+            if change.after is None:
+                continue
+            if rtype != CNAME and (name, CNAME) in zone.rrsets:
+                raise ProviderConflict(f"{name} in {plan.zone} has become a CNAME.")
+            if rtype == CNAME and (conflict := self._cname_conflict(plan.zone, name)):
+                raise conflict_error(conflict, plan.zone)
 
     def _zone_of(self, name: str) -> _Zone:
         zone = longest_zone(name, self._zones)

@@ -29,7 +29,7 @@ async def test_permission_check_of_hundreds_of_names_changes_nothing(named: Star
     provider = Rfc2136Provider(server.address, KEY, "tests")
     sentence = await provider.rehearse(ZONE, NAMES)
     assert sentence.startswith(
-        "the server lets the key 'dnslb-key' change the address records of 450 names and the "
+        "the server lets the key 'dnslb-key' change the records of 450 names and the "
         "ownership marker (BIND before 9.18.11"
     )
     assert (server.serial(ZONE), server.records(ZONE)) == before

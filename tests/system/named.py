@@ -37,6 +37,7 @@ POLICY = """update-policy {
     grant "dnslb-key." zonesub A AAAA;
     grant "dnslb-key." name _dnslb.%(zone)s. TXT;
 };"""
+CNAME_POLICY = POLICY.replace("A AAAA", "A AAAA CNAME")
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,6 +14,7 @@ from datetime import datetime
 from email.utils import parsedate_to_datetime
 
 from dnslb.errors import InvalidValue, ProviderRefusal, ProviderTemporary
+from dnslb.model.cname import CNAME, MANAGED_RTYPES
 from dnslb.model.loadbalancer import address_of
 from dnslb.model.names import is_within, marker_name, to_name
 from dnslb.model.readiness import Blocker
@@ -132,7 +133,9 @@ def to_contents(
     )
     wildcards = find_wildcards(zone, names, reader.owners)
     unready = domainsafe_blocker(zone) if head.domainsafe else None
-    return ZoneContents(records, len(raws), reader.refused, head, unready, wildcards=wildcards)
+    return ZoneContents(
+        records, len(raws), reader.refused, head, unready, wildcards, no_cname=reader.no_cname
+    )
 
 
 def domainsafe_blocker(zone: str) -> Blocker:
@@ -202,6 +205,8 @@ class _ZoneParser:
         # The names that dnslb must not write, because the zone's "main" address setting or its raw
         # zone file lines define them.
         self.refused: dict[str, Blocker] = {}
+        # The names that have any raw zone file line, and therefore cannot hold a CNAME.
+        self.no_cname: dict[str, Blocker] = {}
         self.owners: set[tuple[str, str]] = set()
         """The name and type of every record that was read."""
         self._zone = zone
@@ -221,13 +226,12 @@ class _ZoneParser:
 
     def _record(self, name: str, rtype: str, raw: Raw) -> ServiceRecord:
         value = raw.get("value")
-        if rtype not in ("A", "AAAA") and (rtype != "TXT" or name != marker_name(self._zone)):
-            target = str(value or "?")
-            return ServiceRecord(
-                name, rtype, 0, self._absolute(target) if rtype == "CNAME" else target
-            )
+        if rtype not in MANAGED_RTYPES and (rtype != "TXT" or name != marker_name(self._zone)):
+            return ServiceRecord(name, rtype, 0, str(value or "?"))
         if not isinstance(value, str):
             raise _invalid_response(self._zone, f"a record at {name} has no value")
+        if rtype == CNAME:
+            value = self._absolute(value)
         return ServiceRecord(name, rtype, self._ttl(raw.get("ttl")), value, raw)
 
     def main_address(self) -> Iterator[ServiceRecord]:
@@ -276,6 +280,12 @@ class _ZoneParser:
             types = {word.upper() for word in words}
             if not line[0].isspace():
                 owner = self._owner(words[0])
+            if owner in self._names:
+                self.no_cname[owner] = Blocker(
+                    f"{owner} has a free-text entry at AutoDNS ({line.strip()[:60]!r}), and a "
+                    "CNAME must be alone at its name",
+                    "delete that line, or use another name",
+                )
             # $ORIGIN, $INCLUDE and $GENERATE can affect any name.
             is_any = words[0].startswith("$") or owner == marker_name(self._zone)
             for name in self._names:

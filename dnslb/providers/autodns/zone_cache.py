@@ -202,7 +202,14 @@ class ZoneCache:
 
 def _comparable_state(view: ZoneSnapshot) -> tuple[object, ...]:
     """Return the parts of a snapshot that matter when checking a zone for changes."""
-    return view.rrsets, view.cnames, view.marker_texts, view.contents.wildcards
+    return (
+        view.rrsets,
+        view.cnames,
+        view.marker_texts,
+        view.contents.wildcards,
+        view.rtypes,
+        view.contents.no_cname,
+    )
 
 
 class CachingZoneSession(ZoneSession):

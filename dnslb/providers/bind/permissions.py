@@ -17,12 +17,13 @@ from dnslb.model.names import marker_name
 from dnslb.model.readiness import Blocker, blocker_of
 from dnslb.model.records import RRsetKey
 from dnslb.providers.bind.connections import DnsServerClient
-from dnslb.providers.bind.server import UNMET, KeyRefused, update_error
+from dnslb.providers.bind.server import UNMET, KeyRefused, granted_types, update_error
 from dnslb.providers.bind.update_messages import (
     DynamicUpdate,
     Prerequisite,
     address_rdata,
     text_rdata,
+    value_rdata,
 )
 
 NAMES_MAX = 200
@@ -33,8 +34,12 @@ SEARCH_PROBES_MAX = 128
 refusal. Any that are not found are reported once the first ones have been fixed.
 """
 # A permission probe asks the server to delete these records. That changes nothing, because they
-# never exist: they are documentation addresses and an invalid ownership marker.
-_NOWHERE = {"A": address_rdata("192.0.2.255"), "AAAA": address_rdata("2001:db8::ffff")}
+# never exist: they are documentation addresses, an invalid name and an invalid ownership marker.
+_NOWHERE = {
+    "A": address_rdata("192.0.2.255"),
+    "AAAA": address_rdata("2001:db8::ffff"),
+    "CNAME": value_rdata("CNAME", "dnslb.invalid."),
+}
 _NO_MARKER = text_rdata("dnslb asks whether it may write here")
 
 
@@ -78,8 +83,9 @@ def _denial_blocker(link: DnsServerClient, zone: str, name: str, rtypes: Sequenc
         return Blocker(cause, "set bind-key-file to a TSIG key that is allowed to change it")
     return Blocker(
         cause,
-        f"add 'grant \"{server.key.name}.\" name {name}. A AAAA;' to the update-policy of {zone}, "
-        "before any rule that denies it (Knot: check the acl), and reload the server",
+        f"add 'grant \"{server.key.name}.\" name {name}. {granted_types(rtypes)};' to the "
+        f"update-policy of {zone}, before any rule that denies it (Knot: check the acl), and "
+        "reload the server",
     )
 
 
@@ -112,8 +118,8 @@ async def check_permission(
 ) -> None:
     """Check that the server would accept our updates to ``zone``, without changing anything.
 
-    Raises `ProviderError` for the first name at which neither A nor AAAA may be written. Which of
-    the two a name needs is checked by `denied_rrsets`. With ``marked``, the ownership marker is
+    Raises `ProviderError` for the first name at which no A, AAAA or CNAME may be written. Which of
+    those types a name needs is checked by `denied_rrsets`. With ``marked``, the ownership marker is
     checked too.
     """
     if marked and (error := await _probe_marker(link, zone, [marker_name(zone)])) is not None:

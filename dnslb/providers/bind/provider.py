@@ -24,6 +24,7 @@ from dnslb.errors import (
     ProviderError,
     ProviderRefusal,
 )
+from dnslb.model.cname import CNAME
 from dnslb.model.lease import FencingToken
 from dnslb.model.readiness import Blocker, Caveat
 from dnslb.model.records import (
@@ -39,6 +40,7 @@ from dnslb.net.clock import Clock
 from dnslb.net.dns.wire import DnsRequest, Signer, query
 from dnslb.ports import Fence, ZoneChangeListener
 from dnslb.providers import marker
+from dnslb.providers.bind.cnames import find_cname_conflicts
 from dnslb.providers.bind.connections import (
     UPDATE_S_MAX,
     Connect,
@@ -70,9 +72,10 @@ from dnslb.providers.bind.update_messages import (
     DynamicUpdate,
     MessageTooLarge,
     Prerequisite,
-    address_rdata,
+    value_rdata,
 )
 from dnslb.providers.bind.wildcards import WildcardFinder
+from dnslb.providers.cname import cname_names, stored_target, with_cname_blockers
 from dnslb.providers.readiness import block_names
 
 BATCH_MAX = 200
@@ -183,9 +186,10 @@ class Rfc2136Provider:
 
         ``scan`` is ignored, because the fastest method is also the cheapest for the server.
         """
+        aliased = cname_names(configured)
         async with self._link.guard_server_switch():
             observed = self._watch.pop_cached_records(zone, names) or await self._read_records(
-                zone, names
+                zone, names, aliased
             )
             rrsets, cnames, elsewhere = {}, {}, {}
             async for name in with_checkpoints(names):
@@ -193,13 +197,18 @@ class Rfc2136Provider:
                     elsewhere[name] = why
                 elif alias := observed.alias(name):
                     cnames[name] = alias.target
+                    if not alias.renamed:
+                        key = RRsetKey(name, CNAME)
+                        rrsets[key] = RRset(key, alias.alias.ttl, (stored_target(alias.target),))
                 for key in (RRsetKey(name, rtype) for rtype in ADDRESS_TYPES):
                     records = observed.records(*key)
                     if records.rdatas:
                         values = (str(ipaddress.ip_address(rdata)) for rdata in records.rdatas)
                         rrsets[key] = RRset(key, records.ttl, tuple(sorted(values)))
-            new = {k for k in configured if k.name not in cnames and k.name not in elsewhere}
-            blockers = await self._denied_of(zone, rrsets.keys() | new)
+            conflicts = await find_cname_conflicts(self._reader, zone, aliased, observed)
+            unwritable = (cnames.keys() - aliased) | elsewhere.keys() | conflicts.keys()
+            written = {key for key in rrsets.keys() | configured if key.name not in unwritable}
+            blockers = await self._denied_of(zone, written)
             absent = names.difference(cnames, elsewhere, (key.name for key in rrsets))
             wildcards = await WildcardFinder(self._link, self._reader, zone).find(absent)
         if (unserved := self._markers.blocker(zone)) is not None:
@@ -216,7 +225,7 @@ class Rfc2136Provider:
             rrsets,
             cnames,
             hidden=frozenset(elsewhere),
-            blockers=blockers,
+            blockers=with_cname_blockers(blockers, aliased, conflicts.get),
             wildcards=wildcards,
         )
 
@@ -234,8 +243,11 @@ class Rfc2136Provider:
             )
         return {key: one for key, one in self._denied.get(zone, {}).items() if key in keys}
 
-    async def _read_records(self, zone: str, names: frozenset[str]) -> ObservedRecords:
-        await self._watch.record_baseline(zone, names)
+    async def _read_records(
+        self, zone: str, names: frozenset[str], aliased: frozenset[str]
+    ) -> ObservedRecords:
+        # Do not poll the CNAME names: an SOA query for one returns the CNAME, without the serial.
+        await self._watch.record_baseline(zone, names - aliased)
         rtypes = dict.fromkeys(sorted(names), ADDRESS_TYPES)
         observed = await self._read_by_transfer(zone, rtypes)
         if observed is None:
@@ -295,7 +307,7 @@ class Rfc2136Provider:
         marked = self._fence is not None
         async with self._link.guard_server_switch():
             await check_permission(self._link, zone, sorted(names), marked=marked)
-        what = "the address records of " + ("1 name" if len(names) == 1 else f"{len(names)} names")
+        what = "the records of " + ("1 name" if len(names) == 1 else f"{len(names)} names")
         what += " and the ownership marker" if marked else ""
         return (
             f"the server lets {self._link.server.key_description} change {what} (BIND before "
@@ -538,16 +550,18 @@ class PreparedUpdate:
         names = {change.key.name for change in self._plan.changes} if rehearsed else ()
         if rehearsed and rcode == dns.rcode.REFUSED:
             await self._raise_if_invalid_hostname()
-        raise update_error(server, zone, rcode, marked=marked, rehearsed=rehearsed, names=names)
+        rtypes = {change.key.rtype for change in self._plan.changes}
+        raise update_error(
+            server, zone, rcode, marked=marked, rehearsed=rehearsed, names=names, rtypes=rtypes
+        )
 
     async def _raise_if_invalid_hostname(self) -> None:
         """Raise a specific error if REFUSED was caused by an underscore in a name.
 
         BIND refuses addresses at invalid host names even if the key has permission to change them.
         """
-        odd = min(
-            (c.key.name for c in self._plan.changes if c.after and "_" in c.key.name), default=""
-        )
+        added = (c.key.name for c in self._plan.changes if c.after and c.key.rtype != CNAME)
+        odd = min((name for name in added if "_" in name), default="")
         if not odd:
             return
         keys = sorted(change.key for change in self._plan.changes)
@@ -583,14 +597,16 @@ def _ttl_before(change: Change) -> int | None:
 def _prerequisites(change: Change) -> list[Prerequisite]:
     """Return the prerequisites that the RRset is still as the plan expects.
 
-    A new RRset also requires that the name has no CNAME, because BIND silently drops addresses next
-    to one.
+    New addresses also require that the name has no CNAME, and a new CNAME that it has no records at
+    all: servers silently drop a record that would conflict.
     """
     name, rtype = change.key
+    if change.before is None and rtype == CNAME:
+        return [Prerequisite(name, "ANY")]
     if change.before is None:
-        return [Prerequisite(name, rtype), Prerequisite(name, "CNAME")]
+        return [Prerequisite(name, rtype), Prerequisite(name, CNAME)]
     return [Prerequisite(name, rtype, _rdatas(change.before))]
 
 
 def _rdatas(rrset: RRset) -> tuple[bytes, ...]:
-    return tuple(address_rdata(value) for value in rrset.values)
+    return tuple(value_rdata(rrset.key.rtype, value) for value in rrset.values)

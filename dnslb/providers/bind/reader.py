@@ -403,10 +403,10 @@ class PrimaryZoneReader:
     ) -> list[Prerequisite]:
         waiting, false = iter(names), list[Prerequisite]()
         while part := list(islice(waiting, NAMES_AT_ONCE)):
-            false += await self._failed_prerequisites(zone, observed.prerequisites(part))
+            false += await self.failed_prerequisites(zone, observed.prerequisites(part))
         return false
 
-    async def _failed_prerequisites(
+    async def failed_prerequisites(
         self, zone: str, prerequisites: list[Prerequisite]
     ) -> list[Prerequisite]:
         """Return the prerequisites that fail, found by bisection."""
@@ -418,8 +418,8 @@ class PrimaryZoneReader:
         if len(prerequisites) == 1:
             return prerequisites
         half = len(prerequisites) // 2
-        first = await self._failed_prerequisites(zone, prerequisites[:half])
-        return first + await self._failed_prerequisites(zone, prerequisites[half:])
+        first = await self.failed_prerequisites(zone, prerequisites[:half])
+        return first + await self.failed_prerequisites(zone, prerequisites[half:])
 
     async def _drop_if_synthesized(
         self, zone: str, prerequisite: Prerequisite, observed: ObservedRecords

@@ -217,15 +217,17 @@ def update_error(
     marked: bool,
     rehearsed: bool = False,
     names: Collection[str] = (),
+    rtypes: Collection[str] = (),
 ) -> ProviderError:
     """Return the error for an update that was rejected, other than for a failed prerequisite.
 
     - ``marked``: ownership markers are enabled.
     - ``rehearsed``: a dry run was just accepted, so the zone does accept updates from us.
     - ``names``: the names that the update changed, in case the key may change only others.
+    - ``rtypes``: the record types that the update changed.
     """
     if rcode == dns.rcode.REFUSED:
-        policy = _suggested_grants(server, zone, names, marked=marked)
+        policy = _suggested_grants(server, zone, names, granted_types(rtypes), marked=marked)
         return KeyRefused(_refused_message(server, zone, policy, rehearsed=rehearsed))
     if rcode == dns.rcode.NOTAUTH:
         return _not_authoritative(server, zone)
@@ -355,15 +357,22 @@ def delegation_error(server: PrimaryServer, name: str, cut: str, zone: str) -> P
     )
 
 
+def granted_types(rtypes: Collection[str]) -> str:
+    """Return the types that an update-policy rule must grant for a change of ``rtypes``."""
+    if "CNAME" not in rtypes:
+        return "A AAAA"
+    return "CNAME" if set(rtypes) == {"CNAME"} else "A AAAA CNAME"
+
+
 def _suggested_grants(
-    server: PrimaryServer, zone: str, names: Collection[str], *, marked: bool
+    server: PrimaryServer, zone: str, names: Collection[str], types: str, *, marked: bool
 ) -> str:
     """Return the update-policy grants to suggest: per name if there are few, else zone-wide."""
     marker = f"name {marker_name(zone)}. TXT"
     if not 0 < len(names) <= NAMES_LISTED_MAX:
-        rights = ["zonesub A AAAA", *([marker] if marked else [])]
+        rights = [f"zonesub {types}", *([marker] if marked else [])]
     else:
-        rights = [marker if n == marker_name(zone) else f"name {n}. A AAAA" for n in sorted(names)]
+        rights = [marker if n == marker_name(zone) else f"name {n}. {types}" for n in sorted(names)]
     key = server.key.name if server.key else ""
     return " ".join(f'grant "{key}." {right};' for right in rights)
 

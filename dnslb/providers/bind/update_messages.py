@@ -40,6 +40,11 @@ def address_rdata(address: str) -> bytes:
     return ipaddress.ip_address(address).packed
 
 
+def value_rdata(rtype: str, value: str) -> bytes:
+    """Encode a canonical address or CNAME target as the rdata of a record of type ``rtype``."""
+    return encode_name(value[:-1]) if rtype == "CNAME" else address_rdata(value)
+
+
 def text_rdata(text: str) -> bytes:
     """Encode ``text``, at most 255 ASCII characters, as the rdata of a TXT record."""
     data = text.encode("ascii")
@@ -68,8 +73,13 @@ class DynamicUpdate:
         self._changes.append((name, RTYPES[rtype], NONE, 0, rdata))
 
     def replace(self, name: str, rtype: str, ttl: int, rdatas: Iterable[bytes]) -> None:
-        """Add changes that replace an RRset with ``rdatas``."""
-        self.delete_rrset(name, rtype)
+        """Add changes that replace an RRset with ``rdatas``.
+
+        A CNAME is only added, which replaces the old one (RFC 2136 3.4.2.2). In a zone that Knot
+        3.2 signs, deleting the CNAME first makes the server ignore the new one and report success.
+        """
+        if rtype != "CNAME":
+            self.delete_rrset(name, rtype)
         for rdata in rdatas:
             self._changes.append((name, RTYPES[rtype], IN, ttl, rdata))
 

@@ -11,6 +11,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any
 
 from dnslb.errors import ProviderConflict, ProviderRefusal
+from dnslb.model.cname import CNAME
 from dnslb.model.readiness import Blocker, WriteBlocked, blocker_of
 from dnslb.model.records import RRsetKey
 from dnslb.providers.octodns.adapters.adapter import Adapter
@@ -156,7 +157,11 @@ class ZonePlanner:
             data = copy.deepcopy(present[edit.key].data) if edit.key in present else {}
             data.pop("value", None)
             ttl = max(edit.ttl, minimum_ttl)
-            data |= {"type": edit.key.rtype, "ttl": ttl, "values": list(edit.values)}
+            data |= {"type": edit.key.rtype, "ttl": ttl}
+            if edit.key.rtype == CNAME:
+                (data["value"],) = edit.values
+            else:
+                data["values"] = list(edit.values)
             self._adapter.adjust_record_data(edit, data)
             name = relative_name(edit.key.name, self._zone)
             record = Record.new(desired, name, data, source=self._instance, lenient=True)

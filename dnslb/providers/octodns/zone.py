@@ -8,6 +8,7 @@ from typing import Any
 from dnslb.model.loadbalancer import address_of
 from dnslb.model.readiness import Blocker
 from dnslb.model.wildcards import find_wildcards
+from dnslb.providers.cname import stored_target
 from dnslb.providers.service_zone import ServiceRecord, ZoneContents
 
 
@@ -45,12 +46,12 @@ def relative_name(name: str, zone: str) -> str:
 def values_of(record: Any) -> tuple[str, ...]:
     """Return the values of an octoDNS record, normalized and sorted.
 
-    Addresses are made canonical, CNAME targets lose their trailing dot, and texts lose the quotes
-    that some classes leave on them. A vendor-specific record without a value yields its type.
+    Addresses and CNAME targets are made canonical, and texts lose the quotes that some classes
+    leave on them. A vendor-specific record without a value yields its type.
     """
     rtype = str(record._type)
     if rtype == "CNAME":
-        return (str(record.value).rstrip(".").lower(),)
+        return (stored_target(str(record.value).rstrip(".")),)
     found = getattr(record, "values", None) or (getattr(record, "value", None) or rtype,)
     values = {str(value).strip('"') for value in found}
     return tuple(sorted(address_of(value, rtype) or value for value in values))

@@ -118,6 +118,7 @@ class PowerDnsService:
             basis=reading.zone,
             unready=unready,
             wildcards=reading.wildcards,
+            no_cname=reading.no_cname,
         )
 
     async def try_edits(

@@ -16,6 +16,7 @@ import msgspec
 import trio
 
 from dnslb.errors import ProviderError, ProviderTemporary
+from dnslb.model.cname import CNAME
 from dnslb.model.names import marker_name
 from dnslb.model.readiness import Blocker
 from dnslb.model.wildcards import Wildcard, find_wildcards, wildcards_above
@@ -51,6 +52,8 @@ class PowerDnsReading:
     wildcards: Mapping[str, Wildcard]
     refused: Mapping[str, Blocker] = field(default_factory=dict)
     """Names that could not be read completely, and so must not be written."""
+    no_cname: Mapping[str, Blocker] = field(default_factory=dict)
+    """Names at which a malformed or disabled record would make PowerDNS reject a CNAME."""
 
 
 async def gather_by_name(names: Iterable[str], call: Callable[[str], Awaitable[T]]) -> dict[str, T]:
@@ -96,6 +99,7 @@ class PowerDnsZoneReader:
         self._id = zone_id
         self._zone = zone
         self._refused: dict[str, Blocker] = {}
+        self._no_cname: dict[str, Blocker] = {}
 
     async def read(self, names: Collection[str]) -> PowerDnsReading:
         """Read ``names``, the apex and the ownership marker. Raises `ProviderError`."""
@@ -145,6 +149,10 @@ class PowerDnsZoneReader:
         """
         if found := await unless_malformed(self._api.zone(self._id, self._zone, name)):
             return found.rrsets
+        self._no_cname[name] = Blocker(
+            f"{name} has a malformed record at PowerDNS, and a CNAME must be alone at its name",
+            f"run 'pdnsutil check-zone {self._zone}' and delete that record",
+        )
         rrsets: list[ApiRRset] = []
         for rtype in _ZONE_WIDE_TYPES:
             rrsets += (await self._api.zone(self._id, self._zone, name, rtype)).rrsets
@@ -184,4 +192,12 @@ class PowerDnsZoneReader:
             raise ProviderTemporary(f"PowerDNS returned an invalid response for {self._zone}.")
         served = ((normalize_name(one.name), one.type) for one in zone.rrsets if one.enabled)
         wanted = {*names} - {marker_name(self._zone)}
-        return PowerDnsReading(zone, find_wildcards(self._zone, wanted, served), self._refused)
+        for one in zone.rrsets:
+            if one.type == CNAME and any(record.disabled for record in one.records):
+                name = normalize_name(one.name)
+                self._no_cname[name] = Blocker(
+                    f"{name} has a disabled CNAME record, and PowerDNS accepts no second CNAME",
+                    "delete or enable that record",
+                )
+        wildcards = find_wildcards(self._zone, wanted, served)
+        return PowerDnsReading(zone, wildcards, self._refused, self._no_cname)

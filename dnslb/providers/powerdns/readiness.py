@@ -101,7 +101,7 @@ async def find_in_variants(
             holders.setdefault(key, []).append(variant)
     return {
         key: Blocker(
-            "this name also has address records in a zone variant "
+            "this name also has records in a zone variant "
             f"({', '.join(holders[key])}). dnslb does not update variants, so clients in those "
             "PowerDNS views would get no failover",
             "let dnslb manage a name in a zone without variants, and make this name a CNAME to it",

@@ -15,12 +15,13 @@ from itertools import accumulate
 from typing import NoReturn
 
 from dnslb.errors import PlanRefused, ProviderConflict, ProviderError, ProviderRefusal
+from dnslb.model.cname import CNAME, MANAGED_RTYPES
 from dnslb.model.loadbalancer import LoadBalancer, rtype_of
 from dnslb.model.readiness import Blocker, WriteBlocked
 from dnslb.model.records import Change, Plan, RRset, RRsetKey, is_newer_serial
+from dnslb.providers.cname import cname_conflict, conflict_error, stored_target
 from dnslb.providers.zonefile import disk
 from dnslb.providers.zonefile.parser import (
-    ADDRESS_TYPES,
     DEFAULT_TTL,
     NO_TTL,
     IndirectRecord,
@@ -32,8 +33,8 @@ from dnslb.providers.zonefile.parser import (
 )
 
 _PLAIN = re.compile(
-    r"(?P<head>[^ \t();\"$\\]+[ \t]+(?P<ttl>[0-9]+)[ \t]+(?:IN[ \t]+)?(?:A|AAAA)[ \t]+)"
-    r"(?P<value>[0-9A-Fa-f:.]+)[ \t]*(?:;[^\r\n]*)?\r?\n?",
+    r"(?P<head>[^ \t();\"$\\]+[ \t]+(?P<ttl>[0-9]+)[ \t]+(?:IN[ \t]+)?(?:A|AAAA|CNAME)[ \t]+)"
+    r"(?P<value>[\w:.-]+)[ \t]*(?:;[^\r\n]*)?\r?\n?",
     re.IGNORECASE,
 )
 
@@ -61,7 +62,7 @@ def locate_entries(zone: ZoneText, names: Collection[str]) -> Located:
 
 
 def rrsets_of(zone: ZoneText, located: Located) -> dict[RRsetKey, RRset]:
-    """Return the address RRsets at the located names.
+    """Return the A, AAAA and CNAME RRsets at the located names.
 
     If the records of an RRset have different TTLs, this uses the one that `named` uses: the first
     TTL in the owner's last group of consecutive lines.
@@ -74,18 +75,23 @@ def rrsets_of(zone: ZoneText, located: Located) -> dict[RRsetKey, RRset]:
             record = zone.entries[position]
             if any(entry.kind != "gap" for entry in zone.entries[before + 1 : position]):
                 run.clear()
-            if record.rtype in ADDRESS_TYPES:
+            if record.rtype in MANAGED_RTYPES:
                 key = RRsetKey(record.owner, record.rtype)
-                values.setdefault(key, set()).add(record.value)
+                values.setdefault(key, set()).add(_value_of(record))
                 if key not in run:
                     ttls[key] = record.ttl
                     run.add(key)
     for made in zone.made:
-        if made.owner in located and made.rtype in ADDRESS_TYPES:
+        if made.owner in located and made.rtype in MANAGED_RTYPES:
             key = RRsetKey(made.owner, made.rtype)
-            values.setdefault(key, set()).add(made.value)
+            values.setdefault(key, set()).add(_value_of(made))
             ttls.setdefault(key, made.ttl)
     return {k: RRset(k, ttls[k], tuple(sorted(found))) for k, found in values.items()}
+
+
+def _value_of(record: ZoneFileEntry | IndirectRecord) -> str:
+    """Return the record's value as an `RRset` holds it."""
+    return stored_target(record.value) if record.rtype == CNAME else record.value
 
 
 def cnames_of(zone: ZoneText, located: Located) -> dict[str, str]:
@@ -181,6 +187,14 @@ class ZoneTextEditor:
             # their owner name or TTL.
             return self._with_anchors(changes, append=True)
 
+    def cname_conflict(self, name: str) -> Blocker | None:
+        """Return why ``name`` cannot hold a CNAME, or None if it can."""
+        return cname_conflict(name, self.zone.zone, self._rtypes[name])
+
+    @cached_property
+    def _rtypes(self) -> dict[str, set[str]]:
+        return _types(self.zone, self.names)
+
     def line_of(self, position: int) -> int:
         """Return the line on which the first record of the entry at ``position`` begins."""
         alone = self.zone._replace(entries=(self.zone.entries[position],))
@@ -196,7 +210,9 @@ class ZoneTextEditor:
             raise ProviderConflict(
                 f"{key} in {place} has changed since it was read; reading it again"
             )
-        if key.name in self.cnames and change.after is not None:
+        if change.after and key.rtype == CNAME and (conflict := self.cname_conflict(key.name)):
+            raise conflict_error(conflict, place)
+        if change.after and key.rtype != CNAME and key.name in self.cnames:
             raise ProviderConflict(f"{key.name} has become a CNAME in {place}; reading it again")
         if cut := delegation_above(self.zone, key.name):
             cause = (
@@ -206,8 +222,9 @@ class ZoneTextEditor:
             fix = "delete that record, or remove the name from the configuration"
             raise WriteBlocked(Blocker(cause, fix))
         if (by := self._made_by.get(key)) is not None:
-            cause = f"an address in {place} comes from {by}, which dnslb cannot edit"
-            fix = "remove the address there, and add it as a regular record to the zone file"
+            article, what = ("a", CNAME) if key.rtype == CNAME else ("an", "address")
+            cause = f"{article} {what} in {place} comes from {by}, which dnslb cannot edit"
+            fix = f"remove the {what} there, and add it as a regular record to the zone file"
             raise WriteBlocked(Blocker(cause, fix), f"{key} in {place} comes from {by}; {fix}")
 
     def _with_anchors(self, changes: Sequence[Change], *, append: bool) -> _LineEdits:
@@ -271,7 +288,7 @@ class _LineEdits:
         staying: list[tuple[int, str]] = []
         free: list[int] = []
         for i in here:
-            value = entries[i].value
+            value = _value_of(entries[i])
             if value in todo and entries[i].ttl == ttl:
                 todo.remove(value)
                 staying.append((i, value))
@@ -300,7 +317,7 @@ class _LineEdits:
         """
         for i in free:
             self.instead[i] = None
-            value = self.zone.entries[i].value
+            value = _value_of(self.zone.entries[i])
             if value in todo:
                 todo.remove(value)
                 self.instead[i] = self._build_line(i, key, ttl, value)
@@ -324,7 +341,7 @@ class _LineEdits:
         text += note + zone.newline
         stated = DEFAULT_TTL if position > self._ttl_from else ttl
         made = parse_line(text, origin, zone.zone, self.place)
-        if (made.owner, made.rtype, made.ttl, made.value) != (*key, ttl, value):
+        if (made.owner, made.rtype, made.ttl, _value_of(made)) != (*key, ttl, value):
             raise ProviderRefusal(
                 f"{self.place} was not changed because of an internal error: the generated "
                 f"line {text.strip()!r} does not parse as {key} {value}; please report this bug"
@@ -413,10 +430,10 @@ class _LineEdits:
         lost_ttl = entry.borrowed_ttl is not None and entry.borrowed_ttl != ttl
         if not (lost_owner or lost_ttl):
             return entry
-        if entry.rtype not in ADDRESS_TYPES or entry.owner not in self.located:
+        if entry.rtype not in MANAGED_RTYPES or entry.owner not in self.located:
             self._refuse(position, entry, lost_owner)
         key = RRsetKey(entry.owner, entry.rtype)
-        return self._build_line(position, key, entry.ttl, entry.value, _comment(entry.text))
+        return self._build_line(position, key, entry.ttl, _value_of(entry), _comment(entry.text))
 
     def _append(self, settled: list[ZoneFileEntry], entry: ZoneFileEntry) -> None:
         if settled and not settled[-1].text.endswith(("\n", "\r")):
@@ -492,10 +509,15 @@ def unenforced_bind_limits(text: str, changes: Collection[Change] = ()) -> froze
     that restores such a record after an external deletion.
     """
     lifted = set(_NOTED.findall(text))
-    back = (c.key.name for c in changes if c.cause == "drift" and c.before is None)
-    if any("_" in name for name in back) or _ADDRESS_AT_NO_HOST.search(text):
+    back = (c.key for c in changes if c.cause == "drift" and c.before is None)
+    if any(map(_fails_check_names, back)) or _ADDRESS_AT_NO_HOST.search(text):
         lifted.add(CHECK_NAMES)
     return frozenset(lifted)
+
+
+def _fails_check_names(key: RRsetKey) -> bool:
+    """Return whether ``check-names`` forbids the RRset: it has addresses at an invalid name."""
+    return "_" in key.name and key.rtype != CNAME
 
 
 def limits_no_longer_exceeded(plan: Plan) -> frozenset[str]:
@@ -505,7 +527,7 @@ def limits_no_longer_exceeded(plan: Plan) -> frozenset[str]:
     passed = set()
     for change in plan.changes:
         before, after = (len(one.values) if one else 0 for one in (change.before, change.after))
-        if "_" in change.key.name and before and not after:
+        if _fails_check_names(change.key) and before and not after:
             passed.add(CHECK_NAMES)
         if before > RECORDS_MAX >= after:
             passed.add(_MAX_RECORDS)
@@ -548,7 +570,7 @@ def reject_unloadable_rrset(
     the file exceeded.
     """
     name, count = after.key.name, len(after.values)
-    is_odd = "_" in name and before is None and CHECK_NAMES not in lifted
+    is_odd = _fails_check_names(after.key) and before is None and CHECK_NAMES not in lifted
     if is_odd and CHECK_NAMES not in unenforced_bind_limits(text, changes):
         raise ProviderRefusal(
             f"{name} contains an underscore, and by default named refuses to load a zone with "
@@ -603,7 +625,7 @@ def unloadable_rrset_errors(files: disk.ZoneFileLocator, lb: LoadBalancer) -> It
     """
     for rtype in lb.rtypes:
         values = tuple(sorted(a for a in lb.addresses if rtype_of(a) == rtype))
-        if not values or not ("_" in lb.name or len(values) > RECORDS_MAX):
+        if rtype == CNAME or not values or not ("_" in lb.name or len(values) > RECORDS_MAX):
             continue
         after = RRset(RRsetKey(lb.name, rtype), lb.policy.ttl, values)
         before, text, place = None, "", "the zone file"

@@ -117,7 +117,7 @@ class ZoneText(NamedTuple):
     names: frozenset[str]
     entries: tuple[ZoneFileEntry, ...]
     made: tuple[IndirectRecord, ...]
-    """The A, AAAA and CNAME records that $GENERATE and $INCLUDE add at ``names``."""
+    """The records that $GENERATE and $INCLUDE add at ``names``."""
     newline: str
     cuts: Mapping[str, str]
     """The record type (NS or DNAME) at each name that is delegated or redirected."""
@@ -497,7 +497,7 @@ class _Scan:
             )
         for entry in inner.entries:
             self._track_skipped_ttl(entry.borrowed_ttl, entry.stated_ttl)
-            if entry.rtype in _MADE_TYPES:
+            if entry.kind == "record":
                 made = (entry.owner, entry.rtype, entry.ttl, entry.value)
                 self.made.append(IndirectRecord(*made, f"the included file {file}"))
         self.made += inner.made
@@ -517,9 +517,7 @@ class _Scan:
         own_ttl = None if ttl is None else _to_seconds(ttl)
         self._track_skipped_ttl(*self._track_ttl(own_ttl))
         rtype = _GENERIC_TYPES.get(words[at].upper(), words[at].upper())
-        if rtype not in _CUT_TYPES and not (
-            rtype in _MADE_TYPES and self._may_generate_wanted_name(words[2])
-        ):
+        if rtype not in _CUT_TYPES and not self._may_generate_wanted_name(words[2]):
             return
         in_force = self.last_ttl if self.default_ttl is None else self.default_ttl
         in_force = max(in_force if own_ttl is None else own_ttl, 0)

@@ -24,11 +24,13 @@ from dnslb.errors import (
     ProviderRefusal,
     ProviderTemporary,
 )
+from dnslb.model.cname import CNAME
 from dnslb.model.lease import FencingToken
 from dnslb.model.readiness import Blocker, Caveat, blocker_of
 from dnslb.model.records import Capabilities, Plan, Rollback, RRsetKey, WriteReceipt, ZoneReading
 from dnslb.net.clock import Clock
 from dnslb.ports import Alerts, ZoneChangeListener
+from dnslb.providers.cname import cname_names, with_cname_blockers
 from dnslb.providers.readiness import block_names
 from dnslb.providers.zonefile import disk
 from dnslb.providers.zonefile.checkzone import BrokenFileMonitor, FileVersion, NewZoneFileCheck
@@ -253,7 +255,7 @@ class ZoneFileProvider:
         configured: frozenset[RRsetKey] = frozenset(),
     ) -> ZoneReading:
         wall = self._clock.now().wall
-        return await self._in_thread(lambda: self._read(zone, names, wall))
+        return await self._in_thread(lambda: self._read(zone, names, cname_names(configured), wall))
 
     async def rehearse(self, zone: str, names: Collection[str]) -> str:
         """Return the success message for ``dnslb check provider``; `read` has done the checks."""
@@ -579,14 +581,19 @@ class ZoneFileProvider:
             return FileVersion(path, path.parent, None, size, now)
         return FileVersion(path, known.directory, serial_of(known.text), size, now)
 
-    def _read(self, zone: str, names: frozenset[str], wall: float) -> ZoneReading:
+    def _read(
+        self, zone: str, names: frozenset[str], aliased: frozenset[str], wall: float
+    ) -> ZoneReading:
         self._unread.discard(zone)
         known = self._load(zone, names, wall, parsed=True)
         editor = ZoneTextEditor(known.text, names, str(self._path(zone)))
-        blockers = self._blockers(known, editor, names)
-        can_write = any(key not in blockers for key in editor.rrsets)
+        tried = self._blockers(known, editor, names)
+        blockers = with_cname_blockers(tried, aliased, editor.cname_conflict)
+        ours = (key for key in editor.rrsets if (key.rtype == CNAME) == (key.name in aliased))
+        can_write = any(key not in blockers for key in ours)
         if (not_loaded := self._probe.blocker(zone)) is not None:
-            blockers = {**block_names(names, not_loaded), **blockers}
+            tried = {**block_names(names, not_loaded), **tried}
+            blockers = with_cname_blockers(tried, aliased, editor.cname_conflict)
         return ZoneReading(
             zone=zone,
             names=names,
@@ -638,7 +645,7 @@ class ZoneFileProvider:
             if new.text.records != revised.records:
                 raise ProviderRefusal(
                     f"dnslb cannot safely edit {path}: the result would not parse as intended, "
-                    "so the file was left unchanged. Put each address record of the load "
+                    "so the file was left unchanged. Put each record of the load "
                     "balancer on its own line, with an explicit name and TTL."
                 )
         if (directory := known.snapshot.target.parent) not in self._swept:

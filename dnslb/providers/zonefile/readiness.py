@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from dataclasses import replace
 
 from dnslb.errors import ProviderRefusal
+from dnslb.model.cname import CNAME
 from dnslb.model.readiness import Blocker, blocker_of
-from dnslb.model.records import Change, RRset, RRsetKey
+from dnslb.model.records import Change, RRsetKey
 from dnslb.providers.readiness import block_names, refused_changes, trial_withdrawal
 from dnslb.providers.zonefile.edit import ZoneTextEditor
 
@@ -24,13 +25,15 @@ def text_blockers(editor: ZoneTextEditor) -> dict[RRsetKey, Blocker]:
         editor.check_file()
     except ProviderRefusal as refusal:
         return block_names(editor.names, blocker_of(refusal))
-    trials = _trials(editor.rrsets, editor.cnames)
-    return refused_changes(trials, lambda change: editor.edit([change]))
+    return refused_changes(_trials(editor), lambda change: editor.edit([change]))
 
 
-def _trials(rrsets: Mapping[RRsetKey, RRset], cnames: Mapping[str, str]) -> Iterator[Change]:
+def _trials(editor: ZoneTextEditor) -> Iterator[Change]:
+    rrsets = editor.rrsets
     for key, rrset in rrsets.items():
-        if key.name in cnames:
+        if key.name in editor.cnames:
+            if key.rtype == CNAME and not editor.cname_conflict(key.name):
+                yield trial_withdrawal(rrset)
             continue
         trial = trial_withdrawal(rrset)
         yield trial

@@ -11,6 +11,7 @@ from collections.abc import Collection
 from dataclasses import replace
 from typing import Any
 
+from dnslb.model.cname import MANAGED_RTYPES
 from dnslb.model.loadbalancer import address_of
 from dnslb.providers.octodns.adapters.adapter import Adapter
 from dnslb.providers.octodns.http_trace import DENIED
@@ -29,7 +30,7 @@ class CloudflareAdapter(Adapter):
     def __init__(self, instance: Any) -> None:
         super().__init__(instance)
         self._records: dict[str, ApiRecord] = {}
-        """The address records at managed names, by record id; kept up to date during a write."""
+        """The A, AAAA and CNAME records at managed names, by id; kept up to date during a write."""
         self._send = self.patch_method(instance, "_try_request", self._request)
         # Delete last: deleting first would briefly empty a name that moves between IPv4 and IPv6.
         self.patch_method(instance, "_change_keyer", lambda change: change.new is None)
@@ -39,7 +40,7 @@ class CloudflareAdapter(Adapter):
     ) -> ZoneContents:
         by_name: dict[str, list[ApiRecord]] = {}
         for record in self.instance.zone_records(zone):
-            if record.get("type") in ("A", "AAAA"):
+            if record.get("type") in MANAGED_RTYPES:
                 name = absolute_name(zone.hostname_from_fqdn(record["name"]), zone.name.rstrip("."))
                 if name in names:
                     self._records[record["id"]] = {**record, "name": name}
@@ -76,7 +77,7 @@ class CloudflareAdapter(Adapter):
     def _request(self, method: str, path: str, **options: Any) -> Any:
         data = options.get("data") or {}
         record = self._records.get(path.rpartition("/")[2])
-        if method == "POST" and data.get("type") in ("A", "AAAA"):
+        if method == "POST" and data.get("type") in MANAGED_RTYPES:
             return self._create(path, data)
         if method == "PUT" and record is not None:
             return self._update(path, record, data)

@@ -7,6 +7,7 @@ from dataclasses import replace
 from typing import Any
 
 from dnslb.errors import ProviderRefusal
+from dnslb.model.cname import MANAGED_RTYPES
 from dnslb.model.loadbalancer import address_of
 from dnslb.model.readiness import Blocker
 from dnslb.providers.octodns.adapters.adapter import Adapter
@@ -41,7 +42,7 @@ class HetznerAdapter(Adapter):
         comments: dict[str, dict[str, dict[str, str]]] = {}
         for rrset in self._rrsets:
             name = self._absolute(rrset.name)
-            if name not in names or rrset.type not in ("A", "AAAA"):
+            if name not in names or rrset.type not in MANAGED_RTYPES:
                 continue
             for record in rrset.records:
                 address = address_of(record.value, rrset.type) or record.value

@@ -10,6 +10,7 @@ from dnslb.providers.octodns.adapters.adapter import Adapter
 from dnslb.providers.octodns.adapters.cloudflare import CloudflareAdapter
 from dnslb.providers.octodns.adapters.desec import DesecAdapter
 from dnslb.providers.octodns.adapters.hetzner import HetznerAdapter
+from dnslb.providers.octodns.adapters.rfc2136 import Rfc2136Adapter
 from dnslb.providers.octodns.adapters.route53 import Route53Adapter
 from dnslb.providers.octodns.class_loader import method_implementer, short_name
 
@@ -35,6 +36,7 @@ not get these settings.
 """
 
 _ADAPTERS: dict[str, type[Adapter]] = {
+    "octodns_bind.Rfc2136Provider": Rfc2136Adapter,
     "octodns_cloudflare.CloudflareProvider": CloudflareAdapter,
     "octodns_desec.DesecProvider": DesecAdapter,
     "octodns_hetzner.HetznerProvider": HetznerAdapter,

@@ -1,0 +1,24 @@
+"""Keeps the octoDNS class for dynamic updates from writing CNAME records."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import replace
+from typing import Any
+
+from dnslb.model.readiness import Blocker
+from dnslb.providers.octodns.adapters.adapter import Adapter
+from dnslb.providers.service_zone import ZoneContents
+
+_DELETES_FIRST = Blocker(
+    "octodns_bind.Rfc2136Provider replaces a CNAME by deleting it and adding the new one, which "
+    "leaves the name without any record in a zone that Knot signs",
+    'use provider = "bind" for this zone',
+)
+
+
+class Rfc2136Adapter(Adapter):
+    def add_hidden_details(
+        self, zone: Any, names: Collection[str], contents: ZoneContents
+    ) -> ZoneContents:
+        return replace(contents, no_cname=dict.fromkeys(names, _DELETES_FIRST))
