@@ -23,9 +23,10 @@ from dnslb.agent.agent import HealthAgent, ResolvedUpstream, UpstreamSession
 from dnslb.agent.options import HELP_PAGE, Options, read_options
 from dnslb.agent.upstream import Upstream
 from dnslb.config.arguments import asks_for_help
+from dnslb.config.client_certificate import read_client_certificate
 from dnslb.config.errors import ProblemCollector
 from dnslb.config.value_parsing import is_world_readable, world_readable_warning
-from dnslb.errors import LocalError, leaf_exceptions
+from dnslb.errors import InvalidValue, LocalError, leaf_exceptions
 from dnslb.metrics.families import CheckCounters, Counters
 from dnslb.metrics.server import LIMITS, make_agent_handler
 from dnslb.net.clock import Clock, wall_s
@@ -35,6 +36,7 @@ from dnslb.net.listeners import bound_port, join_address, open_tcp
 from dnslb.net.resource_limits import raise_descriptor_limit
 from dnslb.net.sdnotify import SystemdNotifier
 from dnslb.net.tls import ReloadingContext, TlsError, TlsFiles, client_context
+from dnslb.sources.prober.checks.http import TrustStore
 from dnslb.sources.prober.prober import Prober
 
 REPORT_MAX_AGE_S = 45.0
@@ -51,6 +53,11 @@ def run(argv: Sequence[str]) -> int:
     findings = ProblemCollector()
     options = read_options(argv, socket.gethostname(), findings)
     context = _load_tls_files(options.tls, findings)
+    certificate = None
+    try:
+        certificate = read_client_certificate(options.client_crt, options.client_key)
+    except InvalidValue as error:
+        findings.error("", str(error))
     if context is None or findings.has_errors:
         return _print_errors(list(map(str, findings.problems)))
     _set_up_logging(options)
@@ -70,13 +77,13 @@ def run(argv: Sequence[str]) -> int:
         )
     faults: list[str] = []
     try:
-        trio.run(_run, options, context)
+        trio.run(_run, options, context, TrustStore(agent_certificate=certificate))
     except* LocalError as group:
         faults += [str(error) for error in leaf_exceptions(group)]
     return _print_errors(faults) if faults else 0
 
 
-async def _run(options: Options, context: ReloadingContext) -> None:
+async def _run(options: Options, context: ReloadingContext, trust: TrustStore) -> None:
     clock, notifier = Clock(), SystemdNotifier.from_environment()
 
     def link(url: str, address: str | None = None) -> UpstreamSession:
@@ -84,7 +91,7 @@ async def _run(options: Options, context: ReloadingContext) -> None:
         return UpstreamSession(upstream, interval_s=options.interval_s)
 
     to_all = options.mode == "all"
-    prober = Prober(options.name, clock=clock, tell_late=_LateChecks().note)
+    prober = Prober(options.name, clock=clock, trust=trust, tell_late=_LateChecks().note)
     agent = HealthAgent(
         [] if to_all else [link(url) for url in options.upstreams],
         prober,

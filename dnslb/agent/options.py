@@ -107,6 +107,10 @@ class Options:
     ca: Flag[Path | None] = Flag("ca", FILE, None, "the CA that signed the upstreams' certificates")
     crt: Flag[Path | None] = Flag("crt", FILE, None, "this agent's certificate")
     key: Flag[Path | None] = Flag("key", FILE, None, "private key for --crt")
+    client_crt: Flag[Path | None] = Flag(
+        "client-crt", FILE, None, "the certificate for checks whose load balancer sets client-crt"
+    )
+    client_key: Flag[Path | None] = Flag("client-key", FILE, None, "private key for --client-crt")
     interval_s: Flag[float] = Flag(
         "interval",
         _seconds(0.1, 3600),

@@ -76,6 +76,17 @@ def _raw_text(text: str) -> str:
 RAW_TEXT: ValueKind[str] = ValueKind(
     "TEXT", f"a text of 1 to {TEXT_LENGTH_MAX} characters", _raw_text, keeps_whitespace=True
 )
+
+
+def _proxy_version(text: str) -> str:
+    if (version := {"true": "v2", "false": "", "v1": "v1", "v2": "v2"}.get(text.lower())) is None:
+        raise ValueError
+    return version
+
+
+PROXY_VERSION: ValueKind[str] = ValueKind(
+    "VERSION", 'true, false, "v1" or "v2"', _proxy_version, (bool, str)
+)
 ZONES: ValueKind[tuple[str, ...]] = list_of(ValueKind("ZONE,...", "a zone name", _zone))
 SITE: ValueKind[str] = ValueKind("SITE", "a site name such as fra or eu-west-1a", to_site)
 
@@ -224,6 +235,34 @@ class RequestKeys:
         "the host name that the TLS certificate must be valid for, if it differs from "
         "`host-header`",
         "`host-header`, otherwise the address",
+    )
+
+
+class ClientCertificateKeys:
+    """Keys for the certificate that https and tls checks present."""
+
+    client_crt = Flag[Any](
+        "client-crt",
+        PATH,
+        None,
+        "client certificate file (PEM) for endpoints that require [mutual TLS]"
+        "(../guides/health-checks.md#proxy-protocol-and-client-certificates); never sent to agents",
+        "none",
+    )
+    client_key = Flag[Any](
+        "client-key", PATH, None, "private key file for `client-crt`", "the file of `client-crt`"
+    )
+
+
+class ProxyKeys:
+    """Keys that apply to all checks over TCP; they set fields of `Monitor`."""
+
+    proxy_protocol = Flag[Any](
+        "proxy-protocol",
+        PROXY_VERSION,
+        None,
+        'begin each connection of a check with a PROXY protocol header; `true` means `"v2"`',
+        "`false`",
     )
 
 
@@ -430,6 +469,8 @@ LB_KEYS = flags_by_key(
     AutoCheckKeys,
     HttpCheckKeys,
     RequestKeys,
+    ClientCertificateKeys,
+    ProxyKeys,
     TcpKeys,
     RedisKeys,
     CommandKeys,

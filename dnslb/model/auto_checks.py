@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 from dnslb.model.cause_advice import cause_advice
 from dnslb.model.http_options import EXPRESSION, HttpOptions
 from dnslb.model.loadbalancer import AutoCheckSet, Endpoint, LoadBalancer
-from dnslb.model.monitor import HTTP_PORTS, Monitor, Protocol
+from dnslb.model.monitor import HTTP_PORTS, Monitor, Protocol, ProxyVersion
 from dnslb.model.reason import CAUSE_TEXTS, Cause, Reason, ReasonKind
 
 NOT_FOUND = 404
@@ -215,12 +215,12 @@ def _port_endpoint(server: Endpoint, port: int) -> Endpoint:
     """
     page = server.monitor
     timeout_s = Monitor.timeout_s if page.timeout_s == PAGE_S else page.timeout_s
-    return replace(server, monitor=_tcp_monitor(page.host, port, timeout_s))
+    return replace(server, monitor=_tcp_monitor(page.host, port, timeout_s, page.proxy_protocol))
 
 
 @lru_cache(4096)
-def _tcp_monitor(host: str, port: int, timeout_s: float) -> Monitor:
-    return Monitor("tcp", host, port, timeout_s=timeout_s)
+def _tcp_monitor(host: str, port: int, timeout_s: float, proxy_protocol: ProxyVersion) -> Monitor:
+    return Monitor("tcp", host, port, timeout_s=timeout_s, proxy_protocol=proxy_protocol)
 
 
 def client_url(monitor: Monitor) -> str:
@@ -489,8 +489,7 @@ def detection_failure_advice(seen: Iterable[DetectionResult]) -> str:
     seen = tuple(seen)
     for one in seen:
         if one.cause is not None:
-            port = _tcp_monitor(one.host, HTTP_PORTS[one.protocol], Monitor.timeout_s)
-            return cause_advice(one.cause, port.host_port)
+            return cause_advice(one.cause)
     kinds = {one.problem.kind for one in seen if one.problem is not None}
     statuses = {one.status or (one.problem.status if one.problem else 0) for one in seen}
     if statuses & UNKNOWN_HERE:

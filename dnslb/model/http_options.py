@@ -15,6 +15,13 @@ EXPRESSION = "regex:"
 """The prefix that marks ``body`` as a regular expression."""
 BODY_LENGTH_MAX = 1000
 HEADERS_MAX = 50
+ClientCertificate = tuple[str, str]
+"""The paths of a client certificate and its key, on the machine that runs the check."""
+AGENT_CERTIFICATE: ClientCertificate = ("", "")
+"""Stands for the client certificate on a remote agent's own command line.
+
+Agents never receive paths, so that an upstream cannot make them present any key that they can read.
+"""
 _HEADER_NAME = re.compile(r"[A-Za-z0-9!#$%&'*+^_`|~-]{1,100}")
 """An RFC 9110 header name, but without dots, which would create a nested table in TOML."""
 _HEADER_VALUE = re.compile(r"[\x20-\x7e]{0,4096}")
@@ -55,6 +62,8 @@ class HttpOptions:
     """PEM certificates to trust instead of the system's CAs."""
     server_name: str | None = None
     """The name that the server's certificate must match; None uses the Host header."""
+    client_certificate: ClientCertificate | None = None
+    """The certificate to present to servers that require mutual TLS."""
 
     def __post_init__(self) -> None:
         if self.method not in METHODS:
@@ -92,13 +101,15 @@ class HttpOptions:
 
     def fingerprint(self) -> str:
         """Return the text that digests hash; see `dnslb.model.fingerprint`."""
-        fields = {
+        fields: dict[str, object] = {
             "method": self.method,
             "headers": self.headers,
             "body": self.body,
             "ca": self.ca,
             "server_name": self.server_name,
         }
+        if self.client_certificate is not None:
+            fields["client_certificate"] = self.client_certificate
         return record("HttpOptions", fields)
 
     @property

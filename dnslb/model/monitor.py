@@ -11,15 +11,20 @@ from typing import Literal, get_args
 from dnslb.errors import InvalidValue
 from dnslb.model.exec_check import EXEC, arguments_of, split_exec_url
 from dnslb.model.fingerprint import digest_of, record
-from dnslb.model.http_options import HttpOptions, SourcedValue
+from dnslb.model.http_options import ClientCertificate, HttpOptions, SourcedValue
 from dnslb.model.services import ROLES, SERVICES, Role, Service
 
 Protocol = Literal["tcp", "http", "https", "dns", "tls", "exec", "none"]
+
+ProxyVersion = Literal["", "v1", "v2"]
+"""A version of the PROXY protocol, or "" for none."""
 
 PROTOCOLS: tuple[Protocol, ...] = get_args(Protocol)
 _GO_AGENT_PROTOCOLS = frozenset({"tcp", "http", "https", "none"})
 HTTP_PORTS = {"http": 80, "https": 443}
 HTTP_PROTOCOLS = frozenset(HTTP_PORTS)
+TCP_PROTOCOLS = frozenset({"tcp", "http", "https", "tls"})
+"""The protocols whose checks open a TCP connection."""
 TEXT_LENGTH_MAX = 1000
 """The maximum length of `Monitor.send` and `Monitor.expect_text`."""
 DEFAULT_PATH = "/healthz"
@@ -95,6 +100,8 @@ class Monitor:
     """The replication role that a Redis server must have; None accepts any."""
     password: SourcedValue | None = None
     """The password with which a Redis check queries the role."""
+    proxy_protocol: ProxyVersion = ""
+    """The version of the PROXY protocol header that begins each of the check's connections."""
 
     def __post_init__(self) -> None:
         if self.protocol not in PROTOCOLS:
@@ -166,6 +173,12 @@ class Monitor:
                 "a Redis check uses password only to query the role; set role too, or remove "
                 "password"
             )
+        if self.proxy_protocol and (
+            self.protocol not in TCP_PROTOCOLS or self.proxy_protocol not in get_args(ProxyVersion)
+        ):
+            raise InvalidValue(
+                f"{self.protocol} checks do not support the PROXY protocol {self.proxy_protocol!r}"
+            )
         if self.has_script:
             if self.kind != "tcp":
                 raise InvalidValue(f"{self.kind} checks do not support send or expect-text")
@@ -199,6 +212,8 @@ class Monitor:
             fields["script"] = (self.send, self.expect_text)
         if self.role is not None:
             fields["role"] = (self.role, self.password)
+        if self.proxy_protocol:
+            fields["proxy_protocol"] = self.proxy_protocol
         return record("Monitor", fields)
 
     @classmethod
@@ -256,6 +271,10 @@ class Monitor:
         return bool(self.send or self.expect_text)
 
     @property
+    def client_certificate(self) -> ClientCertificate | None:
+        return None if self.http is None else self.http.client_certificate
+
+    @property
     def holds_by_default(self) -> bool:
         return self.protocol in HTTP_PROTOCOLS
 
@@ -285,7 +304,8 @@ class Monitor:
         dead = (self.dead_codes,) if self.dead_codes else ()
         script = (self.send, self.expect_text) if self.has_script else ()
         role = () if self.role is None else ((self.role, self.password),)
-        newer = (*held, *http, *dead, *script, *role)
+        proxy = (self.proxy_protocol,) if self.proxy_protocol else ()
+        newer = (*held, *http, *dead, *script, *role, *proxy)
         return digest_of((*first, self.rise, self.fall, *newer), 6).hex()
 
     @property
@@ -300,6 +320,7 @@ class Monitor:
             and self.http is None
             and not self.has_script
             and self.role is None
+            and not self.proxy_protocol
         )
 
     @property

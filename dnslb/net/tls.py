@@ -440,6 +440,20 @@ _SENTENCES = {
     "WRONG_VERSION_NUMBER": "the peer does not speak TLS",
 }
 
+_REJECTIONS = frozenset(
+    {
+        "TLSV1_ALERT_UNKNOWN_CA",
+        "TLSV1_ALERT_ACCESS_DENIED",
+        "TLSV1_ALERT_DECRYPT_ERROR",
+        "TLSV13_ALERT_CERTIFICATE_REQUIRED",
+        "SSLV3_ALERT_BAD_CERTIFICATE",
+        "SSLV3_ALERT_CERTIFICATE_EXPIRED",
+        "SSLV3_ALERT_CERTIFICATE_REVOKED",
+        "SSLV3_ALERT_CERTIFICATE_UNKNOWN",
+        "SSLV3_ALERT_UNSUPPORTED_CERTIFICATE",
+    }
+)
+
 # Reasons for rejecting the peer's certificate, by X509_V_ERR_* code (x509_vfy.h).
 _VERIFY_SENTENCES = {
     2: "its issuer is not in our CA file",
@@ -494,6 +508,11 @@ def describe_handshake_error(error: BaseException) -> str:
     return (
         _SENTENCES.get(reason) or f"TLS failed: {(reason or str(cause)).replace('_', ' ').lower()}"
     )
+
+
+def is_certificate_rejection(error: ssl.SSLError) -> bool:
+    """Return whether ``error`` is an alert by which the peer rejects the certificate we sent."""
+    return getattr(error, "reason", None) in _REJECTIONS
 
 
 def describe_early_disconnect() -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+import trustme
 
 from dnslb.config import loadbalancers
 from dnslb.config.errors import ConfigProblems, describe_found
@@ -13,7 +14,9 @@ from dnslb.config.table_keys import (
     LB_KEYS,
     AutoCheckKeys,
     CheckKeys,
+    ClientCertificateKeys,
     HttpCheckKeys,
+    ProxyKeys,
     RequestKeys,
     TcpKeys,
 )
@@ -234,6 +237,25 @@ def test_every_option_reaches_the_load_balancer_model(loader: Loader) -> None:
         Endpoint(tcp, "2001:db8::2", 7, "b"),
     )
     assert lb.policy == Policy(30, 60, 5, "fallback", ("192.0.2.9",), 2, 0.4)
+
+
+@pytest.mark.parametrize(("value", "version"), [("true", "v2"), ('"v1"', "v1"), ("false", "")])
+def test_proxy_protocol_applies_to_every_check_over_tcp(loader, value, version):
+    schemes = ("tcp", "http", "https", "tls", "redis", "smtp", "dns")
+    urls = [f"{scheme}://192.0.2.{i}:81" for i, scheme in enumerate(schemes, 1)]
+    toml = f"endpoints = {[*urls, '192.0.2.99']}\nproxy-protocol = {value}"
+    (lb,) = loader.load(LB + toml).loadbalancers
+    versions = [one.monitor.proxy_protocol for one in lb.endpoints]
+    assert versions == [*[version] * 6, "", version, version]
+
+
+def test_client_certificate_applies_to_https_and_tls_checks(loader, tmp_path):
+    pem = tmp_path / "client.pem"
+    trustme.CA().issue_cert("a.example").private_key_and_cert_chain_pem.write_to_path(pem)
+    urls = ["https://192.0.2.1", "tls://192.0.2.2:443", "tcp://192.0.2.3:443"]
+    (lb,) = loader.load(f'{LB}endpoints = {urls}\nclient-crt = "{pem}"').loadbalancers
+    paths = (str(pem), str(pem))
+    assert [one.monitor.client_certificate for one in lb.endpoints] == [paths, paths, None]
 
 
 def test_http_options_are_not_applied_to_tcp_checks(loader: Loader) -> None:
@@ -466,7 +488,7 @@ SAMPLES_S = [0.0, 0.009, 0.01, 0.099, 0.1, *map(float, SAMPLES)]
     sorted(
         key
         for key, option in LB_KEYS.items()
-        if option.owner not in (RequestKeys, AutoCheckKeys)
+        if option.owner not in (RequestKeys, AutoCheckKeys, ClientCertificateKeys, ProxyKeys)
         and key not in ("dead-codes", "expect", "fallback", "hold", "host-header", "role", "site")
     ),
 )

@@ -90,6 +90,9 @@ def test_the_example_shows_the_defaults() -> None:
         "options-path",
         "send",
         "expect-text",
+        "proxy-protocol",
+        "client-crt",
+        "client-key",
         "role",
     }
     shown = {"endpoints", *LB_KEYS} - without_default

@@ -14,7 +14,7 @@ import pytest
 
 from dnslb.config.table_keys import ENDPOINT_KEYS, LB_KEYS
 from dnslb.model.discovery import Target, with_discovered_endpoints
-from dnslb.model.http_options import HttpOptions, SourcedValue
+from dnslb.model.http_options import AGENT_CERTIFICATE, HttpOptions, SourcedValue
 from dnslb.model.loadbalancer import ANY_ADDRESS, Endpoint, EndpointSource, LoadBalancer, Policy
 from dnslb.model.monitor import Monitor
 from dnslb.model.monitor_list import MonitorList
@@ -52,6 +52,8 @@ EXAMPLES: dict[str, object] = {
     "Monitor.password": SourcedValue("", "secret"),
     "Monitor.send": "version\r\n",
     "Monitor.expect_text": "VERSION",
+    "Monitor.proxy_protocol": "v2",
+    "HttpOptions.client_certificate": AGENT_CERTIFICATE,
     "HttpOptions.method": "POST",
     # Agents receive values without their source, so only an empty source comes back unchanged.
     "HttpOptions.headers": (("X-Probe", SourcedValue("", "dnslb")),),
@@ -102,6 +104,7 @@ EXEMPT: dict[str, dict[str, str]] = {
         "Monitor.host": "part of the endpoint's URL",
         "Monitor.port": "part of the endpoint's URL",
         "Monitor.http": "each field of HttpOptions has its own key",
+        "HttpOptions.client_certificate": "it has two keys, client-crt and client-key",
         "Policy.returns_at_once": "derived: up-after is not set",
         "Policy.keeps_ttl": "derived: ttl is not set",
         "Policy.fallback_names": "derived: the host names in fallback",

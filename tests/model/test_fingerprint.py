@@ -36,7 +36,16 @@ def test_renaming_classes_and_fields_changes_no_digest() -> None:
 
 def test_golden_configurations_use_every_released_setting() -> None:
     # A new key goes here until a release has recorded its digests.
-    unreleased = {"path", "options-path", "send", "expect-text", "role"}
+    unreleased = {
+        "path",
+        "options-path",
+        "send",
+        "expect-text",
+        "role",
+        "proxy-protocol",
+        "client-crt",
+        "client-key",
+    }
     words = {word for path in HERE.glob("*.toml") for word in path.read_text().split()}
     assert {*KEYS, *ENDPOINT_KEYS, *GUARD_KEYS} - words == unreleased
 

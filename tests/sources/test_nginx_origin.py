@@ -155,10 +155,10 @@ async def test_page_that_turns_into_a_file_is_reported(site: Site) -> None:
 @pytest.mark.parametrize(
     ("port", "protocol", "cause", "advice"),
     [
-        ("client", "https", "requires a client certificate", "tcp://127.0.0.1:"),
+        ("client", "https", "requires a client certificate", "set client-crt"),
         ("leaf", "https", "intermediate certificate is missing", "serve the full chain"),
-        ("proxied", "http", "expects the PROXY protocol", "tcp://127.0.0.1:"),
-        ("proxied_tls", "https", "expects the PROXY protocol", "tcp://127.0.0.1:"),
+        ("proxied", "http", "expects the PROXY protocol", "set proxy-protocol = true"),
+        ("proxied_tls", "https", "expects the PROXY protocol", "set proxy-protocol = true"),
     ],
 )
 async def test_failure_names_its_cause_and_the_fix(

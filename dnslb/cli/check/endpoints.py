@@ -220,7 +220,7 @@ def _collect_failures(
         elif not (result := results[one.checks[0].monitor]).healthy:
             advice = name_advice.get(one.checks[0].monitor, "")
             if (cause := result.reason.cause) is not None:
-                advice = f"; {cause_advice(cause, one.checks[0].monitor.host_port)}"
+                advice = f"; {cause_advice(cause)}"
             yield EndpointFailure(one.name, one.endpoint, result.message + advice), 1
     for name, servers in visits.items():
         seen = {

@@ -263,9 +263,10 @@ class IdleConnections(Generic[K]):
             patience_s = min(patience_s, monitor.timeout_s / 2)
             heapq.heappush(self._unanswered, (now + patience_s, next(self._numbers), visit))
             visit.is_trial = state.key is key
-            if visit.is_trial and not state.shares and monitor.protocol == "http":
-                # Test the server's spare capacity with extra connections only for plain HTTP. A TLS
-                # server written in Go would log an error for each of them.
+            is_plain = monitor.protocol == "http" and not monitor.proxy_protocol
+            if visit.is_trial and not state.shares and is_plain:
+                # Trial connections send nothing. A server that expects TLS or a PROXY header may
+                # log each as an error, so they are opened only for plain HTTP.
                 self._open_trial_connections(visit)
         return visit
 

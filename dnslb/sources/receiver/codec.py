@@ -24,8 +24,8 @@ from dnslb.errors import InvalidValue, SourceError
 from dnslb.model.bounded_text import MESSAGE_LENGTH_MAX, bounded_message
 from dnslb.model.exec_check import EXEC
 from dnslb.model.health import DOWN, UNKNOWN, UP
-from dnslb.model.http_options import HttpOptions, Method, SourcedValue
-from dnslb.model.monitor import Monitor
+from dnslb.model.http_options import AGENT_CERTIFICATE, HttpOptions, Method, SourcedValue
+from dnslb.model.monitor import Monitor, ProxyVersion
 from dnslb.model.monitor_list import MonitorList
 from dnslb.model.reason import Reason
 from dnslb.model.response_origin import OriginNote
@@ -114,12 +114,22 @@ class WireHttp(msgspec.Struct, frozen=True, omit_defaults=True):
     server_name: str | None = None
 
 
+class WireConnection(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The URL of a check whose connections need a PROXY header or a client certificate."""
+
+    url: str
+    proxy_protocol: ProxyVersion = ""
+    client_certificate: bool = False
+    """Whether the agent must present its own client certificate."""
+
+
 class RichMonitor(msgspec.Struct, frozen=True):
     """One entry of a monitor list in the rich format (`MONITORS_TYPE`). Times are in seconds.
 
     With ``http``, ``script`` or ``role``, the URL is in ``check`` instead of ``url``. Older agents
     require ``url``, so they skip the entry rather than check it incorrectly. They ignore
-    ``service``, and vote by connecting.
+    ``service``, and vote by connecting. Agents of 0.2.0 and 0.3.0 understand ``check`` together
+    with ``http``, so an entry with ``connection`` has its URL only there.
     """
 
     id: str
@@ -139,6 +149,7 @@ class RichMonitor(msgspec.Struct, frozen=True):
     """The text to send and the text to expect."""
     role: Role | msgspec.UnsetType = msgspec.UNSET
     password: str | msgspec.UnsetType = msgspec.UNSET
+    connection: WireConnection | msgspec.UnsetType = msgspec.UNSET
 
 
 AnyStatus = TypeVar("AnyStatus", LegacyStatus, RichStatus)
@@ -422,10 +433,14 @@ def _to_rich(
     monitor: Monitor, id_: str, names: tuple[str, ...], http: WireHttp | None
 ) -> RichMonitor:
     is_basic = http is None and not monitor.has_script and monitor.role is None
+    connection = None
+    if (has_certificate := monitor.client_certificate is not None) or monitor.proxy_protocol:
+        connection = WireConnection(monitor.url, monitor.proxy_protocol, has_certificate)
     return RichMonitor(
         id=id_,
-        url=monitor.url if is_basic else msgspec.UNSET,
-        check=msgspec.UNSET if is_basic else monitor.url,
+        url=monitor.url if is_basic and not connection else msgspec.UNSET,
+        check=msgspec.UNSET if is_basic or connection else monitor.url,
+        connection=connection or msgspec.UNSET,
         service=monitor.service or msgspec.UNSET,
         role=monitor.role or msgspec.UNSET,
         password=msgspec.UNSET if monitor.password is None else monitor.password.value,
@@ -504,6 +519,11 @@ def read_monitors(body: bytes, *, rich: bool, interval_s: float = 1.0) -> Fetche
 def _from_rich(item: RichMonitor, http: HttpOptions | None) -> Monitor:
     url = item.url if http is None and not (item.script or item.role) else item.check
     send, expect_text = item.script or ("", "")
+    proxy_protocol: ProxyVersion = ""
+    if (connection := item.connection) is not msgspec.UNSET:
+        url, proxy_protocol = connection.url, connection.proxy_protocol
+        if connection.client_certificate:
+            http = replace(http or HttpOptions(), client_certificate=AGENT_CERTIFICATE)
     if url is msgspec.UNSET:
         raise InvalidValue("the entry has no URL")
     return Monitor.from_url(
@@ -521,6 +541,7 @@ def _from_rich(item: RichMonitor, http: HttpOptions | None) -> Monitor:
         password=SourcedValue("", item.password) if item.password else None,
         send=send,
         expect_text=expect_text,
+        proxy_protocol=proxy_protocol,
     )
 
 

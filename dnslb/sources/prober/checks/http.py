@@ -13,7 +13,8 @@ import re
 import socket
 import ssl
 from collections.abc import Collection, Container, Iterable, Mapping
-from functools import cache
+from functools import cache, partial
+from pathlib import Path
 from typing import Any, NamedTuple, Protocol
 from urllib.parse import SplitResult, quote, urljoin, urlsplit
 
@@ -22,21 +23,23 @@ import trio
 from dnslb.errors import ConfigError, InvalidValue
 from dnslb.model.auto_checks import HAS_SITE, NO_SITE
 from dnslb.model.bounded_text import bounded_message
-from dnslb.model.http_options import Method
+from dnslb.model.http_options import AGENT_CERTIFICATE, ClientCertificate, Method
 from dnslb.model.monitor import DEFAULT_PATH, Monitor, to_address
 from dnslb.model.names import to_name
 from dnslb.model.reason import Reason
 from dnslb.model.response_origin import OriginSign
 from dnslb.net.clock import OLDEST_WALL, wall_s
 from dnslb.net.tls import (
+    ReloadingContext,
     TlsFiles,
     client_context,
     describe_handshake_error,
     describe_verify_error,
+    is_certificate_rejection,
     is_hang_up,
     trusts_any_ca,
 )
-from dnslb.sources.prober.checks import tcp
+from dnslb.sources.prober.checks import proxy_header
 from dnslb.sources.prober.checks.http_codec import (
     HUNG_UP,
     NOT_HTTP,
@@ -223,11 +226,16 @@ class TrustStore:
 
     If the machine has no CA certificates, https checks are inconclusive rather than failed.
 
-    ``files`` optionally replaces the system CAs and supplies a client certificate. ``expiring``
-    maps monitors to the Unix time at which their certificate expires, if that is soon.
+    ``files`` optionally replaces the system CAs and supplies a client certificate for all checks.
+    ``agent_certificate`` is presented by the checks that ask for `AGENT_CERTIFICATE`. ``expiring``
+    maps monitors to the Unix time at which their server's certificate expires, if that is soon.
     """
 
-    def __init__(self, files: TlsFiles | None = None) -> None:
+    def __init__(
+        self, files: TlsFiles | None = None, agent_certificate: ClientCertificate | None = None
+    ) -> None:
+        self._agent_certificate = agent_certificate
+        self._mutual: dict[tuple[str | None, ClientCertificate], ReloadingContext] = {}
         self._files = files or TlsFiles()
         self._context: ssl.SSLContext | CheckResult | None = None
         self._by_ca: dict[str, ssl.SSLContext | CheckResult] = {}
@@ -236,6 +244,7 @@ class TrustStore:
     async def prepare(self) -> None:
         """Load or reload the CA certificates, in a thread because it takes about 20 ms."""
         self._by_ca.clear()
+        self._mutual.clear()
         self._context = await trio.to_thread.run_sync(self._build)
 
     def context(self, ca_pem: str | None = None) -> ssl.SSLContext:
@@ -252,6 +261,26 @@ class TrustStore:
         if isinstance(context, CheckResult):
             raise CheckFailed(context)
         return context
+
+    def context_for(self, monitor: Monitor) -> ssl.SSLContext:
+        """Return the TLS context with a monitor's CA and client certificate.
+
+        A renewed client certificate is used as soon as its files change. Raises `CheckFailed`.
+        """
+        ca = None if monitor.http is None or monitor.http.ca is None else monitor.http.ca.value
+        context = self.context(ca)
+        if (certificate := monitor.client_certificate) is None:
+            return context
+        if certificate == AGENT_CERTIFICATE and (certificate := self._agent_certificate) is None:
+            raise CheckFailed(_NO_AGENT_CERTIFICATE)
+        if (mutual := self._mutual.get((ca, certificate))) is None:
+            files = TlsFiles(self._files.ca, *map(Path, certificate))
+            try:
+                mutual = ReloadingContext(files, partial(client_context, ca_pem=ca))
+            except ConfigError as error:
+                raise CheckFailed(not_checked(str(error))) from error
+            self._mutual[ca, certificate] = mutual
+        return mutual.context()
 
     def retain(self, monitors: Container[Monitor]) -> None:
         """Forget the certificate expiry times of all monitors except the given ones."""
@@ -286,6 +315,14 @@ _BAD_REQUEST = 400
 _NGINX_WANTS_CERTIFICATE = b"No required SSL certificate was sent"
 """nginx completes the handshake without a client certificate, and says this in its error page."""
 _WANTS_CERTIFICATE = CheckResult(False, Reason("other", cause="client-certificate"))
+_NGINX_REJECTS_CERTIFICATE = b"The SSL certificate error"
+# A rejected client certificate gives no vote, because it says nothing about the server's health.
+_CERTIFICATE_REJECTED = not_checked(
+    "the server rejects the check's client certificate; renew or replace client-crt"
+)
+_NO_AGENT_CERTIFICATE = not_checked(
+    "the check needs a client certificate; start this agent with --client-crt and --client-key"
+)
 _NO_INTERMEDIATE = CheckResult(False, Reason("certificate", cause="intermediate-certificate"))
 # OpenSSL's X509_V_ERR_CERT_NOT_YET_VALID, from x509_vfy.h.
 _NOT_YET_VALID, _NO_LOCAL_ISSUER = 9, 20
@@ -403,6 +440,8 @@ def evaluate_response(
     if answer.status == _BAD_REQUEST and _NGINX_WANTS_CERTIFICATE in answer.body_start:
         reason = Reason("status", status=answer.status, cause="client-certificate")
         return _with_redirect(place, CheckResult(False, reason))
+    if answer.status == _BAD_REQUEST and _NGINX_REJECTS_CERTIFICATE in answer.body_start:
+        return _CERTIFICATE_REJECTED if monitor.client_certificate else _bad(answer.status)
     if not answer.location:
         return _with_redirect(place, _bad(answer.status))
     try:
@@ -461,10 +500,9 @@ async def send_request(
 ) -> CheckResponse:
     """Send one HTTP request and return its response. Raises `CheckFailed`."""
     # Get the TLS context first: without CA certificates the check is inconclusive anyway.
-    ca = None if monitor.http is None or monitor.http.ca is None else monitor.http.ca.value
-    context = trust.context(ca) if place.secure else None
+    context = trust.context_for(monitor) if place.secure else None
     is_wanted = keeper is not None and keeper.begin(place.port)
-    sock = await tcp.connect(monitor.host, place.port)
+    sock = await proxy_header.connect(monitor, place.port)
     if keeper is not None:
         keeper.connected()
     is_taken = False
@@ -472,7 +510,7 @@ async def send_request(
         plain = trio.SocketStream(trio.socket.from_stdlib_socket(sock))
         stream: _Stream = plain
         if context is not None:
-            encrypted = stream = await handshake(place, plain, context, keeper, has_ca=bool(ca))
+            encrypted = stream = await handshake(place, plain, context, keeper, monitor)
             trust.note_certificate(monitor, encrypted.getpeercert())
         exchange = CheckExchange(
             place.target,
@@ -498,7 +536,7 @@ async def send_request(
     except OSError as error:
         raise CheckFailed(result_of_connection_error(error)) from error
     except trio.BrokenResourceError as error:
-        raise CheckFailed(result_of_broken_stream(error)) from error
+        raise CheckFailed(result_of_broken_stream(error, monitor)) from error
     finally:
         if not is_taken:
             sock.close()
@@ -556,8 +594,7 @@ async def handshake(
     plain: trio.SocketStream,
     context: ssl.SSLContext,
     keeper: CheckServices | None,
-    *,
-    has_ca: bool,
+    monitor: Monitor,
 ) -> trio.SSLStream[Any]:
     if keeper is not None:
         await keeper.wait_for_server(place.port)
@@ -573,6 +610,7 @@ async def handshake(
         await encrypted.do_handshake()
     except trio.BrokenResourceError as error:
         has_no_issuer = getattr(error.__cause__, "verify_code", None) == _NO_LOCAL_ISSUER
+        has_ca = monitor.http is not None and monitor.http.ca is not None
         if has_no_issuer and _lacks_intermediate(encrypted, has_ca=has_ca):
             raise CheckFailed(_NO_INTERMEDIATE) from error
         raise
@@ -597,7 +635,7 @@ def _lacks_intermediate(stream: trio.SSLStream[Any], *, has_ca: bool) -> bool:
         return False
 
 
-def result_of_broken_stream(error: trio.BrokenResourceError) -> CheckResult:
+def result_of_broken_stream(error: trio.BrokenResourceError, monitor: Monitor) -> CheckResult:
     """Return the check result for a broken stream, derived from the underlying exception."""
     cause: BaseException | None = error
     while cause is not None:
@@ -611,6 +649,8 @@ def result_of_broken_stream(error: trio.BrokenResourceError) -> CheckResult:
             known = _CERTIFICATE_REASONS.get(cause.verify_code)
             return CheckResult(False, known or Reason("certificate", describe_verify_error(cause)))
         if isinstance(cause, ssl.SSLError):
+            if monitor.client_certificate is not None and is_certificate_rejection(cause):
+                return _CERTIFICATE_REJECTED
             if getattr(cause, "reason", None) == "TLSV13_ALERT_CERTIFICATE_REQUIRED":
                 return _WANTS_CERTIFICATE
             return failed(describe_handshake_error(cause))

@@ -56,7 +56,7 @@ async def diagnose(
 def _advice(monitor: Monitor, why: Reason) -> str:
     if why.cause is None or is_page_check(monitor):
         return ""
-    return f"; {cause_advice(why.cause, monitor.host_port)}"
+    return f"; {cause_advice(why.cause)}"
 
 
 async def explain(

@@ -21,7 +21,7 @@ from functools import partial
 from dnslb.model.monitor import Monitor
 from dnslb.model.reason import Reason
 from dnslb.net.clock import mono_s
-from dnslb.sources.prober.checks import service, tcp
+from dnslb.sources.prober.checks import proxy_header, service, tcp
 from dnslb.sources.prober.checks.connection import Connection, unexpected
 from dnslb.sources.prober.checks.http import CheckServices
 from dnslb.sources.prober.checks.service import ServerState, ServerStates
@@ -65,6 +65,7 @@ async def check(
                 sock.close()
                 return REFUSED
             _keep_alive(sock)
+            proxy_header.send_header(sock, monitor)
             connection = state.unfinished = Connection(sock)
         if keeper is not None:
             keeper.connected()

@@ -12,11 +12,10 @@ from dnslb.model.monitor import Monitor
 from dnslb.model.reason import Reason
 from dnslb.sources.prober.checks import http, tcp
 from dnslb.sources.prober.checks.http_codec import CheckExchange
+from dnslb.sources.prober.checks.proxy_header import LOCAL_HEADER
 from dnslb.sources.prober.result import CheckFailed
 
 EXPECTS_PROXY = Reason("other", cause="proxy-protocol")
-_LOCAL_HEADER = b"\r\n\r\n\0\r\nQUIT\n\x20\0\0\0"
-"""A PROXY protocol v2 header with the command LOCAL, which is meant for health checks."""
 # Matches a reply that shows that the server understood the request: a TLS handshake record, or any
 # HTTP status except 400, 501 and 505.
 _UNDERSTOOD = re.compile(rb"\x16\x03|HTTP/1\.[01] (?!400|501|505)")
@@ -27,6 +26,8 @@ async def expects_proxy_protocol(monitor: Monitor) -> bool:
 
     Makes one connection, within the monitor's timeout, and sends no configured headers.
     """
+    if monitor.proxy_protocol:
+        return False  # The check sends a header already, so a missing one is not the cause.
     place = http.first_target(monitor)
     if place.secure:
         request = _client_hello(place.host)
@@ -38,7 +39,7 @@ async def expects_proxy_protocol(monitor: Monitor) -> bool:
         try:
             with await tcp.connect(monitor.host, monitor.port) as sock:
                 stream = trio.SocketStream(trio.socket.from_stdlib_socket(sock))
-                await stream.send_all(_LOCAL_HEADER + request)
+                await stream.send_all(LOCAL_HEADER + request)
                 return _UNDERSTOOD.match(await stream.receive_some(http.CHUNK)) is not None
         except (CheckFailed, OSError, trio.BrokenResourceError):
             return False

@@ -9,7 +9,7 @@ from __future__ import annotations
 import typing
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from contextlib import closing
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Literal, NamedTuple, assert_never
 
@@ -215,6 +215,12 @@ CHECK_TYPES: Mapping[Protocol | Service, CheckType] = {
     **{name: _service_type(name) for name in SERVICES},
 }
 _SCRIPTED_TCP = _task(lambda monitor, context: tcp_script.check(monitor, context.keeper))
+_PROXIED: Mapping[Protocol | Service, CheckType] = {
+    **CHECK_TYPES,
+    "tcp": _SCRIPTED_TCP,
+    "http": replace(CHECK_TYPES["http"], runner="task"),
+}
+"""The check types for monitors with a PROXY header, which the epoll fast paths do not send."""
 _REDIS_ROLE = _task(lambda monitor, context: redis.check_role(monitor, context.keeper))
 
 
@@ -222,7 +228,9 @@ def check_type_of(monitor: Monitor) -> CheckType:
     """Return the implementation of a monitor's check."""
     if monitor.role is not None:
         return _REDIS_ROLE
-    return _SCRIPTED_TCP if monitor.has_script else CHECK_TYPES[monitor.kind]
+    if monitor.has_script:
+        return _SCRIPTED_TCP
+    return (_PROXIED if monitor.proxy_protocol else CHECK_TYPES)[monitor.kind]
 
 
 async def check_once(monitor: Monitor, context: CheckContext) -> CheckResult:

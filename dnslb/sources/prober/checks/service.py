@@ -17,7 +17,7 @@ import trio
 from dnslb.model.monitor import Monitor
 from dnslb.model.reason import Reason
 from dnslb.net.clock import mono_s
-from dnslb.sources.prober.checks import tcp
+from dnslb.sources.prober.checks import proxy_header
 from dnslb.sources.prober.checks.connection import Connection
 from dnslb.sources.prober.checks.http import CheckServices
 from dnslb.sources.prober.result import SUCCESS, CheckFailed, CheckResult
@@ -110,7 +110,7 @@ async def check(
     until = soft_deadline(monitor)
     keeps = may_idle and bool(monitor.hold) and keeper is not None and keeper.begin(monitor.port)
     try:
-        connection = Connection(await tcp.connect(monitor.host, monitor.port))
+        connection = Connection(await proxy_header.connect(monitor))
     except CheckFailed as failure:
         return failure.result
     goodbye = b""

@@ -1,9 +1,9 @@
-"""The ``tcp`` check with ``send`` or ``expect-text``, for protocols that have no check type."""
+"""The ``tcp`` check with ``send``, ``expect-text`` or ``proxy-protocol``."""
 
 from __future__ import annotations
 
 from dnslb.model.monitor import Monitor
-from dnslb.sources.prober.checks import service, tcp
+from dnslb.sources.prober.checks import proxy_header, service
 from dnslb.sources.prober.checks.connection import CLOSED, TOO_LONG, Connection
 from dnslb.sources.prober.checks.http import CheckServices
 from dnslb.sources.prober.result import SUCCESS, CheckFailed, CheckResult, failed
@@ -12,12 +12,12 @@ from dnslb.sources.prober.result import SUCCESS, CheckFailed, CheckResult, faile
 async def check(monitor: Monitor, keeper: CheckServices | None) -> CheckResult:
     """Send the monitor's text and wait for the expected one, or for any response if it has none.
 
-    The caller enforces the timeout.
+    A monitor with neither text only sends its PROXY header. The caller enforces the timeout.
     """
     until = service.soft_deadline(monitor)
     keeps = bool(monitor.hold) and keeper is not None and keeper.begin(monitor.port)
     try:
-        connection = Connection(await tcp.connect(monitor.host, monitor.port))
+        connection = Connection(await proxy_header.connect(monitor))
     except CheckFailed as failure:
         return failure.result
     expected = monitor.expect_text.encode()
@@ -26,7 +26,7 @@ async def check(monitor: Monitor, keeper: CheckServices | None) -> CheckResult:
         if keeper is not None:
             keeper.connected()
         await connection.send(monitor.send.encode())
-        while not connection.buffer or expected not in connection.buffer:
+        while monitor.has_script and (not connection.buffer or expected not in connection.buffer):
             await connection.receive_more()
         if keeper is not None and keeps:
             keeper.keep(connection.sock)

@@ -7,7 +7,7 @@ import contextlib
 import trio
 
 from dnslb.model.monitor import Monitor
-from dnslb.sources.prober.checks import http, service, tcp
+from dnslb.sources.prober.checks import http, proxy_header, service
 from dnslb.sources.prober.checks.connection import Connection
 from dnslb.sources.prober.checks.http import CheckServices, TrustStore
 from dnslb.sources.prober.result import SUCCESS, CheckFailed, CheckResult
@@ -16,12 +16,11 @@ from dnslb.sources.prober.result import SUCCESS, CheckFailed, CheckResult
 async def check(monitor: Monitor, trust: TrustStore, keeper: CheckServices | None) -> CheckResult:
     """Run one check. The caller enforces the timeout."""
     until = service.soft_deadline(monitor)
-    ca = None if monitor.http is None or monitor.http.ca is None else monitor.http.ca.value
     try:
-        context = trust.context(ca)
+        context = trust.context_for(monitor)
         if keeper is not None:
             keeper.begin(monitor.port)
-        with await tcp.connect(monitor.host, monitor.port) as sock:
+        with await proxy_header.connect(monitor) as sock:
             if keeper is not None:
                 keeper.connected()
             # Use a duplicate of the socket, which stays open for `close_politely` whatever trio
@@ -32,7 +31,7 @@ async def check(monitor: Monitor, trust: TrustStore, keeper: CheckServices | Non
                     trio.SocketStream(copy),
                     context,
                     keeper,
-                    has_ca=ca is not None,
+                    monitor,
                 )
                 trust.note_certificate(monitor, stream.getpeercert())
                 # Send a TLS close_notify. Many servers close without sending theirs, which is not a
@@ -45,5 +44,5 @@ async def check(monitor: Monitor, trust: TrustStore, keeper: CheckServices | Non
     except OSError as error:
         return http.result_of_connection_error(error)
     except trio.BrokenResourceError as error:
-        return http.result_of_broken_stream(error)
+        return http.result_of_broken_stream(error, monitor)
     return SUCCESS
