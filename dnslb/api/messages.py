@@ -503,7 +503,9 @@ class Effect(TypedDict):
     warns: NotRequired[bool]
     """Whether the line is a warning."""
     lists: NotRequired[bool]
-    """Whether the line lists the subjects of the preceding effect."""
+    """Whether this preview line is the list of endpoints or names that the previous line applies
+    to.
+    """
 
 
 class Preview(TypedDict):
@@ -602,7 +604,10 @@ class WatchLoadBalancer(TypedDict):
     min_published: int
     sources: NotRequired[list[str]]
     rows: NotRequired[list[WatchRow]]
-    """All of its endpoints. Absent from a delta if the set of endpoints did not change."""
+    """All endpoints of the load balancer.
+
+    A delta event omits this if no endpoint was added or removed.
+    """
 
 
 class WatchDelta(TypedDict):

@@ -136,10 +136,11 @@ _Found = Mapping[str, tuple[Target, ...] | None]
 def encode_auto_checks(
     ways: Mapping[str, StoredAutoCheck | None],
 ) -> dict[str, tuple[Target, ...] | None]:
-    """Encode auto-detected checks as discovered endpoints.
+    """Encode auto-detected checks as if they were discovered endpoints, which older releases
+    preserve.
 
-    The first target is the check, with the HTTP status code as its priority. The others are the
-    addresses that have passed it.
+    For each name, the first `Target` describes the check, and its priority field holds the HTTP
+    status code. The remaining targets are the addresses that have passed the check.
     """
     return {_WAY + name: None if one is None else _to_targets(one) for name, one in ways.items()}
 

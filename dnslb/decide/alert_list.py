@@ -176,8 +176,10 @@ class _AlertIndex:
         return len(self._rows.get(kind, ()))
 
     def listed(self) -> list[StatusAlert]:
-        """Return the alerts of up to `_ALERTS_PER_KIND_MAX` owners per kind, and a count of the
-        others.
+        """Return the alerts to show, limited to `_ALERTS_PER_KIND_MAX` load balancers or zones per
+        alert kind.
+
+        If a kind has more, one extra alert gives the number that were left out.
         """
         listed: list[StatusAlert] = []
         for rows in self._rows.values():

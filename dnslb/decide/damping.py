@@ -121,8 +121,8 @@ class FlapDamper:
         if not self.deaths_mono or self.deaths_mono[-1] <= rose_mono:
             self.deaths_mono = (*self.deaths_mono, mono)[-_FAILURES_MAX:]
         if self.settled == "dead" and (flaps := self.flap_count(mono)):
-            # The address failed again while waiting to be published, so restart the timer that
-            # reduces its flap count.
+            # The address failed again before it was republished. Its flap count decays only while
+            # it is stable, so restart the decay timer.
             self.flaps, self.flaps_changed_mono = flaps, mono
 
     def discount_stall(self, seconds: float, now: Now) -> None:

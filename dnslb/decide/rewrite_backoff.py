@@ -74,7 +74,11 @@ class RepairBackoff:
             del self._streaks[key]
 
     def contested_until(self, key: RRsetKey, mono: float) -> float | None:
-        """Return when the RRset stops being contested if no edit follows; None if it is not now."""
+        """Return when the RRset will stop counting as contested (repeatedly edited by someone
+        else).
+
+        This assumes that there is no further edit. Returns None if the RRset is not contested now.
+        """
         streak = self._streaks.get(key)
         if streak is None or streak.edits < _EDITS_CONTESTED:
             return None

@@ -312,7 +312,10 @@ class _SiteTotals:
         self._counts: dict[str, SiteCounts] = {}
 
     def put(self, lb: str, counts: Mapping[str, SiteCounts]) -> None:
-        """Replace the site counts of a load balancer; empty counts remove it."""
+        """Replace a load balancer's contribution to the per-site address counts.
+
+        An empty ``counts`` removes the contribution.
+        """
         before = self._of.pop(lb, {})
         if counts:
             self._of[lb] = counts

@@ -31,11 +31,11 @@ _REPORT_TRANSIT_S = 1.0
 
 
 def fresh_until(report: Report, skew_s: float | None, age_s_max: float) -> float:
-    """Return the monotonic time at which a report expires.
+    """Return the monotonic time at which an agent's report expires.
 
-    Its age counts from its arrival (unless it was read from a store) and from the sender's
-    timestamp, corrected for clock skew; the earlier expiry applies. A report from a disconnected
-    agent has already expired.
+    The report's age is measured in two ways, and the greater age applies: from its arrival, and
+    from the sender's timestamp corrected for clock skew. For a report that was read from a store,
+    only the timestamp counts. A report from a disconnected agent has already expired.
     """
     if report.cut_off:
         return float("-inf")
@@ -112,10 +112,11 @@ class _AgentState:
         return min(self.skews) if self.skews else None
 
     def note_skew(self, sample_s: float) -> None:
-        """Add a sample of the agent's clock skew; the smallest is used, as delays only add to it.
+        """Add a measurement of the agent's clock skew: a report's arrival time minus its timestamp.
 
-        A negative sample means that the sender's clock is ahead. Once that is corrected, the older
-        samples are discarded.
+        The smallest recent sample is the estimate, because network delay can only increase a
+        sample. A negative sample means that the agent's clock is ahead. When a clock that was too
+        far ahead has been corrected, the older samples are discarded.
         """
         if sample_s >= -SKEW_S_MAX and self.skews and min(self.skews) < -SKEW_S_MAX:
             self.skews.clear()

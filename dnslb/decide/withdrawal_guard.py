@@ -178,7 +178,10 @@ class OutageTracker:
             self._oldest_mono = min([self._oldest_mono, *losses.addresses.values()])
 
     def restore(self, memory: Mapping[Member, float], older_s: float, now: Now) -> None:
-        """Replace the losses with stored ages that were computed ``older_s`` seconds ago."""
+        """Replace all tracked withdrawals and total outages with those in ``memory``.
+
+        ``memory`` is a result of `to_stored` that was computed ``older_s`` seconds ago.
+        """
         self._losses, self._oldest_mono = {}, -math.inf
         for (lb, address), age_s in memory.items():
             losses, at = self._losses.setdefault(lb, FailedAddresses()), now.mono - age_s - older_s
@@ -191,7 +194,9 @@ class OutageTracker:
 APPROVAL_S_MAX = 600.0
 """How long an approval stays valid."""
 _OTHERS = ""
-"""The placeholder name under which load balancers without a withdrawal are stored as one total."""
+"""In the stored state, the address counts of all load balancers without a withdrawal are added up
+under this placeholder name.
+"""
 
 
 class Withdrawal(NamedTuple):
@@ -201,7 +206,10 @@ class Withdrawal(NamedTuple):
     key: RRsetKey
     addresses: frozenset[str]
     exempt: frozenset[str]
-    """The addresses that an operator took out or approved; they do not count against the limit."""
+    """The addresses that an operator drained, forced down, or approved for withdrawal.
+
+    They do not count against the withdrawal limit.
+    """
     keeps_living: bool
     """Whether the load balancer keeps a healthy endpoint; such requests are served first."""
     share: float
@@ -211,7 +219,9 @@ class Withdrawal(NamedTuple):
     unlimited: frozenset[str] = frozenset()
     """The addresses of a failed site, which count against the limit but are never held."""
     for_good: bool = False
-    """Whether the unhealthy addresses will need manual failback."""
+    """Whether ``failback`` is manual, so that these unhealthy addresses need approval to be
+    published again.
+    """
     published: int = 0
     """How many addresses the load balancer has in DNS."""
 
@@ -251,9 +261,11 @@ class _LimitWindow:
         self.total = self.sizes.total()
 
     def include_published(self, lb: str, published: int) -> None:
-        """Add addresses that were published after the window opened to the total.
+        """Add a load balancer's newly published addresses to the total from which the limit is
+        computed.
 
-        Otherwise a window that opened with few addresses would never limit the later ones.
+        Without this, a time window that began when only a few addresses were in DNS would never
+        limit the withdrawal of those published later.
         """
         name = plain_name(lb)
         more = published - self.sizes[name]
@@ -385,7 +397,9 @@ class WithdrawalGuard:
         return members <= window.withdrawn and members.isdisjoint(window.back)
 
     def note_published(self, lb: str, addresses: Iterable[str]) -> None:
-        """Record that addresses are in DNS as desired, so the window can stop counting them."""
+        """Record that addresses are back in DNS, so that their earlier withdrawal can stop counting
+        against the limit.
+        """
         if (window := self._window) and window.spent.get(lb):
             members = {(lb, address) for address in addresses}
             window.back |= members & window.withdrawn
@@ -418,9 +432,10 @@ class WithdrawalGuard:
     def _count_repeated_withdrawals(
         self, w: Withdrawal, published: Mapping[str, int], now: Now
     ) -> None:
-        """Count the withdrawal of failed addresses that were published again during a total outage.
+        """Count addresses that are withdrawn a second time, after being republished during a total
+        outage.
 
-        They count against the limit, but never need approval.
+        Such withdrawals count against the limit, but never need approval.
         """
         episode = self._episodes.get(w.key)
         latched = episode.addresses if episode else frozenset[str]()
@@ -610,7 +625,9 @@ class StartupGate:
 
     @property
     def waiting_since_mono(self) -> float | None:
-        """When the wait for a full round began; None if the gate is open."""
+        """When dnslb began to wait for the agents to check all endpoints; None if it is not
+        waiting.
+        """
         return self._stalled_mono if self._opened else self._started_mono
 
     def on_stall(self, ended_mono: float) -> None:

@@ -22,11 +22,11 @@ from dnslb.model.handover import ProbeReply
 from dnslb.net.clock import Backoff
 
 SUCCESSES_MIN, SUCCESSES_MAX = 2, 10
-"""The minimum and maximum number of consecutive probes of a provider that a member must pass to
-take over from a leader that cannot reach it.
+"""Bounds on how many probes in a row a member must pass to take over from a leader that cannot
+reach a provider.
 
-The leader must have failed once more than that. A rate-limited provider needs one success fewer,
-because its probes are many seconds apart.
+If N successes are required, the leader must have failed N + 1 probes. For a rate-limited provider,
+one success fewer is required, because its probes are many seconds apart.
 """
 RECOVERIES_KEPT_S = 600.0
 BACKOFF_S_MAX = 600.0

@@ -68,7 +68,9 @@ class SavedState:
     """The nonces of a single instance's recent runs on this state, oldest first."""
 
     def guard_age_s(self, wall: float) -> float:
-        """Return the age of the guard's state; never negative, even if the clock was set back."""
+        """Return the seconds since the withdrawal guard's state was saved; never negative, even if
+        the clock was set back.
+        """
         return max(0.0, wall - self.guard_wall) if self.guard_wall else 0.0
 
     def with_changes(self, changes: Iterable[StateChange], wall: float) -> SavedState:

@@ -15,7 +15,9 @@ from dnslb.net.file_access import call_with_timeout, check_can_create, sync_dire
 
 LOCK_NAME = "lock"
 REPLACED_SUFFIX = ".replaced"
-"""The suffix under which dnslb keeps a state file that replaced its own while it was running."""
+"""If someone replaces a state file while dnslb is running, dnslb keeps their file under this suffix
+and rewrites its own.
+"""
 LOCK_TRIES = 5
 LOCK_AGAIN_S = 0.02
 
@@ -148,10 +150,11 @@ class StateDirectory:
             return False
 
     def lock_again(self) -> None:
-        """Recreate and relock the directory if our lock file is gone. Raises `LocalError`.
+        """Recreate and lock the state directory if this process's lock file is gone. Raises
+        `LocalError`.
 
-        Nothing is created in place of an unmounted file system: the next mount would hide it, and
-        bring back an outdated state.
+        If the directory's file system has been unmounted, nothing is created. Mounting it again
+        would hide the new files and bring back an outdated state.
         """
         if self.is_locked():
             return

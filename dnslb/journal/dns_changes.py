@@ -97,10 +97,10 @@ class ChangeCollector:
                 self._found[key] = replace(change, state="superseded")
 
     def _note_write(self, change: ChangeView) -> None:
-        """Track writes that are in flight.
+        """Track which DNS writes may have been applied although the journal shows no confirmation.
 
-        A failed write may still have been applied, so it stays in flight, dated at the time of its
-        failure.
+        This includes failed writes, because those may still have taken effect. Their assumed time
+        of application is the time of the failure.
         """
         sent = self._under_way.pop(change.key, None)
         if change.applied_wall is not None:

@@ -77,7 +77,11 @@ class ReportLine(InputLine, tag="report"):
     arrived: tuple[float, float]
     """The arrival time on the monotonic clock and on the wall clock."""
     votes: str = ""
-    """One letter per monitor, or "" if the votes are the previous ones plus ``turned``."""
+    """The agent's votes, as one letter per monitor.
+
+    If empty, the votes are those of the agent's previous report with the changes in ``turned``
+    applied.
+    """
     turned: dict[int, str] = {}
     """The votes that changed, by monitor index."""
     messages: dict[int, str] = {}

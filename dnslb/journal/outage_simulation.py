@@ -34,7 +34,9 @@ class SimulatedOutage:
     began_wall: float
     """The simulated time at which all agents report the failure."""
     noticing: DetectionTime | None
-    """How long the agents would take to detect it; None if only agents fail."""
+    """How long the agents would take to detect the outage; None if only agents fail in the
+    simulation.
+    """
     changes: list[SimulatedChange]
     """The DNS changes that would be made, with their times."""
     held: list[ChangeView]

@@ -304,7 +304,8 @@ def endpoints_of(server: Endpoint, way: AutoCheck, options_path: str = "") -> tu
     if way.protocol == "tcp":
         return (port,)
     if server.monitor.path != "/":
-        # Keep only the protocol and port: the stored response may be the one for "/".
+        # The stored status and redirect may have been detected for "/", not for the configured
+        # path. Keep only the detected protocol and port.
         way = AutoCheck(way.protocol, way.port)
     expect: tuple[int, ...] = PAGE if way.status == 200 else LIVING
     if way.leads_to:

@@ -88,8 +88,9 @@ class Settings:
     loadbalancers: tuple[LoadBalancer, ...] = ()
     agents: tuple[str, ...] = ()
     local_agent: str | None = None
-    """The name of the built-in agent, whose results an event loop stall invalidates; None if
-    disabled.
+    """The name of this instance's built-in agent, or None if it is disabled.
+
+    This agent shares the daemon's event loop, so a stall of that loop makes its results unreliable.
     """
     report_max_age_s: float = 45.0
     guard: GuardSettings = field(default_factory=GuardSettings)

@@ -67,7 +67,11 @@ def unreached_applications(checks: Iterable[PassingCheck]) -> list[PassingCheck]
 
 
 def summarize_origins(checks: Iterable[PassingCheck]) -> Iterator[tuple[OriginNote, str]]:
-    """Yield each distinct note with one sentence that names its checks and the fix."""
+    """Group the checks by what produced their responses, such as a cache, and yield one message per
+    group.
+
+    Each message names the checks and says how to make them reach the application.
+    """
     groups: dict[tuple[OriginNote, int, bool], dict[str, None]] = {}
     for one in checks:
         if one.note is not None:

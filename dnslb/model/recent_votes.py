@@ -115,8 +115,9 @@ class RecentVotes:
 
     @cached_property
     def _rows(self) -> bytes:
-        """The history as one matrix: per agent, a row for each minute and one for the current
-        votes.
+        """The whole vote history as a byte matrix with one column per monitor.
+
+        Each agent has one row per minute, followed by one row for its current votes.
         """
         size = len(self.monitors)
         rows = [row for name, minutes in self.said.items() for row in (*minutes, self.votes[name])]

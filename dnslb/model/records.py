@@ -393,9 +393,9 @@ class VerificationReport:
 
     zone: str
     seen: tuple[ConfirmedRRset, ...] = ()
-    """The RRsets confirmed since the previous report.
+    """The RRsets that all name servers have started to return since the previous report.
 
-    All other fields describe the current state.
+    Unlike this field, the report's other fields describe the complete current state.
     """
     lagging: tuple[ServerLag, ...] = ()
     unverified: str | None = None

@@ -91,9 +91,11 @@ def _is_cached(headers: Mapping[str, str]) -> bool:
 
 
 def _is_file(headers: Mapping[str, str]) -> bool:
-    """Return whether the ETag is one that a web server derives from a file's modification time.
+    """Return whether the ETag shows that a web server served a static file.
 
-    Express uses milliseconds and is left out on purpose: it serves files from the application.
+    Web servers derive such ETags from the file's modification time. The format of Express
+    (milliseconds) is deliberately not recognized, because there the application itself serves the
+    file.
     """
     etag = _ETAG.fullmatch(headers.get("etag", ""))
     if etag is None or (modified := parse_http_date(headers.get("last-modified", ""))) is None:

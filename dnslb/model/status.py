@@ -49,7 +49,9 @@ class AlertFacts(NamedTuple):
     held: tuple[str, ...] = ()
     """The held change ids that the alert's advice passes to ``dnslbctl approve``."""
     name: str = ""
-    """The load balancer that the next step refers to, if the subject is something else."""
+    """The load balancer that the alert's advice refers to, if that differs from the alert's
+    subject.
+    """
     names: tuple[str, ...] = ()
     """The load balancers that an outage alert mentions."""
     server: str = ""
@@ -106,7 +108,10 @@ def worst_severity(severities: Iterable[Severity]) -> Severity:
 
 
 def alert_sort_key(row: StatusAlert) -> tuple[object, ...]:
-    """Return an alert's sort key: most severe first, then oldest; outages lead the info alerts."""
+    """Return an alert's sort key: most severe first, then oldest first.
+
+    Among the informational alerts, outage alerts come before all others.
+    """
     is_minor = row.severity == "info" and row.kind != OUTAGE
     rank = SEVERITIES.index(row.severity)
     return (rank, is_minor, row.since_wall, row.part_of is not None, row.kind, row.subject)

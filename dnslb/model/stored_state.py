@@ -40,8 +40,11 @@ class OwnedRRset:
     earlier: tuple[tuple[str, ...], ...] = ()
     """The address sets that may be in DNS because of earlier writes whose outcome is unknown."""
     asked_ttl: int | UnsetType = UNSET
-    """The TTL that our write asked for, if the provider stored ``ttl`` instead. Otherwise it is
-    left out of the stored state. Releases before 0.4.0 ignore it."""
+    """The TTL that dnslb requested, if the provider stored a different one (``ttl``).
+
+    If the provider accepted the requested TTL, this field is omitted from the stored state.
+    Releases before 0.4.0 ignore it.
+    """
     proxied: bool | UnsetType = UNSET
     """True if the name is behind the service's proxy. The service keeps that setting only with the
     records, so it is needed to restore them. Stored like ``asked_ttl``."""

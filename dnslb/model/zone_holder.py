@@ -67,5 +67,7 @@ def _holder(
         return ZoneHolder(keepers[0].name)
     if before is not None and any(one.name == before.provider for one in keepers):
         return ZoneHolder(before.provider, is_final=True)
-    # Older releases and unnamed providers store no holder, so match on their write destination.
+    # The stored state does not say which provider has the names without a suffix, because it comes
+    # from an older release or an unnamed provider. Choose the provider that writes to the stored
+    # location.
     return ZoneHolder(next((one.name for one in keepers if one.place == place), ""), is_final=True)

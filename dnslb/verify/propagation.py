@@ -193,8 +193,10 @@ class ServerWatch:
         return not missed
 
     def _apply_answer(self, expected: ExpectedRRset, answer: Answer) -> bool:
-        """Record a response; return whether it matched, or the expected records have changed since
-        the query.
+        """Record the server's response to a query for the RRset ``expected``.
+
+        Returns True if the response matches, or if it is irrelevant because the expected records
+        changed while the query was in flight.
         """
         key = expected.key
         self.unreachable = None
@@ -453,7 +455,9 @@ class PropagationWatcher:
             watch.set_suspects(doubts)
 
     def suspects_in(self, zone: str) -> Collection[RRsetKey]:
-        """Return the records from `set_suspects_nowait` that some server still does not return."""
+        """Return the records passed to `set_suspects_nowait` that at least one name server still
+        fails to serve.
+        """
         watch = self._zones.get(zone)
         return () if watch is None else watch.doubts.keys()
 

@@ -186,7 +186,10 @@ class ServerFinder:
         primary: tuple[NameServer, ...],
         asked: NameServer | None,
     ) -> ZoneServers:
-        """Resolve the hosts to server addresses, trying the primary ``asked`` first if given."""
+        """Resolve name server hosts to their addresses.
+
+        If ``asked`` is given, that primary server is queried for the addresses first.
+        """
         has_key = {(server.address, server.port) for server in primary}
         servers: dict[tuple[str, int], NameServer] = {}
         left_out: list[str] = []

@@ -262,7 +262,7 @@ class _MemberExplanation(NamedTuple):
 
     why: messages.Why
     led: bool
-    """Whether that member was the leader at the time."""
+    """Whether the member that gave this explanation was the leader at the time in question."""
 
 
 def _run_local_query(archive: Archive, question: Sequence[str], wall: float) -> object:

@@ -337,7 +337,10 @@ def _subject_candidates(name: str, address: str) -> Iterator[str]:
 
 
 def _change_key(view: LoadBalancerView | None) -> tuple[object, ...]:
-    """Return the parts of a load balancer's status that affect outages, for detecting changes."""
+    """Return the parts of a load balancer's status that outage alerts depend on.
+
+    Callers compare two results to find out whether the alerts need an update.
+    """
     if view is None:
         return ()
     counts = (view.living, view.total, view.state)

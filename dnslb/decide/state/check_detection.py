@@ -149,9 +149,9 @@ class CheckDetector:
         if known is None or known.way.protocol == "tcp":
             seen = self._agreed_responses(lb, details)
             way = detect_check(seen)
-            # If servers start to respond over HTTP only after the first detection, wait until they
-            # do so steadily. An ACME client can listen on port 80 for a few seconds, even on a mail
-            # server.
+            # If the servers did not respond over HTTP at first but do now, wait until they have
+            # kept responding for a while. They may not be web servers: even on a mail server, an
+            # ACME client can listen on port 80 for a few seconds.
             is_new = known is None and lb.name in self.notes
             is_brief = way is not None and way.protocol == "http" and is_new
             if not self._is_stable(lb.name, way if is_brief else None, now) and is_brief:
@@ -230,7 +230,10 @@ class CheckDetector:
         return min((at for at in due if at > now.mono), default=None)
 
     def take_for_dry_run(self) -> AutoChecks:
-        """Return all checks including the new ones, for a dry run, which stores nothing."""
+        """Return the stored and the newly auto-detected checks together.
+
+        A dry run uses this to apply new checks without storing them.
+        """
         news, self._news = self._news, {}
         return {**self.in_force, **news}
 

@@ -65,9 +65,10 @@ class DiscoveredEndpoints:
         return [commit]
 
     def on_commit_ended(self, ticket: int, failed: Now | None = None) -> bool:
-        """Handle the end of a commit, and return whether it was the one from `propose`.
+        """Handle the end of a state commit, and return whether that commit came from `propose`.
 
-        ``failed`` is the time of the failure, if it failed. The next discovery result is the retry.
+        ``failed`` is the current time if the commit failed, and otherwise None. A failed commit is
+        not repeated; the next discovery result is stored instead.
         """
         if self._ticket != ticket:
             return False

@@ -179,7 +179,7 @@ class RateLimitPacer:
         return zone in self._estimates
 
     def exempt_read(self, zone: str) -> None:
-        """Stop treating retries of the zone's failed read as routine."""
+        """Let retries of the zone's failed read start without waiting for rate limit budget."""
         self._estimates.pop(zone, None)
 
     def record_read(self, zone: str, calls: int, mono: float) -> None:
@@ -195,10 +195,10 @@ class RateLimitPacer:
     def admit_changes(
         self, zone: str, changes: Sequence[Change], repairs: Collection[str], mono: float
     ) -> list[Change]:
-        """Return those of ``changes`` that may go out now.
+        """Return those of ``changes`` that the provider's rate limit allows to be written now.
 
-        Only changes at the names in ``repairs`` can be left out. The A and AAAA changes of a name
-        stay together, and a large repair is made in several writes.
+        Only changes to the names in ``repairs``, which revert external edits, can be delayed. The A
+        and AAAA changes of a name stay together, and a large repair is split into several writes.
         """
         account = self._account(zone)
         if account is None:

@@ -547,8 +547,9 @@ class CloneDetector:
             return None
         finally:
             if not has_begun:
-                # The peer accepted this process only for the life of this connection, so forget its
-                # answer. It may accept another process next.
+                # The handshake did not complete, so forget that the peer accepted this process. Its
+                # acceptance was valid only for this connection, and it may accept another process
+                # with our id next.
                 self.forget_verdict(peer)
 
     def _report_clone(

@@ -513,7 +513,11 @@ class RaftLog:
         return accepted.run
 
     def accept_run(self, member_id: str, accepted: AcceptedRun) -> None:
-        """Record a peer's run id, unless the peer is not a member with that incarnation."""
+        """Record the run id (the id of the running process) of a peer.
+
+        Nothing is recorded unless the peer is a member and uses the state directory (incarnation)
+        that the cluster configuration lists for it.
+        """
         member = self.configuration.find(member_id)
         if member is None or member.incarnation != accepted.incarnation:
             return

@@ -235,7 +235,9 @@ class _PeerMonitors:
     said: MonitorList | None = None
     """The list of health checks that we last sent to the peer."""
     ids: tuple[str, ...] = ()
-    """The ids that the peer last sent to us."""
+    """The health check ids that the peer last sent to us, in the order of the votes in
+    its reports.
+    """
     places: tuple[int | None, ...] | None = None
     """For each of our own health checks, its position in the peer's list, or None if the peer lacks
     it.

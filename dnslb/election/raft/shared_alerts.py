@@ -12,7 +12,11 @@ from dnslb.model.status import AlertFacts, StatusAlert
 def to_message(
     alerts: Sequence[StatusAlert], wall: float, *, with_facts: bool
 ) -> LeaderAlerts | LeaderAlertsWithFacts:
-    """Return the message for a peer; ``with_facts`` only if it has announced `ALERT_FACTS`."""
+    """Return the message that sends the leader's alerts to a peer.
+
+    Set ``with_facts``, which includes each alert's `AlertFacts`, only if the peer has announced the
+    feature `ALERT_FACTS`.
+    """
     if not with_facts:
         return LeaderAlerts(tuple(_to_alert(one, wall) for one in alerts))
     return LeaderAlertsWithFacts(

@@ -228,11 +228,13 @@ def _anchor_age_s(old: GuardMemory, new: GuardMemory) -> float:
 
 
 def _order_zone_locations(places: Mapping[str, str]) -> dict[str, str]:
-    """Order the changes of where zones are hosted, so that every intermediate state is safe.
+    """Sort the changes to the zones' stored locations (provider, server and owner id) into a safe
+    order.
 
-    Zones with their own location come first, then the default location, then zones that revert to
-    the default. Between steps, a zone may wrongly appear to have moved, which needs the operator's
-    confirmation, but never wrongly appears not to have moved.
+    The changes may be stored in several steps. Zones with a location of their own come first, then
+    the default location, then zones that revert to the default. In this order, an intermediate
+    state may make a zone appear to have moved when it has not, which only needs the operator's
+    confirmation. It never hides a real move.
     """
 
     def turn(item: tuple[str, str]) -> int:

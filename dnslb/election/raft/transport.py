@@ -256,7 +256,8 @@ class Transport:
         with scope:
             if self._handler.identity().id < peer:
                 await trio.sleep(LISTEN_FIRST_S)
-            while scope.deadline == math.inf:  # Dial until the peer's removal sets a deadline.
+            # Removing the peer sets a deadline, ending this loop.
+            while scope.deadline == math.inf:
                 live = self._streams.get(peer)
                 if live is not None:
                     await live.over.wait()
