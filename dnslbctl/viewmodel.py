@@ -64,7 +64,9 @@ class EndpointRow(NamedTuple):
         return f"{url} ({self.site})" if self.site else url
 
     def recent_history(self, minute: int, count: int) -> str:
-        """Return the `count` minutes of history up to `minute`, as in `Endpoint.history`."""
+        """Return the endpoint's health during the `count` minutes up to `minute`, as one character
+        per minute in the format of `Endpoint.history`.
+        """
         return _levels(self.history_from, self.history, minute, count)
 
     @property
@@ -398,9 +400,10 @@ class ViewModel:
 
 
 def _levels(first: int, history: str, minute: int, count: int) -> str:
-    """Return the `count` minutes of `history` that end at `minute`.
+    """Return the part of a health history that covers the `count` minutes up to `minute`.
 
-    `history` starts at the minute `first`, and its last level applies until now.
+    `history` has one character per minute, starting at the minute `first`. Its last character
+    applies to all later minutes too, and earlier minutes are "?".
     """
     before = minute - count + 1 - first
     known = "?" * -before + history[max(before, 0) :]

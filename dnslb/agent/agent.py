@@ -574,7 +574,7 @@ class HealthAgent:
                 raise
         link.sync_at_mono = self._clock.now().mono + self._sync_interval_s
         if link.post_at_mono == NEVER:
-            # Wait for the first results instead of posting blank statuses.
+            # Delay the first POST, so that it carries check results instead of blank statuses.
             link.post_at_mono = self._clock.now().mono + self._keep_alive_s
 
     def _update_monitors(self, link: UpstreamSession) -> None:

@@ -35,9 +35,9 @@ MARKERS_S_MAX = 15.0
 
 
 def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
-    """Run ``dnslb raft recover``, and return 0 if it succeeded, or would succeed without --dry-run.
+    """Run ``dnslb raft recover``, and return 0. Raises `DnslbError` if the recovery fails.
 
-    Raises `DnslbError` otherwise.
+    With --dry-run, the result shows whether a real recovery would succeed.
     """
     if not argv:
         print(render(RAFT_RECOVER))

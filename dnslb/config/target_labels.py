@@ -25,7 +25,11 @@ _ONE_ADDRESS = (
     'each provider its own file: endpoints-from = { inside = "/a.json", outside = "/b.json" }'
 )
 _TYPO_SIMILARITY_MIN = 0.9
-"""High, because other programs have labels such as ``size``, ``suite`` and ``ip_address``."""
+"""How similar an unknown label must be to one of dnslb's labels to be reported as a typo.
+
+The threshold is high because other programs use labels such as ``size``, ``suite`` and
+``ip_address``.
+"""
 _QUOTED_LENGTH_MAX = 80
 T = TypeVar("T")
 

@@ -209,8 +209,8 @@ class Mailbox:
         if isinstance(older, ReportArrived):
             self.coalesced += 1
             if older.report.seen_mono > event.report.seen_mono:
-                # This report was delayed in transit; keep the agent's more recent one (`safety.md`
-                # 4.2).
+                # The report that just arrived was delayed in transit, and the one already queued is
+                # more recent. Keep the queued one (`safety.md` 4.2).
                 event = older
         elif self._reporters >= self._reporters_max:
             self.refused += 1

@@ -32,8 +32,8 @@ class ProviderSet:
         self._looks = defaultdict[str, trio.Lock](trio.Lock)
         self._is_separate = defaultdict[str, dict[str, bool]](dict)
         self._unclosed: list[ProviderBundle] = []
-        # For each provider, an event that is set when a reload removes it. The caller must then
-        # `close` it.
+        # For each provider, an event that is set when a reload removes the provider. Whoever waits
+        # for the event must then call `close` for that provider.
         self.left: dict[str, trio.Event] = {}
         self.publications: dict[str, ProviderBundle] = {}
         self.verifiers: dict[str, Verifier] = {}

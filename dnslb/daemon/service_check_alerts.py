@@ -35,7 +35,9 @@ The key is the kind of reason that a check reports, and also the alert's kind.
 
 
 class ServiceCheckNotices:
-    """Keeps one ``info`` alert per kind of limitation that any agent reports."""
+    """Raises ``info`` alerts for service checks that pass but could not fully test the server, such
+    as when the login was refused. There is one alert for each cause.
+    """
 
     def __init__(self, alerts: Alerts) -> None:
         self._alerts = alerts

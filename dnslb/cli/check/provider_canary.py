@@ -357,7 +357,8 @@ class CanaryTest:
             with trio.move_on_after(CLOSE_S_MAX, shield=True):
                 await prepared.aclose()
         for notice in receipt.notices:
-            # With zone files, a notice means that the reload command failed.
+            # A notice is normally a warning. With zone files it is an error, because it means that
+            # the reload command failed.
             self._report("warning" if self._config.file is None else "error", notice)
         return self._mono() - began_mono
 

@@ -117,9 +117,10 @@ def _kubernetes_library(config: Config) -> None:
 
 
 def _kubeconfig(config: Config) -> None:
-    """Test the kubeconfig, if one is set.
+    """Test that the kubeconfig can be loaded, if one is set.
 
-    Without one, dnslb uses in-pod credentials, which this check usually lacks.
+    Without a kubeconfig, the daemon uses its pod's service account. That is not tested, because
+    ``dnslb check`` usually runs outside the pod.
     """
     if config.kubernetes is not None and config.kubernetes.kubeconfig is not None:
         from dnslb.net.kubernetes.session import (  # noqa: PLC0415 - lazy: start-up

@@ -291,7 +291,9 @@ def _matches(response: ClientResponse | Failure, evidence: Evidence) -> bool:
 
 
 def _is_web_server(response: ClientResponse) -> bool:
-    """Return whether a response is a file or the proxy's own, even if a cache has passed it on."""
+    """Return whether a response came from the web server or a proxy rather than from the
+    application, such as a static file or an error page. A cache in between makes no difference.
+    """
     headers = {name: value for name, value in response.headers.items() if name in _ORIGIN_HEADERS}
     # A response counts as a static file even if it has an error status, because an error page can
     # be a file too. nginx sends such a page without Last-Modified, so it is recognized by its ETag.

@@ -49,10 +49,10 @@ class Clause:
 
 
 def read_clauses(path: Path, *, by_name: bool, depth: int = 0) -> Iterator[Clause]:
-    """Yield the clauses of a configuration and its includes. Raises `DnslbError` for syntax errors.
+    """Yield the clauses of an NSD or Knot configuration and its includes.
 
-    ``by_name`` selects NSD's syntax, in which certain keywords start a clause. In Knot's, an
-    unindented keyword or a hyphen does.
+    ``by_name`` selects NSD's syntax, in which certain keywords start a new clause. In Knot's
+    syntax, any unindented keyword or a hyphen starts one. Raises `DnslbError` for syntax errors.
     """
     if depth > INCLUDES_DEEP_MAX:
         raise DnslbError(f"{path} includes itself")

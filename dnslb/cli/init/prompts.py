@@ -37,7 +37,9 @@ def is_interactive() -> bool:
 
 
 def prompt_for_addresses(site: SurveyedName) -> SurveyedName:
-    """Prompt for the addresses of a name that is not in DNS yet, and return the updated site."""
+    """Prompt for the addresses of a name that is not in DNS yet, and return ``site`` with those
+    addresses.
+    """
     if site.standing.addresses or site.standing.alias:
         return site
     while True:

@@ -90,7 +90,7 @@ def _owner_id_lines(sites: Sequence[SurveyedName], chosen: str | None) -> Iterat
 
 
 def other_owner_warning(site: SurveyedName) -> str:
-    """Return the warning that another dnslb already manages the site's zone."""
+    """Return the warning that another dnslb installation already manages the zone of this name."""
     return (
         f"another dnslb already manages {site.place.zone} with owner id {site.owner_id}. If "
         "that dnslb stays in use, add the names to its configuration instead of using this "

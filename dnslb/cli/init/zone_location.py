@@ -222,8 +222,8 @@ async def _locate_by_dns(name: str, machine: LocalNameServers) -> ZoneLocation:
             "--bind-server 127.0.0.1 --bind-key-file FILE"
         )
         return ZoneLocation(zone, "a name server on this machine", (HERE,), missing=missing)
-    # Mention unreadable configurations: the zone may belong to a server that is down because of
-    # that error.
+    # If a local name server's configuration could not be read, say so in the error. The zone may
+    # belong to that server, which may be down because of the same problem.
     unread = "".join(f". A local name server was skipped: {one}" for one in machine.troubles[:1])
     try:
         zone, servers, hosts = await _resolve_name_servers(name)

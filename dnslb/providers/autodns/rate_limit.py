@@ -18,7 +18,10 @@ LIMITS = CallLimits((RateLimit(30, 10.0),))
 HALF_LIMITS = CallLimits((RateLimit(15, 10.0),))
 """The share of the limit that routine reads and background polling each get in bulk mode."""
 LAPSE_S = 2.0
-"""How long a permit is valid. After that, other requests no longer wait for its release."""
+"""How long a permit to send a request stays valid.
+
+After that, the next permit may be issued even if this one was never released.
+"""
 
 
 class RequestPriority(Enum):

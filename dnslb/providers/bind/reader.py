@@ -472,7 +472,10 @@ def _parent(name: str) -> str:
 
 TRANSFER_BYTES_MAX = 1 << 30
 TRANSFER_S_MAX = 20.0
-"""The timeout for a whole zone transfer. It leaves time to fall back to queries within one read."""
+"""The timeout for a whole zone transfer.
+
+It is shorter than the timeout for reading a zone, which leaves time to fall back to queries.
+"""
 STEP_RECORDS = 500
 """The number of records to parse before yielding to the event loop (one or two milliseconds)."""
 _ADDRESSES = {A: "A", AAAA: "AAAA"}

@@ -300,7 +300,8 @@ class SoaPoller:
 
     def _record_response(self, look: SoaPoll, answer: bytes) -> None:
         link, watched = self._link, look.watched
-        # An update in flight may have raised the serial before its own response arrives.
+        # Count our updates in flight too: one of them may already have raised the serial, although
+        # its response has not arrived.
         now = link.updates_done[watched.apex] + link.updates_under_way[watched.apex]
         watched.record_poll(look.name, parse_soa_response(answer), look.before, now)
         if watched.records.waits or watched.place.waits:

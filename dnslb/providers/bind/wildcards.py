@@ -1,8 +1,9 @@
 """Finds the wildcards that answer for names without records, by querying the primary server.
 
-A zone transfer may not be allowed, and a response does not show that it came from a wildcard. It
-did if a query returns records that, according to an update's prerequisites, are not in the zone.
-The server itself applies the rules for empty non-terminals.
+A zone transfer may not be allowed, and a query response does not show whether it came from a
+wildcard. So queries are compared with the prerequisites of a no-op update: records that a query
+returns but that are not in the zone must come from a wildcard. This leaves the rules for empty
+non-terminals to the server.
 """
 
 from __future__ import annotations
@@ -25,9 +26,10 @@ _ASKED_TYPES = ("ANY", "A", "AAAA", "MX", "TXT", "SRV", "HTTPS", "CAA")
 
 
 class WildcardFinder:
-    """Finds the wildcards of one zone.
+    """Finds the wildcard records in one zone that cover a given set of names.
 
-    If it has none, this takes one message per 150 parent names.
+    If the zone has no wildcards, the search takes one DNS message per 150 parent domains of those
+    names.
     """
 
     def __init__(self, link: DnsServerClient, reader: PrimaryZoneReader, zone: str) -> None:

@@ -101,7 +101,11 @@ class ZonePlanner:
         return blockers
 
     def _check_mass_failures(self, changes: Mapping[RRsetKey, Any]) -> None:
-        """Raise if octoDNS's thresholds would block updating all names, or deleting all of IPv6."""
+        """Raise if octoDNS's safety thresholds would block the failover after a mass failure.
+
+        Two cases are tried: updating every RRset in ``changes``, and deleting the AAAA records of
+        every dual-stack name.
+        """
         from octodns.record import Delete  # noqa: PLC0415 - lazy: it may not be installed
 
         dual_stack = [
@@ -171,7 +175,11 @@ class ZonePlanner:
     def _select_our_changes(
         self, whole: Any | None, edits: Sequence[RRsetEdit]
     ) -> dict[RRsetKey, Any]:
-        """Select our changes from the provider's plan, which also deletes all other records."""
+        """Pick the changes that correspond to ``edits`` out of the provider class's plan.
+
+        The rest of that plan must be dropped: the class was given only the edited RRsets, so it
+        also plans to delete all other records.
+        """
         wanted = {edit.key for edit in edits}
         ours: dict[RRsetKey, Any] = {}
         for change in () if whole is None else whole.changes:

@@ -231,9 +231,9 @@ Renew = Callable[[], tuple[Mapping[str, object], Collection[str]] | None]
 class WorkerPool:
     """The shared state of all octoDNS workers, which limits them to `PROCESSES_MAX` at a time.
 
-    ``renew`` rereads the files that the settings refer to, and returns the new settings and secrets
-    if they changed. It may block. It is called after any failure of a first task, because octoDNS
-    does not distinguish authentication errors.
+    ``renew`` rereads the secret files that the settings refer to, and returns the new settings and
+    secrets if they changed. It may block. It is called whenever a worker's first task fails,
+    because octoDNS has no distinct error for rejected credentials.
     """
 
     def __init__(

@@ -112,7 +112,10 @@ async def find_in_variants(
 
 
 def _variants(zones: Mapping[str, str], zone: str) -> dict[str, str]:
-    """Return the ids of the variants of ``zone`` and of the zones below it, by name."""
+    """Return the API id of each variant of ``zone`` or of a subzone, by variant name.
+
+    A variant is a copy of a zone for a PowerDNS view, named like ``example.org..internal``.
+    """
     return {
         name: zone_id
         for name, zone_id in zones.items()

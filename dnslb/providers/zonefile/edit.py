@@ -279,7 +279,11 @@ class _LineEdits:
         """
 
     def change(self, change: Change, anchors: Mapping[int, str]) -> None:
-        """Plan one RRset change: keep matching lines, reuse obsolete ones, and add the rest."""
+        """Plan the line edits for one RRset change.
+
+        Lines that are already correct are kept, lines of removed addresses are reused for new
+        addresses, and any remaining addresses get new lines.
+        """
         key, after = change.key, change.after
         entries, siblings = self.zone.entries, self.located[change.key.name]
         here = [i for i in siblings if entries[i].rtype == key.rtype]

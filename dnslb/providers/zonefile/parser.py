@@ -52,7 +52,8 @@ _ENTRY = re.compile(
     # A record in simple form, with its name (group 1), TTL (2 or 3) and type (4).
     r'|(?>([^ \t\r\n;()"\\$][^ \t\r\n;()"\\]*+)?)[ \t]++'
     rf'{_TTL}(?>(?:(?i:IN|CLASS1)[ \t]++)?){_TTL}([A-Za-z][0-9A-Za-z-]*+)(?=[ \t;("]){_REST}'
-    # Any other entry (group 5), or the first character of one that needs the slow path (6).
+    # Any other entry (group 5). If the entry is too complex for this pattern, only its first
+    # character matches (group 6), and slower code finds its end.
     rf"|((?!\Z){_REST})|(.)",
     re.DOTALL,
 )

@@ -208,9 +208,9 @@ class ZoneFileProvider:
         # The zones with an external edit that only a zone lookup has seen so far. The file watcher
         # must still report these edits to the controller, although the cache is current.
         self._unread: set[str] = set()
-        # Parsing is CPU-bound, so it gets few threads, which leaves time for the event loop.
-        # Writing gets more, because the disk syncs many files as fast as one, but not hundreds,
-        # which would starve the event loop.
+        # Parsing is CPU-bound, so it gets only two threads, which leaves CPU time for the event
+        # loop. Writing gets more threads, because the disk syncs many files as fast as one.
+        # Hundreds of threads would starve the event loop.
         self._readers = trio.CapacityLimiter(2)
         self._revising = threading.Semaphore(2)
         self._writers = trio.CapacityLimiter(32)

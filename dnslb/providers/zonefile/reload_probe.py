@@ -142,7 +142,8 @@ class ReloadProbe:
     async def caveat(self, zone: str) -> Caveat:
         """Return a warning that the zone's reload cannot be verified without writing to its file.
 
-        Raises `WriteBlocked` if the servers do not serve the marker of an earlier test.
+        Raises `WriteBlocked` if the file has the TXT record of an earlier reload test and the name
+        servers do not serve that record.
         """
         file = self._file_of(zone)
         if self._ask is not None and file is not None and file.marker is not None:

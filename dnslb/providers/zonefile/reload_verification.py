@@ -23,7 +23,10 @@ from dnslb.providers.zonefile.versions import Zones
 
 LOAD_S_MAX = 10.0
 LOAD_BYTES_PER_S = 1 << 20
-"""A server gets `LOAD_S_MAX` to load a zone file, plus the file's size at this rate."""
+"""The assumed speed at which a name server loads a zone file.
+
+A server is allowed `LOAD_S_MAX` plus the time that the file takes at this speed.
+"""
 KIND = "not-loaded"
 ALERT_S_MAX = 600.0
 _AGAIN = Backoff(first_s=0.02, max_s=1.0, jitter=0.2)

@@ -30,7 +30,7 @@ log = logging.getLogger(__name__)
 
 
 class _Version(NamedTuple):
-    """What is remembered about one zone file."""
+    """The serials and content hashes that dnslb remembers about one zone file across restarts."""
 
     serial: int
     """The newest serial seen in the file."""
@@ -86,10 +86,12 @@ class ZoneVersionStore:
         return known.serial if known.first is None else known.first, known.serial
 
     def unproven_serial(self, zone: str, serial: int, digest: str) -> int:
-        """Return a serial that does not prove that a server has loaded this version of the file.
+        """Return a serial that a name server could be serving without having loaded this version of
+        the file.
 
-        Servers may have that serial from different content. The result is ``serial`` itself, unless
-        dnslb saw the serial increase together with exactly this content.
+        Normally that is ``serial`` itself, because the server may have loaded other content with
+        the same serial. If dnslb saw the serial increase together with exactly this content, it is
+        the first serial seen in the file instead.
         """
         known = self._by_zone.get(zone)
         is_recorded = known is not None and (known.serial, known.digest) == (serial, digest)
@@ -164,11 +166,11 @@ GRACE_S = 12.0
 class StaleSerialMonitor:
     """Raises an alert if a zone file's content changed without a higher serial.
 
-    This happens when dnslb cannot increment the serial itself, because of the `drift` setting or a
-    pause, or because it has no record in the zone.
+    dnslb normally raises the serial itself. The alert is for when it cannot: because of the `drift`
+    setting or a pause, or because it manages no record in the zone.
 
-    ``look`` returns the serial that makes secondaries ignore a zone's current file, or None.
-    ``file_of`` returns a zone's file.
+    ``look`` returns the serial that secondaries may have if they would ignore a zone's current
+    file, and otherwise None. ``file_of`` returns a zone's file.
     """
 
     def __init__(

@@ -113,8 +113,8 @@ class EtcdV2:
         if not answer.body:
             raise SourceError(f"{url}: etcd ended a watch request without reporting a change")
         held = v2_reading(answer, key).held
-        # Return None for a change from before the poll began, which may already be superseded, so
-        # that the caller reads the key.
+        # A change from before the poll began may already have been superseded. Return None for it,
+        # so that the caller reads the key's current value.
         return held if held.index > begun_index else None
 
     async def _get(self, url: str, key: str) -> ClientResponse:

@@ -392,7 +392,9 @@ class Probe:
         return max(RETRY_S, (now - self.turned_at) * RETRY_SHARE)
 
     def overlaps_at(self, now: float) -> float:
-        """Return when to start an overlapping check of an unreachable host, or `NEVER`."""
+        """Return when to start a second check of an unreachable host while the first is still
+        waiting, so that a recovery is noticed sooner; `NEVER` if none is needed.
+        """
         if not self.is_silent or self.streak.vote != DOWN:
             return NEVER
         after_s = max(self.monitor.timeout_s / 2, self.retry_s(now))

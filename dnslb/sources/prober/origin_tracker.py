@@ -1,4 +1,6 @@
-"""Tracks what answers each HTTP check, from the signs in its successful responses. No I/O."""
+"""Tracks whether each HTTP check is answered by the application, or by something like a cache or a
+static file, judging from its successful responses. No I/O.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +29,9 @@ class _History:
     last: OriginSign
     """What seemed to have produced the latest response, such as a cache or a static file."""
     was_dynamic: bool = False
-    """Whether the last sign that came twice in a row, other than "file", was "none"."""
+    """Whether the page last appeared to come from the application, not counting responses that look
+    like a static file. A hint counts only if it is seen twice in a row.
+    """
     file_since: float = 0.0
     note: OriginNote | None = None
     due_at: float = -math.inf

@@ -70,7 +70,7 @@ class FormEvaluation:
     so: tuple[Line, ...] = ()
     """The predicted consequences."""
     lacks: str = ""
-    """A prompt for input that is missing or invalid."""
+    """A message that asks the user to fill in or correct a field; "" if all input is valid."""
     forbids: str = ""
     """The reason why the command cannot be run at all."""
     needs_confirmation: bool = False

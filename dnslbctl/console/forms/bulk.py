@@ -22,7 +22,10 @@ class BulkOverrideForm(PreviewedForm):
     keys: tuple[Key, ...] = ()
     """The selected endpoints; some may be removed while the form is open."""
     kind: str = ""
-    """The kind of command, unless the form has a "kind" field."""
+    """The command to send, such as "drain".
+
+    It is ignored if the form lets the user choose one in a "kind" field.
+    """
 
     def preview_commands(self, values: Mapping[str, str]) -> Sequence[Order]:
         """Return one command per endpoint, grouped by load balancer like the daemon's preview."""

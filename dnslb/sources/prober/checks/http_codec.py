@@ -269,8 +269,8 @@ class CheckExchange:
         """Return whether the connection can be kept open after this response.
 
         The server must support keep-alive (RFC 9112 9.3), and the body must be delimited (6.3) and
-        not too long. This never waits for outstanding headers: if they would have said otherwise,
-        the server will close the connection.
+        not too long. Only the headers that have already arrived are considered. If a later header
+        rules out keep-alive, the server simply closes the connection.
         """
         if self.server_closes(answer):
             return False

@@ -45,7 +45,10 @@ class ServerState:
     """Held by the check that uses ``unfinished``."""
 
     def close(self) -> None:
-        """Close ``unfinished``. Any check that uses it must have been cancelled."""
+        """Close the ``unfinished`` connection, if any.
+
+        Any check that uses it must have been cancelled.
+        """
         if self.unfinished is not None:
             self.unfinished.sock.close()
         self.unfinished, self.has_sent_login = None, False
