@@ -38,7 +38,7 @@ class SplashScreen:
         try:
             status = self._client.get("/status").value
         except Failed:
-            return  # The console reports the error once it has started.
+            return  # Show no splash screen; the console reports the error itself.
         size = shutil.get_terminal_size()
         terminal = Terminal(
             width=size.columns, colour=self._terminal.colour, unicode=self._terminal.unicode

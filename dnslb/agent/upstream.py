@@ -62,7 +62,7 @@ class MonitorListResponse:
     shares_doubts: bool = False
     """Whether the upstream supports `Upstream.poll_rechecks`."""
     takes_reasons: bool = False
-    """Whether the upstream accepts reasons for unknown votes."""
+    """Whether a report to this upstream may say why a check was inconclusive."""
 
 
 class Upstream:

@@ -168,7 +168,9 @@ def _flags(page: HelpPage, word: str) -> dict[str, str]:
 
 
 def _values(flag: Flag[Any], prefix: str) -> dict[str, str]:
-    """Return the values of a flag that takes a path or one of a few words."""
+    """Return the completions for a flag's value: file names if it takes a path, or else its fixed
+    choices.
+    """
     if flag.kind.read is PATH.read:
         return {FILES: ""}
     return {prefix + value: "" for value in flag.kind.choices}

@@ -56,7 +56,9 @@ async def read_marker(fence: Fence, zone: str) -> MarkerReadResult:
 async def adopt_marker(
     config: Config, zone: str, held: MarkerReadResult, publication: ProviderBundle
 ) -> None:
-    """Replace the marker ``held`` with one that any instance with our owner id can claim."""
+    """Replace the zone's current ownership marker, ``held``, with one that any instance with our
+    owner id can claim.
+    """
     assert isinstance(held, FencingToken)
     token = FencingToken(config.owner_id or "", NOBODYS_EPOCH, 0, secrets.token_hex(8))
     await require_fence(config, publication).take(zone, token, Takeover(held.owner_id))

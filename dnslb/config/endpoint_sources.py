@@ -31,7 +31,8 @@ def split_host_name(url: str) -> tuple[str, str]:
     If the host is, or looks like, an IP address, return "" and the unchanged URL. A trailing dot is
     kept, because it disables the resolver's search domains.
     """
-    # If the URL contains an @, the apparent host may be a user name. Exec arguments may contain @.
+    # An @ in the URL means that what looks like the host may be a user name, so do not treat it as
+    # a host name. Exec checks are exempt, because their arguments may contain @.
     is_login = "@" in url and not url.startswith(f"{EXEC}:")
     match = None if is_login else _URL.fullmatch(url)
     if match is None or _NUMBER.fullmatch(match[2].removesuffix(".").rpartition(".")[2]):

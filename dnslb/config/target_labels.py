@@ -64,7 +64,9 @@ class GroupReader:
         self._warn = warn
 
     def keys(self, group: Node) -> Mapping[str, Node]:
-        """Return the values of a group by key."""
+        """Return the entries of one group in a targets file, by key, and warn about keys that are
+        ignored.
+        """
         for key, _ in group.entries or ():
             name = key.text or ""
             if name.lower() in _LABELS:

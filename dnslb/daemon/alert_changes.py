@@ -77,7 +77,9 @@ class _Logged:
     """When it was last logged as resolved or less severe; at most `FLAP_RECOVERIES` entries."""
     is_flapping: bool = False
     better_since: float | None = None
-    """Since when the alert has continuously been resolved, or less severe than logged."""
+    """The time since which the alert has been resolved, or less severe than last logged, without
+    interruption; None if it is neither.
+    """
 
     def recent_recoveries(self, mono: float) -> int:
         return sum(mono - at < FLAP_WINDOW_S for at in self.recoveries)

@@ -264,7 +264,9 @@ class Discovery:
         self._raise_alert(place, first, known, step)
 
     def _report_warnings(self, place: str) -> None:
-        """Raise or clear the alert of a discovery source that is usable."""
+        """Raise an alert for the warnings of a discovery source that works, or clear its alert if
+        it has no warnings.
+        """
         warnings = self._files[place].warnings if place in self._files else []
         if not warnings:
             self._alerts.clear(ALERT, place)

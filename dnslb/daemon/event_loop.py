@@ -369,10 +369,12 @@ class ControllerProtocol(Protocol):
 class Reconciler:
     """The main loop: passes queued events to the controller and executes the resulting actions.
 
-    ``publish`` receives each status, ``answer`` the reply to each operator command, ``use_found``
-    the discovered endpoints, and ``use_names`` which provider's zones are named without a provider
-    suffix. ``monitor_list`` is None if the settings disable the stored monitor list; the controller
-    then never asks to write it.
+    - ``publish``: receives each new status.
+    - ``answer``: receives the reply to each operator command.
+    - ``use_found``: receives the discovered endpoints.
+    - ``use_names``: receives the choice of which provider's names have no ``@provider`` suffix.
+    - ``monitor_list``: writes the stored monitor list. It is None if the settings disable that
+      list; the controller then never asks to write it.
     """
 
     def __init__(

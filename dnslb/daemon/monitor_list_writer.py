@@ -27,7 +27,9 @@ log = logging.getLogger("dnslb.daemon.monitor_list")
 PREPARE_S_MAX = 10.0
 SEND_S_MAX = 5.0
 CALM_S = 600.0
-"""The window in which repeated rewrites count as evidence of a competing writer."""
+"""If the monitor list has to be rewritten `RIVAL_WRITES` times within this many seconds, another
+program is assumed to be overwriting it.
+"""
 RIVAL_WRITES = 3
 WRITES_KEPT = 32
 FAILED, CONTESTED = "monitor-list", "monitor-list-contested"

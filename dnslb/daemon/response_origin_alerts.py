@@ -61,7 +61,9 @@ class ResponseOriginAlerts:
 
 
 def _is_reached_by_another_check(report: Report, index: int) -> bool:
-    """Return whether a check of the same site and server passes without any note."""
+    """Return whether another HTTP check with the same address, port and Host header passes and
+    appears to reach the application.
+    """
     listed = report.monitors
     monitor = listed.monitors[index]
     return any(

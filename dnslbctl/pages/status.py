@@ -260,7 +260,7 @@ def _changes_summary(status: messages.Status) -> tuple[Cell]:
 def _zone(zone: messages.Zone, status: messages.Status) -> Cell:
     at = status["at"]
     writer = None if status["role"] == "leader" else status["leader"]
-    # Report why writes are blocked only if there is something to write, or an error.
+    # Say why the zone's writes are blocked only if changes are pending or the zone has an error.
     waits = status["pending_changes"] > 0
     text = zone_label(zone["name"], zone)
     if writer is not None:

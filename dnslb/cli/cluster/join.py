@@ -262,9 +262,10 @@ def _start_member(member_id: str, places: InstallTarget, changed: list[Path]) ->
 
 
 def _read_settings(file: HostFile, etc: Path) -> tuple[str, Settings]:
-    """Return the host's configuration as text and as values; empty if there is no valid one.
+    """Return the configuration file that is installed on this host, as text and as parsed values.
 
-    Raises `DnslbError` for an invalid one on a host of this cluster, where it must not be replaced.
+    Both are empty if the file is missing or invalid. If the host already belongs to this cluster,
+    an invalid file raises `DnslbError` instead, so that it is not overwritten.
     """
     try:
         text = decode_text(read_installed(etc / SETTINGS) or b"")

@@ -224,8 +224,8 @@ class _HostFileBuilder:
         self._ends: datetime | None = None
 
     def check(self, names: Sequence[str]) -> None:
-        """Raise `DnslbError` if the shared configuration is invalid or one of these host files
-        exists.
+        """Raise `DnslbError` if the shared configuration is invalid, or if a host file for one of
+        ``names`` already exists.
         """
         for name in names:
             if (path := _host_file_path(name)).exists() or path.is_symlink():

@@ -73,7 +73,7 @@ class ApplicationCheck:
     """The requests that reach the application of one name; none if the search failed."""
 
     health: Evidence | None = None
-    """The GET request for ``path``."""
+    """The GET request that reached the application, if any. It gives the ``path`` key."""
     options: Evidence | None = None
     """The OPTIONS request that reached the application, if any.
 
@@ -328,7 +328,8 @@ def _is_from_application(response: ClientResponse) -> bool:
         or status in _INCONCLUSIVE
         or (status >= 500 and status != 501)
         or headers.get("www-authenticate", "").lower().startswith("basic")
-        # An absolute redirect leads to a login service or to another host name.
+        # A redirect to an absolute URL proves nothing: web servers send those too, for example to a
+        # login service or to another host name.
         or "//" in headers.get("location", "")
         # An empty response with CORS headers comes from a proxy. An application sends those headers
         # only in response to an Origin header, which this request did not have.

@@ -106,7 +106,8 @@ def _read_installations(found: list[_Installation]) -> LocalNameServers:
     for program, path, chroot in dict.fromkeys(found):
         try:
             zones = program.read(path) if chroot == NO_CHROOT else named_zones(path, chroot)
-            # Take all zones of a file or none: those parsed before an error may lack their keys.
+            # Use either all zones of a file or none. Zones that were parsed before an error may
+            # lack their TSIG keys.
             machine.zones += list(zones)
             if program.name == "pdns_server" and (pdns := read_powerdns(path)).has_database:
                 machine.databases.append(pdns)
@@ -161,8 +162,8 @@ def _installation(
             )
     places = [Path(one) for one in program.places]
     found = [one for one in places if os.path.lexists(chroot / one.relative_to("/"))]
-    # Some chroots are accessible only to root. Try the default file, so that reading it reports the
-    # permission error.
+    # This user may not be allowed to look into the chroot. Fall back to the default path, so that
+    # the attempt to read it reports the permission error.
     found += places if chroot != NO_CHROOT else []
     return _Installation(program, found[0], chroot) if found else None
 

@@ -112,7 +112,9 @@ class _Parser:
         around: tuple[Statement, ...],
         opened: Statement | None,
     ) -> list[Statement]:
-        """Read up to the brace that closes ``opened``, or else to the end of the file."""
+        """Parse statements up to the brace that closes the block ``opened``, or to the end of the
+        file if ``opened`` is None.
+        """
         path, statements = self._files[-1], list[Statement]()
         words: list[str] = []
         block: list[Statement] | None = None

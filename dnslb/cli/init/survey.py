@@ -52,7 +52,9 @@ class SurveyedName:
     service: ServiceCheck | None = None
     """The check for ``port``; None if the servers were not probed there."""
     found_nothing: bool = False
-    """Whether the name is probably no website, and none of the usual services responded."""
+    """Whether no service was found behind the name: it does not seem to be a website, and none of
+    the well-known ports responded.
+    """
 
     @property
     def is_uncheckable(self) -> bool:
@@ -116,8 +118,8 @@ async def _read_zone_records(place: ZoneLocation, names: Sequence[str]) -> dict[
                 there = replace(place, zone=read.zone)
                 sites[name] = SurveyedName(name, there, read.standing, owner_id=read.owner_id)
         except DnslbError:
-            # A hosted service may reject the credentials in the environment. `dnslb plan` reports
-            # that later.
+            # A hosted DNS service may reject the credentials found in the environment. Fall back to
+            # DNS queries then; `dnslb plan` reports the rejection later.
             if place.service is None:
                 raise
     for name in names:

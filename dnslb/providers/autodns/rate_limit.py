@@ -16,7 +16,10 @@ CALLS_PER_S = 2.5
 LIMITS = CallLimits((RateLimit(30, 10.0),))
 """AutoDNS's limit of three requests per second, averaged over ten seconds."""
 HALF_LIMITS = CallLimits((RateLimit(15, 10.0),))
-"""The share of the limit that routine reads and background polling each get in bulk mode."""
+"""Half of AutoDNS's rate limit.
+
+In bulk mode, routine reads and background polling each get this much.
+"""
 LAPSE_S = 2.0
 """How long a permit to send a request stays valid.
 

@@ -147,9 +147,11 @@ def error_for_read(answer: AutoDnsResponse, what: str) -> ProviderError | None:
 
 
 def error_for_write(answer: AutoDnsResponse, what: str) -> ProviderError | None:
-    """Return the error for the response to a write, or None if the write was or may be accepted.
+    """Return the error in the response to a write, or None if the write was accepted or may have
+    been.
 
-    After None, reading the zone back shows whether the change was applied.
+    If the result is None, the caller must read the zone back to learn whether the change was
+    applied.
     """
     if answer.is_success:
         return None

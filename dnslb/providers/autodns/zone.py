@@ -199,7 +199,9 @@ def _invalid_response(zone: str, why: str) -> ProviderTemporary:
 
 
 class _ZoneParser:
-    """Parses the records, main address and free text of one AutoDNS zone object."""
+    """Parses one AutoDNS zone object: its records, its "main" address setting, and its raw zone
+    file lines ("free text").
+    """
 
     def __init__(self, zone: str, names: Collection[str], whole: Raw) -> None:
         # The names that dnslb must not write, because the zone's "main" address setting or its raw

@@ -30,8 +30,10 @@ NAMES_MAX = 200
 RRSETS_MAX = 2 * NAMES_MAX
 """The maximum number of RRsets in one probe."""
 SEARCH_PROBES_MAX = 128
-"""The maximum number of probes per read for locating denied RRsets, since the server logs each
-refusal. Any that are not found are reported once the first ones have been fixed.
+"""The most test updates to send per zone read when searching for the RRsets that the server denies,
+because the server logs each refusal.
+
+Denied RRsets that the search does not reach are reported once the first ones have been fixed.
 """
 # A permission probe asks the server to delete these records. That changes nothing, because they
 # never exist: they are documentation addresses, an invalid name and an invalid ownership marker.

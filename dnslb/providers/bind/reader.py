@@ -276,7 +276,7 @@ class ObservedRecords:
             all_rdatas = {rtype: self.records(name, rtype).rdatas for rtype in self.rtypes[name]}
             for rtype, rdatas in all_rdatas.items():
                 yield Prerequisite(name, rtype, rdatas)
-            if not any(all_rdatas.values()):  # Only an empty name can have a CNAME.
+            if not any(all_rdatas.values()):  # Only a name without addresses can have a CNAME.
                 yield Prerequisite(name, "CNAME")
         elif not alias.renamed:
             yield Prerequisite(name, "CNAME", alias.alias.rdatas)

@@ -136,8 +136,9 @@ class PowerDnsZoneReader:
         if not shows_disabled:
             found[marker] = await self._add_disabled_records(marker, zone.rrsets)
             if (blocker := self._refused.get(marker)) is not None:
-                # Fail the whole read if the marker cannot be read completely. The backend may not
-                # support searching, and then a name with only disabled records would look empty.
+                # Fail the whole read if the ownership marker's disabled records cannot be listed.
+                # The PowerDNS backend may not support searching at all, and any name with only
+                # disabled records would then look empty.
                 raise ProviderTemporary(f"PowerDNS cannot return {self._zone}: {blocker}.")
         rrsets = tuple(one for at_name in found.values() for one in at_name)
         return self._build_reading(msgspec.structs.replace(zone, rrsets=rrsets), names)

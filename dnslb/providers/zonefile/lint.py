@@ -60,7 +60,10 @@ def find_limit_violations(
 
 
 def _may_exceed_limits(text: str) -> bool:
-    """Return whether any name has over 100 lines; a pre-check 100 times faster than parsing."""
+    """Return whether any name has over 100 lines, and so might exceed BIND's limits.
+
+    This check is 100 times faster than parsing the file.
+    """
     if text.count("\n") < RECORDS_MAX:
         return False
     lines: Counter[str] = Counter()

@@ -18,9 +18,10 @@ BECAME_FILE_S = 86_400.0
 After that, it assumes that the site is meant to be static.
 """
 SAMPLE_S = 4.5
-"""While the sign stays the same, responses are examined this far apart, or every fifth check.
+"""While a check's responses keep coming from the same kind of source, only one is examined per this
+many seconds, or every fifth if the interval is below 1 s.
 
-Examining each one would add about 4% to the cost of an http check.
+Examining each response would add about 4% to the cost of an http check.
 """
 
 

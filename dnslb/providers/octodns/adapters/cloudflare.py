@@ -97,7 +97,11 @@ class CloudflareAdapter(Adapter):
         return response
 
     def _update(self, path: str, record: ApiRecord, data: ApiRecord) -> Any:
-        """PATCH only the changed fields of a record. A new address inherits its attributes."""
+        """PATCH only the changed fields of a record.
+
+        If the record gets another address, it also gets the comment, tags and settings that this
+        address last had, if they are known.
+        """
         wanted: ApiRecord = {} if record.get("proxied") else {"ttl": data["ttl"]}
         if _address(data) != _address(record):
             wanted["content"] = data["content"]

@@ -13,9 +13,10 @@ from dnslb.providers.octodns.http_trace import DENIED
 from dnslb.providers.service_zone import ServiceRecord, ZoneContents
 
 _SIMPLE = frozenset({"Name", "Type", "TTL", "ResourceRecords"})
-"""The fields of a simple record set.
+"""The fields of a Route 53 record set with simple routing.
 
-Any other field marks a special one, as AWS keeps adding more.
+A record set with any other field is treated as special. Listing those other fields instead would go
+out of date, because AWS keeps adding more.
 """
 _FEATURES = {
     "TrafficPolicyInstanceId": "a traffic policy",
@@ -56,7 +57,8 @@ class Route53Adapter(Adapter):
                     "replace its record sets with a simple one, or remove the name from the "
                     "configuration",
                 )
-                # Clients receive these addresses, so the status must not show them as absent.
+                # dnslb cannot manage this record set, but clients still receive its addresses, so
+                # the status must show them.
                 records += (
                     ServiceRecord(name, rrset["Type"], rrset["TTL"], one["Value"])
                     for one in rrset.get("ResourceRecords", ())

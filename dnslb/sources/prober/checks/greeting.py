@@ -15,7 +15,10 @@ CONNECT_S_MAX = 3.0
 
 
 async def read_greeting(host: str, port: int, wait_s: float) -> bytes | None:
-    """Return the data that arrives first within ``wait_s``, if any; None without a connection."""
+    """Connect to a server, and return the first data that it sends.
+
+    Returns empty bytes if nothing arrives within ``wait_s``, and None if the connection fails.
+    """
     try:
         with trio.fail_after(CONNECT_S_MAX):
             connection = Connection(await tcp.connect(host, port))
