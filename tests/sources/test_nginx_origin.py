@@ -20,7 +20,7 @@ from dnslb.model.auto_checks import (
     detection_failure_advice,
     detection_result,
 )
-from dnslb.model.health import Report
+from dnslb.model.health import UP, Report
 from dnslb.model.http_options import HttpOptions, SourcedValue
 from dnslb.model.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.monitor import Monitor, Protocol
@@ -36,6 +36,7 @@ from tests.patience import PATIENCE_S
 PORTS = ("web", "app", "client", "leaf", "chain", "proxied", "proxied_tls")
 CONFIG = """
 proxy_cache_path cache keys_zone=pages:1m;
+limit_req_zone $binary_remote_addr zone=slow:1m rate=1r/m;
 root .; ssl_certificate chain.pem; ssl_certificate_key key.pem;
 server {{
   listen 127.0.0.1:{app};
@@ -51,6 +52,7 @@ server {{
     proxy_pass http://127.0.0.1:{app}; proxy_cache pages; proxy_cache_valid 200 1s;
     proxy_cache_use_stale http_503; add_header X-Cached $upstream_cache_status;
   }}
+  location /limited {{ limit_req zone=slow; proxy_pass http://127.0.0.1:{app}; }}
   location /hang-up {{ return 444; }}
 }}
 server {{ listen 127.0.0.1:{client} ssl; ssl_client_certificate ca.pem; ssl_verify_client on; }}
@@ -191,3 +193,12 @@ async def test_other_hang_ups_are_not_blamed_on_the_proxy_protocol(
     site: Site, port: str, protocol: Protocol
 ) -> None:
     assert not await expects_proxy_protocol(site.monitor(port, "/hang-up", protocol))
+
+
+async def test_idle_connection_trial_does_not_fail_a_server_with_a_rate_limit(site: Site) -> None:
+    monitor = replace(site.monitor("web", "/limited"), interval_s=3600)
+    async with probing(monitor) as (prober, reports):
+        await reports.first(lambda _: prober.counts.started >= 3)
+        for _ in range(3):
+            report = await reports.first(lambda _: True)
+            assert (report.votes, report.reasons) == (bytes([UP]), {})

@@ -15,6 +15,7 @@ from dnslb.compat.reasons import decode_reason
 from dnslb.model.health import DOWN, UNKNOWN, UP
 from dnslb.model.monitor import Monitor
 from dnslb.model.monitor_list import MonitorList
+from dnslb.model.reason import Reason
 from dnslb.sources.prober.monitor_state import (
     APART_S,
     EARLY_S,
@@ -962,3 +963,21 @@ def test_hanging_server_and_exec_check_get_no_overlapping_checks() -> None:
         )
         world.run_until(60.0)
         assert len([at for at in world.starts[monitor] if at >= 30]) <= 31
+
+
+@pytest.mark.parametrize("status", [429, 503])
+def test_server_recovers_although_its_rate_limit_refuses_the_follow_up_check(status):
+    passed_at = -1.0
+
+    def answer(_, now):
+        nonlocal passed_at
+        if 15 < now < 25 or now < passed_at + 1:
+            return CheckResult(False, Reason("status", status=status)), 0.001
+        passed_at = now
+        return SUCCESS, 0.001
+
+    monitor = Monitor("http", "192.0.2.1", 80, interval_s=10)
+    world = World(MonitorList((monitor,), (0,)), answer, connects=True)
+    world.run_until(60)
+    votes = [votes[0] for _, votes, _ in world.news if votes[0] != UNKNOWN]
+    assert [vote for vote, _ in itertools.groupby(votes)] == [UP, DOWN, UP]

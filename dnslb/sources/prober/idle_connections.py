@@ -353,6 +353,9 @@ class IdleConnections(Generic[K]):
             state.failing.add(monitor)
             if is_new and visit.beside is not None:
                 self._close_to_make_room(state)
+                if is_connected and not state.shares:
+                    # The server may limit its request rate, and would then fail every trial.
+                    self._back_off(state, REFUSAL)
                 if is_connected:
                     state.again = monitor
                     return True

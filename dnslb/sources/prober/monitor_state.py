@@ -181,6 +181,7 @@ class Probe:
         "_failed_at",
         "_follow_up_at",
         "_overdue",
+        "_passed_at",
         "alarm_at",
         "asked_at",
         "began_at",
@@ -251,7 +252,7 @@ class Probe:
         # event loop stall. ``is_doubted``: another agent reported a failure. ``has_waited``: a
         # check exceeded its timeout.
         self.was_voided = self.is_doubted = self.has_waited = False
-        self.began_at = self._failed_at = self._follow_up_at = -NEVER
+        self.began_at = self._failed_at = self._follow_up_at = self._passed_at = -NEVER
         # When a sign of failure prompted a recheck, and when a second check is to start.
         self.suspected_at = self.slow_at = NEVER
         self.first: Probe | None = None
@@ -351,6 +352,16 @@ class Probe:
         self.began_at, self.asked_at = second.began_at, second.asked_at
         self.still_s = second.still_s
 
+    def is_rate_limited(self, result: CheckResult) -> bool:
+        """Return whether ``result`` probably only means that this check came too soon.
+
+        That is so for status 429 or 503 in response to an extra check right after a successful one,
+        unless another agent has seen a failure too. nginx's ``limit_req`` returns 503 by default.
+        """
+        if result.reason.status not in (429, 503) or self.is_doubted:
+            return False
+        return self.began_at < self._passed_at + min(TOO_SOON_S, self.monitor.interval_s / 4)
+
     def apply_result(self, result: CheckResult, now: float) -> bool:
         """Apply a check result, and return whether the vote changed."""
         streak = self.streak
@@ -361,7 +372,7 @@ class Probe:
         if result.healthy:
             streak.good()
             self.was_voided = self.is_doubted = self.has_waited = False
-            self.has_lived = True
+            self.has_lived, self._passed_at = True, now
             if streak.is_rising and self.monitor.rise == Monitor.rise:
                 self.bring_forward(now + FOLLOW_UP_S)
         elif result.healthy is None:
@@ -436,6 +447,8 @@ FOLLOW_UP_S = APART_S + 1.5 * EARLY_S
 Such a check follows a failure. It follows a success only if ``rise`` has its default value, because
 a configured ``rise`` is meant to take that many regular intervals.
 """
+TOO_SOON_S = 0.25
+"""A check that starts within this time after a successful one may run into a rate limit."""
 RETRY_S = 0.2
 RETRY_SHARE = 1 / 300
 """The retry delay for an unreachable server, as a fraction of how long it has been down.
