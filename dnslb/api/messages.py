@@ -379,7 +379,9 @@ class Availability(TypedDict):
     """The endpoint, or null for the load balancer as a whole."""
     address: str | None
     available: float | None
-    """The fraction of time it was up, counting only the time when its state was known."""
+    """The fraction of time that the endpoint or load balancer was up, ignoring periods of unknown
+    state.
+    """
     up_seconds: float
     down_seconds: float
     unknown_seconds: float
@@ -388,7 +390,7 @@ class Availability(TypedDict):
     withdrawal_seconds: float | None
     """Median time from the health state "down" until the provider accepted the DNS change."""
     covers_since: str | None
-    """When its health state was first known."""
+    """The earliest time at which the health state of the endpoint or load balancer was known."""
 
 
 class StandingOrder(TypedDict):

@@ -11,7 +11,11 @@ from dnslb.model.status import LoadBalancerView, Status
 
 
 def origin_notes(status: Status, view: LoadBalancerView) -> list[str]:
-    """Return one sentence, with its fix, for each kind of note in the agents' fresh reports."""
+    """Return warnings about the load balancer's checks that pass without reaching the application.
+
+    Checks with the same cause, such as a cache, share one warning, which includes the fix. Only the
+    agents' current reports are used.
+    """
     found = [
         one
         for agent in status.agents

@@ -236,5 +236,8 @@ class FlapDamper:
 
 
 def _flaps_max(policy: Policy) -> int:
-    """Return the flap count at which `up-after` reaches its cap; more would only delay decay."""
+    """Return the flap count at which the wait before republishing reaches `UP_AFTER_S_MAX`.
+
+    A higher count would not lengthen the wait, and would only take longer to decay.
+    """
     return max(1, math.ceil(math.log2(UP_AFTER_S_MAX / max(policy.up_after_s, 0.1))))

@@ -89,7 +89,10 @@ def describe_override(override: Override) -> str:
 
 
 def describe_override_briefly(override: Override, *, ended: bool = False) -> str:
-    """Describe an override briefly, for a change's reason; ``ended`` if it is no longer active."""
+    """Describe an override briefly, as in ``drained by kim: disk swap``, to explain a DNS change.
+
+    If ``ended`` is true, the text says that the override no longer applies.
+    """
     text = f"{OVERRIDE_PARTICIPLES[override.kind]} by {override.by}: {override.reason}"
     text = text if len(text) <= _OVERRIDE_LENGTH_MAX else f"{text[: _OVERRIDE_LENGTH_MAX - 1]}…"
     return f"no longer {text}" if ended else text

@@ -18,7 +18,9 @@ class FirstFailures:
     def __init__(self) -> None:
         self._report: Report | None = None
         self._since_mono: dict[int, float] = {}
-        """The start of each run of failures, by index in the monitor list of `_report`."""
+        """When each failing monitor's check began to fail, by the monitor's index in the latest
+        report.
+        """
 
     def add_report(self, report: Report, seen_mono: float) -> None:
         before, self._report = self._report, report

@@ -42,9 +42,10 @@ A command, or a change of the configuration, the lease or the startup gate, is s
 """
 _MANY_CHANGES, _LONG_APART_S = 2000, 0.5
 _FEW_CHANGES = 250
-"""With at most this many listed changes, a status is published whenever a write starts.
+"""If the status lists at most this many DNS changes, a new status is published whenever a write
+starts.
 
-A journal replay needs that status to tell which names a server refused.
+A replay of the journal needs that status to determine which names a server refused.
 """
 _AGENTS_START_S = 15.0
 """How long agents have for their first report before an alert fires."""

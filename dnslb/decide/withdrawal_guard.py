@@ -211,7 +211,10 @@ class Withdrawal(NamedTuple):
     They do not count against the withdrawal limit.
     """
     keeps_living: bool
-    """Whether the load balancer keeps a healthy endpoint; such requests are served first."""
+    """Whether the load balancer still has a healthy endpoint after this withdrawal.
+
+    If the limit does not allow all withdrawals, these get priority.
+    """
     share: float
     """The share of the load balancer's addresses that may be withdrawn per window."""
     dead: frozenset[str] = frozenset()
@@ -251,7 +254,10 @@ class _LimitWindow:
     total: int = 0
     """The sum of ``sizes``, on which the global limit is based."""
     lost: Counter[str] = field(default_factory=Counter)
-    """The number of withdrawals by DNS name, counted once across providers."""
+    """The number of withdrawn addresses for each DNS name.
+
+    A name at several providers counts only once.
+    """
     lost_total: int = 0
     back: set[Member] = field(default_factory=set)
     """The withdrawn addresses that are in DNS again."""
@@ -279,7 +285,12 @@ class _LimitWindow:
             self.total += more - known
 
     def stored_totals(self) -> dict[str, int]:
-        """Return the totals to store; names without withdrawals are summed to save space."""
+        """Return each load balancer's address count at the start of this time window, for the state
+        store.
+
+        To save space, the counts of all load balancers without a withdrawal are summed into one
+        entry.
+        """
         base = {lb: self.base[lb] for lb in self.spent if lb in self.base}
         others = self.total - _merge_across_providers(base).total()
         return base if others <= 0 else {**base, _OTHERS: others}

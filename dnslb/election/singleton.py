@@ -266,9 +266,11 @@ def _write_synced(path: Path, data: bytes) -> os.stat_result:
 
 STATE_NAME = "state.json"
 RUNS_MAX = 64
-"""The number of run nonces remembered.
+"""How many nonces of earlier dnslb processes the state file remembers.
 
-A copy of the directory that is used for more runs than this is mistaken for an earlier run.
+The nonces detect an ownership marker that was written from a copy of the state directory. If dnslb
+is started on the copy more often than this, the copy's marker is mistaken for one of our own
+earlier markers.
 """
 MIRROR_AFTER_S = 0.1
 """How long to wait before copying a stored change to the state file's other slot.

@@ -22,10 +22,11 @@ from dnslb.journal.line_format import (
 
 
 class DecisionFilter:
-    """Removes the prose from a sequence of output lines.
+    """Reduces journal output lines to their decisions, by removing the text meant for operators.
 
-    A line is also written when only its text has changed. Such a line repeats the previous decision
-    and is dropped, because different wording may produce it at other times, or not at all.
+    The journal also gets a line when only the text of a decision has changed. Such lines are
+    dropped entirely, because a release with different wording may write them at other times, or not
+    at all.
     """
 
     def __init__(self) -> None:

@@ -54,9 +54,9 @@ class SimulatedWriteOutcome(NamedTuple):
 
     failure: Failure | None
     made_wall: float | None
-    """When the changes are known to be applied, or None if they are not.
+    """The time at which the write is known to have been applied, or None if it was not applied.
 
-    They may be applied despite a failure.
+    A write can be applied even though it was reported as failed.
     """
 
 
@@ -109,8 +109,8 @@ class _OngoingFailure:
 
     def __init__(self, began_wall: float) -> None:
         self.began_wall = self.sent_wall = began_wall
-        # When the zone became readable again. The period ends then, unless the next write also
-        # fails.
+        # When the zone could be read again. The failure period ends at that time, unless the next
+        # write fails too.
         self.read_wall = math.inf
 
 

@@ -49,10 +49,11 @@ class DetectionTime(NamedTuple):
 
 
 def estimate_detection_time(monitors: Collection[Monitor]) -> DetectionTime:
-    """Estimate how long these health checks take to detect a failure.
+    """Estimate the shortest and longest time that these health checks take to detect a failure.
 
-    A failure can occur just before a check or just after one. The additional checks that `fall`
-    requires start right away, even while the first is still waiting.
+    The time is shortest if the failure occurs just before a check, and longest if it occurs just
+    after one. The repeated checks that `fall` requires start right away, even while the first check
+    is still waiting for a response.
     """
     again = [(one, (one.fall - 1) * APART_S) for one in monitors]
     return DetectionTime(

@@ -119,7 +119,9 @@ class StoredStateLine(InputLine, tag="state"):
     If not, the active configuration is unchanged since the previous state line.
     """
     ticket: int | None = None
-    """The commit that this line confirms, or None if the state was loaded."""
+    """The ticket (id) of the commit that produced this state; None if the state was loaded from the
+    store.
+    """
     guard_age_s: float = 0.0
 
 

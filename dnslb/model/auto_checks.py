@@ -121,7 +121,9 @@ class AutoCheck(NamedTuple):
     protocol: Protocol
     port: int
     status: int = 200
-    """200 if the healthy servers returned a page; otherwise the highest status code among them."""
+    """The HTTP status seen during detection: 200 if the healthy servers returned a page, and
+    otherwise the highest status code that they returned.
+    """
     leads_to: str = ""
     """The target of the servers' redirect to another host, if any."""
 

@@ -41,13 +41,16 @@ class MemberView:
     version: str
     config_digest: str = ""
     last_contact_s: float | None = None
-    """Seconds since the leader heard from the member; for the leader, since this instance heard it.
+    """The seconds since the leader last heard from this member.
+
+    In the leader's own entry, this is the time since this instance last heard from the leader.
     """
     match_index: int | None = None
     lag: int | None = None
     reached: bool | None = None
-    """Whether the leader reaches the member or, without a leader, this instance does; None if
-    unknown.
+    """Whether the member is reachable from the leader; None if unknown.
+
+    While there is no leader, this tells whether the member is reachable from this instance.
     """
 
 

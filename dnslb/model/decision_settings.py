@@ -116,7 +116,9 @@ class Settings:
     fraction.
     """
     unlisted: str = ""
-    """This instance's name, if it is missing from ``agents`` and no other agent can report."""
+    """This instance's name if no agent can report because ``agents`` does not list this instance;
+    otherwise "".
+    """
     naming: Naming = field(default_factory=dict)
     """For each zone, the provider whose names have no ``@provider`` suffix; if empty, the zone's
     only provider.

@@ -26,7 +26,7 @@ class ProbeTarget:
     """The zone to probe at one provider, named by one of its load balancers."""
 
     name: str
-    """The load balancer whose zone is read."""
+    """The name of a load balancer. The probe reads the zone that contains this name."""
     failing_s: float | None = None
     """How long the leader has failed to reach the provider; None if it reaches it."""
     calls: int = 1

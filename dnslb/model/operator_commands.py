@@ -37,10 +37,11 @@ class Override:
     expires_wall: float | None = None
     """When the override expires; None means never."""
     decided_for: tuple[str, ...] = ()
-    """The providers ("" if unnamed) that were known when the override's scope was last decided.
+    """The providers for which it is already decided whether this override applies to them.
 
-    Any other provider of this DNS name inherits the override. Empty if a release before 0.4.0
-    stored it.
+    Any other provider of the same DNS name, such as one that is added later, inherits the override.
+    An unnamed provider is listed as "". The tuple is empty if a release before 0.4.0 stored the
+    override.
     """
 
     @property

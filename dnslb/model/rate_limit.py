@@ -92,10 +92,12 @@ class RoutineBudget:
         return cls(limits, PROBE_SHARE / max(followers, 1))
 
     def ready_mono(self, cost: Cost, reserve: float = 0.0) -> float:
-        """Return the earliest monotonic time at which ``cost`` may be spent.
+        """Return the earliest monotonic time at which the budget allows an operation of this
+        ``cost``.
 
-        ``reserve`` is the fraction of the burst that must remain afterwards. A cost larger than the
-        usable burst must wait until the budget has been idle long enough to earn the excess.
+        ``reserve`` is the fraction of the burst allowance that must be left afterwards. If the cost
+        exceeds the usable burst allowance, the budget must first stay unused for long enough to
+        cover the excess.
         """
         return max(
             (

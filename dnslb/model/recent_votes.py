@@ -106,7 +106,10 @@ class RecentVotes:
     # ------------------------------------------------------------------------------------ looking
 
     def levels(self, monitor_index: int | None) -> MinuteLevels:
-        """Return the per-minute levels of one monitor; pass None for a monitor not in the list."""
+        """Return one monitor's recent health, as one character per minute.
+
+        If the monitor is not in the list, pass None to get a history without votes.
+        """
         is_known = monitor_index is not None and bool(self.said)
         said = self._rows[monitor_index :: len(self.monitors)] if is_known else b""
         if (known := self._levels.get(said)) is None:
@@ -151,7 +154,11 @@ def _merge_votes(some: bytes, others: bytes) -> bytes:
 
 
 def _level(said: bytes) -> str:
-    """Return the level character for one minute, given one byte of votes per agent."""
+    """Return the character that summarizes one minute of votes, from "0" (all down) to "9" (all
+    up).
+
+    ``said`` has one byte of votes per agent. The result is "?" if there were no votes.
+    """
     halves = [_HALVES[one] for one in said if one]
     if not halves:
         return NOBODY_KNEW

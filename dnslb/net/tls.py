@@ -290,7 +290,9 @@ def _check_pem(path: Path, what: str) -> None:
 
 _Signature = tuple[tuple[int, int, int] | None, ...]
 _Found = tuple[_Signature, ssl.SSLContext | TlsError | None]
-"""The files' metadata, and the context or error that they produced; None if they are unchanged."""
+"""The result of checking the certificate files for changes: their metadata, and the new TLS context
+or the error from loading them. The second item is None if the files are unchanged.
+"""
 
 
 def _log_problem(error: TlsError) -> None:

@@ -86,11 +86,10 @@ class PeriodicChecker:
     def _drop_resolved_mismatches(
         self, zone: str, doubts: Mapping[RRsetKey, ExpectedRRset]
     ) -> None:
-        """Stop tracking records for which a server gave an unexpected response, where that is now
-        moot.
+        """Stop tracking the unexpected responses from name servers that no longer matter.
 
-        That is the case once the servers return the expected records, or those records have
-        changed.
+        A response no longer matters once the servers return the expected records, or once dnslb has
+        changed those records.
         """
         open_ = self._watch.suspects_in(zone)
         self._doubts[zone] = still = {k: e for k, e in doubts.items() if k in open_}

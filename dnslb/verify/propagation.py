@@ -736,8 +736,9 @@ class ZoneWatch:
         mono, told = self._watch.mono(), self._told
         is_soon = told.answered and mono < self._told_mono + ANSWERED_S
         if is_soon and set(told.answered) < set(state.answered):
-            # Delay a report that only adds addresses served by lagging servers. Every query can add
-            # one, and every report costs a controller pass.
+            # If the only change is that lagging servers returned further outdated addresses, report
+            # it later. Each query can add such an address, and each report makes the controller run
+            # a pass.
             state = replace(state, answered=told.answered)
         if seen or state != self._told:
             self._told, self._told_mono = state, mono

@@ -86,12 +86,16 @@ def _drop_reported_by_writer(
 def _is_already_covered(
     here: Sequence[messages.Change], row: messages.Change, learnt: Collection[int]
 ) -> bool:
-    """Return whether the inferred change ``row`` is already covered by the RRset's changes in
+    """Return whether the change ``row``, inferred from stored state, duplicates a change in
     ``here``.
 
-    It is covered if the RRset had the same result at that time, or if another change started from
-    the same addresses: the leader can store one change and then write a different one. ``learnt``
-    holds the `id` of changes inferred by the same member, which are never duplicates of ``row``.
+    ``here`` has the known changes of the same RRset. ``row`` is a duplicate if the RRset already
+    had the same resulting addresses at that time. It is also a duplicate if a change at about that
+    time started from the same addresses, because the leader can store one change and then write a
+    different one.
+
+    ``learnt`` has the Python `id` of each change inferred by the same member as ``row``; those are
+    never duplicates of it.
     """
     first = bisect_right(here, _created_wall(row) - CLOCK_SKEW_S_MAX, key=_created_wall)
     end = bisect_right(here, _created_wall(row) + CLOCK_SKEW_S_MAX, key=_created_wall)

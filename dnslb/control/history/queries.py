@@ -232,7 +232,7 @@ class _MemberResponses(NamedTuple):
     told: dict[str, Any]
     """The decoded responses, by member id."""
     silent: Mapping[str, str]
-    """Why each of the remaining members could not be queried, by member id."""
+    """For each member that did not respond, the reason why, by member id."""
     kept_since: float = math.inf
     """Start time of the oldest of their journals."""
     heard: Sequence[list[messages.Change]] = ()

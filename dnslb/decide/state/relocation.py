@@ -21,20 +21,24 @@ from dnslb.model.stored_state import OwnedRRset
 
 
 class RelocatedOwnership:
-    """Decides whether records owned at a zone's previous location are also ours at the new one.
+    """Decides whether dnslb still owns a zone's records after the zone's location has changed.
 
-    A location (``place``) is the provider, server, account and owner id. It can change with a
-    reload, or with a new leader, because members can have their own keys, mount paths and server
-    names.
+    A location (``place``) consists of the provider, server, account and owner id. It can change
+    with a reload. It can also change with a new leader, because members can have their own keys,
+    mount paths and server names.
 
-    All records stay ours if the zone's ownership marker had our owner id before this instance wrote
-    it: it is then the same server, a copy of it, or another of our instances writes there. At a
-    provider without markers, the records that are unchanged stay ours. All others become unmanaged
-    (`safety.md` 3.8). That result is stored before the marker is written, since the marker names us
-    from then on.
+    - If the zone's ownership marker at the new location already has our owner id, all records stay
+      owned. The location is then the same server, a copy of it, or one that another of our
+      instances writes to.
+    - At a provider without markers, the records that are unchanged stay owned.
+    - All other records become unmanaged (`safety.md` 3.8).
 
-    The marker also lists our names. A new state directory does not know the names that were removed
-    from the configuration while their records stayed, so those are read and released again.
+    The result is stored before this instance writes the marker, because from then on the marker has
+    our owner id in any case.
+
+    The marker also lists the managed names. With a new state directory, dnslb would not know the
+    names that were removed from the configuration but still have records. It finds them in that
+    list, reads their records, and treats them as released names again.
     """
 
     def __init__(self, zones: ZoneRegistry, store: StoreClient, journal: EventLogBuffer) -> None:

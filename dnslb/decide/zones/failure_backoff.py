@@ -130,9 +130,10 @@ class RefusalQuarantine:
         self._blocked_until_mono: dict[Blocker, float] = {}
 
     def note_blockers(self, blockers: Mapping[RRsetKey, Blocker]) -> None:
-        """Use a new result of the readiness check, which finds RRsets that cannot be written.
+        """Use a new result of the readiness check, which finds the RRsets that cannot be written.
 
-        If a cause that it reported earlier is gone, all back-off ends.
+        If an RRset that failed the previous check passes now, all refused RRsets are retried
+        without further back-off.
         """
         if not self._blockers.keys() <= blockers.keys():
             self.retry()
@@ -173,8 +174,9 @@ class RefusalQuarantine:
         if len(sound) < 2:
             self._at_most = None
         if self._at_most is not None:
-            # While searching for the refused RRset, send withdrawals first. Among thousands of
-            # additions, the search would delay them by a dozen writes.
+            # While batches are being halved to find the RRset that the provider refuses, send
+            # withdrawals first. If they were mixed with thousands of additions, the halving could
+            # delay them by a dozen writes.
             sound = [u for u in sound if any(change.withdrawn for change in units[u])] or sound
         due = [u for u, refused in self._refused.items() if refused.not_before_mono <= now.mono]
         due = [unit for unit in due if unit in units]

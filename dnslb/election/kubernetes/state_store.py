@@ -420,9 +420,9 @@ class KubernetesStateStore:
                     saved, before = seen.kept
                     if not claim.keeps_epoch_of(before):
                         if before is not None:
-                            # The ConfigMap was claimed either by a newer leader, or before the
-                            # Lease was recreated or restored. Reading the Lease tells these cases
-                            # apart.
+                            # The existing claim on the ConfigMap is either from a newer leader, or
+                            # from before the Lease was recreated or restored. Read the Lease to
+                            # make sure that we still hold it.
                             await self._confirm_lease(claim)
                         newest = await self._newest_epoch() if newest is None else newest
                         epoch = next_epoch(self._clock.now().wall, saved.epoch, newest)

@@ -65,7 +65,10 @@ class LeaseSuccessors:
     """Implements `dnslb.election.interfaces.Successors`. Run `serve` on every replica."""
 
     others = _OTHERS_ASSUMED
-    """Replicas are unknown until they reply, so the probe budget assumes three replicas in total.
+    """The assumed number of other replicas, among which the rate limit for provider probes is
+    divided.
+
+    The real number is unknown, because a replica is invisible until it replies.
     """
 
     def __init__(

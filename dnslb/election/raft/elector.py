@@ -25,7 +25,10 @@ LEAVE_S_MAX = 1.2
 UNSTEADY_LOSSES, UNSTEADY_S = 8, 10.0
 """The lease counts as unstable if a leader loses it this many times within this many seconds."""
 LACKING_S = 5.0
-"""A leader without a lease for this long counts as unstable; a new leader gets one sooner."""
+"""If a leader has had no lease for this long, its lease counts as unstable.
+
+A newly elected leader normally gets its lease sooner.
+"""
 LEASE_WAIT_S_MAX = 3.0
 """How long a command waits for a new leader's lease, which starts only after the previous leader's
 has expired.

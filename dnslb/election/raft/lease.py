@@ -217,8 +217,8 @@ class LeaseState(Struct, frozen=True):
     ) -> Self:
         """Become a candidate in ``term``.
 
-        ``release`` comes from the previous leader if it requested this election. It is valid only
-        within the event in which it arrived.
+        Pass ``release`` if the previous leader gave up its lease and requested this election. A
+        release is valid only for the election that starts when it arrives.
         """
         if term <= self.term:
             raise InvalidValue(

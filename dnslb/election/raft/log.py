@@ -289,7 +289,10 @@ class WriteBatch:
     hard_state: HardState | None = None
     snapshot: RaftSnapshot | None = None
     incarnation: str | None = None
-    """A new incarnation. Only recovery sets this, and only together with ``hard_state``."""
+    """A new incarnation (unique id) for this state directory.
+
+    Only cluster recovery sets this, and always together with ``hard_state``.
+    """
     runs: tuple[str, ...] = ()
     """This member's new run ids (see `handshake`)."""
     accepted: Mapping[str, AcceptedRun] = field(default_factory=dict)

@@ -393,7 +393,10 @@ class ReportRelay:
                 await deliver(report)
 
     def _expire_disconnected(self) -> None:
-        """Redeliver the last report of each long-disconnected member, marked as cut off."""
+        """Invalidate the health votes of each member that has been disconnected for `GONE_S`.
+
+        This is done by delivering the member's last report again, with ``cut_off`` set.
+        """
         now = self.clock.now().mono
         for peer in [peer for peer, at in self._gone_at.items() if at <= now]:
             del self._gone_at[peer]

@@ -38,7 +38,11 @@ class LostCluster:
     us: RaftServer
     """The surviving member."""
     others: tuple[RaftServer, ...]
-    """The other members of the latest configuration, or of one still in effect elsewhere."""
+    """The other members of the lost cluster.
+
+    This includes members that the latest configuration has dropped, if an earlier configuration may
+    still be in effect on other machines.
+    """
     term: int
     commit: int
     """The highest log index known to be committed."""

@@ -26,7 +26,7 @@ class SiblingMember(NamedTuple):
     address: str
     directory: Path
     used_at: float
-    """When its database last changed, as a Unix time."""
+    """When this member's Raft database was last modified, as a Unix time."""
 
 
 def sibling_members(raft_dir: Path) -> Iterator[SiblingMember]:

@@ -249,8 +249,9 @@ UPDATE_INTERVAL_S = 1.0
 LEADERLESS_S = 5.0
 """How long the cluster may have no leader before an alert fires."""
 QUORUMLESS_S = 1.0
-"""The shorter delay that applies if a leader was lost and no quorum is connected, since no election
-can then succeed.
+"""The delay before the no-leader alert if the leader was lost and no quorum is connected.
+
+It is shorter than `LEADERLESS_S` because no election can succeed in that situation.
 """
 SILENT_S = 10.0
 REFUSED_S = 15.0
