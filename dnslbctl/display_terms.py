@@ -57,7 +57,7 @@ RULE_LABELS = {
     "none": "no address is healthy, so publish none",
     "frozen": "leave the records unchanged",
 }
-"""The label for each value of `rule`, which chose the desired addresses of a load balancer."""
+"""The label for each `rule` by which the daemon can choose a load balancer's desired addresses."""
 _EVENT_LABELS = {
     "verdict": "health",
     "elsewhere": "applied",

@@ -161,7 +161,8 @@ def _invoke(command: str, call: cli.Invocation) -> None:
         request["async"] = True
     wait_s = call.seconds("--timeout", COMMAND_TIMEOUT_S)
     if session.json:
-        # The Go program has no -json option, so no script expects its log lines here.
+        # With -json, skip the log lines that imitate the Go raftadmin. It has no such option, so no
+        # existing script expects them.
         session.show(client.post("/raft", request, wait_s=wait_s).value["values"], list)
         return
     fields = zip(COMMANDS[command], arguments, strict=True)

@@ -564,7 +564,11 @@ class HealthAgent:
             await listener.aclose()
 
     async def _sync(self, link: UpstreamSession) -> None:
-        """Fetch the monitor list; raise `UpstreamError` unless posting can still continue."""
+        """Fetch the monitor list from the upstream.
+
+        Raises `UpstreamError` on failure, unless the upstream did respond and an earlier list can
+        still be used.
+        """
         try:
             await link.sync()
         except UpstreamError as error:

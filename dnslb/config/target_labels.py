@@ -139,8 +139,8 @@ class GroupReader:
             site = to_site(text)
         except InvalidValue:
             return self._converted_site(node, text)
-        # Warn only for true and false: YAML 1.1 also reads "no" as a boolean, but it may mean
-        # Norway.
+        # Warn about a site that YAML reads as a boolean, but only for true and false. YAML 1.1 also
+        # reads "no" as a boolean, but as a site it may mean Norway.
         if node.kind == "bool" and site in ("true", "false"):
             self._converted(
                 node,

@@ -74,7 +74,9 @@ class _Logged:
     updates: int = 0
     """The number of text changes logged since the alert's severity last changed."""
     recoveries: tuple[float, ...] = ()
-    """When it was last logged as resolved or less severe; at most `FLAP_RECOVERIES` entries."""
+    """The last times that the alert was logged as resolved or less severe; at most
+    `FLAP_RECOVERIES`.
+    """
     is_flapping: bool = False
     better_since: float | None = None
     """The time since which the alert has been resolved, or less severe than last logged, without

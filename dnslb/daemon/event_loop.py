@@ -111,8 +111,10 @@ class Dispatcher:
         return worker
 
     def recall_nowait(self, zone: str) -> None:
-        """Recall the zone's unsent plan at every provider, since the zone may have moved after it
-        was planned.
+        """Cancel the zone's plan if it has not been sent yet.
+
+        Every provider is asked, because a reload may have moved the zone to another provider since
+        the plan was made.
         """
         for provider in self._contexts:
             if (worker := self._workers.get((provider, zone))) is not None:
@@ -183,8 +185,8 @@ class Mailbox:
         self._patient: UnionType = ZoneResult
         # The number of queued reports that were replaced by a newer one.
         self.coalesced = 0
-        # The number of reports dropped because more than ``reporters_max`` agents had a report
-        # queued. That many senders cannot all be configured agents.
+        # The number of reports that were dropped because ``reporters_max`` other agents already had
+        # a report queued. That limit is too high for configured agents alone to reach.
         self.refused = 0
 
     def __len__(self) -> int:

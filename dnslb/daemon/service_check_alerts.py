@@ -1,4 +1,4 @@
-"""Raises notices for service checks that pass, but see less than they could."""
+"""Raises ``info`` alerts for service checks that pass without having fully tested the server."""
 
 from __future__ import annotations
 

@@ -182,11 +182,14 @@ def check_can_acquire(
 ) -> None:
     """Raise unless our ``token`` may replace ``held``, the token in the zone's ownership marker.
 
-    An existing marker may be replaced by a higher (epoch, term) with the same owner id, by the next
-    run of a single instance, or by another owner that the operator has told to adopt the zone.
-    ``listed`` are the names listed in the existing marker.
+    An existing marker may be replaced:
 
-    Raises `ProviderRefusal` for another owner id, and `FenceLost` if our token is not newer.
+    - by a token with the same owner id and a higher (epoch, term);
+    - by a single instance that wrote the marker before it was restarted;
+    - by another owner that the operator has told to adopt the zone.
+
+    ``listed`` has the managed names in the existing marker. Raises `ProviderRefusal` for another
+    owner id, and `FenceLost` if our token is not newer.
     """
     if held is None or held == token:
         return

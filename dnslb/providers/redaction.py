@@ -36,7 +36,9 @@ class Scrubber:
         return text
 
     def _leading_secret_length(self, text: str) -> int:
-        """Return the length of the longest suffix of a secret that ``text`` starts with."""
+        """Return how many characters at the start of ``text`` could be the end of a secret that was
+        cut in half.
+        """
         lengths = range(min(len(text), max(map(len, self._patterns), default=0)), 0, -1)
         return next((n for n in lengths if any(s.endswith(text[:n]) for s in self._patterns)), 0)
 

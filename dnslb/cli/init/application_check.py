@@ -310,7 +310,11 @@ def _is_cacheable(response: ClientResponse) -> bool:
 def _is_catch_all(
     response: ClientResponse, front: ClientResponse | None, control: ClientResponse | None
 ) -> bool:
-    """Return whether a response may be the front page, or the page for any unknown path."""
+    """Return whether a response may be a generic page rather than a real health endpoint.
+
+    ``front`` is the server's front page, and ``control`` is its response for a path that does not
+    exist.
+    """
     pages = [one for one in (front, control) if one is not None and one.status == response.status]
     if any(one.body == response.body for one in pages):
         return True

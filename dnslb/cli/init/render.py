@@ -32,9 +32,9 @@ _WHY_PORT = {
 
 
 def render_config(sites: Sequence[SurveyedName], owner_id: str | None = None) -> str:
-    """Return the TOML configuration for these sites.
+    """Return the TOML configuration for the surveyed DNS names in ``sites``.
 
-    ``owner_id`` is the operator's choice, if any.
+    ``owner_id`` is the owner id that the operator chose, if any.
     """
     place = sites[0].place
     zones = list(dict.fromkeys(site.place.zone for site in sites))

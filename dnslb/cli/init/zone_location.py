@@ -39,7 +39,7 @@ class ZoneLocation:
     zone: str
     """The zone's name; "" until it has been read from the provider."""
     keeper: str
-    """A description of the zone's host for messages; "" if the operator chose the provider."""
+    """Who hosts the zone, as a phrase for messages; "" if the operator chose the provider."""
     servers: tuple[NameServer, ...] = ()
     """The name servers to query for the zone's records."""
     settings: Mapping[str, str] = field(default_factory=dict)

@@ -274,7 +274,8 @@ class BulkWriteScheduler:
     async def _read_waiting_zones(self, work: ZoneSession) -> bool:
         """Read the waiting zones that have no snapshot, and return whether any write is ready.
 
-        At least one zone is always read, so that a change of writer is detected.
+        At least one zone is always read, so that dnslb notices if another instance has taken over
+        the ownership markers.
         """
         began_mono, is_fresh = mono_s(), False
         while self._waiting:

@@ -101,7 +101,11 @@ def parse_response(status: int, headers: Mapping[str, str], body: bytes) -> Auto
 
 
 def with_envelope(bare: AutoDnsResponse, whole: object) -> AutoDnsResponse:
-    """Return ``bare`` filled in from the JSON envelope ``whole``; unchanged if that is invalid."""
+    """Return the response ``bare`` with the status, messages and data from its JSON body,
+    ``whole``.
+
+    If the body is not an AutoDNS response envelope, return ``bare`` unchanged.
+    """
     if not isinstance(whole, dict) or not isinstance(whole.get("status"), dict):
         return bare
     said = whole["status"]
@@ -179,7 +183,8 @@ def error_for_write(answer: AutoDnsResponse, what: str) -> ProviderError | None:
 
 def _common_error(answer: AutoDnsResponse, what: str) -> ProviderError | None:
     """Return the error for statuses that mean "nothing changed" for reads and writes alike."""
-    # Without a JSON envelope, the response may be a proxy's: AutoDNS is not known to omit it.
+    # AutoDNS is only known to respond with its JSON envelope, so a response without one may come
+    # from a proxy.
     who = "AutoDNS" if answer.kind else "AutoDNS, or a proxy in front of it,"
     if answer.status == 429:
         return RateLimited(

@@ -29,7 +29,8 @@ SETTLED_S = 5.0
 _AT_NAME = frozenset({"CNAME", "ALIAS", "PROCEED", "PROCEED_MUC", "A", "AAAA"})
 _BELOW_NAME = frozenset({"NS", "DNAME"})
 """Record types that keep dnslb from writing if they appear in a zone's raw zone file lines ("free
-text"). One set blocks the record's own name, the other the names below it.
+text"). `_AT_NAME` types block the record's own name, and `_BELOW_NAME` types block the names below
+it.
 """
 
 

@@ -1,8 +1,9 @@
 """Detects a signed zone whose server cannot sign changes, as when its private keys are missing.
 
-Only a write shows this: `named` signs nothing for an update that changes nothing. If it signs the
-zone in place, it refuses the update with SERVFAIL. With ``inline-signing`` it accepts the update
-into the unsigned zone and keeps serving the old signed one, so the new marker is queried.
+Only a real write reveals this, because `named` signs nothing for a no-op update. If `named` signs
+the zone in place, it refuses the write with SERVFAIL. With ``inline-signing``, it accepts the write
+into the unsigned zone but keeps serving the old signed zone. To detect that, dnslb queries for the
+ownership marker that it has just written.
 """
 
 from __future__ import annotations

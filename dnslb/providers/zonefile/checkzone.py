@@ -460,9 +460,10 @@ class BrokenFileMonitor:
             self._due_mono[zone] = self._clock.now().mono + AGAIN_S
 
     async def _are_accepted(self, zone: str, serial: int | None, errors: list[ZoneError]) -> bool:
-        """Return whether a name server has loaded the file despite ``errors``.
+        """Return whether a name server has loaded the zone file despite ``errors``.
 
-        It has if it serves the file's serial, unless an older version had that same serial.
+        A server that serves the file's serial has loaded it. That proves nothing if an older
+        version of the file had the same serial, so the result is then False.
         """
         if self._serial_before[zone] is None and not all(
             error.depends_on_settings for error in errors

@@ -315,9 +315,10 @@ class _LineEdits:
             self.tail += added
 
     def _reuse_lines(self, free: Sequence[int], key: RRsetKey, ttl: int, todo: list[str]) -> None:
-        """Reuse the ``free`` lines for the values in ``todo``, and delete those left over.
+        """Overwrite the zone file lines in ``free`` with the addresses in ``todo``, and delete the
+        lines that are left over.
 
-        A line keeps its former value if that is still needed.
+        A line keeps its former address if that address is still needed.
         """
         for i in free:
             self.instead[i] = None
@@ -525,8 +526,8 @@ def _fails_check_names(key: RRsetKey) -> bool:
 
 
 def limits_no_longer_exceeded(plan: Plan) -> frozenset[str]:
-    """Return the BIND limits (check-names, records per type) for which ``plan`` removes a
-    violation.
+    """Return the default limits of BIND (check-names, records per type) that an RRset exceeds
+    before ``plan`` is applied, but not afterwards.
     """
     passed = set()
     for change in plan.changes:

@@ -121,7 +121,10 @@ class ReloadProbe:
         self._reread(*changed)
 
     def wants_write(self, zone: str) -> bool:
-        """Return whether a new marker should be written. May be called from any thread."""
+        """Return whether the zone's reload test is waiting for its TXT record to be written.
+
+        Thread-safe.
+        """
         test = self._tests.get(zone)
         return test is not None and test.stage is _Stage.WANTED and not self._dry_run
 

@@ -40,10 +40,11 @@ Place = tuple[str, int]
 
 HELD_MAX = 20_000
 SPARE = 3
-"""The number of spare connection slots that a server must have for us to keep an idle connection.
+"""How many more connections a server must be able to accept for dnslb to keep an idle one.
 
-With fewer, clients would be refused long before a check is. The trial opens this many extra
-connections without sending data, which Apache does not count (TCP_DEFER_ACCEPT).
+With fewer to spare, clients would be refused long before a check is. To test the server, dnslb
+opens this many extra connections during one check. It sends no data on them, so Apache does not
+count them (TCP_DEFER_ACCEPT).
 """
 DROPPED_MAX = 64 * 1024
 """The most data that is discarded from an idle connection, such as the rest of a response body."""
@@ -286,7 +287,8 @@ class IdleConnections(Generic[K]):
             if is_full := len(self._by_fd) >= self._count_max:
                 self._warn_limit_reached()
             return not is_full
-        # Another monitor takes over if the owning check has stopped replacing the connection.
+        # Normally only the check that opened the idle connection replaces it. Another monitor of
+        # the same server takes over once the connection is older than its interval.
         return state.key is key or now >= state.held_at + monitor.interval_s
 
     def _warn_limit_reached(self) -> None:

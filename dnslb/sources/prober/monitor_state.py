@@ -228,8 +228,8 @@ class Probe:
         self.check_type = check_type_of(monitor)
         self.explained: Reason | None = None
         self.has_lived = self.was_explained = False
-        # In order: when the last result arrived, when the latest check was sent, and when the vote
-        # last changed.
+        # ``checked_at``: when the last result arrived. ``asked_at``: when the latest check was
+        # sent. ``turned_at``: when the vote last changed.
         self.checked_at = self.asked_at = self.turned_at = now
         # The response time of the last check; None if there was no response.
         self.round_trip_s: float | None = None
@@ -314,7 +314,11 @@ class Probe:
             self.bring_forward(due_at)
 
     def start(self, now: float, until: float) -> int:
-        """Mark a check as started, covering all slots up to ``until``; return how many it skips."""
+        """Mark a check as started.
+
+        It stands in for all checks that are scheduled up to ``until``; return how many of them are
+        thereby skipped.
+        """
         self._extra_at = NEVER
         self.began_at = now
         self.deadline_at = now + self.monitor.timeout_s

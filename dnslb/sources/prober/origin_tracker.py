@@ -80,9 +80,10 @@ class OriginTracker:
         return True
 
     def notes(self, monitors: MonitorList) -> Mapping[int, OriginNote]:
-        """Return the notes by index in ``monitors``, and forget all other monitors.
+        """Return what seems to answer each check (such as a cache), by index in ``monitors``, and
+        forget all other monitors.
 
-        The same object is returned until a note or the list changes.
+        The same object is returned until one of its entries or the monitor list changes.
         """
         if self._indexed is None or self._indexed[0] is not monitors:
             index_of, known = monitors.index_of, self._histories.items()

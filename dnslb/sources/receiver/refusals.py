@@ -28,10 +28,11 @@ class _Refused:
 
 
 class RefusedAgents:
-    """Raises an alert for each rejected agent, and clears it on success or when attempts stop.
+    """Raises an alert for each agent whose requests are rejected, and clears it once the agent is
+    accepted or stops trying.
 
-    ``account`` identifies the client (`PeerIdentity.limit_key`), so that another machine that is
-    accepted under the same name does not clear the alert.
+    Each alert remembers which client was rejected (``account``, a `PeerIdentity.limit_key`).
+    Another machine that is accepted under the same agent name therefore does not clear it.
     """
 
     def __init__(self, alerts: Alerts, clock: Clock) -> None:

@@ -29,8 +29,8 @@ class Outcome(NamedTuple):
 async def send(client: DaemonConnection, judgement: FormEvaluation) -> Sequence[Outcome]:
     """Send a form's requests, and return their outcomes.
 
-    Raises `Failed` if nothing was applied. If a reply is lost, a single request raises `Unreached`,
-    and one of several is reported as a failed outcome.
+    Raises `Failed` if nothing was applied. If the form has only one request and its reply is lost,
+    this raises `Unreached`. If it has several, a lost reply is reported as a failed outcome.
     """
     if not judgement.parts:
         said = await _send(client, judgement.request, judgement.wait_s)

@@ -74,8 +74,9 @@ class HetznerAdapter(Adapter):
     def _upsert_with_comments(
         self, zone_id: object, name: str, rtype: str, values: Sequence[str], ttl: int
     ) -> Any:
-        """Write an RRset with its known comments, since the API replaces records and comments
-        alike.
+        """Write an RRset together with the known comments of its records.
+
+        Hetzner's API replaces the whole RRset, so the comments would otherwise be lost.
         """
 
         def record(value: str) -> Any:

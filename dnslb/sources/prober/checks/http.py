@@ -313,7 +313,9 @@ _HUNG_UP_CODES = frozenset({errno.ECONNRESET, errno.EPIPE})
 _TOO_MANY = failed(f"stopped after {REQUESTS_MAX} redirects")
 _BAD_REQUEST = 400
 _NGINX_WANTS_CERTIFICATE = b"No required SSL certificate was sent"
-"""nginx completes the handshake without a client certificate, and says this in its error page."""
+"""The text in nginx's error page for a missing client certificate. nginx completes the TLS
+handshake without one, so only this page shows the cause.
+"""
 _WANTS_CERTIFICATE = CheckResult(False, Reason("other", cause="client-certificate"))
 _NGINX_REJECTS_CERTIFICATE = b"The SSL certificate error"
 # A rejected client certificate gives no vote, because it says nothing about the server's health.
@@ -620,11 +622,12 @@ async def handshake(
 
 
 def _lacks_intermediate(stream: trio.SSLStream[Any], *, has_ca: bool) -> bool:
-    """Return whether a server whose certificate has no trusted issuer probably omits its chain.
+    """Return whether a certificate was probably rejected because the server omits an intermediate
+    certificate.
 
-    That is so if it sent only its own certificate, and either the CA is configured or the
-    certificate names a URL for its issuer, as those of public CAs do. Browsers download the issuer
-    from there, which hides the error.
+    That is likely if the server sent only its own certificate, and either the check has a
+    configured CA or the certificate has a URL for its issuer, as those of public CAs do. Browsers
+    download the issuer from that URL, so they do not show the error.
     """
     try:
         # Neither trio nor Python before 3.13 has a public way to get a rejected chain.

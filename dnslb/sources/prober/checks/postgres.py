@@ -22,7 +22,10 @@ async def exchange(connection: Connection) -> bytes:
 
 
 async def asks_for_password(connection: Connection) -> bool:
-    """Return whether the server asks the check for a password. Otherwise it may log each check."""
+    """Return whether the server asks for a password when a session starts.
+
+    A server that does not ask may log every check.
+    """
     kind, body = await _start(connection)
     return kind == b"R" and body != _AUTHENTICATION_OK
 
