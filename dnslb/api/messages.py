@@ -116,7 +116,7 @@ class LaggingServer(TypedDict):
     """The first few of the ``count`` RRsets that are out of date on this server."""
     count: int
     since: str
-    """When the missing change was applied."""
+    """When the provider accepted the oldest change that this name server still lacks."""
     overdue: bool
     """Whether the server has lagged for longer than ``--verify-timeout``."""
 
@@ -501,7 +501,9 @@ class Effect(TypedDict):
 
     text: str
     name: NotRequired[str]
-    """The load balancer or record that the line refers to, if the preview covers several."""
+    """The load balancer or record that this line of the preview is about, if the preview covers
+    several.
+    """
     warns: NotRequired[bool]
     """Whether the line is a warning."""
     lists: NotRequired[bool]

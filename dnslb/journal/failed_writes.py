@@ -31,7 +31,9 @@ _NO_LEASE = msgspec.json.encode(LeaseChanged(None))
 
 
 class _Outcome(msgspec.Struct):
-    """The fields that this module needs from the events listed in `_OUTCOMES`."""
+    """The result of a provider call as recorded in the journal, reduced to the fields needed to
+    find failures.
+    """
 
     zone: str
     plan: str = ""

@@ -41,7 +41,9 @@ class DetectionTime(NamedTuple):
     silent: DurationRange
     """Detection time when the host stops responding."""
     is_held: bool
-    """Whether the agents keep idle connections open, which usually reveals an exit immediately."""
+    """Whether the agents keep idle connections open, which usually lets them notice at once when a
+    server process exits.
+    """
 
     @property
     def overall(self) -> DurationRange:

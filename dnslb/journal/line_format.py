@@ -149,7 +149,10 @@ class LogEntryLine(JournalLine, tag="log"):
     message: str
     fields: dict[str, Any] = {}
     controller: bool = True
-    """Whether the controller logged it in the last step, rather than another part of the daemon."""
+    """Whether the controller logged this entry while handling the preceding event.
+
+    False if another part of the daemon logged it.
+    """
 
 
 class PlanSubmittedLine(JournalLine, tag="plan"):

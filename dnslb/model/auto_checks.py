@@ -338,8 +338,9 @@ _NO_VISITS = AutoCheckSet()
 def checks_before_detection(servers: Sequence[Endpoint], options_path: str = "") -> AutoCheckSet:
     """Return the checks to run for a name whose auto-detection has not finished.
 
-    The TCP checks are already included, so that agents, which fetch the monitor list only
-    periodically, have them when detection finishes.
+    Besides the detection checks, this includes the TCP checks that will be needed afterwards.
+    Agents fetch the monitor list only periodically, so they would otherwise lack those checks when
+    detection finishes.
     """
     if not servers:
         return _NO_VISITS

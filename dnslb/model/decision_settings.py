@@ -112,8 +112,10 @@ class Settings:
     """Reference checks. An agent that fails all of them has a network problem and loses its vote.
     """
     warn_below: int | float = 0
-    """An endpoint failure is a warning if fewer endpoints of its name are up; a float is a
-    fraction.
+    """A failed endpoint raises a warning if fewer than this many endpoints of its load balancer are
+    up.
+
+    A float is a fraction of the endpoints.
     """
     unlisted: str = ""
     """This instance's name if no agent can report because ``agents`` does not list this instance;
@@ -225,8 +227,9 @@ class Settings:
     def provider_of(self, name: str) -> ProviderSettings:
         """Return the provider responsible for a zone or name, or `NO_PROVIDER`.
 
-        The result follows from the configuration alone, without querying a provider. A set of
-        records is never known under both ``name`` and ``name@provider``.
+        The result follows from the configuration alone, without querying a provider. Each record
+        set has exactly one valid spelling: if ``name`` without a suffix belongs to a provider, then
+        ``name@provider`` for that provider gives `NO_PROVIDER`.
         """
         if not self.are_zones_shared_out and "@" not in name:
             return self.providers[0]

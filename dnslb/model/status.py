@@ -61,7 +61,10 @@ class AlertFacts(NamedTuple):
     the alert.
     """
     provider_error: str = ""
-    """The provider's error, verbatim. It is opaque, and only links alerts with the same cause."""
+    """The provider's error message, verbatim.
+
+    It is never parsed, only compared to link alerts that have the same cause.
+    """
 
 
 NO_FACTS = AlertFacts()

@@ -46,8 +46,11 @@ class OwnedRRset:
     Releases before 0.4.0 ignore it.
     """
     proxied: bool | UnsetType = UNSET
-    """True if the name is behind the service's proxy. The service keeps that setting only with the
-    records, so it is needed to restore them. Stored like ``asked_ttl``."""
+    """True if the name is behind the DNS service's proxy; otherwise omitted from the stored state.
+
+    The service loses this setting when the name's records are deleted, so dnslb needs it to restore
+    them. Releases before 0.4.0 ignore it.
+    """
 
     @property
     def newest(self) -> tuple[str, ...]:

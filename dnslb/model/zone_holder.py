@@ -47,7 +47,11 @@ class ProviderIdentity(Protocol):
 def naming_for(
     keepers: Mapping[str, Sequence[ProviderIdentity]], before: Naming, places: Mapping[str, str]
 ) -> Naming:
-    """Return the holder of each zone, given its configured providers and the stored state."""
+    """Return, for each zone, the provider whose names in that zone have no ``@provider`` suffix.
+
+    ``keepers`` has each zone's configured providers. ``before`` and ``places`` come from the stored
+    state.
+    """
     written = (zone for zone in places if not provider_in(zone))
     naming: dict[str, ZoneHolder] = {}
     for zone in sorted({*keepers, *before, *written}, key=lambda zone: (len(zone), zone)):

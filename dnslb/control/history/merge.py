@@ -139,7 +139,11 @@ def merged_events(ours: MemberEvents, theirs: Mapping[str, MemberEvents]) -> lis
 
 
 def _drop_inferred_duplicates(events: Sequence[LogEntry]) -> Iterator[LogEntry]:
-    """Drop each ``elsewhere`` event for which the writer's own ``applied`` event is present."""
+    """Yield the events, without followers' duplicate reports of a DNS change.
+
+    A follower logs the leader's change as an ``elsewhere`` event. That event is dropped if the
+    leader's own ``applied`` event for the same change is present.
+    """
     applied: dict[tuple[str, ...], list[float]] = {}
     for entry in events:
         if entry.kind == "applied":

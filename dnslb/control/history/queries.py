@@ -234,7 +234,7 @@ class _MemberResponses(NamedTuple):
     silent: Mapping[str, str]
     """For each member that did not respond, the reason why, by member id."""
     kept_since: float = math.inf
-    """Start time of the oldest of their journals."""
+    """The earliest time that any of the responding members' journals covers."""
     heard: Sequence[list[messages.Change]] = ()
     """For each member, the changes reported to it by a leader that may no longer be running."""
 

@@ -23,7 +23,10 @@ _TOLERANCE_S = 1.0
 
 OverrideOrPause = Override | Pause
 _Period = tuple[float, float]
-"""The creation and expiry time of an override, which its copies at other providers also have."""
+"""The creation and expiry time of an override.
+
+Copies of the override that other providers inherited have the same pair.
+"""
 
 
 class OverrideExpiry:

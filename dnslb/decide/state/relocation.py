@@ -60,8 +60,10 @@ class RelocatedOwnership:
         return self._store.decisions.settings
 
     def due_marker_reads(self, leads: bool, now: Now) -> list[ReadMarker]:
-        """Return the marker reads that are due; those zones are not touched until ownership is
-        known.
+        """Return the actions that read the ownership markers of zones whose location has changed.
+
+        Until a marker shows whether dnslb still owns the zone's records, nothing else is done in
+        that zone.
         """
         decisions, zones = self._store.decisions, self._zones
         # A dry run need not wait for a commit: it stores nothing and claims no marker.

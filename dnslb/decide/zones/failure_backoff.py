@@ -121,12 +121,17 @@ class RefusalQuarantine:
         # Whether A and AAAA changes are sent separately.
         self._is_split = False
         self._has_accepted = False
-        # The most RRsets per write during a search; None if no search is in progress.
+        # The maximum number of RRsets per write while batches are being halved to find a refused
+        # RRset; None at other times.
         self._at_most: int | None = None
         self._refused: dict[RRsetKey, _RefusedRRset] = {}
         self._blockers: Mapping[RRsetKey, Blocker] = {}
         self._disproved: set[Blocker] = set()
-        """The blockers that a successful write has disproved; their RRsets are sent normally."""
+        """The problems that the readiness check reported, but that a successful write has shown not
+        to exist.
+
+        The RRsets with such a problem are written normally.
+        """
         self._blocked_until_mono: dict[Blocker, float] = {}
 
     def note_blockers(self, blockers: Mapping[RRsetKey, Blocker]) -> None:

@@ -65,7 +65,9 @@ class ClaimedState(NamedTuple):
 
     saved: SavedState
     claim: Claim | None
-    """None until a leader has claimed the state for the first time."""
+    """The leader process and term that may change the state; None until the first leader has
+    claimed it.
+    """
 
     def predates(self, known: ClaimedState) -> bool:
         """Return whether this state is an older version of ``known``, such as a restored backup.

@@ -52,9 +52,11 @@ async def take_backup(
 
 
 async def _why_stale(node: RaftNode, execute: Execute) -> str | None:
-    """Wait until this member has applied every committed entry; return why it could not, or None.
+    """Wait until this member has applied every committed log entry.
 
-    This uses a barrier, which commits after all earlier entries and which every release supports.
+    Returns None on success, and otherwise the reason why its state may be outdated. The wait uses a
+    barrier: an empty log entry that commits after all earlier ones, and that every release
+    supports.
     """
     why = f"no leader with a quorum responded within {CONFIRM_S_MAX:g} s"
     with trio.move_on_after(CONFIRM_S_MAX):

@@ -340,9 +340,11 @@ many seconds to prove that it is still running.
 """
 CLONE_CHECK_S = PROOF_S + ADMISSION_S + 1.0
 RENEWAL_S = 3600.0
-"""How often a member whose log is growing creates a new run id, so that older backups are
-recognized as stale. A more recent backup is indistinguishable from the member if the original never
-runs again.
+"""How often a member creates a new run id while its log is growing.
+
+Backups of its state directory that were made before then lack the new id, so peers recognize them
+as outdated. A newer backup cannot be told apart from the member itself if the original never runs
+again.
 """
 COPIES_MAX = 64
 
@@ -399,7 +401,11 @@ class CloneDetector:
         self._copies: deque[str] = deque(maxlen=COPIES_MAX)
 
     async def run(self) -> None:
-        """Stop waiting for unresponsive voters `ADMISSION_S` after startup or a name conflict."""
+        """Limit the time for which this process waits for voters to confirm that it is not a clone.
+
+        The wait for unresponsive voters ends `ADMISSION_S` after startup, and again `ADMISSION_S`
+        after each report that another process uses this member's id.
+        """
         while True:
             contests = self._contests
             await trio.sleep(ADMISSION_S)
@@ -420,8 +426,9 @@ class CloneDetector:
         return next(filter(None, self._answers.values()), None)
 
     def mark_unreachable(self, peer: str) -> None:
-        """Stop waiting for an unreachable peer's clone check of us; its earlier result still
-        counts.
+        """Stop waiting for an unreachable peer to confirm that this process is not a clone.
+
+        If the peer has already accepted or rejected this process, that result still counts.
         """
         self._answers.setdefault(peer, None)
         self.wake()

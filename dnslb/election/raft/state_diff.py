@@ -62,7 +62,9 @@ class DecisionStep(Struct, frozen=True, array_like=True, forbid_unknown_fields=T
     """
 
     since_wall: float
-    """The wall clock time that identifies the decision on which this diff is based."""
+    """Identifies the stored state that this diff applies to, by the wall-clock time of its last
+    decision.
+    """
     anchor_age_s: float
     """The seconds since the reference time to which all stored ages are relative (the anchor)."""
     episodes: int
@@ -146,7 +148,11 @@ _ROWS = ("base", "withdrawn", "held", "flaps", "lost", "owned", "places", "kept_
 
 
 def diff_decisions(record: RecordDecisions, old: GuardMemory, *, since_wall: float) -> DecisionStep:
-    """Return ``record`` as a diff against ``old``, whose ages are relative to the anchor."""
+    """Return the decisions in ``record`` as a diff against the stored guard state ``old``.
+
+    The ages in ``old`` are measured at a fixed earlier reference time (the anchor), not at the
+    present.
+    """
     new, window = record.guard, record.guard.window
     past_s = _anchor_age_s(old, new)
     named = {lb: n for lb, n in window.base.items() if lb != _OTHERS} if window else {}
