@@ -238,7 +238,10 @@ def is_page_check(monitor: Monitor) -> bool:
 
 
 def detection_result(asked: Endpoint, failure: Reason | None) -> DetectionResult:
-    """Return what a client gets, given why a detection check failed; None if it succeeded."""
+    """Convert the outcome of a detection check into the response that a client would get.
+
+    ``failure`` is the reason why the check failed, or None if it passed.
+    """
     seen = DetectionResult(asked.monitor.protocol, asked.monitor.host)
     if failure is None:
         return seen._replace(status=200)
@@ -287,10 +290,10 @@ def detect_check(seen: Sequence[DetectionResult]) -> AutoCheck | None:
 
 
 def healthy_results(protocol: Protocol, seen: Iterable[DetectionResult]) -> list[DetectionResult]:
-    """Return the results of the servers that count as healthy over ``protocol``.
+    """Return the detection results of the servers that count as healthy over ``protocol``.
 
-    If at least half of the working servers return a page or a redirect, the others are left out:
-    usually they are not configured for the name.
+    If at least half of the working servers return a page or a redirect, only those servers count.
+    The rest usually have no site configured for the name.
     """
     living = [one for one in seen if one.protocol == protocol and one.is_working]
     good = [one for one in living if one.shows_page or one.leads_to]
@@ -312,8 +315,8 @@ def endpoints_of(server: Endpoint, way: AutoCheck, options_path: str = "") -> tu
     expect: tuple[int, ...] = PAGE if way.status == 200 else LIVING
     if way.leads_to:
         expect = (*_ELSEWHERE, *expect)
-    # If the stored status is NOT_FOUND, accept a web server's default page too. Detection stores
-    # that status for servers that had only the default page.
+    # Detection stores the status NOT_FOUND for servers that only ever showed a web server's default
+    # page. For those servers, the default page must count as healthy.
     has_site = way.status != NOT_FOUND
     page = _page_monitor(server.monitor, way.protocol, expect, has_site=has_site)
     options = (options_endpoint(server, way.protocol, options_path),) if options_path else ()
@@ -379,7 +382,8 @@ def with_auto_checks(
     names = Counter(server.address for lb in lbs for server in lb.visits.servers)
     if not names:
         return lbs
-    # options-path doubles a name's requests, so it counts twice.
+    # The check interval of a server depends on how many names it hosts. A name with options-path
+    # sends twice as many requests, so count it twice.
     names.update(one.address for lb in lbs if lb.visits.options_path for one in lb.visits.servers)
     return tuple(
         _expand_cached(lb, ways.get(lb.name), names, made) if lb.visits.servers else lb

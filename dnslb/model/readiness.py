@@ -17,7 +17,9 @@ class Blocker:
     cause: str
     """What is wrong, without a final period. RRsets with equal blockers are reported together."""
     fix: str = ""
-    """What the operator has to do, in the imperative; empty if ``cause`` says that already."""
+    """What the operator has to do, as an instruction; empty if ``cause`` already
+    includes the fix.
+    """
     is_conflict: bool = False
     """Whether the name cannot hold the configured CNAME, so that writing it must not be tried."""
 
@@ -32,7 +34,7 @@ class Caveat:
     text: str
     """What was not tested and how to test it. It names no zone, so that equal ones are grouped."""
     is_warning: bool = False
-    """Whether the setup suggests that the precondition is not met."""
+    """Whether there is evidence that this untested precondition of failover is not met."""
 
 
 class WriteBlocked(ProviderRefusal):

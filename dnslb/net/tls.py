@@ -518,7 +518,11 @@ def is_certificate_rejection(error: ssl.SSLError) -> bool:
 
 
 def describe_early_disconnect() -> str:
-    """Return the message for a TLS client disconnected before any response (RFC 8446 4.4.2.4)."""
+    """Return the error message for when a TLS server disconnects before sending any response.
+
+    In TLS 1.3, this is how a rejected client certificate can appear to the client (RFC 8446
+    4.4.2.4).
+    """
     return "the server disconnected without responding; it may have rejected our certificate"
 
 
