@@ -82,7 +82,10 @@ def describe_override(order: messages.EndpointOverride | messages.StandingOrder,
 
 
 def up_count(state: str, up: int) -> str:
-    """Format how many endpoints of a load balancer are up; "?" where 0 would suggest an outage."""
+    """Format how many endpoints of a load balancer are up.
+
+    If none is up and the state is unknown, return "?", because 0 would suggest an outage.
+    """
     return "?" if state == "unknown" and not up else str(up)
 
 

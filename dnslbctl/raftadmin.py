@@ -172,9 +172,9 @@ def _invoke(command: str, call: cli.Invocation) -> None:
     )
     in_two_steps = command in FUTURES and not call.has("--async")
     if in_two_steps:
-        # The Go raftadmin discards its token before it exits, so no script can use it. A made-up
-        # token and a single request therefore suffice, and leadership cannot change between two
-        # steps.
+        # The Go raftadmin starts an operation and then awaits it by token. It discards that token
+        # before it exits, so no script can use it. So log both steps with a made-up token, but send
+        # a single request; leadership then cannot change between the steps.
         token = to_protobuf_text([("operation_token", quoted(os.urandom(20).hex()))])
         log(f"Response: {token}")
         log(f"Invoking Await({token})")

@@ -85,7 +85,8 @@ def requested_help(argv: Sequence[str]) -> str | None:
         has_flag = any(one.name in ("h", "help") for one in scan_arguments(rest, page.flags))
     else:
         has_flag = any(word in ("-h", "-help", "--help") for word in rest)
-    # After a subcommand, "help" may be the name of a certificate, host or zone.
+    # A "help" after a subcommand that takes names is not a request for help: it may be the name of
+    # a certificate, host or zone.
     has_word = argv[1:2] == ["help"] or (rest[:1] == ["help"] and page.positionals != "names")
     return render(page) if has_flag or (has_word and not argv[0].startswith("-")) else None
 

@@ -184,8 +184,9 @@ class _Locator:
         self._kind, self._token, self._line = next(self._tokens)
 
     def _is_mark(self, marks: str) -> bool:
-        """Return whether the next token is one of ``marks``, or the end of input (so that loops
-        stop).
+        """Return whether the next token is one of the punctuation characters in ``marks``.
+
+        The end of the input also counts, so that a loop that waits for one of them always stops.
         """
         return not self._token or (self._kind == "mark" and self._token in marks)
 

@@ -44,8 +44,8 @@ def alert_lines(
 ) -> list[Line]:
     """Render one alert for the console's details pane.
 
-    `subject` is its display name. `step` is the key that addresses it, with that key's description.
-    `body` is shown between the heading and the next step.
+    `subject` is the alert's display name. `step` is the key to press to act on the alert, with a
+    description of what that key does. `body` is shown between the heading and the next step.
     """
     mark, word, tone = SEVERITIES[row["severity"]]
     lines: list[Line] = [

@@ -283,7 +283,8 @@ def _zone(zone: messages.Zone, status: messages.Status) -> Cell:
         how = "not responding" if lag["silent"] else "lagging"
         text += f"; {lag['server']} {how} for {since(lag['since'], at)}"
     strangers = zone.get("not_serving")
-    # Older daemons omit `not_serving`, so derive it from the text of `unasked`.
+    # Older daemons do not send the `not_serving` field, so extract it from the message in their
+    # `unasked` field.
     if strangers is None:
         strangers = not_serving(zone["unasked"])
     text += "".join(f"; {one}" for one in strangers)

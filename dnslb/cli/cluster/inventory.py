@@ -99,7 +99,8 @@ class ClusterInventory(msgspec.Struct, frozen=True, kw_only=True):
                 "a cluster needs at least one member: run dnslb cluster add before you remove the "
                 "last member"
             )
-        # Keep `voting` non-empty, because members accept reports from agents only if it is.
+        # If the last voting host is removed, let all remaining hosts vote. An empty `voting` would
+        # make the members stop accepting reports from agents.
         voting = tuple(one for one in self.voting if one not in names) or (*members, *agents)
         return msgspec.structs.replace(
             self,

@@ -70,7 +70,10 @@ class Evidence(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class ApplicationCheck:
-    """The requests that reach the application of one name; none if the search failed."""
+    """The result of searching for requests that reach the application behind one DNS name.
+
+    It has no requests if the search failed.
+    """
 
     health: Evidence | None = None
     """The GET request that reached the application, if any. It gives the ``path`` key."""
@@ -80,7 +83,9 @@ class ApplicationCheck:
     It gives the ``options-path`` key.
     """
     may_be_cached: bool = False
-    """Whether a cache could answer ``health``, while there is no ``options`` to bypass it."""
+    """Whether a cache could answer the GET request in ``health``, and no OPTIONS request was found
+    that would bypass the cache.
+    """
     obstacle: Obstacle | None = None
     """Why no suitable GET or OPTIONS request was found, if the reason is known."""
     down: tuple[str, ...] = ()

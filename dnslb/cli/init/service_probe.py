@@ -175,7 +175,8 @@ async def _confirmed(
     if check is _TLS:
         check = replace(check, server_name=name)
     results = await _run(check, addresses, port)
-    # A TLS check would withdraw each server whose certificate this machine does not trust.
+    # Fall back to a plain TCP check if a certificate was rejected. A TLS check would withdraw every
+    # server whose certificate this machine does not trust.
     if check.scheme == "tls" and (rejected := list(filter(_is_certificate_error, results))):
         limitation = (
             f"a TLS handshake failed ({rejected[0].message}), so the check only connects. "

@@ -143,10 +143,11 @@ async def _local_zone_location(name: str, keepers: Sequence[LocalZone]) -> ZoneL
 
 
 async def _with_working_key(name: str, place: ZoneLocation, keys: Sequence[Path]) -> ZoneLocation:
-    """Return ``place`` configured with the first TSIG key that may update the addresses of
+    """Return ``place`` configured with the first of ``keys`` that may update the addresses of
     ``name``.
 
-    Other keys may be meant for ACME or DHCP. Raises `DnslbError` if no key works.
+    Each TSIG key has to be tried, because some may be meant only for ACME or DHCP. Raises
+    `DnslbError` if no key works.
     """
     (server,) = place.servers
     why: DnslbError | None = None

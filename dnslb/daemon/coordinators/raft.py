@@ -129,7 +129,8 @@ class RaftCoordinator(Coordinator):
     async def leave(self, *, clean: bool) -> None:
         """Give up leadership.
 
-        No clean-shutdown mark is needed, because leases expire on their own.
+        ``clean`` is ignored: Raft leases expire on their own, so the next leader needs no record of
+        a clean shutdown.
         """
         await self._member.elector.leave()
         await self._member.watch.check()

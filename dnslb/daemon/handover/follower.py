@@ -26,7 +26,8 @@ TICK_S = 1.0
 RECHECK_S = 15.0
 """The interval at which a former leader probes the provider that it could not reach."""
 INHERIT_S = 30.0
-"""A member that gets the lease within this time of a probe request assumes that it was handed over.
+"""If a member becomes leader within this many seconds of the old leader's probe request, it assumes
+that the leadership was handed over to it.
 """
 
 

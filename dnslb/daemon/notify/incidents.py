@@ -287,7 +287,8 @@ class IncidentLog:
                 problems[key] = worst_severity((severity, problems.get(key, severity)))
         lasting = (self._rows[key] for key in problems if key in self._rows)
         ranked = sorted(lasting, key=lambda row: (SEVERITIES.index(row.severity), row.since_wall))
-        # Several entries with one root cause all hold that cause's alert, so remove the duplicates.
+        # The entries for the effects of one outage all carry the same outage alert, so list that
+        # alert only once.
         told: dict[Key, StatusAlert] = {}
         for row in ranked:
             told.setdefault((row.kind, row.subject), row)

@@ -156,8 +156,9 @@ class AlertNotifier:
     async def _deliver_next(self, logs: Sequence[IncidentLog], deliver: Deliver) -> None:
         """Deliver one due notification, firing incidents before resolved ones.
 
-        After a failure the other incident log goes first, so that a rejected notification does not
-        block it.
+        ``logs`` has the cluster's incidents and this instance's own. If a delivery from one log
+        failed, the other log goes first next time, so that one rejected notification does not block
+        both.
         """
         now = self._clock.now()
         waiting = [(one, message) for one in logs if (message := one.next_message(now))]

@@ -155,8 +155,9 @@ class WriteGate:
     def write_scope(self, token: FencingToken, limit_s: float) -> WriteScope:
         """Return the cancel scope in which to send a write.
 
-        It is cancelled after ``limit_s`` seconds, a safety margin before the lease expires, or when
-        the lease is lost. Enter it right after `refuses` has returned None, and send immediately.
+        The scope is cancelled when ``limit_s`` seconds have passed, when the lease is about to
+        expire, or when the lease is lost. Enter it right after `refuses` has returned None, and
+        send immediately.
         """
         lease = self._lease
         assert lease is not None

@@ -316,8 +316,8 @@ class Rfc2136Provider:
         )
 
     async def caveat(self, zone: str) -> Caveat | None:
-        """Return what a permission check cannot test in ``zone``: whether the server can sign
-        changes.
+        """If ``zone`` uses DNSSEC, return a warning that only a real write can show whether the
+        server can sign changes; otherwise None.
 
         Raises `ProviderError`.
         """

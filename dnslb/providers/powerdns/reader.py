@@ -1,9 +1,11 @@
 """Reads a PowerDNS zone, as a whole or name by name.
 
-PowerDNS fails a request if any record in the response is malformed, so requests for single names
-(``rrset_name``, since 4.7) keep a bad record from blocking the other names. Before 5.0 they omit
-disabled records, which replacing the RRset would then delete. So older servers are read name by
-name only if the whole zone cannot be read, and a search supplies the disabled records.
+PowerDNS fails a request if any record in the response is malformed. Requesting single names
+(``rrset_name``, since PowerDNS 4.7) keeps one bad record from blocking the other names.
+
+Before PowerDNS 5.0, such requests omit disabled records, which a later write to the RRset would
+then delete. So older servers are read name by name only if the whole zone cannot be read, and the
+search API then supplies the disabled records.
 """
 
 from __future__ import annotations

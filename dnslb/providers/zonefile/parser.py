@@ -270,7 +270,8 @@ class _Scan:
         self._flush_text_block(len(text))
 
     def _scan_from(self, position: int) -> int:
-        """Scan from ``position`` through the next entry that needs the slow path; return its end.
+        """Scan entries from ``position`` until just after one that is too complex for the regular
+        expression, and return the offset at which to continue.
 
         This is the hot loop, which runs for every record of a large zone.
         """
@@ -404,7 +405,12 @@ class _Scan:
             )
 
     def _track_ttl(self, own: int | None) -> tuple[int | None, int | None]:
-        """Return the TTLs that a record with the explicit TTL ``own`` inherits and passes on."""
+        """Track TTL inheritance for one record, whose explicit TTL is ``own`` (None if it has
+        none).
+
+        Returns the record's ``borrowed_ttl`` and ``stated_ttl``: the TTL that it inherits, and the
+        TTL that it passes on to later records.
+        """
         if not self.may_borrow:
             return None, DEFAULT_TTL
         if own is None:

@@ -258,7 +258,10 @@ class ZoneFileProvider:
         return await self._in_thread(lambda: self._read(zone, names, cname_names(configured), wall))
 
     async def rehearse(self, zone: str, names: Collection[str]) -> str:
-        """Return the success message for ``dnslb check provider``; `read` has done the checks."""
+        """Return the message for ``dnslb check provider`` that the zone file can be replaced.
+
+        Nothing is tested here, because `read` has already checked the permissions.
+        """
         await trio.lowlevel.checkpoint()
         return f"dnslb has permission to replace {self._path(zone)}"
 
@@ -557,8 +560,9 @@ class ZoneFileProvider:
         return (disk.signature_of(self._path(zone)), *included), then
 
     def _watched_signatures(self, zone: str) -> tuple[Signatures, Signatures | None]:
-        """Return the signatures for `ZoneFileWatcher`; a file counts as changed until
-        it is read.
+        """Return a zone's file metadata for `ZoneFileWatcher`, like `_file_signatures`.
+
+        An externally edited file keeps counting as changed until the controller has read the zone.
         """
         now, then = self._file_signatures(zone)
         return now, None if now and zone in self._unread else then
@@ -625,7 +629,11 @@ class ZoneFileProvider:
         return tried.blockers
 
     def _apply_plan(self, plan: Plan, wall: float) -> _CachedFile:
-        """Return the zone text with ``plan`` applied, with the snapshot of the file it replaces."""
+        """Apply ``plan`` to the zone's text in memory.
+
+        The result has the new text, but the snapshot of the old file on disk, which it is to
+        replace.
+        """
         path = str(self._path(plan.zone))
         known = self._load(plan.zone, frozenset(c.key.name for c in plan.changes), wall)
         revised = apply_plan(known.text, plan, path, self._versions.newest_serial(plan.zone))

@@ -29,7 +29,7 @@ class ReloadMarker(NamedTuple):
 
     @classmethod
     def at(cls, wall: float) -> ReloadMarker:
-        """Return the marker for a write at this time."""
+        """Return the reload test's TXT record for a write at the Unix time ``wall``."""
         return cls(f"{_PREFIX}{datetime.fromtimestamp(wall, UTC):%Y-%m-%dT%H:%M:%SZ}", wall // 1)
 
 

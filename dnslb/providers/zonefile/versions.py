@@ -41,8 +41,8 @@ class _Version(NamedTuple):
     first: int | None = None
     """The serial that the file had when dnslb first read it."""
     lifted: Sequence[str] = ()
-    """The limits of `named` that the file has exceeded in the past; see
-    `edit.limits_no_longer_exceeded`.
+    """The default limits of `named` that the file has exceeded in the past, and that its name
+    server therefore evidently does not enforce.
     """
 
 
@@ -160,7 +160,9 @@ class ZoneVersionStore:
 KIND = "serial-not-raised"
 LOOK_S = 5.0
 GRACE_S = 12.0
-"""The delay before alerting. The next write increments the serial, and usually comes sooner."""
+"""How long to wait before alerting that a zone file changed without a higher serial. dnslb's next
+write raises the serial, and usually comes sooner.
+"""
 
 
 class StaleSerialMonitor:

@@ -191,8 +191,9 @@ class EtcdV3:
                 try:
                     await self._watch(url, keys)
                 except EtcdResponseTooLarge:
-                    # We cannot tell which keys changed. The next watch starts after the oversized
-                    # message and causes all keys to be re-read.
+                    # A watch message was too large to read, so it is unknown which keys changed.
+                    # Start a new watch, which begins after that message and causes all keys to be
+                    # read again.
                     await trio.sleep(AGAIN_S)
         finally:
             self._told.clear()

@@ -33,7 +33,9 @@ The concurrency limit is halved when that count reaches `LATE_MAX`. The reductio
 hanging servers from throttling the checks of all others.
 """
 FORGETTING = 1.0001
-"""The factor by which an endpoint's baseline latency grows with each slower response."""
+"""An endpoint's baseline latency is its fastest response, multiplied by this factor for each slower
+response since. An old best time is thus slowly forgotten.
+"""
 
 Place = tuple[str, int]
 

@@ -50,7 +50,10 @@ class Cadence:
         self.next_at = origin_at
 
     def take(self, now: float) -> int:
-        """Consume all slots that are due by ``now``; return how many were skipped (all but one)."""
+        """Advance the schedule past ``now``.
+
+        One check covers all that were due; return how many others are skipped.
+        """
         if now < self.next_at:
             return 0
         next_at = self._origin_at + (self._slot + 1) * self._interval_s
@@ -140,10 +143,11 @@ brief blip is ignored.
 SLOW = 3.0
 """A check counts as slow once it takes this many times as long as the previous one."""
 RELOADS = 3
-"""The number of timeouts for which a healthy endpoint may accept a connection but not respond.
+"""A healthy endpoint that accepts the connection gets this many times the check's timeout to
+respond.
 
-gunicorn behaves this way while it reloads an application: clients wait, and are then served. Until
-then it cannot be told apart from a hung server.
+While gunicorn reloads an application, it accepts connections and serves them only later. Until it
+does, it cannot be told apart from a hung server.
 """
 RELOADS_S_MAX = 3.0
 """The longest time that a healthy endpoint may accept a connection without responding (see
@@ -416,7 +420,10 @@ class Probe:
         return self.began_at + after_s if after_s < self.monitor.timeout_s else NEVER
 
     def explain(self, why: Reason, explanation: str | Reason) -> bool:
-        """Extend or replace the reason if it is still ``why``; return whether it is."""
+        """Add a diagnosed cause to the failure reason ``why``, or replace that reason with it.
+
+        Returns False, and changes nothing, if ``why`` is no longer the monitor's current reason.
+        """
         if self.reason != why:
             return False
         if isinstance(explanation, str):

@@ -94,7 +94,9 @@ class OriginTracker:
 
 
 def _settle(history: _History, sign: OriginSign, now: float) -> OriginNote | None:
-    """Return the note for a sign that has come at least twice in a row."""
+    """Return the conclusion about what answers a check, given a hint (``sign``) that was seen at
+    least twice in a row. None means the application.
+    """
     if sign != "file":
         history.was_dynamic = sign == "none"
         return None if sign == "none" else sign

@@ -162,8 +162,8 @@ def _scheme(secure: bool) -> str:
 def _origin(monitor: Monitor) -> tuple[str, str, int]:
     """Return the scheme, host and port of the request as the server sees them.
 
-    With a configured Host header, this port may differ from the one connected to. A redirect to the
-    same origin must then go to the monitor's port again.
+    If the monitor sets a Host header, the port in that header may differ from the port that the
+    check connects to. A redirect to this origin must still be sent to the monitor's own port.
     """
     if monitor.host_header is None:
         return monitor.protocol, monitor.host, monitor.port

@@ -111,7 +111,7 @@ async def _log_in(connection: Connection, state: ServerState) -> CheckResult:
             state.has_sent_login = True
             await connection.send(_packet(number + 1, _LOGIN))
         elif kind == _AUTH_SWITCH and state.has_sent_login:
-            await connection.send(_packet(number + 1, b""))  # the empty password
+            await connection.send(_packet(number + 1, b""))  # send an empty password
         elif kind == _OK and state.has_sent_login:
             await connection.send(_packet(0, _QUIT))
             return SUCCESS

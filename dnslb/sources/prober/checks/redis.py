@@ -60,7 +60,7 @@ def _failure(line: bytes) -> CheckFailed:
     if (error := _ERROR.match(line)) is None:
         return unexpected("Redis")
     code = error[1].decode()
-    if error[1] in _LOGIN_ERRORS:  # the role is unknown, which is not the same as wrong
+    if error[1] in _LOGIN_ERRORS:  # without a login the role is unknown, not wrong
         return CheckFailed(
             not_checked(f"Redis refuses to report its role ({code}); check the password setting")
         )

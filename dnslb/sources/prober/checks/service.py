@@ -34,7 +34,9 @@ class ServerState:
     """What the checks of one service on one address and port remember."""
 
     has_completed: bool = False
-    """Whether an exchange has ever succeeded."""
+    """Whether a check has ever completed the service's protocol with this server, rather than only
+    connecting.
+    """
     refused_at: float = -math.inf
     """When the server last refused a login, on trio's clock."""
     unfinished: Connection | None = None
