@@ -505,7 +505,7 @@ class Effect(TypedDict):
     several.
     """
     warns: NotRequired[bool]
-    """Whether the line is a warning."""
+    """Whether this line of a command preview is a warning."""
     lists: NotRequired[bool]
     """Whether this preview line is the list of endpoints or names that the previous line applies
     to.

@@ -176,7 +176,10 @@ class ChangeHistory:
         return [] if here is None else here.applying.pop(plan.id, [])
 
     def record_superseded(self, plan: Plan) -> None:
-        """Discard a plan that was not sent; the next plan lists what is still needed."""
+        """Forget the changes of a plan that was cancelled before it was sent.
+
+        Changes that are still needed reappear with the zone's next plan.
+        """
         if self._pop_in_flight(plan):
             self.revision += 1
 

@@ -36,9 +36,10 @@ from dnslb.model.status import (
 )
 
 _STATUS_INTERVAL_S = 0.2
-"""The minimum time between two statuses when there are more than `FEW_NAMES` names.
+"""The minimum time between two status updates when there are more than `FEW_NAMES` names.
 
-A command, or a change of the configuration, the lease or the startup gate, is shown at once.
+An update is still published at once after an operator command, a change of the configuration or the
+lease, and when writes become blocked or unblocked while waiting for the agents.
 """
 _MANY_CHANGES, _LONG_APART_S = 2000, 0.5
 _FEW_CHANGES = 250

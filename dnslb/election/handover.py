@@ -55,7 +55,7 @@ class HandoverPolicy:
         """The time of the last handover attempt to each other member."""
 
     def record_failure(self, provider: str, round_began_mono: float) -> None:
-        """Record a round in which no call to the provider succeeded."""
+        """Record a round of probes in which no call to the DNS provider succeeded."""
         self.outages.setdefault(provider, ProviderOutage(round_began_mono)).rounds += 1
 
     def record_success(self, provider: str, mono: float) -> None:

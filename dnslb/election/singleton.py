@@ -190,7 +190,11 @@ class SlotFile:
     # -------------------------------------------------------------------------------- in place
 
     def _open_if_unchanged(self) -> int | None:
-        """Open the file for writing, or return None if it is not the one that we last used."""
+        """Open the state file for writing and return its descriptor.
+
+        Returns None if the file was replaced, modified or hard-linked since this process last used
+        it.
+        """
         if self._ours is None:
             return None
         try:

@@ -35,7 +35,10 @@ class HeaderLine(JournalLine, tag="began"):
     version: str
     wall: float
     first: bool = False
-    """Whether this is the process's first file, which depends on no earlier state."""
+    """Whether this is the first journal file that the process wrote.
+
+    Such a file needs no state from earlier files.
+    """
     gap: bool = False
     """Whether steps are missing between the previous file and this one."""
     jumped_s: float = 0.0

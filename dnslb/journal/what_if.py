@@ -157,7 +157,8 @@ class _WhatIfRun:
     def add(self, line: AnyLine, event: Event | None) -> None:
         match line:
             case HeaderLine(first=first, gap=gap):
-                # Decisions made during a gap are unknown, so treat a gap like a restart.
+                # The decisions made during a gap in the journal are unknown, so treat a gap like a
+                # restart.
                 self._starts |= first or gap
                 self._repeats, self._is_behind = not first, first and self._has_members
             case CorruptionMarker():

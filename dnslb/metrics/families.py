@@ -122,8 +122,9 @@ LB_STATES: tuple[LoadBalancerState, ...] = ("healthy", "degraded", "down", "unkn
 CHANGE_STATES: tuple[ChangeState, ...] = ("pending", "held", "applying")
 DNS_ERRORS = ("read_failures", "write_failures")
 OTHER_ERRORS = ("commit_failures", "frozen")
-"""The error counters in `Status.counters`, where a key ``name:LABEL`` holds the total for one
-label.
+"""The names of the error counters in `Status.counters`.
+
+A counter can be split by label; each part then has the key ``name:LABEL``.
 """
 
 

@@ -30,7 +30,10 @@ class ProbeTarget:
     failing_s: float | None = None
     """How long the leader has failed to reach the provider; None if it reaches it."""
     calls: int = 1
-    """The number of API calls that the last read took, used to charge a probe to the rate limit."""
+    """The number of API calls that the last read of this zone took.
+
+    A probe counts as this many calls against the provider's rate limit.
+    """
 
 
 @dataclass(frozen=True, slots=True)

@@ -46,7 +46,10 @@ class Takeover:
     runs: frozenset[str] | None = None
     """The nonces of a single instance's current and recent runs; see `Lease.runs`."""
     names: tuple[str, ...] = ()
-    """The names that we manage in the zone. The marker lists as many as fit."""
+    """The DNS names that dnslb manages in the zone.
+
+    The ownership marker lists as many of them as fit.
+    """
 
 
 def next_run_nonce(runs: Sequence[str], random_text: str) -> str:

@@ -66,9 +66,11 @@ class Pause:
 
 
 def covering_scopes(provider: str, *names: str | None) -> list[str]:
-    """Return every pause scope that covers the given zones or names at ``provider``.
+    """Return the scopes under which a pause would apply to the given zones or names at
+    ``provider``.
 
-    The global scope comes first, followed by those of ``names`` in the given order.
+    The global scope comes first. It is followed by each of ``names``, in every spelling that an
+    operator can use for it.
     """
     return [ANY_SCOPE, *(said for name in names if name for said in name_spellings(name, provider))]
 

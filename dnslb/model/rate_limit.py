@@ -52,7 +52,11 @@ class CallLimits:
     """The API calls per added, changed or removed record; 0 if one call changes them all."""
 
     def write_cost(self, read_calls: int, records: int) -> Cost:
-        """Return the cost of changing ``records`` in a zone that takes ``read_calls`` to read."""
+        """Return the rate limit cost of a write that changes ``records`` records.
+
+        A write also reads the zone, and ``read_calls`` is the number of API calls that one read
+        takes.
+        """
         changing = max(1, self.calls_per_record * records)
         return Cost(self.reads_per_write * read_calls + changing, writes=1)
 

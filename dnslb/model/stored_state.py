@@ -184,7 +184,9 @@ class RecordDecisions:
 
 @dataclass(frozen=True, slots=True)
 class ActivateConfig:
-    """A state change that makes the given configuration the active one."""
+    """A state change that sets the cluster's active configuration: the one under which DNS may be
+    changed without approval.
+    """
 
     precedent: ConfigDigests
 

@@ -7,9 +7,10 @@ import socket
 
 
 def is_local_address(address: str) -> bool:
-    """Return whether ``address`` is local, using a route lookup that sends no packets.
+    """Return whether ``address`` belongs to this host, using a route lookup that sends no packets.
 
-    Trying to bind to it would prove nothing if `ip_nonlocal_bind` is set.
+    Binding a socket to the address would be no test, because that always succeeds if
+    `ip_nonlocal_bind` is set.
     """
     if ipaddress.ip_address(address).is_loopback:
         return True

@@ -166,7 +166,7 @@ class SharedPort:
             )
             return None
         if not received:
-            return None  # The client sent nothing, as in a TCP health check.
+            return None  # The client closed without sending data, as a TCP health check does.
         if received == PREFACE:
             self._on_refused(RejectionReason.HTTP2, peer, _NO_HTTP2)
             return None

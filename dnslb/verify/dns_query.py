@@ -172,9 +172,11 @@ class TsigKeyPolicy:
         return self._key() is not None
 
     def key_for(self, place: SocketAddress, *, owner: bool) -> Signer | None:
-        """Return the key to sign a query to this server with, if any.
+        """Return the TSIG key with which to sign a query to the server at ``place``, or None to
+        send it unsigned.
 
-        ``owner`` marks the key's own server.
+        ``owner`` is true for the primary server, which the key belongs to and which always gets
+        signed queries.
         """
         key = self._key()
         if key is None or owner:
@@ -269,7 +271,8 @@ class DnsQueryClient:
         limiter = self._servers.get(place)
         if limiter is None:
             limiter = self._servers[place] = trio.CapacityLimiter(SERVER_SOCKETS_MAX)
-        # Take the per-server limit first, so that a slow server cannot exhaust the global one.
+        # Acquire the per-server socket limit before the global one, so that queries waiting for a
+        # slow server do not hold global slots.
         async with limiter, self._sockets:
             try:
                 with trio.fail_after(limit_s):

@@ -12,7 +12,10 @@ from dnslb.model.records import RRsetKey
 from dnslb.model.status import NOT_READY, StatusAlert
 
 CAUSES_MAX = 10
-"""The maximum number of causes listed per zone; each of thousands of names may have its own."""
+"""The maximum number of failover problems that get an alert per zone.
+
+Without a limit, each of thousands of names could raise its own alert.
+"""
 _RECHECK = "run dnslbctl sync to check again"
 
 

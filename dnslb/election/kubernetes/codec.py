@@ -281,7 +281,10 @@ class WatchEvent(NamedTuple):
     """One decoded event of a watch stream."""
 
     shown: bool
-    """Whether the event reports the object's state; False for bookmarks and expired versions."""
+    """Whether this watch event carries the object's state.
+
+    False for a bookmark event, and for the error that the resource version has expired.
+    """
     present: KubernetesObject | None
     """The object after the event, or None if it was deleted or the event carries no state."""
     version: str

@@ -42,7 +42,9 @@ gzip's window.
 
 
 class Claim(NamedTuple):
-    """Identifies who may change the state: one process, during one term of one Lease."""
+    """Identifies the leader that may change the stored state: one process, during one term of one
+    Lease.
+    """
 
     lease_uid: str
     term: int
@@ -61,7 +63,9 @@ class Claim(NamedTuple):
 
 
 class ClaimedState(NamedTuple):
-    """The content of the ConfigMap: the stored state and the claim under which it was written."""
+    """The content of the ConfigMap: the stored state, and the identity (`Claim`) of the leader that
+    wrote it.
+    """
 
     saved: SavedState
     claim: Claim | None

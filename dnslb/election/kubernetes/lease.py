@@ -144,7 +144,9 @@ class LeaseTiming:
 
 @dataclass(frozen=True, slots=True)
 class LeaseTenure:
-    """This instance's right to write, as holder of the Lease ``uid`` in ``term``."""
+    """This instance's right to write DNS, as the holder of the Lease object ``uid`` during
+    ``term``.
+    """
 
     uid: str
     term: int

@@ -68,7 +68,7 @@ def enable_peer_tls_step(member_id: str, address: str) -> str:
 
 
 def check_member_step(member_id: str) -> str:
-    """Return the next step for an unreachable member."""
+    """Return the advice to the operator for an alert about an unreachable member."""
     return f"check that {member_id} is running, and that the other members can reach its Raft port"
 
 

@@ -30,8 +30,9 @@ LACKING_S = 5.0
 A newly elected leader normally gets its lease sooner.
 """
 LEASE_WAIT_S_MAX = 3.0
-"""How long a command waits for a new leader's lease, which starts only after the previous leader's
-has expired.
+"""How long an operator command waits for a newly elected leader to get its lease.
+
+The new lease starts only after the previous leader's lease has expired.
 """
 
 

@@ -92,7 +92,11 @@ PROFILES = {"lan": LAN, "wan": WAN}
 
 
 ROUNDS_MAX = 256
-"""The number of rounds remembered. Forgetting a round is safe: it can only shorten the lease."""
+"""The number of recent heartbeats that the leader remembers.
+
+A late acknowledgement of an older heartbeat is ignored. That is safe, because it can only shorten
+the lease.
+"""
 
 
 class HeartbeatRound(Struct, frozen=True):

@@ -24,4 +24,4 @@ async def wait_turn(records: int) -> None:
     line = _LINE.get(trio.Lock())
     _LINE.set(line)
     async with line:
-        pass  # Releasing the lock lets the next caller run in the next loop iteration.
+        pass  # Passing through the lock admits one caller per event loop iteration.

@@ -155,8 +155,9 @@ class ClientState:
 
     @contextlib.contextmanager
     def idling(self, limit_s: float) -> Iterator[trio.CancelScope]:
-        """Mark the connection as idle, and thus safe to close; `end_idle` cancels the yielded
-        scope.
+        """Mark the connection as idle while the context is active, so that the server may close it.
+
+        The yielded scope is cancelled after ``limit_s`` seconds, or when `end_idle` is called.
         """
         now = mono_s()
         with trio.CancelScope(deadline=now + limit_s) as scope:
@@ -272,7 +273,8 @@ READ_BYTES = 64 * 1024
 class Disconnected(Exception):
     """The client disconnected or is too slow, so no response can be sent.
 
-    The event is counted and reported only if the exception has a message.
+    If the exception has a message, the server counts and reports the disconnect. Without one, it is
+    ignored.
     """
 
 
