@@ -47,7 +47,7 @@ class EndpointFailure(NamedTuple):
     name: str
     """The name of the load balancer."""
     endpoint: str
-    """The endpoint as configured; "" if the failure concerns all of its endpoints."""
+    """The endpoint as configured; "" if the failure concerns all endpoints of the load balancer."""
     sentence: str
 
     def __str__(self) -> str:
@@ -63,7 +63,9 @@ class EndpointCheckSummary(NamedTuple):
     total: int
     """The number of endpoints, excluding exec checks, which are never run here."""
     origins: tuple[tuple[str, OriginNote, str], ...] = ()
-    """The checks that pass without reaching the application: load balancer, note and sentence."""
+    """The checks that pass without reaching the application, each as (load balancer, kind of
+    finding, message).
+    """
     notices: tuple[EndpointFailure, ...] = ()
     """Warnings about TCP and service checks that pass."""
 
@@ -137,7 +139,8 @@ async def check_endpoints_once(loadbalancers: Sequence[LoadBalancer]) -> Endpoin
     limit = trio.CapacityLimiter(AT_ONCE_MAX)
 
     async def attempt(name: str, monitor: Monitor, keeper: _NoConnectionReuse) -> None:
-        # An OPTIONS check is listed only after detection, and follows no redirect.
+        # An OPTIONS check is not in the monitor list until auto-detection has chosen it. It needs
+        # no names, because they only matter for redirects, which it never follows.
         names = () if is_options_check(monitor) else listed.names_of(listed.index_of[monitor])
         async with limit:
             context = CheckContext(trust, names, keeper)

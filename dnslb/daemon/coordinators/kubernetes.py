@@ -132,8 +132,8 @@ class KubernetesCoordinator(Coordinator):
     async def leave(self, *, clean: bool) -> None:
         """Release the Lease.
 
-        No clean-shutdown mark is needed, because the Lease is only released when no write is in
-        progress.
+        ``clean`` is ignored: the Lease is only released when no write is in progress, so the next
+        leader needs no separate record of a clean shutdown.
         """
         await self._elector.leave()
 

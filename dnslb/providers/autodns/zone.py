@@ -147,10 +147,11 @@ def domainsafe_blocker(zone: str) -> Blocker:
 
 
 def _stable_timestamp(updated: str, date: str) -> str:
-    """Return the timestamp ``updated`` if it is at least `SETTLED_S` older than ``date``, else "".
+    """Return a zone's modification time ``updated``, or "" if it is too recent to detect changes
+    with.
 
-    Both come from AutoDNS's clocks in whole seconds, so a more recent timestamp could be shared by
-    a later change.
+    AutoDNS reports whole seconds, so a second change could get the same timestamp. ``updated`` must
+    therefore be at least `SETTLED_S` older than ``date``, the time of AutoDNS's response.
     """
     try:
         passed_s = parsedate_to_datetime(date) - datetime.fromisoformat(updated)

@@ -83,7 +83,9 @@ class ZoneCache:
         return None if view is None or not names <= view.names or view.token != token else view
 
     def snapshot_for_scan(self, zone: str, names: frozenset[str]) -> ZoneSnapshot | None:
-        """Return the cached snapshot if it covers ``names`` and polling is current, else None."""
+        """Return the zone's cached snapshot, or None if it lacks some of ``names`` or if AutoDNS
+        has not been polled for changes recently.
+        """
         view = self._known.get(zone)
         if not self._is_watching or view is None or not names <= view.names:
             return None

@@ -230,7 +230,11 @@ class Rfc2136Provider:
         )
 
     async def _denied_of(self, zone: str, keys: Collection[RRsetKey]) -> dict[RRsetKey, Blocker]:
-        """Return the ``keys`` that we may not change; the last known result if probing fails."""
+        """Return those RRsets in ``keys`` that the server does not allow dnslb to change, each with
+        the reason.
+
+        If the server cannot be probed, return the last known result.
+        """
         marked = self._fence is not None
         try:
             self._denied[zone] = await denied_rrsets(self._link, zone, sorted(keys), marked=marked)
@@ -331,7 +335,9 @@ class Rfc2136Provider:
 
     @property
     def signer(self) -> Signer | None:
-        """The TSIG signer, for other queries to this server: the key may select the view."""
+        """The TSIG signer. Other queries to this server need it too, because the key may determine
+        which view the server answers from.
+        """
         return self._link.signer
 
     @property
@@ -373,9 +379,10 @@ class PreparedUpdate:
         self._has_place = False
 
     async def prepare(self) -> None:
-        """Acquire an update slot and a connection, and sign the messages.
+        """Wait until the limit on concurrent updates allows another, take a connection, and sign
+        the update messages.
 
-        Called by the provider.
+        Only the provider calls this method.
         """
         updates = self._build_updates(self._plan.changes)
         try:
@@ -471,10 +478,12 @@ class PreparedUpdate:
         return update
 
     async def _ttl_limit(self, checkout: ConnectionCheckout) -> tuple[int | None, tuple[str, ...]]:
-        """Return the limit to which the server silently lowered our TTLs, if any, and notices.
+        """Detect whether the server silently lowered the TTLs in this update.
 
-        The RRset with the highest new TTL is read back. An unchanged TTL may come from a lagging
-        signed copy of the zone, so it is trusted only if it persists.
+        Returns the server's TTL limit (None if it has none), and notices for the operator. The
+        RRset with the highest new TTL is read back. If it still has its old TTL, the response may
+        come from a signed copy of the zone that lags behind, so the query is repeated before that
+        TTL is believed.
         """
         changes = [c for c in self._plan.changes if c.after and _ttl_before(c) != c.after.ttl]
         if not changes:
@@ -569,7 +578,7 @@ class PreparedUpdate:
             if await denied_rrsets(self._link, self._plan.zone, keys, marked=False):
                 return  # The cause is a missing permission, not the underscore.
         except ProviderError:
-            return  # The caller reports the refusal itself.
+            return  # The cause is unknown, so let the caller report the plain refusal.
         raise invalid_hostname_error(self._link.server, self._plan.zone, odd)
 
     async def _raise_conflict(self, rcode: dns.rcode.Rcode) -> NoReturn:

@@ -97,7 +97,7 @@ class NotAuthoritative:
     """An SOA lookup result: the server is not authoritative for the name."""
 
     cut: str | None
-    """The name at which it is delegated, if the server knows that."""
+    """The delegation point at or above the queried name, if the server knows of one."""
 
 
 class AliasedName:
@@ -424,7 +424,9 @@ class PrimaryZoneReader:
     async def _drop_if_synthesized(
         self, zone: str, prerequisite: Prerequisite, observed: ObservedRecords
     ) -> bool:
-        """Drop a result that came from a wildcard or another zone; return True if dropped."""
+        """Discard a query result whose records are not in the zone, because they came from a
+        wildcard or from another zone. Return whether the result was discarded.
+        """
         if not prerequisite.rdatas or not await self.prerequisites_hold(
             zone, [Prerequisite(prerequisite.name, prerequisite.rtype)]
         ):

@@ -85,7 +85,11 @@ class PowerDnsService:
         return self
 
     async def _id_of(self, zone: str, *ages_s_max: float) -> str:
-        """Return the zone's API id, trying cached zone lists of each maximum age in turn."""
+        """Return the zone's id in the PowerDNS API, from the cached list of zones.
+
+        Each of ``ages_s_max`` is one attempt, and gives the oldest list that the attempt accepts; 0
+        forces a new request.
+        """
         for age_s_max in ages_s_max:
             zone_id = (await self.zones.get(age_s_max)).get(zone)
             if zone_id is not None:

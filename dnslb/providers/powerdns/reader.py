@@ -170,7 +170,11 @@ class PowerDnsZoneReader:
     async def _add_disabled_records(
         self, name: str, rrsets: tuple[ApiRRset, ...]
     ) -> tuple[ApiRRset, ...]:
-        """Add the disabled records at ``name`` to ``rrsets``; block the name if that fails."""
+        """Return ``rrsets`` with the disabled records at ``name`` added.
+
+        If PowerDNS cannot list those records, mark the name as not writable and return ``rrsets``
+        unchanged.
+        """
         found = await unless_malformed(self._api.search(self._id, name))
         enabled = {(one.type, one.content) for one in found or () if not one.disabled}
         if found is None or enabled != {(one.type, c) for one in rrsets for c in one.enabled}:

@@ -63,7 +63,9 @@ async def _check_signing(api: PowerDnsApi, zone: ApiZone, settings_age_s_max: fl
     name = normalize_name(zone.name)
     metadata = await api.metadata(zone)
     if metadata is None:
-        # Without metadata, stored RRSIGs reveal a presigned zone: PowerDNS never stores its own.
+        # The zone's metadata is unavailable, so look for stored RRSIG records instead. PowerDNS
+        # never stores the signatures that it makes itself, so such records mean that the zone is
+        # presigned.
         is_presigned = any(one.type == "RRSIG" and one.enabled for one in zone.rrsets)
     else:
         is_presigned = metadata.get("PRESIGNED") == "1"
@@ -126,7 +128,11 @@ def _variants(zones: Mapping[str, str], zone: str) -> dict[str, str]:
 async def _read_variant(
     api: PowerDnsApi, zone_id: str, variant: str, names: Collection[str]
 ) -> list[ApiRRset]:
-    """Return the variant's RRsets, at least those at ``names``; none if it has been deleted."""
+    """Return the RRsets of a zone variant (a PowerDNS view's copy of the zone), including at least
+    those at ``names``.
+
+    Returns an empty list if the variant has been deleted.
+    """
     try:
         if len(names) > NAMES_MAX and (whole := await unless_malformed(api.zone(zone_id, variant))):
             return list(whole.rrsets)

@@ -137,10 +137,11 @@ def serial_of(zone: ZoneText) -> int | None:
 
 
 def apply_plan(zone: ZoneText, plan: Plan, place: str, above: int | None = None) -> ZoneText:
-    """Return the zone text with ``plan`` applied and a new serial, newer than ``above`` too.
+    """Return the zone text with ``plan`` applied and the serial raised.
 
-    ``place`` is the file's path, for messages. Raises `ProviderConflict` if the file differs from
-    what the plan expects, and `ProviderRefusal` if unmanaged text would have to change.
+    The new serial is also newer than ``above``, if that is given. ``place`` is the file's path, for
+    messages. Raises `ProviderConflict` if the file differs from what the plan expects, and
+    `ProviderRefusal` if unmanaged text would have to change.
     """
     editor = ZoneTextEditor(zone, {change.key.name for change in plan.changes}, place)
     plan.check(editor.names)
@@ -396,9 +397,9 @@ class _LineEdits:
                     owner = entry.owner
                 ttl = ttl if entry.stated_ttl is None else entry.stated_ttl
             touched = i in self.instead or i in self.after
-            # Stop at the first unedited entry that inherits neither its owner name nor a changed
-            # TTL. A block of unmanaged text that follows one of our records always starts with an
-            # explicit owner.
+            # Stop at the first entry that the edit cannot affect: it is unedited, has its own owner
+            # name, and does not inherit a changed TTL. Blocks of unmanaged text qualify, because a
+            # block that follows one of our records always starts with an explicit owner.
             states_owner = entries[i].kind != "gap" and not entries[i].inherits_owner
             knows_ttl = i > self._ttl_from or entries[i].stated_ttl is not None
             knows_ttl = knows_ttl or entries[i].borrowed_ttl == ttl
@@ -540,10 +541,11 @@ def limits_no_longer_exceeded(plan: Plan) -> frozenset[str]:
 
 
 def with_limit_comments(revised: ZoneText, plan: Plan) -> ZoneText:
-    """Append a comment to the file if ``plan`` removes the last records that exceed a BIND limit.
+    """Append a comment to the file if ``plan`` removes the last records that exceed a default limit
+    of BIND, such as ``check-names``.
 
-    Those records showed that the server does not enforce the limit. The comment preserves that
-    fact, so that a withdrawn address can be published again.
+    Those records were the only evidence that this server does not enforce the limit. The comment
+    preserves that evidence, so that dnslb can publish a withdrawn address again.
     """
     gone = limits_no_longer_exceeded(plan)
     if gone:

@@ -19,10 +19,12 @@ INCLUDES_DEEP_MAX = 8
 TTL_MAX = 2**31 - 1
 ADDRESS_TYPES = ("A", "AAAA")
 NO_TTL = -1
-"""A value of `ZoneFileEntry.borrowed_ttl`: no earlier record has a TTL to inherit."""
+"""The value of `ZoneFileEntry.borrowed_ttl` for a record that states no TTL and has no earlier
+record to inherit one from.
+"""
 DEFAULT_TTL = -2
-"""A value of `ZoneFileEntry.stated_ttl`: a $TTL directive is in effect, so later
-records use that.
+"""The value of `ZoneFileEntry.stated_ttl` if later records take their TTL from a $TTL directive
+rather than from this entry.
 """
 
 _CUT_TYPES = frozenset({"NS", "DNAME"})
@@ -92,7 +94,9 @@ class ZoneFileEntry(NamedTuple):
 
     text: str
     kind: Literal["record", "others", "gap"]
-    """"others" is a block with unparsed records; "gap" is a block without any record."""
+    """What the entry holds: one parsed "record", a block of "others" that are not parsed, or a
+    "gap" without any record.
+    """
     owner: str = ""
     """The owner name, in lower case and without a trailing dot."""
     rtype: str = ""
@@ -170,7 +174,10 @@ def parse_all(text: str, zone: str, place: str, include: Include | None = None) 
 def owners_and_types(
     text: str, zone: str, place: str, names: Collection[str], include: Include
 ) -> set[tuple[str, str]]:
-    """Return the name and type of every record; of those from $GENERATE, only at ``names``."""
+    """Return the name and type of every record in a zone file.
+
+    Records that $GENERATE produces are included only if they are at one of ``names``.
+    """
     scan = _OwnerScan(zone, frozenset(names), place, include)
     scan.read(text)
     return scan.owners | {(record.owner, record.rtype) for record in scan.made}
@@ -344,7 +351,11 @@ class _Scan:
     # ------------------------------------------------------------------------- single entries
 
     def _add_record(self, start: int, end: int, ttl: str | None, rtype: str, data: int) -> None:
-        """Process a record that may be relevant. ``data`` is the offset after its type."""
+        """Process a record that may matter to dnslb, such as an SOA, a delegation or a record at a
+        requested name.
+
+        ``data`` is the offset in the text at which the record's data begins.
+        """
         rtype = _GENERIC_TYPES.get(rtype.upper(), rtype.upper())
         owner = self.owner[:-1]
         if self.notes_owners:
@@ -562,7 +573,11 @@ class _RecordScan(_Scan):
     """A scan that creates an entry for every record, without validating its data."""
 
     def _check_owner(self, start: int) -> None:
-        """Accept any owner: the ambiguity after $GENERATE does not matter for linting."""
+        """Accept any owner name.
+
+        Servers disagree on which name a record inherits after $GENERATE, but that does not matter
+        when only looking for errors.
+        """
 
     def _value(self, start: int, rtype: str, words: list[str]) -> str:
         return words[2] if rtype == "SOA" and len(words) > 2 else " ".join(words)

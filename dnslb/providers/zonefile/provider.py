@@ -205,8 +205,9 @@ class ZoneFileProvider:
         self._swept: set[Path] = set()
         self._replacing: set[str] = set()
         self._unreadable: set[str] = set()
-        # The zones with an external edit that only a zone lookup has seen so far. The file watcher
-        # must still report these edits to the controller, although the cache is current.
+        # The zones whose file was edited externally, where the edit has so far been read only to
+        # look up a name's zone. The cache is then current, but the controller has not seen the
+        # edit, so the file watcher must still report it.
         self._unread: set[str] = set()
         # Parsing is CPU-bound, so it gets only two threads, which leaves CPU time for the event
         # loop. Writing gets more threads, because the disk syncs many files as fast as one.
@@ -310,7 +311,10 @@ class ZoneFileProvider:
         return self._probe.wants_write(plan.zone) and all(c.renews for c in plan.changes)
 
     def _with_reload_marker(self, plan: Plan, marker: ReloadMarker, wall: float) -> _CachedFile:
-        """Return the file with a new reload marker and a higher serial as its only changes."""
+        """Return a new version of the zone file for the reload test.
+
+        Only the test's TXT record and the serial change.
+        """
         zone, names = plan.zone, frozenset(change.key.name for change in plan.changes)
         known, path = self._load(zone, names, wall), str(self._path(zone))
         present = rrsets_of(known.text, locate_entries(known.text, names))
@@ -540,7 +544,9 @@ class ZoneFileProvider:
         self._versions.record_version(known.text.zone, serial, known.digest)
 
     def _blocking_serial(self, zone: str) -> int | None:
-        """Return the serial that makes secondaries ignore the current file, or None."""
+        """If secondaries would ignore the current zone file because its serial is not newer than
+        theirs, return the serial that they may have; otherwise None.
+        """
         known = self._known.get(zone)
         serial = None if known is None else serial_of(known.text)
         if known is None or serial is None:
@@ -549,7 +555,9 @@ class ZoneFileProvider:
         return self._versions.newest_serial(zone) if ignored else None
 
     def _file_signatures(self, zone: str) -> tuple[Signatures, Signatures | None]:
-        """Return the current and the last read signatures of a zone's file and its includes."""
+        """Return the metadata of a zone's file and its included files twice: as it is now, and as
+        it was when dnslb last read them.
+        """
         if zone in self._replacing:
             return (), ()
         known = self._known.get(zone)

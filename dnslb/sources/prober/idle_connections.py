@@ -61,20 +61,23 @@ A slow check then closes the idle connection sooner, because that connection may
 too.
 """
 LOOK_S_MAX = 0.08
-"""The longest normal gap between two polls while checks are running.
+"""The longest normal gap between two polls of the checks' sockets while checks are running.
 
-A longer gap means that our own event loop stalled, and that responses may be waiting unread.
+A longer gap means that dnslb's event loop stalled, and that responses may be waiting unread.
 """
 CLOSINGS_MAX = 2
 CLOSINGS_COUNTED_MAX = 13
 REFUSAL = 7
-"""The penalty for a check failure that an idle connection caused, counted in closed connections.
+"""If an idle connection made a check fail, that counts as this many closed idle connections.
 
-It results in a back-off of about an hour, because clients may have been refused too, unnoticed.
+dnslb then keeps no idle connection to that server for about an hour, because clients may have been
+refused too, unnoticed.
 """
 SURVIVED = 0.9
-"""The factor by which a server's count of closed idle connections decays when one stays open until
-it is replaced.
+"""Each server has a count of idle connections that were closed prematurely.
+
+The count is multiplied by this factor whenever an idle connection stays open until dnslb replaces
+it.
 """
 REST_S = 60.0
 REST_S_MAX = 86_400.0
@@ -114,7 +117,8 @@ class _ServerState(Generic[K]):
         self.again: Monitor | None = None
         # The monitors whose latest check failed.
         self.failing: set[Monitor] = set()
-        # The check that opened ``sock``. It finished at ``held_at`` and took ``took_s``.
+        # ``key`` is the check that opened the idle connection, ``held_at`` is when that check
+        # finished, and ``took_s`` is how long it took.
         self.key: K | None = None
         self.held_at = 0.0
         self.took_s = 0.0
@@ -169,15 +173,16 @@ class TrackedRequest(Generic[K]):
         # Whether this retries a check that failed while an idle connection was open.
         self.is_again = state.again is not None and state.again == monitor
         self.has_ended = False
-        # ``is_delayed``: the request is waiting for this process, not for the server. ``is_trial``:
-        # it tests whether the server has spare capacity.
+        # ``is_delayed``: the request is held up by dnslb itself, not by the server. ``is_trial``:
+        # the request tests whether the server still responds while the idle connection is open.
         self.is_delayed = self.is_trial = False
-        # How long the request has waited for this process.
+        # How long the request was delayed because dnslb itself was busy.
         self.delayed_s = 0.0
         # Extra time that this request gets, once, if dnslb's event loop stalls. The stall then does
         # not make the request count as slow.
         self.spare_s = spare_s
-        # The extra connections that occupy the server's spare slots during a trial.
+        # The extra connections that this request opened to test whether the server has spare
+        # capacity.
         self.taken: list[socket.socket] = []
 
     @property
@@ -231,9 +236,10 @@ class IdleConnections(Generic[K]):
         return self._farewells.due_at
 
     def retain(self, places: Container[Place], is_current: Callable[[K], bool]) -> None:
-        """Drop the state of servers not in ``places``, and close connections of removed checks.
+        """Forget the servers that are not in ``places``, and close the idle connections of removed
+        checks.
 
-        If such a connection were closed by the server, there would be no check to rerun.
+        An idle connection is only useful while there is a check to rerun when the server closes it.
         """
         for place in [place for place in self._states if place not in places]:
             self._release(self._states.pop(place))
@@ -369,9 +375,10 @@ class IdleConnections(Generic[K]):
     # ---------------------------------------------------------------------- while they are held
 
     def handle_readable(self, fd: int) -> K | None:
-        """Handle a readable socket.
+        """Handle an idle connection that has become readable.
 
-        If the server closed it, return the key of the check to rerun.
+        If the server closed the connection, return the key of the check that opened it, which
+        should run again now.
         """
         if self._farewells.handle_readable(fd):
             return None

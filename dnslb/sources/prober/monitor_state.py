@@ -257,7 +257,8 @@ class Probe:
         # check exceeded its timeout.
         self.was_voided = self.is_doubted = self.has_waited = False
         self.began_at = self._failed_at = self._follow_up_at = self._passed_at = -NEVER
-        # When a sign of failure prompted a recheck, and when a second check is to start.
+        # ``suspected_at``: when a sign of failure, such as a closed idle connection, prompted a
+        # recheck. ``slow_at``: when to start a second check if the first is still running.
         self.suspected_at = self.slow_at = NEVER
         self.first: Probe | None = None
         self.second: Probe | None = None
@@ -288,7 +289,11 @@ class Probe:
 
     @property
     def gives_up_at(self) -> float:
-        """When the check in flight times out, including the grace period of `RELOADS`."""
+        """When the check in flight times out.
+
+        A healthy server that has accepted the connection gets extra time, in case it is reloading
+        (see `RELOADS`).
+        """
         if self.streak.vote != UP or self.has_waited or self.flight is None:
             return self.deadline_at
         reload_s = min(RELOADS * self.monitor.timeout_s, RELOADS_S_MAX)

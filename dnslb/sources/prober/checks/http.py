@@ -413,7 +413,7 @@ class HttpSuccess(CheckResult):
 
 
 def _good(response: CheckResponse) -> HttpSuccess:
-    # Skip the constructor, which takes twice as long.
+    # Create the tuple directly, because calling the `HttpSuccess` constructor takes twice as long.
     success = tuple.__new__(HttpSuccess, SUCCESS)
     success.status, success.response = response.status, response
     return success

@@ -28,7 +28,11 @@ from dnslb.sources.prober.checks.service import ServerState, ServerStates
 from dnslb.sources.prober.result import SUCCESS, CheckFailed, CheckResult, failed
 
 REFUSED_RETRY_S = 300.0
-"""fail2ban bans at five failures in ten minutes by default; this leaves room for `dnslb check`."""
+"""How long to wait before logging in again after the server refused a login.
+
+By default, fail2ban bans a host after five failures in ten minutes. This stays below that, with
+room for `dnslb check`.
+"""
 REFUSED = CheckResult(True, Reason("login-refused"))
 
 # CLIENT_LONG_PASSWORD, CLIENT_PROTOCOL_41, CLIENT_SECURE_CONNECTION and CLIENT_PLUGIN_AUTH
@@ -60,7 +64,8 @@ async def check(
                 sock = await tcp.connect(monitor.host, monitor.port, half_open=is_resting)
             except CheckFailed as failure:
                 return failure.result
-            # If this process was slow, the kernel has completed the connection after all.
+            # Close the half-open connection before MySQL sees it. If this process was slow and the
+            # greeting has already arrived, it is too late for that, so finish the login instead.
             if is_resting and not _has_data(sock):
                 sock.close()
                 return REFUSED

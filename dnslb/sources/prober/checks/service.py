@@ -23,7 +23,9 @@ from dnslb.sources.prober.checks.http import CheckServices
 from dnslb.sources.prober.result import SUCCESS, CheckFailed, CheckResult
 
 TIMEOUT_SHARE = 0.8
-"""The share of the timeout after which a check stops any wait that cannot make it fail."""
+"""After this fraction of its timeout, a check gives up optional waits, such as for the server to
+close the connection, so that they cannot make it time out.
+"""
 
 Exchange = Callable[[Connection], Awaitable[bytes]]
 """Talks to a server and returns the goodbye message to send. Raises `CheckFailed`."""
@@ -31,7 +33,7 @@ Exchange = Callable[[Connection], Awaitable[bytes]]
 
 @dataclass(slots=True)
 class ServerState:
-    """What the checks of one service on one address and port remember."""
+    """The state that is kept between the checks of one service on one address and port."""
 
     has_completed: bool = False
     """Whether a check has ever completed the service's protocol with this server, rather than only
@@ -40,11 +42,14 @@ class ServerState:
     refused_at: float = -math.inf
     """When the server last refused a login, on trio's clock."""
     unfinished: Connection | None = None
-    """The connection of an exchange that timed out, which the next check continues."""
+    """The connection of a check that timed out halfway through the protocol.
+
+    The next check continues on it.
+    """
     has_sent_login: bool = False
     """Whether the login request has already been sent on the ``unfinished`` connection."""
     lock: trio.Lock = field(default_factory=trio.Lock)
-    """Held by the check that uses ``unfinished``."""
+    """The lock that a check holds while it uses the ``unfinished`` connection."""
 
     def close(self) -> None:
         """Close the ``unfinished`` connection, if any.
@@ -85,7 +90,11 @@ def soft_deadline(monitor: Monitor) -> float:
 async def judge(
     state: ServerState, until: float, exchange: Callable[[], Awaitable[CheckResult]]
 ) -> CheckResult:
-    """Run an exchange on an accepted connection, and apply the rule in the module's docstring."""
+    """Run a protocol exchange on an open connection, and return the check's result.
+
+    A failed exchange fails the check only if an exchange with this server has succeeded before.
+    Until then, the check passes as ``connect-only``; the module's docstring explains why.
+    """
     why = "no response in time"
     with trio.CancelScope(deadline=math.inf if state.has_completed else until):
         try:
