@@ -149,7 +149,8 @@ class VoteDetails(NamedTuple):
         return [
             None if vote == UP else reason
             for vote, reason in found
-            if vote != UNKNOWN or (reason is not None and reason.kind == "not-checked")
+            # A large report may omit reasons, and without one the server's response is not known.
+            if vote == UP or (reason is not None and (vote == DOWN or reason.kind == "not-checked"))
         ]
 
     def why_down(self, index: int) -> Reason | None:

@@ -1,0 +1,18 @@
+"""The per-agent results from which auto-detection chooses a check."""
+
+from dnslb.decide.votes import VoteDetails
+from dnslb.model.health import DOWN, UP, Report
+from dnslb.model.monitor import Monitor
+from dnslb.model.monitor_list import MonitorList
+from dnslb.model.reason import Reason
+
+
+def test_down_vote_without_a_reason_is_not_taken_for_a_success():
+    monitors = MonitorList((Monitor("https", "192.0.2.1", 443),), (0,))
+    not_found = Reason("status", status=404)
+    reports = [
+        Report("a", monitors, bytes([vote]), 0.0, 0.0, reasons)
+        for vote, reasons in ((UP, {}), (DOWN, {0: not_found}), (DOWN, {}))
+    ]
+    details = VoteDetails(monitors, tuple((one.votes, one) for one in reports))
+    assert details.failures(0) == [None, not_found]
