@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from operator import attrgetter
-from typing import Any, cast
+from typing import Any, NotRequired, cast, get_origin, get_type_hints
 
 import trio
 
@@ -334,6 +334,14 @@ queried.
 """
 
 
+_CHANGE_FIELDS = frozenset(
+    name
+    for name, hint in get_type_hints(messages.Change, include_extras=True).items()
+    if get_origin(hint) is not NotRequired
+)
+"""The fields that every release includes in a DNS change."""
+
+
 class LeaderCache:
     """A follower's cache of what only the leader knows: its DNS changes and what DNS serves.
 
@@ -365,11 +373,8 @@ class LeaderCache:
             # Ignore a malformed response here. It was passed on unmodified to the client that
             # requested it.
             return []
-        # A leader that runs another release may omit fields.
-        # The "serial_only" field is optional, and most changes omit it.
-        needed = messages.Change.__annotations__.keys() - {"serial_only"}
         rows = value if isinstance(value, list) else []
-        known = [r for r in rows if isinstance(r, dict) and needed <= r.keys()]
+        known = [r for r in rows if isinstance(r, dict) and r.keys() >= _CHANGE_FIELDS]
         return [*append_older_changes(cast(ChangeList, known), self._heard_before)]
 
     async def read(

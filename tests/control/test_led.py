@@ -208,3 +208,12 @@ async def test_new_leader_without_history_does_not_hide_earlier_changes(
     leader.leads_here, shown.members = True, ALONE
     await handlers.backfill_changes()
     assert await changes_of(handlers) == ["mine", "done"]
+
+
+async def test_changes_of_an_older_leader_without_optional_fields_are_kept(autojump_clock):
+    leader = Leader()
+    leader.changes = [change_message(change("done", state="applied", applied_wall=WALL))]
+    del leader.changes[0]["failover_seconds"], leader.changes[0]["cached_until"]
+    cache = LeaderCache(leader, follower(), FakeClock())
+    await cache.poll_changes()
+    assert ids(cache.received_changes) == ["done"]
