@@ -63,9 +63,11 @@ def _seen_mono(report: Report, skew_s: float | None) -> float:
 
 
 def _is_newer_stored_report(report: Report, kept: Report | None) -> bool:
-    """Return whether a stored report is at least as new as ``kept``, by their timestamps.
+    """Return whether ``report`` was read from a store and is at least as new as the report
+    ``kept``.
 
-    Timestamps have whole seconds, so on our clock the newer report can appear older.
+    This compares the sender's timestamps. They are rounded to whole seconds, so after conversion to
+    our clock the newer report could appear to be the older one.
     """
     return (
         report.stored
@@ -103,7 +105,9 @@ class _AgentState:
     is_back: bool = False
     """Whether the agent had just regained its network when its unconfirmed "down" votes began."""
     proven: bytes = b""
-    """The agent's votes from before its latest "down" votes, which are not confirmed yet."""
+    """The agent's earlier votes, from before it cast the "down" votes that are still
+    unconfirmed.
+    """
     doubted_until_mono: float = float("-inf")
     failures: FirstFailures = field(default_factory=FirstFailures)
 
@@ -373,7 +377,11 @@ class AgentTracker:
             agent.suspect = agent.sees_nothing or (dead > 1 and alone.bit_count() * 2 > voted)
 
     def discard_rounds(self) -> None:
-        """Discard all completed rounds of checks, after a long stall of the event loop."""
+        """Forget that the agents have checked all endpoints, so that each must report a full round
+        of checks again.
+
+        This is called after a long stall of the event loop.
+        """
         for agent in self._agents.values():
             agent.complete_mono = float("-inf")
 
