@@ -23,6 +23,7 @@ from dnslb.config.config import Config
 from dnslb.config.load import socket_directories
 from dnslb.decide.explanations import join_limited, plural
 from dnslb.errors import CommandRefused, LocalError
+from dnslb.model.cname import MANAGED_RTYPES
 from dnslb.model.fingerprint import digest_of
 from dnslb.model.loadbalancer import rtype_of
 from dnslb.model.operator_commands import covering_scopes
@@ -84,7 +85,7 @@ def _split_by_record_type(change: Change) -> Iterator[tuple[str, tuple[str, ...]
 
     A held configuration change contains both the IPv4 and the IPv6 addresses of a name.
     """
-    for rtype in ("A", "AAAA"):
+    for rtype in MANAGED_RTYPES:
         before, after = (
             tuple(value for value in change[side] if rtype_of(value) == rtype)
             for side in ("before", "after")

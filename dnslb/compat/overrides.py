@@ -2,6 +2,9 @@
 
 Older releases know only overrides on endpoints, so an address is encoded as the endpoint id
 ``none://ADDRESS:1``. An endpoint that really has this id is therefore overridden by its address.
+
+An override on a CNAME target is stored as ``http://0.0.0.0:1/cname/TARGET``, because older releases
+refuse every ``clear`` command while they hold an id with a host name.
 """
 
 from __future__ import annotations
@@ -11,8 +14,12 @@ from dataclasses import replace
 
 from dnslb.model.operator_commands import Override
 
-_ADDRESS = re.compile(r"[0-9a-f.:]+")
-_ADDRESS_AS_ID = re.compile(r"none://\[?([0-9a-f.:]+?)\]?:1")
+_TARGET = r"[a-z0-9_.-]+\."
+_ADDRESS = re.compile(rf"[0-9a-f.:]+|{_TARGET}")
+_STORED_TARGET = "http://0.0.0.0:1/cname/"
+_ADDRESS_AS_ID = re.compile(
+    rf"none://\[?([0-9a-f.:]+?|{_TARGET})\]?:1|{re.escape(_STORED_TARGET)}({_TARGET})"
+)
 
 
 def encode_subject(subject: str) -> str:
@@ -22,14 +29,19 @@ def encode_subject(subject: str) -> str:
     return f"none://[{subject}]:1" if ":" in subject else f"none://{subject}:1"
 
 
+def encode_stored_subject(subject: str) -> str:
+    """Encode an override's subject as an endpoint id that every release can parse."""
+    return _STORED_TARGET + subject if re.fullmatch(_TARGET, subject) else encode_subject(subject)
+
+
 def decode_subject(endpoint_id: str) -> str:
-    """Return the address that `encode_subject` encoded, or any other endpoint id unchanged."""
+    """Return the address or target that was encoded as this id, or any other id unchanged."""
     found = _ADDRESS_AS_ID.fullmatch(endpoint_id)
-    return endpoint_id if found is None else found[1]
+    return endpoint_id if found is None else found[1] or found[2]
 
 
 def encode_override(override: Override) -> Override:
-    return _with_endpoint(override, encode_subject(override.endpoint))
+    return _with_endpoint(override, encode_stored_subject(override.endpoint))
 
 
 def decode_override(override: Override) -> Override:

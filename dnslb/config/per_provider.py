@@ -1,8 +1,8 @@
 """Supports split-horizon DNS, where one name has different addresses at different providers.
 
 An endpoint lists them in a table: ``address = { inside = "10.0.0.1", outside = "192.0.2.1"
-}``. ``fallback`` and ``endpoints-from`` accept such tables too. Each provider gets its own load
-balancer (see `dnslb.model.names`), and this module derives its table.
+}``. ``target``, ``fallback`` and ``endpoints-from`` accept such tables too. Each provider gets its
+own load balancer (see `dnslb.model.names`), and this module derives its table.
 """
 
 from __future__ import annotations
@@ -33,11 +33,20 @@ def table_for(table: Mapping[str, Any], provider: str) -> dict[str, Any]:
     return own
 
 
+def _published_key(item: Mapping[str, Any]) -> str:
+    """Return the key of an endpoint's table that says what is published."""
+    return "target" if "target" in item else "address"
+
+
 def _endpoint_for(item: Any, provider: str) -> Any:
-    addresses = item.get("address") if isinstance(item, dict) else None
+    addresses = item.get(_published_key(item)) if isinstance(item, dict) else None
     if not isinstance(addresses, dict):
         return item
-    return {**item, "address": addresses[provider]} if provider in addresses else NOT_PUBLISHED
+    return (
+        {**item, _published_key(item): addresses[provider]}
+        if provider in addresses
+        else NOT_PUBLISHED
+    )
 
 
 def is_published(table: Mapping[str, Any]) -> bool:
@@ -57,7 +66,7 @@ def find_errors(
     endpoints = table.get("endpoints")
     given: list[tuple[str | int, object]] = [(key, table.get(key)) for key in ("fallback", FROM)]
     for i, item in enumerate(endpoints if isinstance(endpoints, list) else ()):
-        given.append((i, item.get("address") if isinstance(item, dict) else None))
+        given.append((i, item.get(_published_key(item)) if isinstance(item, dict) else None))
     for place, addresses in given:
         if not isinstance(addresses, dict):
             continue

@@ -36,7 +36,7 @@ from dnslb.config.http_options import HEADERS
 from dnslb.config.toml import FromFile
 from dnslb.errors import InvalidValue
 from dnslb.model.http_options import METHODS
-from dnslb.model.loadbalancer import ADDRESSES_MAX, ALL_DOWN_POLICIES, FAILBACKS
+from dnslb.model.loadbalancer import ADDRESSES_MAX, ALL_DOWN_POLICIES, FAILBACKS, RECORD_KINDS
 from dnslb.model.monitor import TEXT_LENGTH_MAX
 from dnslb.model.names import to_name
 from dnslb.model.services import ROLES
@@ -312,6 +312,13 @@ class CommandKeys:
 class PolicyKeys:
     """Keys that control which addresses are published and when; they set fields of `Policy`."""
 
+    record = Flag[Any](
+        "record",
+        choice(*RECORD_KINDS),
+        None,
+        "what to publish: the `address` of each healthy endpoint (A and AAAA records), or a "
+        "`CNAME` to the host name of one healthy endpoint",
+    )
     ttl = Flag[Any](
         "ttl",
         whole_seconds(1, 86400),
@@ -486,7 +493,7 @@ DEFAULT_KEYS = {PolicyKeys.ttl.key: PolicyKeys.ttl}
 They have no flag or environment variable, because an unrelated variable such as ``TTL`` must not
 take effect.
 """
-ENDPOINT_KEYS = ("monitor", "address", "priority", "site")
+ENDPOINT_KEYS = ("monitor", "address", "target", "priority", "site")
 GUARD_KEYS = flags_by_key(GuardKeys)
 NOTIFY_KEYS = flags_by_key(NotifyKeys)
 OCTODNS_KEYS = flags_by_key(OctodnsKeys)

@@ -14,6 +14,7 @@ from dnslb.api import messages
 from dnslb.compat.overrides import decode_subject
 from dnslb.control.serializers import VoteLookup
 from dnslb.errors import InvalidValue
+from dnslb.model.cname import is_target
 from dnslb.model.draining import DrainRemainder, classify_remainder
 from dnslb.model.instant import Now
 from dnslb.model.names import name_spellings, plain_name, to_qualified_name
@@ -213,8 +214,11 @@ class PreviewBuilder:
             self._warn(f"priority {min(left)} takes over with {takes_over}")
 
     def _force_up(self, one: TargetedEndpoints) -> None:
-        self._add_effect("it is published regardless of its health checks")
         row = one.endpoints[0]
+        if is_target(row.endpoint.address):
+            self._add_effect("it counts as healthy as long as it resolves; one target is published")
+        else:
+            self._add_effect("it is published regardless of its health checks")
         if row.verdict.state != "up":
             votes = self._votes(row)
             self._warn(
@@ -243,7 +247,11 @@ class PreviewBuilder:
         votes, state = self._votes(row), row.verdict.state
         effect = "no DNS change"
         if state == "up" and not row.published:
-            effect = "it returns to DNS"
+            effect = (
+                "it can be published again"
+                if is_target(row.endpoint.address)
+                else "it returns to DNS"
+            )
         elif state == "down" and row.published:
             effect = "it leaves DNS"
         said = f"{votes.count('u')} of {len(votes)} agents report it up, so its state is {state}"
@@ -442,7 +450,7 @@ class PreviewBuilder:
         if name not in self._status.released:
             self._told["forbids"] = f"{name} is no longer waiting to be released"
         elif order.delete:
-            self._warn("its address records are deleted from DNS: the name stops resolving")
+            self._warn("its records are deleted from DNS: the name stops resolving")
             self._told["confirm"] = True
         else:
             self._add_effect("dnslb stops managing the name; its records stay in DNS")

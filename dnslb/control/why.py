@@ -20,7 +20,9 @@ from dnslb.control.serializers import (
 )
 from dnslb.control.served_records import served_addresses
 from dnslb.errors import HistoryUnavailable
+from dnslb.model.cname import MANAGED_RTYPES
 from dnslb.model.instant import Now
+from dnslb.model.loadbalancer import rtype_of
 from dnslb.model.names import qualify_name
 from dnslb.model.records import RRsetKey
 from dnslb.model.status import ChangeView, LoadBalancerView, Status, ZoneView
@@ -38,7 +40,7 @@ def why_message(
     votes = VoteLookup(status, now, timed)
     own = [change for change in status.changes if change.key.name == view.name]
     zone = status.zones.get(view.zone or "")
-    given = sorted({*served_addresses(view, "A", zone), *served_addresses(view, "AAAA", zone)})
+    given = sorted({a for rtype in MANAGED_RTYPES for a in served_addresses(view, rtype, zone)})
     message: messages.Why = {
         "name": view.name,
         "published": None if view.published is None else list(view.published),
@@ -72,7 +74,7 @@ def why_message(
 
 def _blockers(view: LoadBalancerView, zone: ZoneView) -> list[str]:
     """Return each reason why the name cannot fail over, with its fix."""
-    keys = (RRsetKey(view.name, rtype) for rtype in ("A", "AAAA"))
+    keys = (RRsetKey(view.name, rtype) for rtype in MANAGED_RTYPES)
     blockers = map(zone.blockers.get, keys)
     reasons = list(dict.fromkeys(str(blocker) for blocker in blockers if blocker))
     if zone.error and not zone.refused:
@@ -179,6 +181,6 @@ def _published_at(
     published = list(view.published)
     later = [change for change in changes if (_write_time(change) or 0.0) > at_wall]
     for change in sorted(later, key=lambda change: _write_time(change) or 0.0, reverse=True):
-        other_type = [a for a in published if (":" in a) != (change.key.rtype == "AAAA")]
+        other_type = [a for a in published if rtype_of(a) != change.key.rtype]
         published = sorted([*other_type, *change.before])
     return published

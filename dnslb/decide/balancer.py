@@ -13,6 +13,7 @@ from functools import lru_cache
 from typing import Literal, NamedTuple
 
 from dnslb.decide import explanations
+from dnslb.decide.cname_choice import choose_target, is_unresolved
 from dnslb.decide.damping import FlapDamper
 from dnslb.decide.desired import (
     AddressCandidate,
@@ -394,7 +395,10 @@ class Balancer:
         if self._orders or self._ended or any(overrides):
             self._record_overrides(overrides, standing)
         past = self._update_history(candidates, published, ours, outages, now)
-        desired = choose_addresses(self.lb.policy, candidates, published, past)
+        if self.lb.policy.is_cname:
+            desired = choose_target(candidates, published or (), past)
+        else:
+            desired = choose_addresses(self.lb.policy, candidates, published, past)
         if self.awaiting:
             text = explanations.describe_pending_failback(sorted(self.awaiting))
             desired = desired._replace(sentence=f"{desired.sentence}; {text}")
@@ -420,6 +424,9 @@ class Balancer:
         spare: Literal["", "site", "return"] = ""
         if overrides:
             said = [overrides[p] for p in one.positions]
+            if self.lb.policy.is_cname and is_unresolved(votes, one.indexes):
+                # Not even an operator may publish a target that leads nowhere.
+                said = [o if o and o.kind != "force-up" else None for o in said]
             word = _combined_override_kind(said)
             if word == "drain" and all(o is None or o.site is not None for o in said):
                 spare = "site"
@@ -488,9 +495,12 @@ class Balancer:
     ) -> list[AddressCandidate]:
         """Let recovered standby addresses return without approval.
 
-        While a better priority is active, their return changes nothing in DNS.
+        While a better priority is active, their return changes nothing in DNS. For a CNAME, that
+        also holds at the same priority.
         """
         active = min((c.priority for c in candidates if c.lives), default=math.inf)
+        if self.lb.policy.is_cname and any(c.published and c.lives for c in candidates):
+            active -= 1
         standby = {c.address for c in candidates if c.spare == "return" and c.priority > active}
         outages.allow_failback(self.lb.name, standby)
         return [

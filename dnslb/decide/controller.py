@@ -281,7 +281,8 @@ class Controller:
                     self._apply_stored_discovery(found, self._learning.in_force, now)
                 elif self._lease is not None:
                     self._found.add(found)
-            case MemberConfigsCompared(digest):
+            case MemberConfigsCompared(digest, without_cname):
+                self._writer.members_without_cname = without_cname
                 self._writer.active_configuration.set_agreed(digest)
 
     def _on_committed(self, event: Committed, now: Now) -> None:

@@ -43,6 +43,8 @@ class MemberConfigsCompared:
 
     digest: str
     """The digest that all voters share; "" if they differ or one is unreachable."""
+    without_cname: tuple[str, ...] = ()
+    """The members that are not known to support CNAME targets."""
 
 
 @dataclass(frozen=True, slots=True)

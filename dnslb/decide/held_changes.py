@@ -9,6 +9,7 @@ from typing import Literal, NamedTuple
 from dnslb.decide import explanations
 from dnslb.decide.record_diff import RRsetDifference, explain_difference
 from dnslb.decide.withdrawal_guard import HoldEpisode, failback_id, held_change_id
+from dnslb.model.cname import CNAME
 from dnslb.model.instant import Now
 from dnslb.model.loadbalancer import LoadBalancer, rtype_of
 from dnslb.model.names import plain_name
@@ -112,7 +113,7 @@ def held_for_ownership(zone: str, d: RRsetDifference, kind: HeldChangeKind) -> H
 def held_for_wildcard(
     zone: str, different: Sequence[RRsetDifference], wildcard: Wildcard
 ) -> HeldChange:
-    """Build the held change for a name's first A and AAAA records, which shadow ``wildcard``."""
+    """Build the held change for a name's first records, which shadow ``wildcard``."""
     key, ttl = different[0].key, different[0].ttl
     name, wanted = plain_name(key.name), [value for d in different for value in d.wanted]
     branch = wildcard.branch(name)
@@ -145,6 +146,8 @@ def held_for_withdrawal_limit(
         f"withdrawal limit and needs approval; {explain_difference(d)}"
     )
     before, after = kept.union(d.wanted), set(d.wanted) - kept
+    if d.key.rtype == CNAME:
+        before = kept
     since_wall = now.wall - (now.mono - episode.since_mono)
     return _build_held_change(
         "withdrawal", id_, zone, d.key, before, after, d.ttl, kept, sentence, since_wall
@@ -158,8 +161,9 @@ def held_for_failback(
     id_, key = failback_id(lb.name, address), RRsetKey(lb.name, rtype_of(address))
     before = existing.values if existing else ()
     sentence = f"{lb.name}: {explanations.describe_pending_failback([address])}"
+    after = {address} if key.rtype == CNAME else {*before, address}
     return _build_held_change(
-        "return", id_, zone, key, before, {*before, address}, lb.policy.ttl, (address,), sentence
+        "return", id_, zone, key, before, after, lb.policy.ttl, (address,), sentence
     )
 
 

@@ -28,6 +28,7 @@ from dnslb.decide.record_diff import (
     owned_from_existing,
     to_change,
 )
+from dnslb.decide.record_types import type_conflicts, upgrade_wait
 from dnslb.decide.rewrite_backoff import RepairBackoff, can_delay_repair
 from dnslb.decide.sites import SiteLosses
 from dnslb.decide.state.active_config import ActiveConfiguration
@@ -40,6 +41,7 @@ from dnslb.decide.withdrawal_guard import (
     is_approved,
 )
 from dnslb.decide.zones.zone import ZoneState
+from dnslb.model.cname import ADDRESS_RTYPES, CNAME
 from dnslb.model.decision_settings import Settings
 from dnslb.model.instant import Now
 from dnslb.model.loadbalancer import rtype_of
@@ -89,6 +91,8 @@ class PlanningInputs:
     no_withdrawals: str | None
     """Why unhealthy addresses may not be withdrawn now; None if they may."""
     now: Now
+    members_without_cname: tuple[str, ...] = ()
+    """The cluster members that are not known to support CNAME targets."""
 
     def find_pause(self, zone: str, lb: str) -> Pause | None:
         if not (pauses := self.operator.pauses):
@@ -234,13 +238,17 @@ class Planner:
         name = balancer.lb.name
         if balancer.frozen is not None or not balancer.decided:
             return []
-        if target := zone.cnames.get(name):
-            out.troubles.append(wording.cname_alert(name, target))
+        decisions = inputs.decisions
+        alerts = type_conflicts(balancer.lb, zone)
+        if alerts is None:
+            alerts = upgrade_wait(balancer.lb, decisions.owned, inputs.members_without_cname)
+        if alerts is not None:
+            out.troubles += alerts
             out.open.add(name)
             return []
-        decisions = inputs.decisions
         hidden = name in zone.hidden
         if not hidden:
+            _forget_other_record_types(balancer, under_way, decisions)
             for rtype in balancer.lb.rtypes:
                 self._release_held(RRsetKey(name, rtype), zone, balancer, decisions)
         ttl_min = inputs.settings.provider_of(zone.name).capabilities.ttl_min
@@ -574,6 +582,18 @@ class Planner:
                         out.changes.append(change)
                     else:
                         out.waiting.append((change, explanations.describe_pause(pause)))
+
+
+def _forget_other_record_types(
+    balancer: Balancer, under_way: AbstractSet[RRsetKey], decisions: WriteAheadState
+) -> None:
+    """Forget a name's former records, after the operator converted it to or from a CNAME."""
+    for rtype in ADDRESS_RTYPES if balancer.lb.policy.is_cname else (CNAME,):
+        key = RRsetKey(balancer.lb.name, rtype)
+        if key in decisions.owned and key not in under_way:
+            decisions.set_owned(key, None)
+            if episode := decisions.guard.episode(key):
+                decisions.guard.release_held(key, tuple(episode.addresses))
 
 
 def _exempt_failed_site(

@@ -12,6 +12,7 @@ from dnslb.api import legacy_text
 from dnslb.decide import explanations
 from dnslb.decide.balancer import Balancer
 from dnslb.decide.zones.zone import ZoneState
+from dnslb.model.cname import CNAME
 from dnslb.model.loadbalancer import rtype_of
 from dnslb.model.records import Cause, Change, RRset, RRsetKey
 from dnslb.model.stored_state import EARLIER_MAX, OwnedRRset
@@ -172,7 +173,8 @@ def to_change(
     removed.
     """
     d = difference
-    values = tuple(sorted(set(d.wanted) | kept))
+    # A CNAME has no room for its new target while the old one must stay.
+    values = tuple(sorted(kept if kept and d.key.rtype == CNAME else kept.union(d.wanted)))
     empties_because: str | None = None
     if not values:
         empties_because = _reason_to_delete(d, others_live)

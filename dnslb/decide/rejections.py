@@ -11,6 +11,7 @@ from __future__ import annotations
 from dnslb.decide.withdrawal_guard import WithdrawalGuard
 from dnslb.decide.write_dispatch import PassContext, WriteDispatcher
 from dnslb.decide.zones.schedule import WorkQueue
+from dnslb.model.cname import MANAGED_RTYPES
 from dnslb.model.operator_commands import Approval, OperatorState
 from dnslb.model.records import RRsetKey
 
@@ -44,7 +45,7 @@ def lapsed_rejections(
         if not name:
             return all(is_known(one, kind) for one in context.balancers)
         if kind == "withdrawal" and not any(
-            guard.episode(RRsetKey(name, rtype)) for rtype in ("A", "AAAA")
+            guard.episode(RRsetKey(name, rtype)) for rtype in MANAGED_RTYPES
         ):
             return True
         if kind == "configuration" and not writer.active_configuration.is_agreed:

@@ -172,7 +172,8 @@ class PropagationTracker:
             expected = self._expected.get(name, {})
             for key, rrset in zone.rrsets.items():
                 yield
-                if key in expected or key.name not in self._settings.by_name:
+                lb = self._settings.by_name.get(key.name)
+                if key in expected or lb is None or key.rtype not in lb.rtypes:
                     continue
                 if key.name in zone.proxied:
                     continue

@@ -27,6 +27,7 @@ from dnslb.decide.record_diff import (
     owned_after_write,
     owned_from_existing,
 )
+from dnslb.decide.record_types import type_conflicts
 from dnslb.decide.state.active_config import ActiveConfiguration
 from dnslb.decide.state.store import StoreClient
 from dnslb.decide.verification import PropagationTracker
@@ -36,6 +37,7 @@ from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.decide.zones.schedule import DueTimes, WorkQueue
 from dnslb.decide.zones.zone import GATED_WAIT_S, UnconfirmedWrite, ZoneState
 from dnslb.errors import PlanRefused
+from dnslb.model.cname import CNAME
 from dnslb.model.decision_settings import Settings
 from dnslb.model.instant import Now
 from dnslb.model.lease import Lease
@@ -150,6 +152,8 @@ class WriteDispatcher:
         self._journal = journal
         self.verification = PropagationTracker(zones, store, journal)
         self.active_configuration = ActiveConfiguration()
+        self.members_without_cname: tuple[str, ...] = ()
+        """The cluster members that are not known to support CNAME targets."""
         self._settings = Settings()
 
     def configure(self, settings: Settings, *, leads: bool) -> None:
@@ -225,14 +229,7 @@ class WriteDispatcher:
         self._refresh_active_configuration(lease, now)
         self._queue_changed_zones(evaluated, context)
         yield
-        inputs = PlanningInputs(
-            decisions,
-            self._store.operator,
-            context.settings,
-            self.active_configuration,
-            context.gate.no_withdrawals,
-            now,
-        )
+        inputs = self._planning_inputs(context)
         drafts: list[ZoneDraft] = []
         for zone, balancers in self._next_zones(context.balancers, unevaluated):
             drafts.append((yield from self._planner.draft(zone, balancers, inputs)))
@@ -302,6 +299,17 @@ class WriteDispatcher:
             zone.blocked = None if admitted else WAITS_FOR_BUDGET
         return admitted
 
+    def _planning_inputs(self, context: PassContext) -> PlanningInputs:
+        return PlanningInputs(
+            self._store.decisions,
+            self._store.operator,
+            context.settings,
+            self.active_configuration,
+            context.gate.no_withdrawals,
+            context.now,
+            self.members_without_cname,
+        )
+
     def _refresh_active_configuration(self, lease: Lease | None, now: Now) -> None:
         """Update the active configuration, and log when ours has become active."""
         waited = self.active_configuration.due
@@ -334,6 +342,7 @@ class WriteDispatcher:
             self._store.decisions.loads,
             self._store.operator,
             self.active_configuration.revision,
+            self.members_without_cname,
             gate.closed,
             lease is not None and (lease.token, lease.is_valid_at(now.boot)),
         )
@@ -364,11 +373,13 @@ class WriteDispatcher:
             return False
         if zone.serial_fell or zone.needs_test_write:
             return False
-        if name in self._open.get(zone.name, ()) or name in zone.cnames:
+        if name in self._open.get(zone.name, ()) or type_conflicts(balancer.lb, zone) is not None:
             return False
         if name not in zone.names_read:
             return False
         decisions = self._store.decisions
+        if balancer.lb.policy.is_cname and (name, CNAME) not in decisions.owned:
+            return False  # Planning raises the alert if the name waits for a cluster upgrade.
         if balancer.awaiting or decisions.guard.outages.awaiting_failback(name):
             return False
         ttl_min = self._settings.provider_of(zone.name).capabilities.ttl_min

@@ -77,8 +77,10 @@ class DaemonServices:
     alerts: Alerts
     voters: Callable[[tuple[str, ...]], None]
     """Called with the ids of the voters whenever they change."""
-    agreed: Callable[[str], None]
-    """Called with the configuration digest that all voters share, or "" if they differ."""
+    agreed: Callable[[str, tuple[str, ...]], None]
+    """Called with the configuration digest that all voters share ("" if they differ), and the
+    members that are not known to support CNAME targets.
+    """
     newest_epoch: NewestEpoch = _no_marker
     """Returns the highest epoch among our readable ownership markers, or 0 if there is none."""
     probe: Probe = _no_provider

@@ -343,8 +343,8 @@ class EventWriter:
         """Yield the events that describe the current state, for repeating at the start of a new
         file.
 
-        These are the latest settings, lease, stored state and agent reports, and any name server
-        responses that differ from what was written.
+        These are the latest settings, lease, member comparison, stored state and agent reports, and
+        any name server responses that differ from what was written.
         """
         yield from self._newest.values()
 
@@ -357,6 +357,8 @@ class EventWriter:
                 self._newest["lease"] = event, now
                 if lease is None:
                     self._forget_propagation_results()
+            case MemberConfigsCompared():
+                self._newest["members"] = event, now
             case StateLoaded():
                 self._newest["state"] = event, now
             case Committed(_, state):

@@ -38,6 +38,7 @@ from dnslb.journal.line_format import (
     SnapshotEndLine,
     StoredStateLine,
 )
+from dnslb.model.cname import MANAGED_RTYPES
 from dnslb.model.decision_settings import Settings
 from dnslb.model.health import Report, Verdict
 from dnslb.model.instant import Now
@@ -274,8 +275,8 @@ class ReconstructedState:
         written. The completion of a write is stored only with the next decision.
         """
         owned = self.state.checkpoint.owned
-        ours = [owned.get(RRsetKey(line.name, rtype)) for rtype in ("A", "AAAA")]
-        if self._lease is not None or ours == [None, None]:
+        ours = [owned.get(RRsetKey(line.name, rtype)) for rtype in MANAGED_RTYPES]
+        if self._lease is not None or not any(ours):
             return None if line.published is None else tuple(line.published)
         return tuple(value for one in ours if one is not None for value in one.newest)
 

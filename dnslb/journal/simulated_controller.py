@@ -37,6 +37,7 @@ from dnslb.decide.events import (
 )
 from dnslb.journal.failed_writes import FailedWrites
 from dnslb.journal.reconstruct import ReconstructedState
+from dnslb.model.cname import MANAGED_RTYPES
 from dnslb.model.decision_settings import ProviderSettings, Settings
 from dnslb.model.health import Report
 from dnslb.model.instant import Now
@@ -228,7 +229,7 @@ class Simulation:
             case ReadMarker(zone):
                 yield MarkerRead(zone, None)
             case ReadZone(zone, names):
-                keys = [RRsetKey(name, rtype) for name in sorted(names) for rtype in ("A", "AAAA")]
+                keys = [RRsetKey(name, rtype) for name in sorted(names) for rtype in MANAGED_RTYPES]
                 read = {key: self._records[key] for key in keys if key in self._records}
                 reading = ZoneReading(zone, names, read, serial_fell=zone in self._stale_serials)
                 yield ZoneRead(ReadOutcome(zone, reading))
@@ -309,7 +310,7 @@ def _simulated(provider: ProviderSettings) -> ProviderSettings:
 def _records(start: ReconstructedState) -> Iterator[tuple[RRsetKey, RRset]]:
     """Yield the RRsets that were in DNS at the start of the simulation."""
     for name, addresses in start.published.items():
-        for rtype in ("A", "AAAA"):
+        for rtype in MANAGED_RTYPES:
             key = RRsetKey(name, rtype)
             values = tuple(sorted(a for a in addresses if rtype_of(a) == rtype))
             if values:

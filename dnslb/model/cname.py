@@ -6,9 +6,11 @@ Wherever dnslb keeps a record value, a target is a normalized DNS name *with* it
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from functools import lru_cache
 
 from dnslb.errors import InvalidValue
+from dnslb.model.fingerprint import record
 from dnslb.model.names import to_name
 
 CNAME = "CNAME"
@@ -32,3 +34,20 @@ def to_target(text: str) -> str:
         if not name.rpartition(".")[2].isdigit():
             return f"{name}."
     raise InvalidValue(f"{text!r} is not a host name; a CNAME cannot point to an address or a URL")
+
+
+@dataclass(frozen=True, slots=True)
+class CnameCheck:
+    """The CNAME that a health check vouches for: its target must resolve, and not to ``name``."""
+
+    name: str
+    """The published name, without a final dot or a provider."""
+    target: str
+
+    def __post_init__(self) -> None:
+        if to_name(self.name) != self.name or to_target(self.target) != self.target:
+            raise InvalidValue(f"the CNAME {self.name!r} to {self.target!r} is not canonical")
+
+    def fingerprint(self) -> str:
+        """Return the text that cluster digests hash; see `dnslb.model.fingerprint`."""
+        return record("CnameCheck", {"name": self.name, "target": self.target})

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import NamedTuple
 
+from dnslb.model.cname import CNAME
 from dnslb.model.exec_check import EXEC
 from dnslb.model.loadbalancer import (
     ADDRESSES_MAX,
@@ -17,8 +18,11 @@ from dnslb.model.loadbalancer import (
     Endpoint,
     EndpointSource,
     LoadBalancer,
+    address_of,
+    cname_endpoint,
 )
 from dnslb.model.monitor import HTTP_PORTS, HTTP_PROTOCOLS, Protocol
+from dnslb.model.names import plain_name
 
 
 class Target(NamedTuple):
@@ -75,18 +79,43 @@ def _add_discovered(lb: LoadBalancer, found: DiscoveredTargets) -> LoadBalancer:
     checked = {(endpoint.monitor, endpoint.address) for endpoint in lb.endpoints}
     for source in lb.sources:
         for target in found.get(source.place, ()):
-            endpoint = _to_endpoint(source, target)
-            if (endpoint.monitor, endpoint.address) in checked:
+            made = (
+                _to_cname_endpoint(lb.name, source, target)
+                if lb.policy.is_cname
+                else _to_endpoint(source, target)
+            )
+            if made is None or (made.monitor, made.address) in checked:
                 continue
+            endpoint = made
             if endpoint.address not in first and len(first) >= ADDRESSES_MAX:
                 continue
             checked.add((endpoint.monitor, endpoint.address))
             same = first.setdefault(endpoint.address, endpoint)
             priority = endpoint.priority if target.priority else same.priority
             endpoints[replace(endpoint, priority=priority, site=same.site)] = None
-    missing = tuple(source for source in lb.sources if not found.get(source.place))
+    missing = tuple(
+        source
+        for source in lb.sources
+        if not any(
+            not lb.policy.is_cname or _cname_target(lb.name, one)
+            for one in found.get(source.place, ())
+        )
+    )
     extended = tuple(endpoints)
     return replace(lb, endpoints=extended, found=extended[len(lb.endpoints) :], missing=missing)
+
+
+def _cname_target(name: str, target: Target) -> str | None:
+    """Return the discovered host name as a target for the CNAME ``name``; None if there is none."""
+    host = address_of(target.name, CNAME)
+    return None if host == f"{plain_name(name)}." else host
+
+
+def _to_cname_endpoint(name: str, source: EndpointSource, target: Target) -> Endpoint | None:
+    """Return the endpoint for a discovered host name, which the agents resolve by themselves."""
+    if (host := _cname_target(name, target)) is None:
+        return None
+    return cname_endpoint(name, _to_endpoint(source, target._replace(host=host, name="")), host)
 
 
 def _to_endpoint(source: EndpointSource, target: Target) -> Endpoint:

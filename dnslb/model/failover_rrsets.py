@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from dnslb.model.cname import CNAME
 from dnslb.model.loadbalancer import LoadBalancer, rtype_of
 from dnslb.model.records import RRsetKey
 
 
 def failover_rrsets(lb: LoadBalancer) -> set[RRsetKey]:
-    """Return an RRset for each address family among the endpoints and fallbacks of ``lb``."""
+    """Return the CNAME of ``lb``, or an RRset for each address family that it may publish."""
+    if lb.policy.is_cname:
+        return {RRsetKey(lb.name, CNAME)}
     return {RRsetKey(lb.name, rtype_of(one)) for one in (*lb.addresses, *lb.policy.fallback)}

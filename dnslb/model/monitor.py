@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import ipaddress
 import re
+from collections.abc import Callable
 from dataclasses import dataclass
 from functools import cached_property, lru_cache
 from typing import Literal, get_args
 
 from dnslb.errors import InvalidValue
+from dnslb.model.cname import CnameCheck, is_target, to_target
 from dnslb.model.exec_check import EXEC, arguments_of, split_exec_url
 from dnslb.model.fingerprint import digest_of, record
 from dnslb.model.http_options import ClientCertificate, HttpOptions, SourcedValue
@@ -53,6 +55,11 @@ def to_address(text: str) -> str:
     return str(address)
 
 
+def to_host(text: str) -> str:
+    """Return a canonical CNAME target if ``text`` ends with a dot, or else a canonical address."""
+    return to_target(text) if is_target(text) else to_address(text)
+
+
 @lru_cache(maxsize=64)
 def _are_status_ranges(codes: tuple[int, ...]) -> bool:
     pairs = zip(codes[::2], codes[1::2], strict=False)
@@ -65,6 +72,7 @@ class Monitor:
 
     protocol: Protocol
     host: str
+    """An address or, in the check of a CNAME target, a host name with its final dot."""
     port: int
     """The TCP port; may be 0 (none) for ``exec``."""
     path: str = ""
@@ -102,13 +110,15 @@ class Monitor:
     """The password with which a Redis check queries the role."""
     proxy_protocol: ProxyVersion = ""
     """The version of the PROXY protocol header that begins each of the check's connections."""
+    cname: CnameCheck | None = None
+    """The CNAME whose target this monitor checks; None if an address is published."""
 
     def __post_init__(self) -> None:
         if self.protocol not in PROTOCOLS:
             raise InvalidValue(
                 f"unknown protocol {self.protocol!r}: expected one of {', '.join(PROTOCOLS)}"
             )
-        if to_address(self.host) != self.host:
+        if to_host(self.host) != self.host:
             raise InvalidValue(f"{self.host!r} is not in canonical form")
         if self.protocol == EXEC:
             arguments_of(self.path, self.host, self.port)
@@ -214,21 +224,27 @@ class Monitor:
             fields["role"] = (self.role, self.password)
         if self.proxy_protocol:
             fields["proxy_protocol"] = self.proxy_protocol
+        if self.cname is not None:
+            fields["cname"] = self.cname
         return record("Monitor", fields)
 
     @classmethod
-    def from_url(cls, url: str, *, may_run: bool = False, **options: object) -> Monitor:
+    def from_url(
+        cls, url: str, *, may_run: bool = False, may_resolve: bool = False, **options: object
+    ) -> Monitor:
         """Parse ``protocol://address:port[/path]`` into a monitor, or raise `InvalidValue`.
 
         ``may_run`` allows ``exec://`` URLs. Never set it for a URL received over the network.
+        ``may_resolve`` allows a host name with a final dot, as the check of a CNAME target has.
         """
+        read_host = to_host if may_resolve else to_address
         try:
             if not url.startswith(f"{EXEC}:"):
-                return cls._from_url(url, options)
+                return cls._from_url(url, read_host, options)
             if not may_run:
                 raise InvalidValue("exec checks are allowed only in the local configuration")
             host, port, command = split_exec_url(url)
-            return cls(EXEC, to_address(host), port, command, **options)  # type: ignore[arg-type]
+            return cls(EXEC, read_host(host), port, command, **options)  # type: ignore[arg-type]
         except InvalidValue:
             if "@" in url:
                 # Drop the original exception, whose message may quote a password.
@@ -236,7 +252,9 @@ class Monitor:
             raise
 
     @classmethod
-    def _from_url(cls, url: str, options: dict[str, object]) -> Monitor:
+    def _from_url(
+        cls, url: str, read_host: Callable[[str], str], options: dict[str, object]
+    ) -> Monitor:
         match = _URL.fullmatch(url)
         if match is None:
             raise InvalidValue(
@@ -254,7 +272,7 @@ class Monitor:
         return cls(
             # Use the constant, so that all monitors share one string object.
             protocol=PROTOCOLS[PROTOCOLS.index(protocol)],
-            host=to_address(host),
+            host=read_host(host),
             port=int(match["port"][:6]),
             path=match["path"] or "",
             **options,  # type: ignore[arg-type]
@@ -305,7 +323,8 @@ class Monitor:
         script = (self.send, self.expect_text) if self.has_script else ()
         role = () if self.role is None else ((self.role, self.password),)
         proxy = (self.proxy_protocol,) if self.proxy_protocol else ()
-        newer = (*held, *http, *dead, *script, *role, *proxy)
+        cname = () if self.cname is None else (self.cname,)
+        newer = (*held, *http, *dead, *script, *role, *proxy, *cname)
         return digest_of((*first, self.rise, self.fall, *newer), 6).hex()
 
     @property
@@ -321,6 +340,7 @@ class Monitor:
             and not self.has_script
             and self.role is None
             and not self.proxy_protocol
+            and self.cname is None
         )
 
     @property

@@ -6,8 +6,9 @@ import contextlib
 import re
 
 from dnslb.errors import InvalidValue
+from dnslb.model.cname import CNAME, to_target
 from dnslb.model.exec_check import EXEC
-from dnslb.model.loadbalancer import Endpoint
+from dnslb.model.loadbalancer import Endpoint, address_of
 from dnslb.model.monitor import HTTP_PORTS, PROTOCOLS, Monitor, to_address
 from dnslb.model.sites import site_in, to_subject
 
@@ -80,11 +81,11 @@ def read_url(text: str) -> str:
 def normalize_selector(text: str) -> str:
     """Normalize an operator's reference to an endpoint, for `Endpoint.matches_selector`.
 
-    Text that is not a site, address, endpoint id, URL or ``host:port`` is only stripped of
-    whitespace.
+    Text that is not a site, address, endpoint id, URL, ``host:port`` or CNAME target is only
+    stripped of whitespace.
     """
     text = text.strip()
-    for read in (_read_site, read_address, _read_id, _read_label, _read_host_port):
+    for read in (_read_site, read_address, _read_id, _read_label, _read_host_port, to_target):
         with contextlib.suppress(InvalidValue):
             return read(text)
     return text
@@ -98,12 +99,23 @@ def _read_site(text: str) -> str:
 
 def _read_id(text: str) -> str:
     label, _, address = text.rpartition("=")
-    return Endpoint(Monitor.from_url(read_url(label)), read_address(address)).id
+    return Endpoint(_read_monitor(read_url(label)), _read_host(address)).id
 
 
 def _read_label(text: str) -> str:
-    return Monitor.from_url(read_url(text)).url
+    return _read_monitor(read_url(text)).url
 
 
 def _read_host_port(text: str) -> str:
-    return Monitor.from_url(f"tcp://{text}").host_port
+    return _read_monitor(f"tcp://{text}").host_port
+
+
+def _read_host(text: str) -> str:
+    return address_of(text, CNAME) or read_address(text)
+
+
+def _read_monitor(url: str) -> Monitor:
+    """Parse a URL whose host is an address, or a CNAME target with or without its final dot."""
+    if (found := _URL.fullmatch(url)) and (target := address_of(found[2], CNAME)):
+        url = url[: found.start(2)] + target + url[found.end(2) :]
+    return Monitor.from_url(url, may_resolve=True)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Iterable
 
+from dnslb.model.cname import is_target
 from dnslb.model.loadbalancer import LoadBalancer, rtype_of
 from dnslb.model.readiness import Blocker
 from dnslb.model.records import RRsetKey
@@ -36,6 +37,8 @@ def proxy_blockers(proxied: Iterable[LoadBalancer]) -> dict[RRsetKey, Blocker]:
 
 
 def _is_private(address: str) -> bool:
+    if is_target(address):
+        return False
     ip = ipaddress.ip_address(address)
     return any(ip in network for network in _PRIVATE)
 

@@ -27,6 +27,7 @@ ReasonKind = Literal[
     "warning",  # a command exited with WARNING, which counts as healthy
     "connect-only",  # healthy, but a service check has never completed its exchange
     "login-refused",  # healthy, but a MySQL server refuses the check's login
+    "unresolved",  # a CNAME target has no address, or leads back to the published name
     "not-checked",  # a problem on the agent's machine; the check is inconclusive
 ]
 
@@ -46,6 +47,7 @@ _TEXTS: Mapping[ReasonKind, str] = {
     "connect-only": "accepts connections, but has never completed the protocol exchange: ",
     "login-refused": "the server rejects the check's login, so dnslb retries the login only "
     "every 5 minutes",
+    "unresolved": "does not resolve: ",
     "not-checked": "not checked: ",
 }
 

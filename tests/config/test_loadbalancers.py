@@ -499,6 +499,8 @@ def test_option_bounds_match_those_of_the_model(key: str) -> None:
         samples = [(f"{s:.3f}", s) for s in SAMPLES_S]
     elif key in ("when-all-down", "failback"):
         samples = [(word, word) for word in ("keep", "all", "none", "auto", "manual", "panic", "")]
+    elif key == "record":
+        samples = [(word, word) for word in ("address", "CNAME", "MX", "")]
     elif LB_KEYS[key].owner is TcpKeys:
         samples = [(text, text) for text in ("x" * 1000, "x" * 1001)]
     elif key == "max-withdraw":

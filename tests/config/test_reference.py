@@ -94,6 +94,7 @@ def test_the_example_shows_the_defaults() -> None:
         "client-crt",
         "client-key",
         "role",
+        "record",
     }
     shown = {"endpoints", *LB_KEYS} - without_default
     assert set(example["lb"]["www.example.org"]) == shown

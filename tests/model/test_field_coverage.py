@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 import pytest
 
 from dnslb.config.table_keys import ENDPOINT_KEYS, LB_KEYS
+from dnslb.model.cname import CnameCheck
 from dnslb.model.discovery import Target, with_discovered_endpoints
 from dnslb.model.http_options import AGENT_CERTIFICATE, HttpOptions, SourcedValue
 from dnslb.model.loadbalancer import ANY_ADDRESS, Endpoint, EndpointSource, LoadBalancer, Policy
@@ -54,6 +55,7 @@ EXAMPLES: dict[str, object] = {
     "Monitor.expect_text": "VERSION",
     "Monitor.proxy_protocol": "v2",
     "HttpOptions.client_certificate": AGENT_CERTIFICATE,
+    "Monitor.cname": CnameCheck("www.example.org", "a.cdn.example."),
     "HttpOptions.method": "POST",
     # Agents receive values without their source, so only an empty source comes back unchanged.
     "HttpOptions.headers": (("X-Probe", SourcedValue("", "dnslb")),),
@@ -64,6 +66,7 @@ EXAMPLES: dict[str, object] = {
     "Endpoint.address": "192.0.2.2",
     "Endpoint.priority": 1,
     "Endpoint.site": "fra",
+    "Policy.record": "CNAME",
     "Policy.ttl": 30,
     "Policy.up_after_s": 10.0,
     "Policy.down_after_s": 10.0,
@@ -103,13 +106,17 @@ EXEMPT: dict[str, dict[str, str]] = {
         "Monitor.protocol": "part of the endpoint's URL",
         "Monitor.host": "part of the endpoint's URL",
         "Monitor.port": "part of the endpoint's URL",
+        "Monitor.cname": "derived: the load balancer's name and the endpoint's target",
         "Monitor.http": "each field of HttpOptions has its own key",
         "HttpOptions.client_certificate": "it has two keys, client-crt and client-key",
         "Policy.returns_at_once": "derived: up-after is not set",
         "Policy.keeps_ttl": "derived: ttl is not set",
         "Policy.fallback_names": "derived: the host names in fallback",
     },
-    "discovery": {"Monitor.host": "this is what is discovered"},
+    "discovery": {
+        "Monitor.host": "this is what is discovered",
+        "Policy.record": "a CNAME takes only discovered host names; see test_cname.py",
+    },
 }
 """Place → field, or class for all its fields → why it does not reach that place."""
 

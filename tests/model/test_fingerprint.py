@@ -45,6 +45,8 @@ def test_golden_configurations_use_every_released_setting() -> None:
         "proxy-protocol",
         "client-crt",
         "client-key",
+        "record",
+        "target",
     }
     words = {word for path in HERE.glob("*.toml") for word in path.read_text().split()}
     assert {*KEYS, *ENDPOINT_KEYS, *GUARD_KEYS} - words == unreleased

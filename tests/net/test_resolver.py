@@ -40,7 +40,9 @@ async def test_records_are_resolved_and_errors_are_not_treated_as_empty(named: S
     conf = ResolvConf((server.address[0],), timeout_s=PATIENCE_S)
     resolver = SystemResolver(conf, server.port)
     assert await resolver.find_addresses("lb.example.org") == LookupResult((A, B, C), 60)
-    assert await resolver.find_addresses("alias.example.org") == LookupResult((A, B, C), 30)
+    assert await resolver.find_addresses("alias.example.org") == LookupResult(
+        (A, B, C), 30, aliases=("lb.example.org",)
+    )
     assert await resolver.find_addresses("none.example.org") == LookupResult(())
     assert await resolver.find_services("_http._tcp.example.org") == LookupResult(
         (SrvRecord("alias.example.org", 8082, 2), SrvRecord("lb.example.org", 8081, 1)), 60

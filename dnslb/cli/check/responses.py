@@ -18,7 +18,7 @@ from dnslb.sources.prober.result import CheckResult
 async def with_cause(monitor: Monitor, result: CheckResult) -> CheckResult:
     """Return ``result``, or a more exact one if the server hung up for lack of a PROXY header."""
     has_hung_up = monitor.protocol in HTTP_PROTOCOLS and result == HUNG_UP
-    if has_hung_up and await expects_proxy_protocol(monitor):
+    if has_hung_up and monitor.cname is None and await expects_proxy_protocol(monitor):
         return CheckResult(False, EXPECTS_PROXY)
     return result
 

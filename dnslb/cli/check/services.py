@@ -49,6 +49,6 @@ async def service_notices(results: Mapping[Monitor, CheckResult]) -> list[tuple[
                         f"{result.message}; to detect a hung server sooner, create an account "
                         "without password or privileges: CREATE USER dnslb@'AGENT_ADDRESS'"
                     )
-                elif result.healthy and monitor.kind == "tcp":
+                elif result.healthy and monitor.kind == "tcp" and monitor.cname is None:
                     nursery.start_soon(look_for_mysql, monitor)
     return [(monitor, notices[monitor]) for monitor in results if monitor in notices]

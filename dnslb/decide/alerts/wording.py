@@ -593,21 +593,6 @@ def state_store_alert(sentence: str) -> StatusAlert:
 # ------------------------------------------------------ why a plan leaves a name or a zone alone
 
 
-def cname_alert(name: str, target: str) -> StatusAlert:
-    """Return the alert for a load balancer whose name is a CNAME.
-
-    Address records cannot coexist with a CNAME (RFC 1034 3.6.2), and dnslb never replaces one.
-    """
-    return StatusAlert.new(
-        "critical",
-        "cname",
-        name,
-        f"{name} is a CNAME to {target} and cannot have address records, so dnslb does not "
-        "update it",
-        "delete the CNAME, or remove the name from the configuration",
-    )
-
-
 def drift_alert(key: RRsetKey, there: Sequence[str], wanted: Sequence[str]) -> StatusAlert:
     """Return the alert for an external change that is left in place (``drift = report``)."""
     return StatusAlert.new(

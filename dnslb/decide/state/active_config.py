@@ -12,6 +12,7 @@ from collections.abc import Iterable, Mapping
 from operator import is_
 
 from dnslb.decide.record_diff import RRsetDifference
+from dnslb.model.cname import CNAME
 from dnslb.model.decision_settings import Settings
 from dnslb.model.fingerprint import digest_of
 from dnslb.model.loadbalancer import Endpoint, LoadBalancer
@@ -125,7 +126,10 @@ def _without_configuration_changes(d: RRsetDifference, prints: bytes | None) -> 
     leaving = {a for a in d.withdrawn if may_leave(a)}
     coming = {a for a in d.wanted if a in ours or known.has_same_priority_and_monitors(a)}
     ttl = d.owned.ttl if d.owned else existing.ttl if existing else d.ttl
-    return d._replace(wanted=tuple(sorted((set(d.before) - leaving) | coming)), ttl=ttl)
+    wanted = tuple(sorted((set(d.before) - leaving) | coming))
+    if d.key.rtype == CNAME and len(wanted) != 1:
+        wanted = d.before  # A CNAME cannot be switched in part.
+    return d._replace(wanted=wanted, ttl=ttl)
 
 
 class ActiveConfiguration:

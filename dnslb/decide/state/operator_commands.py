@@ -230,9 +230,10 @@ def _build_overrides(
 def _override_key_and_label(balancer: Balancer, endpoint: Endpoint) -> tuple[tuple[str, str], str]:
     """Return the key for an override of this endpoint, and the endpoint's display name.
 
-    With an auto-detected check, the key is the address, because the check may change.
+    With an auto-detected check, the key is the address, because the check may change. In a CNAME
+    load balancer, it is the target.
     """
-    if endpoint in balancer.lb.visits.checks:
+    if balancer.lb.policy.is_cname or endpoint in balancer.lb.visits.checks:
         return (balancer.lb.name, endpoint.address), endpoint.address
     # Decode the id as the store does when loading, so that the key is the same after a restart. An
     # id that encodes a bare address is loaded as that address.

@@ -19,6 +19,7 @@ from dnslb.decide.state.operator_commands import AcceptedCommand
 from dnslb.decide.state.override_expiry import OverrideExpiry
 from dnslb.decide.withdrawal_guard import APPROVAL_S_MAX, WithdrawalGuard
 from dnslb.decide.zones.failure_backoff import RetryBackoff
+from dnslb.model.cname import MANAGED_RTYPES
 from dnslb.model.decision_settings import Settings
 from dnslb.model.instant import Now
 from dnslb.model.names import of_closest_zone, plain_name
@@ -309,7 +310,7 @@ class WriteAheadState:
         names = {key.name for key in present}
         changed = sorted(name for name in names if (name in proxied) != self.was_proxied(name))
         self._proxied.symmetric_difference_update(changed)
-        for key in (RRsetKey(name, rtype) for name in changed for rtype in ("A", "AAAA")):
+        for key in (RRsetKey(name, rtype) for name in changed for rtype in MANAGED_RTYPES):
             self.set_owned(key, self._owned.get(key))
 
     def note_guard_changes(self) -> None:
@@ -511,15 +512,16 @@ class StoreClient:
 
     def owned_addresses(self, name: str) -> tuple[str, ...] | None:
         """Return the addresses that dnslb last wrote or adopted at ``name``; None if not owned."""
-        owned = self.decisions.owned
-        mine = [owned.get(RRsetKey(name, rtype)) for rtype in ("A", "AAAA")]
-        if mine == [None, None]:
+        owned, lb = self.decisions.owned, self._settings.by_name.get(name)
+        rtypes = MANAGED_RTYPES if lb is None or lb.fault else lb.rtypes
+        mine = [owned.get(RRsetKey(name, rtype)) for rtype in rtypes]
+        if not any(mine):
             return None
         return tuple(value for one in mine if one is not None for value in one.values)
 
     def owned_ttl(self, name: str) -> tuple[int | None, bool]:
         """Return the stored TTL of our records at ``name``, and whether the provider raised it."""
-        found = (self.decisions.owned.get(RRsetKey(name, rtype)) for rtype in ("A", "AAAA"))
+        found = (self.decisions.owned.get(RRsetKey(name, rtype)) for rtype in MANAGED_RTYPES)
         ttls = (
             (one.ttl, one.asked_ttl is not UNSET and one.asked_ttl < one.ttl)
             for one in found

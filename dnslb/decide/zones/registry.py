@@ -19,6 +19,7 @@ from dnslb.decide.zones.failure_backoff import (
 from dnslb.decide.zones.pacing import RateLimitPacer, RoutineWork
 from dnslb.decide.zones.schedule import NEVER, DueTimes, WorkQueue
 from dnslb.decide.zones.zone import ZoneState
+from dnslb.model.cname import ADDRESS_RTYPES, CNAME, MANAGED_RTYPES
 from dnslb.model.decision_settings import NO_PROVIDER, Settings
 from dnslb.model.failover_rrsets import failover_rrsets
 from dnslb.model.instant import Now
@@ -137,28 +138,30 @@ class ZoneRegistry:
         return moved
 
     def _recheck_new_rtypes(self, before: Settings) -> None:
-        """Repeat the readiness check of names that have gained or lost an address family."""
+        """Repeat the readiness check of names that have gained or lost a record type."""
         settings = self._settings
-        if not any(provider.capabilities.probes_rrsets for provider in settings.providers):
-            return
+        is_probed = any(provider.capabilities.probes_rrsets for provider in settings.providers)
         for lb in settings.loadbalancers:
+            if not (is_probed or lb.policy.is_cname):
+                continue
             old, zone = before.by_name.get(lb.name), self.of_owner.get(lb.name)
             if zone is None or old is lb or (old and failover_rrsets(old) == failover_rrsets(lb)):
                 continue
-            if settings.provider_of(zone).capabilities.probes_rrsets:
+            if lb.policy.is_cname or settings.provider_of(zone).capabilities.probes_rrsets:
                 self.mark_possibly_changed([zone])
 
     def _to_probe(self, zone: str, names: Iterable[str]) -> frozenset[RRsetKey]:
         """Return the RRsets whose write permission the provider should test when it reads the zone.
 
-        These are the RRsets that a failover of ``names`` could write. The set is empty if the
-        provider does not test individual RRsets.
+        These are the RRsets that a failover of ``names`` could write. A provider that does not
+        test individual RRsets gets only the CNAMEs, to check that their names can hold one.
         """
         settings = self._settings
-        if not settings.provider_of(zone).capabilities.probes_rrsets:
-            return frozenset()
+        probes_all = settings.provider_of(zone).capabilities.probes_rrsets
         lbs = (settings.by_name[name] for name in names if name in settings.by_name)
-        return frozenset(key for lb in lbs for key in failover_rrsets(lb))
+        return frozenset(
+            key for lb in lbs if probes_all or lb.policy.is_cname for key in failover_rrsets(lb)
+        )
 
     def _provider_state(self, name: str) -> _ProviderState:
         """Return the state of the provider that serves this name or zone."""
@@ -393,7 +396,7 @@ class ZoneRegistry:
     def has_addresses(self, name: str) -> bool:
         """Return whether ``name`` is known to have address records that could be withdrawn."""
         zone = self.by_name.get(self.of_owner.get(name, ""))
-        return zone is not None and ((name, "A") in zone.rrsets or (name, "AAAA") in zone.rrsets)
+        return zone is not None and any((name, t) in zone.rrsets for t in MANAGED_RTYPES)
 
     def due_requests(
         self, token: FencingToken | None, now: Now, pauses: Collection[str] = ()
@@ -564,9 +567,22 @@ class ZoneRegistry:
             return f"it has moved to zone {zone.name}, which could not be read yet"
         if name in zone.hidden:
             return f"a zone other than {zone.name} is authoritative for it"
+        lb = self._settings.by_name.get(name)
+        if lb is not None and lb.policy.is_cname:
+            if any((name, rtype) in zone.rrsets for rtype in ADDRESS_RTYPES):
+                return "it has address records instead of a CNAME"
+            if (name, CNAME) in zone.rrsets:
+                return ""
         if name in zone.cnames:
             return f"it is a CNAME to {zone.cnames[name]}"
         return ""
+
+    def _keys_of(self, name: str) -> list[RRsetKey]:
+        """Return the RRsets that a name's load balancer manages; all types if it has none."""
+        lb = self._settings.by_name.get(name)
+        return [
+            RRsetKey(name, t) for t in (MANAGED_RTYPES if lb is None or lb.fault else lb.rtypes)
+        ]
 
     def are_records_gone(self, name: str) -> bool:
         """Return whether our records at ``name`` are gone: its zone was deleted, or it has moved to
@@ -582,13 +598,13 @@ class ZoneRegistry:
             return None
         if name in zone.hidden:
             return ()
-        keys = (RRsetKey(name, "A"), RRsetKey(name, "AAAA"))
+        keys = self._keys_of(name)
         return tuple(v for key in keys if key in zone.rrsets for v in zone.rrsets[key].values)
 
     def ttl(self, name: str) -> int | None:
         """Return the TTL of the address records at ``name`` as last read or written, or None."""
         zone = self.by_name.get(self.of_owner.get(name, ""))
-        keys = (RRsetKey(name, "A"), RRsetKey(name, "AAAA"))
+        keys = self._keys_of(name)
         found = [zone.rrsets[key].ttl for key in keys if key in zone.rrsets] if zone else []
         return max(found, default=None)
 

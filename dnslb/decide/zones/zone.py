@@ -12,6 +12,7 @@ from dnslb.decide.zones.failure_backoff import (
     add_failure,
     backoff_s,
 )
+from dnslb.model.cname import CNAME
 from dnslb.model.decision_settings import Settings
 from dnslb.model.instant import Now
 from dnslb.model.lease import FencingToken
@@ -284,6 +285,10 @@ class ZoneState:
                 self.rrsets.pop(change.key, None)
             else:
                 self.rrsets[change.key] = new.get(change.key, change.after)
+            if change.key.rtype == CNAME:
+                self.cnames.pop(change.key.name, None)
+                if change.after is not None:
+                    self.cnames[change.key.name] = change.after.values[0].removesuffix(".")
         if self.wildcards:
             self._end_wildcards([plain_name(c.key.name) for c in plan.changes if c.after])
         if receipt.basis is not None:

@@ -56,6 +56,7 @@ from dnslb.election.raft.removals import RemovalNotices
 from dnslb.election.raft.sibling_directories import last_stopped_sibling
 from dnslb.election.raft.sqlite_store import SqliteStore
 from dnslb.election.raft.state_machine import (
+    CNAME_SINCE,
     COMMAND_VERSION,
     RaftStateStore,
     RecordMarkers,
@@ -229,7 +230,7 @@ class RaftElection:
             member.tick(clock.now())
         self._version = options.me.version
         self._connected: frozenset[str] = frozenset()
-        self._agreed = ""
+        self._agreed: tuple[str, tuple[str, ...]] = ("", ())
         self._in_force = RaftConfiguration()
         self.voters: tuple[str, ...] = ()
         self._update_voters()
@@ -297,10 +298,11 @@ class RaftElection:
             self._check_agreement()
 
     def _check_agreement(self) -> None:
-        agreed = self.status.agreed_digest(self.voters)
+        without_cname = tuple(self.node.members_not_announcing(CNAME_SINCE))
+        agreed = self.status.agreed_digest(self.voters), without_cname
         if agreed != self._agreed:
             self._agreed = agreed
-            self._around.agreed(agreed)
+            self._around.agreed(*agreed)
 
     def _update_connections(self, peers: frozenset[str]) -> None:
         before, self._connected = self._connected, peers

@@ -264,6 +264,10 @@ class RaftNode:
         """Return the members that have announced a command version lower than ``version``."""
         return [one for one in self._others() if self._versions.get(one, version) < version]
 
+    def members_not_announcing(self, version: int) -> list[str]:
+        """Return the members that have announced a version lower than ``version``, or none yet."""
+        return self._members_lacking_version(version, 0)
+
     async def propose_opaque(self, data: bytes) -> ProposalResult:
         """Propose an entry that the state machine ignores. Empty ``data`` makes it a barrier."""
         return await self._propose(opaque_command(data))

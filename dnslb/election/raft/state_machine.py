@@ -14,7 +14,12 @@ from itertools import islice
 import msgspec
 import trio
 
-from dnslb.compat.overrides import decode_override, decode_subject, encode_override, encode_subject
+from dnslb.compat.overrides import (
+    decode_override,
+    decode_subject,
+    encode_override,
+    encode_stored_subject,
+)
 from dnslb.compat.stored_state import (
     StoredDecisions,
     decode_auto_checks,
@@ -54,7 +59,7 @@ from dnslb.model.stored_state import (
 from dnslb.net.clock import Clock
 from dnslb.ports import PublishState
 
-COMMAND_VERSION = 5
+COMMAND_VERSION = 6
 """The newest command version.
 
 Increment it for every new kind of command or field, and update `_required_version`. A leader
@@ -65,6 +70,12 @@ PLAIN_ADDRESSES_SINCE = 5
 
 These checks are encoded as if they were discovered endpoints. Version 4 can read that encoding, so
 members can still be rolled back to it.
+"""
+CNAME_SINCE = 6
+"""The first Raft command version whose members can fail over between CNAME targets.
+
+No command requires this version: older members store a CNAME like any other RRset, and never write
+it.
 """
 
 
@@ -163,7 +174,9 @@ def _encode_change(change: ReplicatedChange) -> _Encoded:
         case SetOverrides():
             return SetOverrides(tuple(map(encode_override, change.overrides)))
         case ClearOverrides():
-            return ClearOverrides(tuple((lb, encode_subject(one)) for lb, one in change.keys))
+            return ClearOverrides(
+                tuple((lb, encode_stored_subject(one)) for lb, one in change.keys)
+            )
     return change
 
 

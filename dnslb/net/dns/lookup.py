@@ -54,6 +54,8 @@ class LookupResult(NamedTuple, Generic[T]):
     ttl_s: float = RETRY_S
     failed: str = ""
     """"A" or "AAAA" if the query for that type failed while the other succeeded."""
+    aliases: tuple[str, ...] = ()
+    """The targets of the CNAMEs that led to the records."""
 
 
 class Resolver(Protocol):

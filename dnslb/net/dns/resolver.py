@@ -51,6 +51,8 @@ class _ResolvedRecords(NamedTuple):
     """The name that owns the records, in lowercase wire format."""
     ttl: int
     rdatas: tuple[bytes, ...]
+    aliases: tuple[bytes, ...] = ()
+    """The target of each CNAME in the chain, in the format of ``owner``."""
 
 
 class _LookupTimeout(LookupFailed):
@@ -96,9 +98,29 @@ class SystemResolver:
             raise LookupFailed(str(error), listed) from error
         return answer if answer.records else LookupResult(listed)
 
+    async def find_public_addresses(self, name: str) -> LookupResult[str]:
+        """Return the addresses that clients get by following a CNAME to ``name``.
+
+        Search domains and ``/etc/hosts`` do not apply. Raises `LookupFailed` like `find_addresses`.
+        """
+        return await self._find_addresses(self._given or read_resolv_conf(), name.removesuffix("."))
+
+    async def find_aliases(self, name: str) -> tuple[str, ...]:
+        """Return the chain of CNAME targets from ``name``, queried link by link, even in a loop.
+
+        Raises `LookupFailed`.
+        """
+        conf, chain = self._given or read_resolv_conf(), [name.removesuffix(".")]
+        while len(chain) <= ALIASES_MAX and chain[-1] not in chain[:-1]:
+            if (answer := await self._query(conf, chain[-1], "CNAME", (_EDNS,))) is None:
+                break
+            chain.append(decode_name(answer.rdatas[0]).lower())
+        return tuple(chain[1:])
+
     async def _find_addresses(self, conf: ResolvConf, name: str) -> LookupResult[str]:
         found: list[bytes] = []
         ttls: list[float] = []
+        aliases: list[bytes] = []
         errors: dict[str, LookupFailed] = {}
 
         async def ask(rtype: str) -> None:
@@ -110,14 +132,17 @@ class SystemResolver:
             if answer is not None:
                 found.extend(answer.rdatas)
                 ttls.append(answer.ttl)
+                aliases.extend(answer.aliases)
 
         async with trio.open_nursery() as nursery:
             for rtype in ("A", "AAAA"):
                 nursery.start_soon(ask, rtype)
         if errors and not found:
             raise errors[min(errors)]
-        records = tuple(sorted(await _to_texts(found)))
-        return LookupResult(records, min(ttls), "".join(errors)) if records else LookupResult(())
+        if not (records := tuple(sorted(await _to_texts(found)))):
+            return LookupResult(())
+        chain = tuple(map(decode_name, dict.fromkeys(aliases)))
+        return LookupResult(records, min(ttls), "".join(errors), chain)
 
     async def find_services(self, name: str) -> LookupResult[SrvRecord]:
         conf = self._given or read_resolv_conf()
@@ -270,14 +295,15 @@ def _follow_cnames(response: DnsResponse, name: str, rtype: str) -> _ResolvedRec
         return None
     if response.rcode != dns.rcode.NOERROR:
         raise _UnusableResponse(dns.rcode.to_text(response.rcode))
-    owner, ttls = encode_name(name.lower()), list[int]()
+    owner, ttls, aliases = encode_name(name.lower()), list[int](), list[bytes]()
     for _ in range(ALIASES_MAX):
         if (found := response.find_at(owner, RTYPES[rtype])) is not None:
-            return _ResolvedRecords(owner, min([*ttls, found.ttl]), found.rdatas)
+            return _ResolvedRecords(owner, min([*ttls, found.ttl]), found.rdatas, tuple(aliases))
         if (alias := response.find_at(owner, CNAME)) is None:
             return None
         ttls.append(alias.ttl)
         owner = alias.rdatas[0].lower()
+        aliases.append(owner)
     raise _UnusableResponse("a CNAME loop")
 
 

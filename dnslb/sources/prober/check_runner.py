@@ -11,7 +11,7 @@ from __future__ import annotations
 import contextlib
 import select
 import socket
-from collections.abc import Awaitable, Callable, Collection, Container, Iterator
+from collections.abc import Callable, Collection, Iterator
 from types import TracebackType
 from typing import Generic, TypeVar, assert_never
 
@@ -21,7 +21,9 @@ from dnslb.errors import LocalError
 from dnslb.model.monitor import Monitor
 from dnslb.model.reason import Reason
 from dnslb.net.clock import mono_s
+from dnslb.net.dns.resolver import SystemResolver
 from dnslb.sources.prober.checks import exec as exec_check, http, tcp
+from dnslb.sources.prober.checks.cname import TargetResolver
 from dnslb.sources.prober.checks.http import RequestTarget, TrustStore
 from dnslb.sources.prober.checks.http_codec import CheckExchange
 from dnslb.sources.prober.checks.regex_client import RegexSearcher
@@ -53,7 +55,13 @@ class CheckRunner(Generic[K]):
     check that runs as a task has finished.
     """
 
-    def __init__(self, nursery: trio.Nursery, trust: TrustStore, wake: Callable[[], None]) -> None:
+    def __init__(
+        self,
+        nursery: trio.Nursery,
+        trust: TrustStore,
+        wake: Callable[[], None],
+        resolver: SystemResolver | None = None,
+    ) -> None:
         self._nursery = nursery
         self._trust = trust
         self._wake = wake
@@ -67,6 +75,7 @@ class CheckRunner(Generic[K]):
         self._pace = HandshakeLimiter()
         self._servers = ServerStates()
         self._searcher = RegexSearcher(nursery)
+        self._targets = TargetResolver(nursery, resolver)
         self._commands = trio.CapacityLimiter(exec_check.AT_ONCE_MAX)
 
     def __enter__(self) -> CheckRunner[K]:
@@ -100,11 +109,11 @@ class CheckRunner(Generic[K]):
         """Whether TLS handshakes are queueing for CPU time on this machine."""
         return self._pace.is_busy
 
-    def retain(self, places: Container[Place], is_current: Callable[[K], bool]) -> None:
+    def retain(self, places: Collection[Place], is_current: Callable[[K], bool]) -> None:
         """Close idle connections whose target is not in ``places`` or whose check is gone."""
         self._held.retain(places, is_current)
         self._pace.retain(places)
-        self._servers.retain(places)
+        self._servers.retain({*places, *self._targets.retain(places)})
 
     def start(
         self, key: K, monitor: Monitor, names: Collection[str] = ()
@@ -174,7 +183,14 @@ class CheckRunner(Generic[K]):
 
     def _new_task(self, key: K, monitor: Monitor) -> _TaskCheck[K]:
         return _TaskCheck(
-            key, monitor, self._held, self._ended, self._wake, self._pace, self._searcher
+            key,
+            monitor,
+            self._held,
+            self._ended,
+            self._wake,
+            self._pace,
+            self._searcher,
+            self._targets,
         )
 
     async def wait(self) -> None:
@@ -433,6 +449,7 @@ class _TaskCheck(Generic[K]):
         "_request",
         "_scope",
         "_searcher",
+        "_targets",
         "_visit",
         "_waits_since",
         "_wake",
@@ -449,7 +466,9 @@ class _TaskCheck(Generic[K]):
         wake: Callable[[], None],
         pace: HandshakeLimiter,
         searcher: RegexSearcher,
+        targets: TargetResolver,
     ) -> None:
+        self._targets = targets
         self._pace = pace
         self._searcher = searcher
         self._request: tuple[AdmittedRequest, float] | None = None
@@ -500,8 +519,13 @@ class _TaskCheck(Generic[K]):
             self._ended.append((self._key, self, result))
             self._wake()
 
-    def _check(self, context: CheckContext) -> Awaitable[CheckResult]:
-        return check_type_of(self._monitor).run(self._monitor, context)
+    async def _check(self, context: CheckContext) -> CheckResult:
+        if self._monitor.cname is not None:
+            found = await self._targets.find(self._monitor, self._being_delayed)
+            if isinstance(found, CheckResult):
+                return found
+            context = context._replace(host=found)
+        return await check_type_of(self._monitor).run(self._monitor, context)
 
     @property
     def delayed_s(self) -> float:

@@ -22,6 +22,7 @@ import msgspec
 from dnslb.compat.reasons import decode_reason, encode_reason
 from dnslb.errors import InvalidValue, SourceError
 from dnslb.model.bounded_text import MESSAGE_LENGTH_MAX, bounded_message
+from dnslb.model.cname import CnameCheck
 from dnslb.model.exec_check import EXEC
 from dnslb.model.health import DOWN, UNKNOWN, UP
 from dnslb.model.http_options import AGENT_CERTIFICATE, HttpOptions, Method, SourcedValue
@@ -123,13 +124,21 @@ class WireConnection(msgspec.Struct, frozen=True, omit_defaults=True):
     """Whether the agent must present its own client certificate."""
 
 
+class WireCname(msgspec.Struct, frozen=True):
+    """The URL of a check of a CNAME target, with the fields of its `CnameCheck`."""
+
+    url: str
+    name: str
+    target: str
+
+
 class RichMonitor(msgspec.Struct, frozen=True):
     """One entry of a monitor list in the rich format (`MONITORS_TYPE`). Times are in seconds.
 
     With ``http``, ``script`` or ``role``, the URL is in ``check`` instead of ``url``. Older agents
     require ``url``, so they skip the entry rather than check it incorrectly. They ignore
     ``service``, and vote by connecting. Agents of 0.2.0 and 0.3.0 understand ``check`` together
-    with ``http``, so an entry with ``connection`` has its URL only there.
+    with ``http``, so an entry with ``connection`` or ``cname`` has its URL only there.
     """
 
     id: str
@@ -150,6 +159,7 @@ class RichMonitor(msgspec.Struct, frozen=True):
     role: Role | msgspec.UnsetType = msgspec.UNSET
     password: str | msgspec.UnsetType = msgspec.UNSET
     connection: WireConnection | msgspec.UnsetType = msgspec.UNSET
+    cname: WireCname | msgspec.UnsetType = msgspec.UNSET
 
 
 AnyStatus = TypeVar("AnyStatus", LegacyStatus, RichStatus)
@@ -436,10 +446,12 @@ def _to_rich(
     connection = None
     if (has_certificate := monitor.client_certificate is not None) or monitor.proxy_protocol:
         connection = WireConnection(monitor.url, monitor.proxy_protocol, has_certificate)
+    cname = monitor.cname and WireCname(monitor.url, monitor.cname.name, monitor.cname.target)
     return RichMonitor(
         id=id_,
-        url=monitor.url if is_basic and not connection else msgspec.UNSET,
-        check=msgspec.UNSET if is_basic or connection else monitor.url,
+        url=monitor.url if is_basic and not (connection or cname) else msgspec.UNSET,
+        check=msgspec.UNSET if is_basic or connection or cname else monitor.url,
+        cname=cname or msgspec.UNSET,
         connection=connection or msgspec.UNSET,
         service=monitor.service or msgspec.UNSET,
         role=monitor.role or msgspec.UNSET,
@@ -524,6 +536,9 @@ def _from_rich(item: RichMonitor, http: HttpOptions | None) -> Monitor:
         url, proxy_protocol = connection.url, connection.proxy_protocol
         if connection.client_certificate:
             http = replace(http or HttpOptions(), client_certificate=AGENT_CERTIFICATE)
+    cname = None
+    if item.cname is not msgspec.UNSET:
+        url, cname = item.cname.url, CnameCheck(item.cname.name, item.cname.target)
     if url is msgspec.UNSET:
         raise InvalidValue("the entry has no URL")
     return Monitor.from_url(
@@ -542,6 +557,8 @@ def _from_rich(item: RichMonitor, http: HttpOptions | None) -> Monitor:
         send=send,
         expect_text=expect_text,
         proxy_protocol=proxy_protocol,
+        cname=cname,
+        may_resolve=cname is not None,
     )
 
 

@@ -36,6 +36,12 @@ from dnslb.sources.prober.checks import (
     tcp_script,
     tls,
 )
+from dnslb.sources.prober.checks.cname import (
+    ConcurrentServices,
+    HostAddresses,
+    TargetResolver,
+    check_any_address,
+)
 from dnslb.sources.prober.checks.http import CheckServices, RequestTarget, TrustStore
 from dnslb.sources.prober.checks.service import Exchange, ServerStates
 from dnslb.sources.prober.result import NOTHING_ASKED, CheckResult, timed_out
@@ -68,6 +74,8 @@ class CheckContext(NamedTuple):
     """The state that service checks keep about each server between runs; None for a
     one-off check.
     """
+    host: HostAddresses | None = None
+    """The addresses to check for a CNAME target, from `TargetResolver.find`."""
 
 
 class Diagnose(typing.Protocol):
@@ -224,8 +232,28 @@ _PROXIED: Mapping[Protocol | Service, CheckType] = {
 _REDIS_ROLE = _task(lambda monitor, context: redis.check_role(monitor, context.keeper))
 
 
+def _check_target(monitor: Monitor, context: CheckContext) -> Awaitable[CheckResult]:
+    assert context.host is not None, "the caller resolves the target before the timeout starts"
+    each = context._replace(keeper=context.keeper and ConcurrentServices(context.keeper))
+    return check_any_address(monitor, context.host, lambda one: check_type_of(one).run(one, each))
+
+
+_OF_TARGETS: Mapping[Protocol | Service, CheckType] = {
+    kind: replace(
+        plain,
+        run=_check_target,
+        runner="command" if plain.runner == "command" else "task",
+        diagnose=None,
+    )
+    for kind, plain in CHECK_TYPES.items()
+}
+"""The check types for CNAME targets, which run the plain check on each of a target's addresses."""
+
+
 def check_type_of(monitor: Monitor) -> CheckType:
     """Return the implementation of a monitor's check."""
+    if monitor.cname is not None:
+        return _OF_TARGETS[monitor.kind]
     if monitor.role is not None:
         return _REDIS_ROLE
     if monitor.has_script:
@@ -235,6 +263,10 @@ def check_type_of(monitor: Monitor) -> CheckType:
 
 async def check_once(monitor: Monitor, context: CheckContext) -> CheckResult:
     """Run one check of any type outside the prober, within the monitor's timeout."""
+    if monitor.cname is not None:
+        if isinstance(found := await TargetResolver().find(monitor), CheckResult):
+            return found
+        context = context._replace(host=found)
     with trio.move_on_after(monitor.timeout_s):
         return await check_type_of(monitor).run(monitor, context)
     return timed_out(monitor.timeout_s)

@@ -1,0 +1,85 @@
+"""Chooses the one target that a CNAME load balancer should publish (`safety.md` 4.3).
+
+The record changes only to a target that is known to be healthy, so it is never emptied.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from dnslb.decide.desired import AddressCandidate, AddressHistory, DesiredAddresses
+from dnslb.decide.explanations import join_limited
+from dnslb.decide.votes import VoteCount
+from dnslb.model.health import DOWN
+
+
+def choose_target(
+    candidates: Sequence[AddressCandidate], published: Sequence[str], past: AddressHistory
+) -> DesiredAddresses:
+    """Return the healthy target with the best priority, preferring the published one among equals.
+
+    A published target whose health is unknown gives way only to a better priority.
+    """
+    healthy = [c for c in candidates if c.lives]
+    head = f"{len(healthy)} of {len(candidates)} targets healthy"
+    if not healthy:
+        return _keep_record(head, candidates, tuple(published), past)
+    able = [c for c in candidates if c.lives or (c.unsure and c.published)]
+    best = min(able, key=lambda c: (c.priority, not c.published))
+    if best.unsure:
+        sentence = f"{head}; {best.address} stays in DNS while its health is unknown"
+        return DesiredAddresses((best.address,), "verdict", sentence)
+    if past.removed and (waiting := _await_replacement(candidates, best.priority, past)):
+        return waiting
+    why = "is the only healthy target"
+    if any(c is not best and c.priority == best.priority for c in healthy):
+        why = "stays while it is healthy" if best.published else "is listed first"
+    elif len(healthy) > 1:
+        why = f"has the best priority ({best.priority}) among them"
+    elif best.spare:
+        why = "serves as a last resort, because no other target is healthy"
+    return DesiredAddresses((best.address,), "verdict", f"{head}; {best.address} {why}")
+
+
+def is_unresolved(votes: VoteCount, indexes: Sequence[int]) -> bool:
+    """Return whether one of these monitors is down because its target does not resolve."""
+    reasons = (votes.details.why_down(i) for i in indexes if votes.states[i] == DOWN)
+    return any(reason is not None and reason.kind == "unresolved" for reason in reasons)
+
+
+def _keep_record(
+    head: str,
+    candidates: Sequence[AddressCandidate],
+    published: tuple[str, ...],
+    past: AddressHistory,
+) -> DesiredAddresses:
+    """Leave DNS unchanged, because no target is known to be healthy."""
+    effect = "the current record is kept" if published else "no record is created"
+    if past.missing:
+        sources = join_limited(list(past.missing), 3)
+        head = f"{head}, and no host name has been discovered yet from {sources}"
+    elif unknown := sum(c.unsure for c in candidates):
+        head = f"no target is known to be healthy ({unknown} of {len(candidates)} unknown)"
+    else:
+        return DesiredAddresses(published, "keep", f"{head}, so {effect}")
+    return DesiredAddresses(published, "unknown", f"{head}, so {effect}")
+
+
+def _await_replacement(
+    candidates: Sequence[AddressCandidate], healthy_priority: int, past: AddressHistory
+) -> DesiredAddresses | None:
+    """Keep a target that was removed from the configuration until its replacement is checked.
+
+    Otherwise a standby would be published for a moment. Returns None if no new target could be
+    better than ``healthy_priority``.
+    """
+    new = [c for c in candidates if c.address in past.new and c.unsure]
+    targets = tuple(c.address for c in new if c.priority < healthy_priority)
+    sources = [place for place, priority in past.missing.items() if priority < healthy_priority]
+    if not (targets or sources):
+        return None
+    sentence = (
+        f"{past.removed[0]} stays in DNS, although no longer configured, until the health of "
+        f"{join_limited([*targets, *sources])} is known"
+    )
+    return DesiredAddresses(past.removed, "replacement", sentence, targets)

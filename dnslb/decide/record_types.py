@@ -1,0 +1,68 @@
+"""Finds the names that dnslb must not write because of their record type.
+
+dnslb never converts between address records and a CNAME. If other records are in the way, BIND and
+Knot apply the deletion, ignore the addition and report success, which leaves the name empty.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from dnslb.decide.explanations import join_limited
+from dnslb.decide.zones.zone import ZoneState
+from dnslb.model.cname import ADDRESS_RTYPES, CNAME
+from dnslb.model.loadbalancer import LoadBalancer
+from dnslb.model.records import RRsetKey
+from dnslb.model.status import StatusAlert
+from dnslb.model.stored_state import OwnedRRset
+
+ALERT = "cname"
+
+
+def type_conflicts(lb: LoadBalancer, zone: ZoneState) -> list[StatusAlert] | None:
+    """Return None if the name can hold the load balancer's record type, or else the alerts.
+
+    The list is empty if the provider's readiness check already reports the conflict.
+    """
+    name, key = lb.name, RRsetKey(lb.name, CNAME)
+    alias = zone.cnames.get(name)
+    if not lb.policy.is_cname:
+        if alias is None:
+            return None
+        text = f"is a CNAME to {alias} and cannot have address records"
+        step = "replace the CNAME with address records, or remove the name from the configuration"
+        if key in zone.rrsets:
+            step += '; to fail over between host names instead, set record = "CNAME"'
+    elif (blocker := zone.blockers.get(key)) is not None and blocker.is_conflict:
+        return []
+    elif name == zone.name:
+        text = "is the apex of its zone, which cannot be a CNAME"
+        step = 'remove record = "CNAME" to publish addresses instead'
+    elif any((name, rtype) in zone.rrsets for rtype in ADDRESS_RTYPES):
+        text = "is configured as a CNAME but has address records"
+        step = 'replace them with a CNAME to one of its targets, or remove record = "CNAME"'
+    elif alias is not None and key not in zone.rrsets:
+        text = f"is an alias for {alias}, but not a plain CNAME record"
+        step = "replace the alias with a plain CNAME, or remove the name from the configuration"
+    else:
+        return None
+    sentence = f"{name} {text}, so dnslb does not update it"
+    return [StatusAlert.new("critical", ALERT, name, sentence, step)]
+
+
+def upgrade_wait(
+    lb: LoadBalancer, owned: Mapping[RRsetKey, OwnedRRset], older_members: Sequence[str]
+) -> list[StatusAlert] | None:
+    """Return the alert for a new CNAME load balancer that waits for a cluster upgrade, or None.
+
+    A CNAME that dnslb already manages keeps failing over while a member is rolled back or down.
+    """
+    if not (older_members and lb.policy.is_cname) or (lb.name, CNAME) in owned:
+        return None
+    members = join_limited(older_members)
+    sentence = (
+        f"dnslb does not update {lb.name} until all members support CNAME targets; the version "
+        f"on {members} is older than 0.4.0, or is unknown because the member is unreachable"
+    )
+    step = f"upgrade or start dnslb on {members}; dnslbctl members shows each version"
+    return [StatusAlert.new("warning", ALERT, lb.name, sentence, step)]

@@ -1,0 +1,228 @@
+"""Health checks of CNAME targets, which each agent resolves by itself.
+
+A CDN returns different addresses by location and changes them often, so a list from the leader
+would not be what this agent's clients reach. A check has two steps: `TargetResolver.find` looks up
+the addresses, outside the check's timeout, and `check_any_address` checks them.
+
+A target that does not exist, or that leads back to the published name, is down. A failed lookup is
+inconclusive, because the fault may lie with this agent's resolver.
+"""
+
+from __future__ import annotations
+
+import math
+import socket
+from collections.abc import Awaitable, Callable, Container, Sequence
+from contextlib import AbstractContextManager, nullcontext, suppress
+from dataclasses import dataclass, field, replace
+from typing import NamedTuple
+
+import trio
+
+from dnslb.model.bounded_text import bounded_message
+from dnslb.model.loadbalancer import rtype_of
+from dnslb.model.monitor import Monitor
+from dnslb.model.reason import Reason
+from dnslb.net.clock import mono_s
+from dnslb.net.dns.lookup import TTL_S_MAX, TTL_S_MIN, LookupFailed
+from dnslb.net.dns.resolver import SystemResolver
+from dnslb.sources.prober.checks.http import CheckServices
+from dnslb.sources.prober.result import CheckResult, not_checked
+
+WAIT_S = 1.0
+"""How long checks wait for a lookup. After that they use the previous result, if there is one."""
+LOOKUPS_MAX = 20
+"""The maximum number of concurrent lookups."""
+ADDRESSES_MAX = 16
+"""The maximum number of addresses that are checked per address family."""
+
+
+class _Resolution(NamedTuple):
+    """The result of looking up one host name."""
+
+    addresses: tuple[str, ...] = ()
+    aliases: tuple[str, ...] = ()
+    """The names to which the host name's chain of CNAMEs leads, without the final dot."""
+    error: str = ""
+    """Why it is unknown whether the name has addresses, worded to follow the name."""
+    ttl_s: float = 0.0
+
+
+@dataclass(slots=True)
+class _Host:
+    """The cached lookup of one host name."""
+
+    resolution: _Resolution | None = None
+    expires_at: float = -math.inf
+    refreshed: trio.Event | None = None
+    """Set when the lookup in flight ends; None if there is no such lookup."""
+    waits_until: float = -math.inf
+
+
+@dataclass(slots=True)
+class HostAddresses:
+    """The addresses of a monitor's host."""
+
+    addresses: tuple[str, ...] = ()
+    passed: dict[Monitor, str] = field(default_factory=dict)
+    """For each monitor of this host and port, the address that passed its last check."""
+
+
+class TargetResolver:
+    """Resolves the host names of CNAME checks, and caches each result for its TTL.
+
+    Lookups run in ``nursery``, so that a slow resolver delays no check for longer than `WAIT_S`.
+    Without a nursery, `find` waits for each lookup to end.
+    """
+
+    def __init__(
+        self, nursery: trio.Nursery | None = None, resolver: SystemResolver | None = None
+    ) -> None:
+        self._nursery = nursery
+        self._resolver = resolver or SystemResolver()
+        self._limiter = trio.CapacityLimiter(LOOKUPS_MAX)
+        self._hosts: dict[str, _Host] = {}
+        self._checked: dict[tuple[str, int], HostAddresses] = {}
+
+    def retain(self, places: Container[tuple[str, int]]) -> set[tuple[str, int]]:
+        """Forget the hosts and ports not in ``places``; return the others' addresses and ports."""
+        self._checked = {place: one for place, one in self._checked.items() if place in places}
+        oldest = mono_s() - TTL_S_MAX
+        self._hosts = {n: h for n, h in self._hosts.items() if h.refreshed or h.expires_at > oldest}
+        return {(a, port) for (_, port), one in self._checked.items() for a in one.addresses}
+
+    async def find(
+        self, monitor: Monitor, waiting: Callable[[], AbstractContextManager[None]] = nullcontext
+    ) -> HostAddresses | CheckResult:
+        """Return the addresses to check, or the check's result if the lookups already decide it.
+
+        ``waiting`` is entered while a lookup is awaited.
+        """
+        assert monitor.cname is not None
+        name, target = monitor.cname.name, monitor.cname.target
+        found = await self._resolve(target, waiting)
+        if name in found.aliases:
+            return _unresolved(f"{target} leads back to {name}, which would be a CNAME loop")
+        result = _result_without_addresses(target, found)
+        if result is None and monitor.host != target:
+            if rtype_of(monitor.host) != "CNAME":
+                return HostAddresses((monitor.host,))
+            found = await self._resolve(monitor.host, waiting)
+            result = _result_without_addresses(monitor.host, found)
+        if result is not None:
+            return result
+        checked = self._checked.setdefault((monitor.host, monitor.port), HostAddresses())
+        checked.addresses = found.addresses
+        return checked
+
+    async def _resolve(
+        self, name: str, waiting: Callable[[], AbstractContextManager[None]]
+    ) -> _Resolution:
+        if self._nursery is None:
+            return await self._look_up(name)
+        host, now = self._hosts.setdefault(name, _Host()), mono_s()
+        if host.refreshed is None and now >= host.expires_at:
+            host.refreshed, host.waits_until = trio.Event(), now + WAIT_S
+            self._nursery.start_soon(self._refresh, name, host, host.refreshed)
+        if host.refreshed is not None and now < host.waits_until:
+            with waiting(), trio.move_on_at(host.waits_until):
+                await host.refreshed.wait()
+        return host.resolution or _Resolution(error="is still being looked up")
+
+    async def _refresh(self, name: str, host: _Host, refreshed: trio.Event) -> None:
+        async with self._limiter:
+            host.resolution = found = await self._look_up(name)
+        host.expires_at = mono_s() + min(max(found.ttl_s, TTL_S_MIN), TTL_S_MAX)
+        host.refreshed = None
+        refreshed.set()
+
+    async def _look_up(self, name: str) -> _Resolution:
+        try:
+            answer = await self._resolver.find_public_addresses(name)
+        except LookupFailed as error:
+            aliases: tuple[str, ...] = ()
+            # Resolvers return SERVFAIL for a CNAME loop, but still return each of its links. If
+            # that fails too, the first error is the one to report.
+            with suppress(LookupFailed):
+                aliases = await self._resolver.find_aliases(name)
+            return _Resolution(aliases=aliases, error=str(error))
+        if answer.failed == "A":
+            # The IPv6 addresses alone could make a target look down that most clients reach.
+            return _Resolution(aliases=answer.aliases, error="cannot be looked up (A)")
+        ipv4 = [one for one in answer.records if rtype_of(one) == "A"]
+        ipv6 = [one for one in answer.records if rtype_of(one) == "AAAA"]
+        addresses = (*ipv4[:ADDRESSES_MAX], *ipv6[:ADDRESSES_MAX])
+        return _Resolution(addresses, answer.aliases, ttl_s=answer.ttl_s)
+
+
+def _unresolved(text: str) -> CheckResult:
+    return CheckResult(False, Reason("unresolved", bounded_message(text)))
+
+
+def _result_without_addresses(name: str, found: _Resolution) -> CheckResult | None:
+    if found.error:
+        return not_checked(f"{name} {found.error}")
+    return None if found.addresses else _unresolved(f"{name} has no address")
+
+
+class ConcurrentServices:
+    """The `CheckServices` for checks of several addresses at once; no connection is kept open."""
+
+    def __init__(self, services: CheckServices) -> None:
+        self.connected = services.connected
+        self.dismiss = services.dismiss
+        self.wait_turn = services.wait_turn
+        self.search = services.search
+
+    def begin(self, port: int) -> bool:
+        return False
+
+    def keep(self, sock: socket.socket) -> None:
+        self.dismiss(sock)
+
+    async def wait_for_server(self, port: int) -> None:
+        """Return at once: the limit on handshakes per server tracks one request per check."""
+        await trio.lowlevel.checkpoint()
+
+
+async def check_any_address(
+    monitor: Monitor, host: HostAddresses, check: Callable[[Monitor], Awaitable[CheckResult]]
+) -> CheckResult:
+    """Check a host's addresses concurrently, and return the first success.
+
+    The address that passed last time is checked alone until it fails or half of the timeout is
+    over, so a healthy target normally gets one request per check.
+    """
+    addresses, results = host.addresses, dict[str, CheckResult]()
+    preferred, preferred_failed = host.passed.pop(monitor, None), trio.Event()
+    if preferred not in addresses:
+        preferred_failed.set()
+
+    async def check_address(address: str) -> None:
+        if address != preferred:
+            with trio.move_on_after(monitor.timeout_s / 2):
+                await preferred_failed.wait()
+        results[address] = await check(replace(monitor, host=address, cname=None, hold=False))
+        if results[address].healthy:
+            host.passed[monitor] = address
+            nursery.cancel_scope.cancel()
+        elif address == preferred:
+            preferred_failed.set()
+
+    async with trio.open_nursery() as nursery:
+        for address in addresses:
+            nursery.start_soon(check_address, address)
+    success = next((result for result in results.values() if result.healthy), None)
+    return success or _combine_failures(addresses, results)
+
+
+def _combine_failures(addresses: Sequence[str], results: dict[str, CheckResult]) -> CheckResult:
+    """Return a failure, or an inconclusive result if an unchecked address could still be up.
+
+    An address family of which nothing could be checked is ignored. Otherwise an agent without IPv6
+    could never vote a dual-stack target down.
+    """
+    failed = [one for one in addresses if results[one].healthy is False]
+    families = {rtype_of(one) for one in failed}
+    unchecked = [one for one in addresses if one not in failed and rtype_of(one) in families]
+    return results[(unchecked or failed or addresses)[0]]
