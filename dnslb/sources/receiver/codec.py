@@ -284,7 +284,11 @@ class WireMonitors:
         )
 
     def _match_addresses(self, statuses: list[LegacyStatus]) -> MatchedVotes:
-        """Match statuses by ip:port; each applies to all monitors there, and they must agree."""
+        """Match statuses to monitors by IP address and port.
+
+        A status applies to every monitor with that address and port. If several statuses for them
+        disagree, the vote is unknown.
+        """
         found = [(self._by_address.get((s.ip, s.port), ()), s) for s in statuses]
         pairs = ((i, status) for targets, status in found for i in targets)
         strangers = sum(not targets and not _is_blank(status) for targets, status in found)
@@ -335,7 +339,8 @@ class Matcher:
         statuses = told if read is None else read()
         found = wire.match(statuses, rich=rich, trust_position=trust_position)
         if last is not None:
-            # Reuse equal objects, so that later comparisons succeed by identity.
+            # If the votes or reasons are unchanged, keep the previous objects, so that later code
+            # can detect that with a cheap identity test.
             votes = last.votes if found.votes == last.votes else found.votes
             reasons = last.reasons if found.reasons == last.reasons else found.reasons
             found = replace(found, votes=votes, reasons=reasons)
@@ -421,9 +426,11 @@ def _to_wire_http(
 
 
 def _from_wire_http(wire: WireHttp, entry: int, cas: dict[int, str]) -> HttpOptions:
-    """Decode HTTP options; ``cas`` collects the CA certificates by list entry.
+    """Decode the HTTP options of one entry in the monitor list.
 
-    The decoded values have no ``source``, so they are never displayed.
+    An entry may refer to the CA certificate of an earlier entry, so ``cas`` collects those by entry
+    index. The decoded values may be secret; they get an empty ``source``, so that they are never
+    displayed.
     """
     ca = cas.get(wire.ca) if isinstance(wire.ca, int) else wire.ca
     if wire.ca is not None and ca is None:

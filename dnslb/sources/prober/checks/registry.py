@@ -188,7 +188,9 @@ def _service_type(name: Service) -> CheckType:
 
 
 def _task(run: Callable[[Monitor, CheckContext], Awaitable[CheckResult]]) -> CheckType:
-    """Return the type of a cheap network check that needs no certificates."""
+    """Return the `CheckType` for a check that runs as a trio task, uses little CPU and needs no
+    certificates.
+    """
     return CheckType(run=run, runner="task", diagnose=None, needs_trust=False, is_costly=False)
 
 
