@@ -17,6 +17,7 @@ from dnslb.config.flag_types import (
     AGENT_NAME,
     ANCHOR,
     CLASS,
+    CLOUDFLARE_ZONES,
     COMMAND,
     HOST,
     LABEL,
@@ -112,7 +113,7 @@ class Config:
     )
     provider: Flag[str | None] = Flag(
         "provider",
-        choice("autodns", "bind", "file", "octodns", "powerdns"),
+        choice("autodns", "bind", "cloudflare", "file", "octodns", "powerdns"),
         None,
         "the DNS provider that records are written to",
         "none; DNS is not updated",
@@ -123,7 +124,7 @@ class Config:
         None,
         "the owner name in each zone's ownership marker (a TXT record); must be the same on "
         "all instances of one installation, and differ between installations",
-        "required with autodns, bind, octodns, powerdns",
+        "required with autodns, bind, cloudflare, octodns, powerdns",
     )
     upload_interval_s: Flag[float | None] = Flag(
         "zone-sync-interval-upload",
@@ -286,6 +287,7 @@ class Config:
     bind: BindConfig | None = None
     octodns: OctodnsConfig | None = None
     powerdns: PowerdnsConfig | None = None
+    cloudflare: CloudflareConfig | None = None
     notify: NotifyConfig | None = None
     providers: tuple[Config, ...] = ()
     """One configuration per [provider.NAME] table, with the load balancers that it publishes."""
@@ -430,6 +432,8 @@ class Config:
             where = (self.octodns.class_name, self.octodns.table.settings)
         elif self.powerdns is not None:
             where = (self.powerdns.url,)
+        elif self.cloudflare is not None:
+            where = (self.cloudflare.url, sorted(self.cloudflare.zones), sorted(self.zones))
         else:
             return ""
         return digest_of((self.provider, self.owner_id or "", *where), 8).hex()
@@ -831,6 +835,34 @@ class PowerdnsConfig:
     )
 
 
+@dataclass(frozen=True, kw_only=True)
+class CloudflareConfig:
+    """Settings of the Cloudflare provider."""
+
+    needs: ClassVar[Requirement] = ("provider", "cloudflare")
+    token: Flag[Secret] = Flag(
+        "cloudflare-token",
+        SECRET,
+        None,
+        "a Cloudflare API token with the permissions Zone:DNS:Edit and Zone:Zone:Read",
+        "required with cloudflare",
+        live=True,
+    )
+    zones: Flag[tuple[tuple[str, str], ...]] = Flag(
+        "cloudflare-zones",
+        CLOUDFLARE_ZONES,
+        (),
+        "the id of each zone to use, for a token without Zone:Zone:Read",
+        "all zones that the token can list",
+    )
+    url: Flag[str] = Flag(
+        "cloudflare-url",
+        URL,
+        "https://api.cloudflare.com/client/v4",
+        "base URL of the Cloudflare API",
+    )
+
+
 FLAGS: tuple[Flag[Any], ...] = tuple(
     flag
     for part in (
@@ -841,6 +873,7 @@ FLAGS: tuple[Flag[Any], ...] = tuple(
         HealthdConfig,
         AutodnsConfig,
         BindConfig,
+        CloudflareConfig,
         FileConfig,
         OctodnsConfig,
         PowerdnsConfig,

@@ -394,6 +394,25 @@ ZONE_FILES: ValueKind[Any] = replace(
     ),
     is_table=True,
 )
+
+
+def _cloudflare_zone(text: str) -> tuple[str, str]:
+    zone, _, zone_id = (part.strip().lower() for part in text.partition("="))
+    if len(zone_id) != 32 or zone_id.strip("0123456789abcdef"):
+        raise ValueError
+    return to_name(zone), zone_id
+
+
+CLOUDFLARE_ZONES: ValueKind[Any] = replace(
+    list_of(
+        ValueKind(
+            "ZONE=ID,...",
+            'zones and their ids of 32 hexadecimal digits, such as { "example.org" = "023e..." }',
+            _cloudflare_zone,
+        )
+    ),
+    is_table=True,
+)
 VERIFY_OFF = Address("off", 53)
 VERIFY_SERVER: ValueKind[Address] = ValueKind("HOST,...|off", HOST.expected, host_port(53).read)
 

@@ -16,6 +16,7 @@ from dnslb.config.config import (
     FLAGS_BY_KEY,
     AutodnsConfig,
     BindConfig,
+    CloudflareConfig,
     Config,
     FileConfig,
     OctodnsConfig,
@@ -221,10 +222,11 @@ def read_provider(
         "file": v.make(FileConfig) if provider == "file" else None,
         "autodns": v.make(AutodnsConfig) if provider == "autodns" else None,
         "bind": v.make(BindConfig, key=key) if key is not None else None,
+        "cloudflare": v.make(CloudflareConfig) if provider == "cloudflare" else None,
         "octodns": v.make(OctodnsConfig, table=octodns) if provider == "octodns" else None,
         "powerdns": v.make(PowerdnsConfig) if provider == "powerdns" else None,
     }
-    own = (v.get(AutodnsConfig.password), v.get(PowerdnsConfig.key))
+    own = (v.get(AutodnsConfig.password), v.get(PowerdnsConfig.key), v.get(CloudflareConfig.token))
     secrets = [*own, *secrets_within(octodns.settings)]
     if key is not None:
         secrets.append(Secret(b64encode(key.secret).decode()))

@@ -39,6 +39,7 @@ _TITLES = {
     ("provider", "file"): "With --provider file",
     ("provider", "bind"): "With --provider bind",
     ("provider", "autodns"): "With --provider autodns",
+    ("provider", "cloudflare"): "With --provider cloudflare",
     ("provider", "octodns"): "With --provider octodns",
     ("provider", "powerdns"): "With --provider powerdns",
 }

@@ -18,6 +18,7 @@ from dnslb.config.config import (
     FLAGS_BY_NAME,
     AutodnsConfig,
     BindConfig,
+    CloudflareConfig,
     Config,
     EtcdConfig,
     FileConfig,
@@ -134,6 +135,7 @@ def _check_provider(values: SettingValues, findings: ProblemCollector) -> None:
     needs: dict[str | None, tuple[Flag[Any], ...]] = {
         "autodns": (Config.owner_id, AutodnsConfig.username, AutodnsConfig.password),
         "bind": (Config.owner_id, BindConfig.server, BindConfig.key_file),
+        "cloudflare": (Config.owner_id, CloudflareConfig.token),
         "file": (FileConfig.directory,),
         "octodns": (Config.owner_id, OctodnsConfig.class_name),
         "powerdns": (Config.owner_id, PowerdnsConfig.key),
@@ -141,6 +143,7 @@ def _check_provider(values: SettingValues, findings: ProblemCollector) -> None:
     _require(values, findings, f"provider {provider}", *needs.get(provider, ()))
     for name, flag, secret in (
         ("autodns", AutodnsConfig.url, "password"),
+        ("cloudflare", CloudflareConfig.url, "API token"),
         ("powerdns", PowerdnsConfig.url, "API key"),
     ):
         if provider == name and not _is_secure_url(url := values[flag]):

@@ -17,6 +17,7 @@ from dnslb import __version__
 from dnslb.config.config import (
     AutodnsConfig,
     BindConfig,
+    CloudflareConfig,
     Config,
     FileConfig,
     OctodnsConfig,
@@ -136,6 +137,8 @@ def _make_publication(config: Config, clock: Clock, beside: bool) -> ProviderBun
         return _bind(config.bind, config.owner_id or "", clock)
     if config.autodns is not None:
         return _autodns(config, config.autodns, clock, beside)
+    if config.cloudflare is not None:
+        return _cloudflare(config, config.cloudflare, clock)
     if config.octodns is not None:
         return _octodns(config.octodns, config.owner_id or "", clock)
     if config.powerdns is not None:
@@ -321,6 +324,37 @@ def _autodns(config: Config, autodns: AutodnsConfig, clock: Clock, beside: bool)
         run=provider.run,
         watch=provider.watch,
         reload=reload,
+    )
+
+
+def _cloudflare(config: Config, cloudflare: CloudflareConfig, clock: Clock) -> ProviderBundle:
+    from dnslb.providers.cloudflare.provider import (  # noqa: PLC0415 - lazy: start-up
+        CloudflareProvider,
+        CloudflareService,
+    )
+
+    service = CloudflareService(
+        cloudflare.url,
+        cloudflare.token.reveal,
+        file_of(cloudflare.token),
+        dict(cloudflare.zones),
+        dump=log_exchange if config.dump_http else None,
+        clock=clock,
+    )
+    provider = CloudflareProvider(service, config.owner_id or "", clock)
+
+    def reload(new: Config) -> None:
+        if new.cloudflare is not None:
+            token = new.cloudflare.token
+            service.token, service.token_file = token.reveal, file_of(token)
+
+    return ProviderBundle(
+        provider,
+        provider.fence,
+        rehearse=provider.rehearse,
+        name_servers=provider.name_servers,
+        reload=reload,
+        aclose=provider.aclose,
     )
 
 

@@ -254,6 +254,11 @@ def missing_zone_next_step(name: str, provider: str | None) -> str:
             "that the TSIG key selects the right view; if the name is not needed, remove it "
             "from the configuration"
         )
+    if provider == "cloudflare":
+        return (
+            "give the token access to the zone, and list the zone in cloudflare-zones if that is "
+            "set; if the name is not needed, remove it from the configuration"
+        )
     if provider != "file":
         return "create the zone at the provider, or remove the name from the configuration"
     above = name.partition(".")[2]

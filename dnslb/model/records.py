@@ -46,6 +46,13 @@ class RRset:
     """Opaque provider data from the read, passed back with a write to detect concurrent changes."""
 
 
+RecordAttributes = tuple[tuple[str, str], ...]
+"""The value of each record of an RRset, paired with what else the service stores for that record.
+
+The attributes, such as a comment, are text in the provider's own format.
+"""
+
+
 @dataclass(frozen=True, slots=True)
 class ZoneReading:
     """The A, AAAA and CNAME records that a provider read at ``names`` in one zone.
@@ -126,8 +133,13 @@ class Change:
     renews: bool = False
     """Whether the RRset is rewritten unchanged, to increment the zone's serial or as a test write.
     """
-    proxied: bool = False
-    """Whether the new RRset must be proxied, because the name was behind the service's proxy."""
+    proxied: bool | None = None
+    """Whether the name is meant to be behind the service's proxy; None if that is unknown.
+
+    The name's existing records take precedence, unless the change reverts an external edit.
+    """
+    attributes: RecordAttributes = field(default=(), compare=False, repr=False)
+    """The last known attributes of the RRset's records, to restore those that are added again."""
 
     @property
     def added(self) -> tuple[str, ...]:

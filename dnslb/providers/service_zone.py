@@ -10,13 +10,13 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from dnslb.errors import OutcomeUnknown, ProviderConflict
-from dnslb.model.cname import ADDRESS_RTYPES, CNAME
+from dnslb.model.cname import ADDRESS_RTYPES, CNAME, MANAGED_RTYPES
 from dnslb.model.lease import FencingToken
 from dnslb.model.loadbalancer import address_of
 from dnslb.model.names import ancestors, is_within, marker_name
 from dnslb.model.proxying import last_proxied_record
 from dnslb.model.readiness import Blocker, WriteBlocked
-from dnslb.model.records import Change, RRset, RRsetKey, WriteReceipt
+from dnslb.model.records import Change, RecordAttributes, RRset, RRsetKey, WriteReceipt
 from dnslb.model.wildcards import Wildcard
 from dnslb.providers import marker
 from dnslb.providers.cname import cname_conflict, conflict_error, stored_target
@@ -38,6 +38,9 @@ class ServiceRecord:
     value: str
     raw: object = field(default=None, compare=False, repr=False)
     """The service's original representation, for APIs that need it back to delete the record."""
+    attributes: str | None = None
+    """What else the service stores for the record (see `RecordAttributes`); None if nothing can be.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,8 +75,10 @@ class RRsetEdit:
     present: tuple[ServiceRecord, ...]
     ttl: int
     values: tuple[str, ...]
-    proxied: bool = False
-    """Whether the name's records must be proxied by the service; see `Change.proxied`."""
+    proxied: bool | None = None
+    """Whether new records must be proxied; None if unknown, for a name without records."""
+    attributes: RecordAttributes = ()
+    """See `Change.attributes`."""
 
 
 def names_to_read(zone: str, names: Iterable[str]) -> frozenset[str]:
@@ -204,8 +209,17 @@ class ZoneSnapshot:
                     "written."
                 )
             edit = self.edit(change.key, *((after.ttl, after.values) if after else (0, ())))
-            edits.append(replace(edit, proxied=True) if change.proxied else edit)
+            proxied = self._must_proxy(change)
+            edits.append(replace(edit, proxied=proxied, attributes=change.attributes))
         return edits
+
+    def _must_proxy(self, change: Change) -> bool | None:
+        name = change.key.name
+        if name in self.contents.proxied:
+            return True
+        if self.rtypes.get(name, set()).isdisjoint(MANAGED_RTYPES):
+            return change.proxied
+        return change.cause == "drift" and change.proxied is True
 
     def _check_proxied(self, changes: Sequence[Change]) -> None:
         """Refuse to remove the last record of a proxied name, unless the name is released."""
@@ -254,7 +268,8 @@ class ZoneSnapshot:
             if _values(rrset) != _values(change.after) or is_pending:
                 raise self._mismatch_error(changes, stand, change.key)
         kept = tuple(rrset for rrset in stand if rrset is not None)
-        return WriteReceipt(rrsets=kept, notices=tuple(_ttl_notices(changes, stand)))
+        notices = _ttl_notices(changes, stand, self.contents.proxied)
+        return WriteReceipt(rrsets=kept, notices=tuple(notices))
 
     def _mismatch_error(
         self, changes: Sequence[Change], stand: Sequence[RRset | None], key: RRsetKey
@@ -286,8 +301,12 @@ def _values(rrset: RRset | None) -> tuple[str, ...]:
     return () if rrset is None else rrset.values
 
 
-def _ttl_notices(changes: Iterable[Change], stand: Iterable[RRset | None]) -> Iterator[str]:
+def _ttl_notices(
+    changes: Iterable[Change], stand: Iterable[RRset | None], proxied: Collection[str]
+) -> Iterator[str]:
     for change, rrset in zip(changes, stand, strict=True):
+        if change.key.name in proxied:
+            continue  # The TTL of a proxied name is fixed, and does not delay a failover.
         if rrset is not None and change.after is not None and rrset.ttl != change.after.ttl:
             yield (
                 f"The provider stored {change.key} with TTL {rrset.ttl} instead of "

@@ -51,8 +51,14 @@ def test_each_provider_gets_its_own_settings_and_names(loader: Loader, tmp_path:
         ("provider = {}", "1: provider: expected at least one table, such as [provider.internal]"),
         ('[provider]\ntype = "file"', "2: provider.type: expected a table for each provider, such"),
         ('[provider."a b"]\ntype = "file"', '1: provider."a b": invalid provider name'),
-        ("[provider.a]", "1: provider.a.type: required: expected autodns, bind, file, oct"),
-        ('[provider.a]\ntype = "fil"', "2: provider.a.type: expected autodns, bind, file, octo"),
+        (
+            "[provider.a]",
+            "1: provider.a.type: required: expected autodns, bind, cloudflare, file, oct",
+        ),
+        (
+            '[provider.a]\ntype = "fil"',
+            "2: provider.a.type: expected autodns, bind, cloudflare, file, octo",
+        ),
         ('[provider.a]\ntype = "file"', "1: provider.a.file-dir: required with provider file"),
         (
             '[provider.a]\ntype = "file"\nfile-dir = "{0}/no"',

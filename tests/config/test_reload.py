@@ -71,6 +71,7 @@ def test_only_the_expected_flags_are_reloadable() -> None:
         *("lb", "agent", "anchor", "report-max-age", "adopt-existing", "drift", "debug"),
         *("zone-sync-interval-upload", "zone-sync-interval-download", "autodns-password"),
         *("bind-server", "bind-key-file", "file-reload-command", "warn-below", "powerdns-key"),
+        "cloudflare-token",
     }
 
 

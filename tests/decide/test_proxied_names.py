@@ -67,7 +67,7 @@ def test_proxy_setting_of_a_deleted_name_survives_a_restart(last_seen: set[str])
     world.start().vote_all("up")
     world.wait(5)
     created = [change for plan in world.applied for change in plan.changes if not change.before]
-    assert {c.key.name: c.proxied for c in created} == {n: n in last_seen for n in (WWW, API)}
+    assert {c.key.name: bool(c.proxied) for c in created} == {n: n in last_seen for n in (WWW, API)}
 
 
 @pytest.mark.parametrize(

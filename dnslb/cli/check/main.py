@@ -283,6 +283,8 @@ def _provider(config: Config) -> str:
     if config.bind:
         marker = "" if config.bind.ownership else ", without an ownership marker"
         return f"bind, updates to {config.bind.server} with the key {config.bind.key.name}{marker}"
+    if config.cloudflare:
+        return f"cloudflare at {config.cloudflare.url}"
     if config.powerdns:
         return f"powerdns at {config.powerdns.url}"
     if config.autodns:

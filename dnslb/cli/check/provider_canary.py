@@ -346,7 +346,7 @@ class CanaryTest:
         if before is None and wanted is None:
             raise ProviderConflict(f"another writer removed {self._key}")
         why = "the canary is over" if wanted is None else None
-        change = Change(self._key, before, wanted, "a canary", "operator", why)
+        change = Change(self._key, before, wanted, "a canary", "operator", why, proxied=False)
         plan = Plan(self._zone, (change,), token.term, reading.basis)
         began_mono = self._mono()
         prepared = await self._provider.prepare(plan, token)

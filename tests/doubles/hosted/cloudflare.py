@@ -50,6 +50,12 @@ _FILTERS: dict[str, Callable[[Record, str], bool]] = {
     "type": lambda record, text: record["type"] == text,
     "proxied": lambda record, text: record["proxied"] == (text == "true"),
 }
+_USUAL_ZONE: Record = {
+    "status": "active",
+    "type": "full",
+    "paused": False,
+    "name_servers": ["ada.ns.invalid", "bob.ns.invalid"],
+}
 _TIME = "2024-01-01T00:00:00Z"
 
 
@@ -146,6 +152,9 @@ class Cloudflare(HostedApi):
                 return self._list_zones(call)
             case _, ["zones", zone_id, *_] if all(zone["id"] != zone_id for zone in self.zones):
                 return FORBIDDEN
+            case "GET", ["zones", zone_id]:
+                (zone,) = (_USUAL_ZONE | one for one in self.zones if one["id"] == zone_id)
+                return _ok(zone) if self.may_list_zones else DENIED
             case "GET", ["zones", _, "pagerules"]:
                 return DENIED if self.page_rules is None else _ok(self.page_rules)
             case "GET", ["zones", zone_id, "dns_records"]:
@@ -157,12 +166,9 @@ class Cloudflare(HostedApi):
     def _list_zones(self, call: Call) -> Reply:
         if not self.may_list_zones:
             return DENIED
-        usual = {"status": "active", "type": "full", "paused": False}
-        usual |= {
-            "name_servers": ["ada.ns.invalid", "bob.ns.invalid"],
-            "plan": {"legacy_id": "free"},
-        }
-        zones = [usual | one for one in self.zones if call.query.get("name") in (None, one["name"])]
+        zones = [
+            _USUAL_ZONE | one for one in self.zones if call.query.get("name") in (None, one["name"])
+        ]
         if int(call.query.get("per_page", 20)) > 50:
             _reject(1001, "per_page must be at most 50")
         return _page(call, zones, ("name",), 50)

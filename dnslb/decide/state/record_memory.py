@@ -1,0 +1,96 @@
+"""Remembers what a DNS service forgets when a record is deleted, so that it can be restored.
+
+That is each name's proxy setting and each record's attributes. Both are stored in `OwnedRRset`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Set as AbstractSet
+from dataclasses import replace
+
+from msgspec import UNSET
+
+from dnslb.model.cname import MANAGED_RTYPES
+from dnslb.model.records import RecordAttributes, RRset, RRsetKey
+from dnslb.model.stored_state import OwnedRRset
+
+WITHDRAWN_MAX = 100
+"""The maximum number of withdrawn records per RRset whose attributes are remembered."""
+
+
+class RecordMemory:
+    """The last known proxy setting of each name, and the attributes of each record."""
+
+    def __init__(self, owned: Mapping[RRsetKey, OwnedRRset]) -> None:
+        self._proxied = {key.name for key, one in owned.items() if one.proxied is True}
+        self._attributes = {
+            key: one.attributes for key, one in owned.items() if one.attributes is not UNSET
+        }
+
+    def proxy_setting(self, name: str) -> bool | None:
+        """Return whether ``name`` was proxied when it last had records; None if that is unknown."""
+        if name in self._proxied:
+            return True
+        # Only a provider that has a proxy reports attributes, and it does so for every record.
+        return False if any(key in self._attributes for key in _keys_at(name)) else None
+
+    def attributes(self, key: RRsetKey) -> RecordAttributes:
+        """Return the attributes of an RRset's present and withdrawn records."""
+        return self._attributes.get(key, ())
+
+    def annotate(self, key: RRsetKey, owned: OwnedRRset) -> OwnedRRset:
+        """Return ``owned`` with what is remembered about its RRset, ready to be stored."""
+        proxied, attributes = key.name in self._proxied or UNSET, self._attributes.get(key, UNSET)
+        if (owned.proxied, owned.attributes) == (proxied, attributes):
+            return owned
+        return replace(owned, proxied=proxied, attributes=attributes)
+
+    def forget(self, key: RRsetKey) -> None:
+        """Drop the attributes of an RRset that is no longer managed."""
+        self._attributes.pop(key, None)
+
+    def note_proxied(
+        self,
+        present: Iterable[RRset],
+        proxied: AbstractSet[str],
+        owned: Mapping[RRsetKey, OwnedRRset],
+    ) -> list[RRsetKey]:
+        """Record which names of the ``present`` RRsets are proxied, and return the affected keys.
+
+        A name stops counting as proxied only if DNS already shows one of our values. If our records
+        were replaced with unproxied foreign ones, restoring ours unproxied would expose the origin.
+        """
+        if not (proxied or self._proxied):
+            return []
+        changed = set()
+        for rrset in present:
+            name = rrset.key.name
+            if (name in proxied) != (name in self._proxied) and (
+                name in proxied or _shows_our_value(rrset, owned)
+            ):
+                changed.add(name)
+        self._proxied ^= changed
+        return [key for name in sorted(changed) for key in _keys_at(name)]
+
+    def note_attributes(self, seen: Mapping[RRsetKey, RecordAttributes]) -> list[RRsetKey]:
+        """Record the attributes that a provider has reported, and return the affected keys."""
+        changed = []
+        for key, present in sorted(seen.items()):
+            known = self.attributes(key)
+            if not set(present) <= set(known):
+                values = dict(present)
+                withdrawn = [one for one in known if one[0] not in values][-WITHDRAWN_MAX:]
+                self._attributes[key] = (*withdrawn, *present)
+                changed.append(key)
+        return changed
+
+
+def _keys_at(name: str) -> list[RRsetKey]:
+    return [RRsetKey(name, rtype) for rtype in MANAGED_RTYPES]
+
+
+def _shows_our_value(rrset: RRset, owned: Mapping[RRsetKey, OwnedRRset]) -> bool:
+    """Return whether ``rrset`` has a value that dnslb wrote, or dnslb owns nothing at its name."""
+    mine = [owned[key] for key in _keys_at(rrset.key.name) if key in owned]
+    ours = {value for one in mine for values in one.possible_values for value in values}
+    return not mine or not ours.isdisjoint(rrset.values)

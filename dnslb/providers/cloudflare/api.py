@@ -1,0 +1,179 @@
+"""A typed client for the parts of Cloudflare's API v4 that dnslb uses."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from itertools import count
+from typing import Generic, TypeVar
+from urllib.parse import urlencode
+
+import msgspec
+
+from dnslb.errors import ProviderRefusal, ProviderTemporary
+from dnslb.model.names import is_within
+from dnslb.net.http.client import ClientResponse
+from dnslb.providers.http_api import DENIED, Diagnosis, JsonApi, http_status_of
+
+RECORDS_PER_PAGE, ZONES_PER_PAGE = 5000, 50
+_CONFLICTS = frozenset({81044, 81053, 81054, 81057, 81058})
+"""The error codes for a record that no longer exists, or that collides with an existing one."""
+_MALFORMED_TOKEN = 6003
+
+
+class Record(msgspec.Struct, frozen=True):
+    id: str
+    name: str
+    type: str
+    ttl: int
+    content: str = ""
+    proxied: bool = False
+    comment: str | None = None
+    tags: tuple[str, ...] | None = None
+    settings: dict[str, object] | None = None
+    private_routing: bool | None = None
+    meta: dict[str, object] | None = None
+
+
+class Zone(msgspec.Struct, frozen=True):
+    """A zone. The defaults apply if the token may not read the zone's settings."""
+
+    id: str
+    name: str
+    status: str = "active"
+    type: str = "full"
+    paused: bool = False
+    name_servers: tuple[str, ...] | None = None
+
+
+Item = TypeVar("Item", Record, Zone)
+T = TypeVar("T")
+
+
+class _Response(msgspec.Struct, Generic[T]):
+    success: bool
+    result: T
+
+
+class _Count(msgspec.Struct):
+    total_count: int
+
+
+class _Page(_Response[T]):
+    result_info: _Count
+
+
+class _Error(msgspec.Struct):
+    code: int
+    message: str
+
+
+class _Failure(msgspec.Struct):
+    errors: list[_Error]
+
+
+def diagnose(response: ClientResponse) -> Diagnosis:
+    """Interpret the first error in the body of a failed request."""
+    try:
+        first = msgspec.json.decode(response.body, type=_Failure).errors[0]
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError, IndexError):
+        return Diagnosis()
+    found = Diagnosis(code=str(first.code), detail=f"error {first.code}: {first.message}")
+    if first.code == _MALFORMED_TOKEN:
+        advice = "set cloudflare-token to an API token; the Global API Key does not work"
+        return found._replace(kind="denied", advice=advice)
+    return found._replace(kind="conflict") if first.code in _CONFLICTS else found
+
+
+def _needs(permission: str) -> dict[int, str]:
+    advice = f"check that cloudflare-token is valid and has the permission {permission}"
+    return dict.fromkeys(DENIED, advice)
+
+
+def _needs_dns(zone: Zone) -> dict[int, str]:
+    return _needs(f"Zone:DNS:Edit for {zone.name} (zone id {zone.id})")
+
+
+class CloudflareApi:
+    """The API client. Its methods raise `ProviderError` unless the result is complete."""
+
+    def __init__(self, http: JsonApi) -> None:
+        self.http = http
+
+    async def zones(self) -> list[Zone]:
+        """List the zones to which the token has access."""
+        advice = _needs("Zone:Zone:Read, or set cloudflare-zones")
+        what = "listing the zones"
+        zones, _ = await self._list("/zones", {"per_page": ZONES_PER_PAGE}, what, Zone, advice)
+        return zones
+
+    async def zone(self, name: str, zone_id: str) -> Zone:
+        """Look up a configured zone id, and check that it belongs to the zone ``name``.
+
+        With a wrong id, Cloudflare would append that other zone's name to each new record.
+        """
+        try:
+            zone = await self._get(f"/zones/{zone_id}", f"reading the zone {name}", Zone, {})
+            is_same = zone.name == name
+        except ProviderRefusal as refusal:
+            if http_status_of(refusal) not in DENIED:
+                raise
+            zone = Zone(zone_id, name)
+            is_same = all(is_within(one.name, name) for one in await self.sample(zone, {}))
+        if not is_same:
+            raise ProviderRefusal(
+                f"The id {zone_id} in cloudflare-zones belongs to a zone other than {name}, so "
+                "dnslb does not use it. Copy the Zone ID from the zone's Overview page."
+            )
+        return zone
+
+    async def records(self, zone: Zone, filters: Mapping[str, str]) -> tuple[list[Record], int]:
+        """Return the zone's records that match ``filters``, and the number of calls made."""
+        path, query = f"/zones/{zone.id}/dns_records", {**filters, "per_page": RECORDS_PER_PAGE}
+        return await self._list(path, query, f"reading {zone.name}", Record, _needs_dns(zone))
+
+    async def sample(self, zone: Zone, filters: Mapping[str, str]) -> list[Record]:
+        """Return a few of the zone's records that match ``filters``, in one call."""
+        path = f"/zones/{zone.id}/dns_records?{urlencode({**filters, 'per_page': 5})}"
+        return await self._get(path, f"reading {zone.name}", list[Record], _needs_dns(zone))
+
+    async def batch(self, zone: Zone, operations: Mapping[str, Sequence[object]]) -> None:
+        """Apply ``operations`` in one transaction."""
+        path, what = f"/zones/{zone.id}/dns_records/batch", f"updating {zone.name}"
+        body = await self.http.write("POST", path, what, operations, advice=_needs_dns(zone))
+        if not self.http.decode(body, what, _Response[object], writes=True).success:
+            raise self.http.invalid_response(what, "it reports a failure", writes=True)
+
+    async def _get(self, path: str, what: str, kind: type[T], advice: Mapping[int, str]) -> T:
+        response = _Response[kind]  # type: ignore[valid-type]
+        found = await self.http.read(path, what, response, advice=advice)
+        if not found.success:
+            raise self.http.invalid_response(what, "it reports a failure")
+        return found.result
+
+    async def _list(
+        self,
+        path: str,
+        query: Mapping[str, object],
+        what: str,
+        kind: type[Item],
+        advice: Mapping[int, str],
+    ) -> tuple[list[Item], int]:
+        items: dict[str, Item] = {}
+        totals = set()
+        response = _Page[list[kind]]  # type: ignore[valid-type]
+        for number in count(1):
+            url, before = f"{path}?{urlencode({**query, 'page': number})}", len(items)
+            page = await self.http.read(url, what, response, advice=advice)
+            if not page.success:
+                raise self.http.invalid_response(what, "it reports a failure")
+            items |= {one.id: one for one in page.result}
+            totals.add(page.result_info.total_count)
+            if len(items) == before or len(items) >= page.result_info.total_count:
+                break
+        # Pages are numbered, so a concurrent change can shift an item out of the listing.
+        if totals != {len(items)}:
+            raise ProviderTemporary(
+                f"Cloudflare returned an incomplete list while {what}, probably because the list "
+                "was being changed. dnslb ignores that response and will retry."
+            )
+        return list(items.values()), number

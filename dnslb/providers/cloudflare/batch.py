@@ -1,0 +1,162 @@
+"""Translates RRset edits into the operations of Cloudflare's batch API. No I/O.
+
+A batch is one transaction, but its operations reach the name servers separately, deletes first. No
+intermediate state may leave a name without an address, or a proxied name without a proxied record.
+So a value is replaced by patching its record, and where that is impossible, an earlier batch adds
+the record that takes over. No operation ever turns the proxy off.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
+from itertools import zip_longest
+from typing import Any
+
+import msgspec
+
+from dnslb.model.cname import CNAME, MANAGED_RTYPES
+from dnslb.providers.cloudflare.api import Record
+from dnslb.providers.service_zone import RRsetEdit, ServiceRecord
+
+AUTO_TTL, AUTO_TTL_S = 1, 300
+"""The API's value for the TTL "Auto", and the TTL that the name servers return for it."""
+TTL_S_MIN, ENTERPRISE_TTL_S_MIN = 60, 30
+Fields = dict[str, Any]
+
+
+@dataclass
+class Operations:
+    """The body of one batch request."""
+
+    deletes: list[Fields] = field(default_factory=list)
+    patches: list[Fields] = field(default_factory=list)
+    posts: list[Fields] = field(default_factory=list)
+
+    def body(self) -> dict[str, list[Fields]]:
+        return {step: operations for step, operations in vars(self).items() if operations}
+
+
+def to_service_record(record: Record, *, is_proxied: bool) -> ServiceRecord:
+    """Convert ``record``; ``is_proxied`` says whether any record of its name is proxied."""
+    name, is_managed = record.name.lower(), record.type in MANAGED_RTYPES
+    ttl = AUTO_TTL_S if record.ttl == AUTO_TTL or (is_proxied and is_managed) else record.ttl
+    # Cloudflare splits a long text into several quoted strings.
+    value = record.content.replace('" "', "") if record.type == "TXT" else record.content
+    attributes = msgspec.json.encode(_attributes(record)).decode() if is_managed else None
+    return ServiceRecord(name, record.type, ttl, value, record, attributes)
+
+
+def api_record(record: ServiceRecord) -> Record:
+    assert isinstance(record.raw, Record)
+    return record.raw
+
+
+def _attributes(record: Record) -> Fields:
+    """Return the fields of ``record`` that are not at their default, besides ``proxied``."""
+    fields = {
+        "comment": record.comment,
+        "tags": sorted(record.tags or ()),
+        "settings": {key: on for key, on in sorted((record.settings or {}).items()) if on},
+        "private_routing": record.private_routing,
+        "auto_ttl": record.ttl == AUTO_TTL,
+    }
+    return {key: value for key, value in fields.items() if value}
+
+
+def patch_of(record: Record, **changes: object) -> Fields:
+    """Return a patch of ``record``. Without ``changes`` it only fails if the record is gone."""
+    return {"id": record.id, "name": record.name, "type": record.type, "ttl": record.ttl, **changes}
+
+
+def replace_text(edit: RRsetEdit, comment: str | None, batch: Operations) -> None:
+    """Replace TXT records instead of patching them, so that conditions on their old ids fail."""
+    batch.deletes += ({"id": api_record(one).id} for one in edit.present)
+    new = {"name": edit.key.name, "type": "TXT", "ttl": max(edit.ttl, TTL_S_MIN)}
+    new |= {"comment": comment} if comment else {}
+    batch.posts += ({**new, "content": f'"{value}"'} for value in edit.values)
+
+
+class NameEdit:
+    """The edits of one name, whose A, AAAA and CNAME records are ``records``."""
+
+    def __init__(self, edits: Sequence[RRsetEdit], records: Iterable[Record]) -> None:
+        self._edits = edits
+        self._records = list(records)
+        self._proxied = any(one.proxied for one in (*edits, *self._records))
+
+    def add_to(self, early: Operations, batch: Operations, *, may_touch: bool) -> None:
+        """Add the operations to ``batch``, and those that must take effect before it to ``early``.
+
+        ``may_touch`` allows a patch that changes nothing.
+        """
+        own = Operations()
+        for edit in self._edits:
+            self._add_rrset(edit, own)
+        deleted = {one["id"] for one in own.deletes}
+        staying = [one for one in self._records if one.id not in deleted]
+        if deleted and not staying:
+            early.posts += own.posts
+            own.posts = []
+        elif deleted and self._proxied:
+            keeper = max(staying, key=lambda one: one.proxied)
+            if not keeper.proxied:
+                # A separate batch also keeps this record from being patched twice in one.
+                planned = [one for one in own.patches if one["id"] == keeper.id]
+                own.patches = [one for one in own.patches if one["id"] != keeper.id]
+                early.patches += planned or [patch_of(keeper, proxied=True, ttl=AUTO_TTL)]
+            elif may_touch and not own.patches:
+                # Someone may delete this record or turn its proxy off after it has been read.
+                own.patches.append(patch_of(keeper, proxied=True))
+        batch.deletes += own.deletes
+        batch.patches += own.patches
+        batch.posts += own.posts
+
+    def _add_rrset(self, edit: RRsetEdit, own: Operations) -> None:
+        for one in edit.present:
+            record = api_record(one)
+            if one.value in edit.values and one.ttl != edit.ttl and not self._proxied:
+                own.patches.append(patch_of(record, ttl=_api_ttl(edit.ttl, is_auto=False)))
+        leaving = [api_record(one) for one in edit.present if one.value not in edit.values]
+        leaving.sort(key=lambda one: not one.proxied)
+        present = {one.value for one in edit.present}
+        for old, value in zip_longest(leaving, (v for v in edit.values if v not in present)):
+            if value is None:
+                own.deletes.append({"id": old.id})
+            elif old is None:
+                fields = self._fields(edit, value, self._shared_attributes())
+                own.posts.append({"name": edit.key.name, "type": edit.key.rtype, **fields})
+            else:
+                fields = self._fields(edit, value, _attributes(old))
+                own.patches.append(patch_of(old, **_clearing(_attributes(old), fields)))
+
+    def _shared_attributes(self) -> Fields:
+        """Return the attributes that affect traffic, which a new record takes from its siblings."""
+        found = {key: value for one in self._records for key, value in _attributes(one).items()}
+        return {key: value for key, value in found.items() if key not in ("comment", "tags")}
+
+    def _fields(self, edit: RRsetEdit, value: str, inherited: Fields) -> Fields:
+        """Return the fields for ``value``: the attributes that it last had, else ``inherited``."""
+        remembered = dict(edit.attributes).get(value)
+        fields = dict(inherited) if remembered is None else msgspec.json.decode(remembered)
+        fields["ttl"] = _api_ttl(edit.ttl, is_auto=fields.pop("auto_ttl", False))
+        fields["content"] = value.removesuffix(".") if edit.key.rtype == CNAME else value
+        if self._proxied:
+            return fields | {"proxied": True, "ttl": AUTO_TTL}
+        fields.pop("private_routing", None)  # Cloudflare allows it only on proxied records.
+        return fields
+
+
+def _api_ttl(ttl: int, *, is_auto: bool) -> int:
+    if is_auto and ttl == AUTO_TTL_S:
+        return AUTO_TTL
+    return ttl if ttl >= ENTERPRISE_TTL_S_MIN else TTL_S_MIN
+
+
+def _clearing(old: Fields, new: Fields) -> Fields:
+    """Return ``new`` plus the fields that remove the attributes which only ``old`` has."""
+    empty = {"comment": "", "tags": [], "private_routing": False}
+    fields = {key: value for key, value in empty.items() if key in old} | new
+    if "settings" in old:
+        fields["settings"] = dict.fromkeys(old["settings"], False) | new.get("settings", {})
+    return fields

@@ -1,0 +1,271 @@
+"""The Cloudflare provider, which uses the batch API for DNS records."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import replace
+from math import inf
+
+from dnslb.errors import OutcomeUnknown, ProviderConflict, ProviderError, ProviderRefusal
+from dnslb.model.cname import MANAGED_RTYPES
+from dnslb.model.names import marker_name
+from dnslb.model.rate_limit import RateLimit
+from dnslb.model.readiness import Blocker, WriteBlocked
+from dnslb.model.records import RRsetKey, ZoneReading
+from dnslb.net.clock import Clock
+from dnslb.net.file_access import SecretFile
+from dnslb.providers import http_api
+from dnslb.providers.call_budget import CallBudget
+from dnslb.providers.cloudflare import batch as batches
+from dnslb.providers.cloudflare.api import CloudflareApi, Record, Zone, diagnose
+from dnslb.providers.hosted.api import Batch, Listing
+from dnslb.providers.hosted.provider import HostedProvider
+from dnslb.providers.http_dump import Dump
+from dnslb.providers.readiness import block_names
+from dnslb.providers.service import ZONE_HIT_AGE_S_MAX, ZONE_MISS_AGE_S_MAX, AsyncCache
+from dnslb.providers.service_zone import RRsetEdit
+
+log = logging.getLogger(__name__)
+
+LIMIT = RateLimit(1200, 300.0)
+OPERATIONS_MAX = 200
+"""The size of a batch on the Free plan; the other plans allow more."""
+PROXY_NOTE = "dnslb: this zone uses the proxy"
+"""The comment on the ownership marker of such a zone. It outlives the records and dnslb's state."""
+ACTIVE_AGE_S_MAX = 3600.0
+"""How long a zone is assumed to stay active."""
+
+
+class CloudflareService:
+    """Implements `dnslb.providers.hosted.api.HostedApi` for Cloudflare.
+
+    ``token`` returns the API token, and ``token_file`` is its source, if that is a file.
+    ``zone_ids`` replaces the zone list, if it is not empty. Raises `ConfigError` for a bad URL.
+    """
+
+    name = "Cloudflare"
+    compares = False
+    keeps_ttls = True
+    reads_marker_with_name = True
+
+    def __init__(
+        self,
+        url: str,
+        token: Callable[[], str],
+        token_file: SecretFile | None = None,
+        zone_ids: Mapping[str, str] = {},
+        dump: Dump | None = None,
+        clock: Clock | None = None,
+    ) -> None:
+        self.token, self.token_file = token, token_file
+        self.api = CloudflareApi(
+            http_api.JsonApi(
+                self.name,
+                http_api.validate_api_url("cloudflare-url", url, "https://host/client/v4"),
+                lambda: {"Authorization": f"Bearer {self.token()}"},
+                renew=lambda: self.token_file is not None and self.token_file.renew(),
+                diagnose=diagnose,
+                budget=CallBudget(self.name, LIMIT),
+                advice={404: "check cloudflare-url"},
+                dump=dump,
+                clock=clock,
+            )
+        )
+        self.zones: AsyncCache[Mapping[str, Sequence[Zone]]] = AsyncCache(self._list_zones)
+        """The candidates for each zone name; several accounts can have zones of one name."""
+        self._zone_ids = zone_ids
+        self._pages: dict[str, int] = {}
+
+    async def _list_zones(self) -> Mapping[str, Sequence[Zone]]:
+        if self._zone_ids:
+            return {name: [await self.api.zone(name, id_)] for name, id_ in self._zone_ids.items()}
+        found: dict[str, list[Zone]] = {}
+        for zone in await self.api.zones():
+            found.setdefault(zone.name, []).append(zone)
+        if not found:
+            raise ProviderRefusal(
+                "Cloudflare lists no zone for this token, so dnslb cannot update DNS. Give the "
+                "token the permission Zone:Zone:Read for your zone, or set cloudflare-zones."
+            )
+        return {n: [z for z in same if z.status == "active"] or same for n, same in found.items()}
+
+    async def zone(self, name: str, age_s_max: float = inf) -> Zone:
+        """Return the zone ``name``, or raise `ProviderRefusal` if dnslb cannot update it."""
+        found = (await self.zones.get(age_s_max)).get(name)
+        found = found or (await self.zones.get(ZONE_MISS_AGE_S_MAX)).get(name)
+        if not found:
+            raise ProviderRefusal(f"The token has access to no zone {name} at Cloudflare.")
+        if len(found) > 1:
+            raise ProviderRefusal(
+                f"Cloudflare has several zones named {name}, so dnslb updates none of them. Put "
+                f"one of their ids in cloudflare-zones: {', '.join(one.id for one in found)}."
+            )
+        if found[0].type == "secondary":
+            raise ProviderRefusal(
+                f"{name} is a secondary zone at Cloudflare, so dnslb cannot update it there. "
+                "Configure the provider of its primary name server."
+            )
+        return found[0]
+
+    async def calls_to_read_zone(self, zone: str) -> int:
+        await self.zone(zone)
+        return self._pages.get(zone, 1)
+
+    async def read_zone(self, zone: str) -> Listing:
+        records, self._pages[zone] = await self.api.records(await self.zone(zone), {})
+        return _listing(records, self._pages[zone])
+
+    async def read_name(self, zone: str, name: str) -> Listing:
+        found, marker = await self.zone(zone), marker_name(zone)
+        by_name: dict[str, list[Record]] = {name: [], marker: []}
+        calls = 0
+        if name != marker:
+            either = {"match": "any", "name.exact": name, "name.startswith": marker}
+            records, calls = await self.api.records(found, either)
+            by_name = {one: [r for r in records if r.name.lower() == one] for one in by_name}
+        # Cloudflare does not document that "match" combines two name filters, so only a query with
+        # a single filter proves that a name has no records.
+        for missing in [one for one, records in by_name.items() if not records]:
+            by_name[missing], more = await self.api.records(found, {"name.exact": missing})
+            calls += more
+        return _listing([record for records in by_name.values() for record in records], calls)
+
+    def batch_share(self, edit: RRsetEdit) -> float:
+        present = {one.value for one in edit.present}
+        is_same_ttl = all(one.ttl == edit.ttl for one in edit.present)
+        changed = present ^ set(edit.values) if is_same_ttl else present | set(edit.values)
+        # One more operation may keep the name proxied, and one is the condition.
+        return (len(changed) + 1) / (OPERATIONS_MAX - 1)
+
+    async def send(self, batch: Batch) -> None:
+        zone = await self.zone(batch.zone)
+        early, main = await self._operations(zone, batch)
+        for operations in (early, main) if early.body() else (main,):
+            operations.patches += (batches.patch_of(batches.api_record(r)) for r in batch.condition)
+            try:
+                await self.api.batch(zone, operations.body())
+            except ProviderError as error:
+                if operations is early or not early.body():
+                    raise
+                raise OutcomeUnknown(
+                    f"The update of {zone.name} needed two batches and only the first was "
+                    f"confirmed, so the zone will be read again: {error}"
+                ) from error
+
+    async def _operations(
+        self, zone: Zone, batch: Batch
+    ) -> tuple[batches.Operations, batches.Operations]:
+        """Return the operations that must take effect first, and all others."""
+        early, main = batches.Operations(), batches.Operations()
+        edits: dict[str, list[RRsetEdit]] = {}
+        for edit in batch.edits:
+            if edit.key.rtype != "TXT":
+                edits.setdefault(edit.key.name, []).append(edit)
+                continue
+            is_marker = edit.key.name == marker_name(zone.name) and bool(edit.values)
+            is_noted = is_marker and await self._uses_proxy(zone, batch)
+            batches.replace_text(edit, PROXY_NOTE if is_noted else None, main)
+        records: dict[str, list[Record]] = {name: [] for name in edits}
+        for one in batch.contents.records:
+            if one.name in records and one.rtype in MANAGED_RTYPES:
+                records[one.name].append(batches.api_record(one))
+        unknown = [n for n in edits if not records[n] and any(e.proxied is None for e in edits[n])]
+        if unknown and await self._uses_proxy(zone, batch):
+            why = _unknown_proxy_setting(unknown[0])
+            raise WriteBlocked(why, f"Nothing was written to {zone.name}: {why}.")
+        for name, own in edits.items():
+            batches.NameEdit(own, records[name]).add_to(
+                early, main, may_touch=bool(batch.condition)
+            )
+        return early, main
+
+    async def _uses_proxy(self, zone: Zone, batch: Batch) -> bool:
+        """Return whether the zone has a proxied record, or had one when a leader took it over."""
+        known = map(batches.api_record, batch.contents.records)
+        if any(one.proxied or one.comment == PROXY_NOTE for one in known):
+            return True
+        return bool(await self.api.sample(zone, {"proxied": "true"}))
+
+    async def aclose(self) -> None:
+        await self.api.http.aclose()
+
+
+def _unknown_proxy_setting(name: str) -> Blocker:
+    return Blocker(
+        f"{name} has no record that shows whether the name should be proxied, and the zone uses "
+        "Cloudflare's proxy, so an unproxied record could expose an origin server",
+        "set proxied = true or proxied = false for this name",
+    )
+
+
+def _listing(records: Sequence[Record], calls: int) -> Listing:
+    # One proxied record makes Cloudflare proxy all addresses of the name.
+    proxied = frozenset(one.name.lower() for one in records if one.proxied)
+    read_only = Blocker(
+        "the record belongs to another Cloudflare product, such as a Worker, and is read-only",
+        "remove the name from that product, or from dnslb's configuration",
+    )
+    return Listing(
+        [batches.to_service_record(one, is_proxied=one.name.lower() in proxied) for one in records],
+        refused={
+            one.name.lower(): read_only
+            for one in records
+            if one.type in MANAGED_RTYPES and (one.meta or {}).get("read_only")
+        },
+        proxied=proxied,
+        calls=calls,
+    )
+
+
+class CloudflareProvider(HostedProvider):
+    """The DNS provider for Cloudflare."""
+
+    def __init__(
+        self, service: CloudflareService, owner_id: str, clock: Clock | None = None
+    ) -> None:
+        super().__init__(service, owner_id, LIMIT, ttl_min=batches.TTL_S_MIN, clock=clock)
+        self._cloudflare = service
+
+    async def read(
+        self,
+        zone: str,
+        names: frozenset[str],
+        *,
+        scan: bool = False,
+        configured: frozenset[RRsetKey] = frozenset(),
+    ) -> ZoneReading:
+        """Read the names, and report an inactive zone, which no query for a proxied name shows."""
+        reading = await super().read(zone, names, scan=scan, configured=configured)
+        found = await self._cloudflare.zone(zone)
+        try:
+            age_s_max = ACTIVE_AGE_S_MAX if found.status == "active" else ZONE_HIT_AGE_S_MAX
+            found = await self._cloudflare.zone(zone, age_s_max)
+        except ProviderError as error:
+            # Do not fail the read: a failover may be waiting for these records.
+            log.warning("could not check that the zone %s is still active: %s", zone, error)
+        if found.status == "active":
+            return reading
+        inactive = Blocker(
+            f"the zone {zone} has the status {found.status!r} at Cloudflare, so clients probably "
+            "get their DNS responses elsewhere",
+            "delegate the zone to the name servers that Cloudflare's dashboard lists",
+        )
+        return replace(reading, blockers={**block_names(names, inactive), **reading.blockers})
+
+    async def name_servers(self, zone: str) -> tuple[str, ...]:
+        """Return the host names of the zone's name servers; none if the token cannot read them."""
+        return (await self._cloudflare.zone(zone)).name_servers or ()
+
+    async def rehearse(self, zone: str, names: Collection[str]) -> str:
+        """Test the write permission by deleting a record that cannot exist."""
+        found = await self._cloudflare.zone(zone)
+        try:
+            await self._cloudflare.api.batch(found, {"deletes": [{"id": "0" * 32}]})
+        except (ProviderConflict, ProviderRefusal) as error:
+            if http_api.http_status_of(error) not in (400, 404):
+                raise
+        return (
+            "Cloudflare authorized a test request that changes nothing (add --canary NAME to test "
+            "a real write)"
+        )

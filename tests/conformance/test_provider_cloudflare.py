@@ -1,0 +1,18 @@
+"""The Cloudflare provider passes the conformance suites, against the double of its API."""
+
+from __future__ import annotations
+
+from dnslb.model.lease import FencingToken
+from tests.conformance.cname import CnameSuite
+from tests.conformance.convergence import ConvergenceSuite
+from tests.conformance.fence import FenceBench, FenceSuite
+from tests.conformance.provider import ProviderSuite
+from tests.providers.cloudflare_stage import CloudflareBench, bench
+
+__all__ = ["bench"]
+
+
+class TestCloudflare(ProviderSuite, FenceSuite, CnameSuite, ConvergenceSuite):
+    async def mark(self, bench: FenceBench, token: FencingToken) -> None:
+        assert isinstance(bench, CloudflareBench)
+        bench.mark(token)
