@@ -13,6 +13,7 @@ from dnslb.model.instant import Now
 from dnslb.model.lease import FencingToken, Lease, Takeover
 from dnslb.model.monitor_list import MonitorList
 from dnslb.model.operator_commands import Command, CommandReply
+from dnslb.model.readiness import ConditionResult
 from dnslb.model.records import (
     Capabilities,
     ExpectedRRset,
@@ -263,6 +264,19 @@ class Provider(Protocol):
 
         Raises `ProviderConflict` if the zone differs from what the plan expects.
         """
+
+
+class ConditionProbe(Protocol):
+    """Tests whether a service refuses a write that depends on an outdated record.
+
+    It uses a TXT record at ``name`` in place of the ownership marker. Raises `ProviderError`.
+    """
+
+    async def run(self, zone: str, name: str) -> ConditionResult:
+        """Run the test. ``name`` must have an A record whose TTL may be changed."""
+
+    async def clean(self, zone: str, name: str) -> None:
+        """Remove the TXT record that `run` may have left."""
 
 
 Deliver = Callable[[Report], Awaitable[None]]

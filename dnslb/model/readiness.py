@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import Literal, NamedTuple
 
 from dnslb.errors import ProviderError, ProviderRefusal
 
@@ -35,6 +36,14 @@ class Caveat:
     """What was not tested and how to test it. It names no zone, so that equal ones are grouped."""
     is_warning: bool = False
     """Whether there is evidence that this untested precondition of failover is not met."""
+
+
+class ConditionResult(NamedTuple):
+    """How a DNS service treats a write that depends on a record, such as the ownership marker."""
+
+    verdict: Literal["holds", "unsupported", "ignored"]
+    """``holds``: only an outdated write is refused. ``unsupported``: a valid one is refused too."""
+    sentence: str
 
 
 class WriteBlocked(ProviderRefusal):

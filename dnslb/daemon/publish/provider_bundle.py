@@ -11,7 +11,7 @@ import trio
 from dnslb.config.config import Config
 from dnslb.model.readiness import Caveat
 from dnslb.model.records import Plan, Rollback
-from dnslb.ports import Alerts, Fence, Provider, ZoneChangeListener
+from dnslb.ports import Alerts, ConditionProbe, Fence, Provider, ZoneChangeListener
 
 if TYPE_CHECKING:
     from dnslb.net.dns.wire import Signer
@@ -42,6 +42,8 @@ class ProviderBundle:
 
     Raises `ProviderError` if an earlier write has shown that a failover would not work.
     """
+    condition_probe: ConditionProbe | None = None
+    """Lets the canary test whether the service itself refuses the writes of a former leader."""
     clock_skew_s: Callable[[], float | None] = lambda: None
     """Returns how far the provider's clock was ahead of ours in its last response, if known."""
     name_servers: NameServers | None = None

@@ -21,6 +21,7 @@ from dnslb.errors import OutcomeUnknown, ProviderConflict, ProviderError, Provid
 from dnslb.model.names import marker_name
 from dnslb.providers.hosted.api import Batch, HostedApi
 from dnslb.providers.hosted.reader import HostedReader
+from dnslb.providers.http_api import DENIED, http_status_of
 from dnslb.providers.service_zone import RRsetEdit, ServiceRecord, ZoneContents
 
 log = logging.getLogger(__name__)
@@ -85,8 +86,10 @@ class HostedZone:
         await self._api.send(replace(batch, condition=()))
 
 
-def _identities(records: Sequence[ServiceRecord]) -> list[tuple[str, int, object]]:
-    return [(one.value, one.ttl, one.raw) for one in sorted(records, key=lambda one: one.value)]
+def _identities(records: Sequence[ServiceRecord]) -> list[tuple[ServiceRecord, object]]:
+    """Return ``records`` in a form that is equal only if the service stores exactly the same."""
+    ordered = sorted(records, key=lambda one: (one.name, one.rtype, one.value))
+    return [(one, one.raw) for one in ordered]
 
 
 class HostedService:
@@ -153,11 +156,31 @@ class HostedSession:
                 await self._service.zone(zone).send(Batch(zone, contents, some, condition))
             except ProviderError as error:
                 if not done:
+                    await self._raise_if_outdated(zone, contents, edits, error)
                     raise
                 raise OutcomeUnknown(
                     f"The update of {zone} needed several batches and was only partly written, so "
                     f"the zone will be read again: {error}"
                 ) from error
+
+    async def _raise_if_outdated(
+        self, zone: str, contents: ZoneContents, edits: Sequence[RRsetEdit], error: ProviderError
+    ) -> None:
+        """Raise `ProviderConflict` if a batch was refused and its records have changed.
+
+        Route 53 has one error code for outdated and for invalid batches. Only a read tells them
+        apart, and only an outdated batch is worth planning again at once.
+        """
+        if not isinstance(error, ProviderRefusal) or http_status_of(error) in DENIED:
+            return
+        names = {marker_name(zone), *(edit.key.name for edit in edits)}
+        now, _ = await self._service.zone(zone).reader.read_some(names, names)
+        before = [one for one in contents.records if one.name in names]
+        if _identities(now.records) != _identities(before):
+            raise ProviderConflict(
+                f"Another writer changed the records or the ownership marker of {zone} after dnslb "
+                "had read them, so nothing was written. The zone will be read again."
+            ) from error
 
     async def aclose(self) -> None:
         """Do nothing: all sessions share the API's connections."""

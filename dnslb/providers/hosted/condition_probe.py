@@ -1,0 +1,94 @@
+"""Tests on a real account whether the service refuses the batch of a former leader.
+
+A temporary TXT record at the canary's name stands in for the ownership marker, so the real marker
+is never involved. The batches under test change only the TTL of the canary's A record.
+"""
+
+from __future__ import annotations
+
+from dnslb.errors import ProviderConflict, ProviderRefusal
+from dnslb.model.readiness import ConditionResult
+from dnslb.model.records import RRsetKey
+from dnslb.providers.hosted.api import Batch, HostedApi
+from dnslb.providers.hosted.session import text_records
+from dnslb.providers.service_zone import RRsetEdit, ZoneContents
+
+TEXTS = ("dnslb canary: former leader", "dnslb canary: new leader")
+TTL_S = 300
+_FALLBACK = (
+    "dnslb still reads the marker before each write, so a stalled former leader can write at most "
+    "once"
+)
+
+
+class BatchConditionProbe:
+    """Implements `dnslb.ports.ConditionProbe` for any `HostedApi`."""
+
+    def __init__(self, api: HostedApi) -> None:
+        self._api = api
+
+    async def run(self, zone: str, name: str) -> ConditionResult:
+        who = self._api.name
+        contents = await self._read(zone, name)
+        if text_records(contents, name):
+            raise ProviderRefusal(f"{name} already has a TXT record; choose an unused name.")
+        former = await self._set_text(zone, name, contents, TEXTS[0])
+        try:
+            await self._api.send(_raise_ttl(zone, name, former, former))
+        except (ProviderConflict, ProviderRefusal) as error:
+            return ConditionResult(
+                "unsupported",
+                f"{who} rejected a valid update that depended on a test marker, so dnslb writes "
+                f"without that condition. {_FALLBACK}. The response: {error}",
+            )
+        current = await self._set_text(zone, name, await self._read(zone, name), TEXTS[1])
+        try:
+            await self._api.send(_raise_ttl(zone, name, current, former))
+        except (ProviderConflict, ProviderRefusal):
+            if _address_edit(name, await self._read(zone, name)) == _address_edit(name, current):
+                return ConditionResult(
+                    "holds",
+                    f"{who} itself refused an update that depended on an outdated test marker, so "
+                    "it also refuses the write of a stalled former leader",
+                )
+        return ConditionResult(
+            "ignored",
+            f"{who} applied an update that depended on an outdated test marker, so it does not "
+            f"stop a former leader. {_FALLBACK}",
+        )
+
+    async def clean(self, zone: str, name: str) -> None:
+        contents = await self._read(zone, name)
+        present = text_records(contents, name)
+        if present and all(one.value.strip('"') in TEXTS for one in present):
+            edit = RRsetEdit(RRsetKey(name, "TXT"), present, TTL_S, ())
+            await self._api.send(Batch(zone, contents, (edit,)))
+
+    async def _read(self, zone: str, name: str) -> ZoneContents:
+        records = (await self._api.read_name(zone, name)).records
+        return ZoneContents([one for one in records if one.name == name], len(records))
+
+    async def _set_text(
+        self, zone: str, name: str, before: ZoneContents, text: str
+    ) -> ZoneContents:
+        """Write the stand-in for the marker as a takeover would, and read the name again."""
+        edit = RRsetEdit(RRsetKey(name, "TXT"), text_records(before, name), TTL_S, (text,))
+        await self._api.send(Batch(zone, before, (edit,)))
+        after = await self._read(zone, name)
+        if [one.value.strip('"') for one in text_records(after, name)] != [text]:
+            raise ProviderConflict(f"The TXT record of {name} differs from what was just written.")
+        return after
+
+
+def _address_edit(name: str, contents: ZoneContents) -> RRsetEdit:
+    """Return the edit that adds a second to the TTL of the A record at ``name``."""
+    present = tuple(one for one in contents.records if one.rtype == "A")
+    if not present:
+        raise ProviderConflict(f"Another writer removed the A record of {name}.")
+    values = tuple(one.value for one in present)
+    return RRsetEdit(RRsetKey(name, "A"), present, present[0].ttl + 1, values)
+
+
+def _raise_ttl(zone: str, name: str, contents: ZoneContents, condition: ZoneContents) -> Batch:
+    """Return a batch that edits ``contents`` and depends on the TXT record in ``condition``."""
+    return Batch(zone, contents, (_address_edit(name, contents),), text_records(condition, name))

@@ -1,0 +1,162 @@
+"""The XML of the Route 53 API (version 2013-04-01). No I/O.
+
+The parsers raise ValueError for a document that is malformed or incomplete.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
+from xml.etree import ElementTree as Xml
+
+_NAMESPACE = "https://route53.amazonaws.com/doc/2013-04-01/"
+SIMPLE_FIELDS = frozenset({"Name", "Type", "TTL", "ResourceRecords"})
+"""The fields of a simple record set. AWS keeps adding fields, so any other marks a special one."""
+
+
+class HostedZone(NamedTuple):
+    """A Route 53 hosted zone."""
+
+    id: str
+    name: str
+    is_private: bool
+    size: int
+    """The number of record sets."""
+
+
+class RecordSet(NamedTuple):
+    """A Route 53 record set, with its values spelled as the service stores them."""
+
+    name: str
+    rtype: str
+    ttl: int
+    values: tuple[str, ...]
+    special: tuple[str, ...] = ()
+    """The names of the fields that a simple record set does not have, such as ``Weight``."""
+    alias: str = ""
+    """The target, if this is an alias record."""
+
+
+def escape_name(name: str) -> str:
+    r"""Return ``name`` as Route 53 stores and sorts it, such as ``\052.example.org.``."""
+    return re.sub(r"[^a-z0-9_.-]", lambda found: f"\\{ord(found[0]):03o}", name) + "."
+
+
+def unescape_name(text: str) -> str:
+    """Return a name from the API in dnslb's form. A dot within a label stays escaped."""
+    name = text.removesuffix(".").lower()
+    return re.sub(r"\\(?!056)([0-7]{3})", lambda found: chr(int(found[1], 8)), name)
+
+
+def parse(body: bytes, root_tag: str = "") -> Xml.Element:
+    """Parse a response whose root must be ``root_tag``, if given, and drop the XML namespaces."""
+    try:
+        root = Xml.fromstring(body)
+    except (Xml.ParseError, LookupError) as error:
+        raise ValueError(f"malformed XML ({error})") from error
+    for element in root.iter():
+        element.tag = element.tag.rpartition("}")[2]
+    if root_tag and root.tag != root_tag:
+        raise ValueError(f"expected the XML element {root_tag}")
+    return root
+
+
+def _text(parent: Xml.Element, tag: str) -> str:
+    if not (text := parent.findtext(tag)):
+        raise ValueError(f"{tag} is missing")
+    return text
+
+
+def _children(parent: Xml.Element, tag: str) -> list[Xml.Element]:
+    if (found := parent.find(tag)) is None:
+        raise ValueError(f"{tag} is missing")
+    return list(found)
+
+
+def _next_page(page: Xml.Element, tags: Mapping[str, str]) -> dict[str, str]:
+    """Return the query for the page after ``page``; empty after the last page.
+
+    ``tags`` maps each query parameter to its XML element. The first one is required.
+    """
+    if _text(page, "IsTruncated").lower() == "false":
+        return {}
+    _text(page, next(iter(tags.values())))
+    return {key: text for key, tag in tags.items() if (text := page.findtext(tag))}
+
+
+def _zone(element: Xml.Element) -> HostedZone:
+    return HostedZone(
+        _text(element, "Id").rpartition("/")[2],
+        unescape_name(_text(element, "Name")),
+        element.findtext("Config/PrivateZone", "").lower() == "true",
+        int(element.findtext("ResourceRecordSetCount", "0")),
+    )
+
+
+def parse_zone(body: bytes) -> HostedZone:
+    """Parse the response to GetHostedZone."""
+    if (element := parse(body, "GetHostedZoneResponse").find("HostedZone")) is None:
+        raise ValueError("HostedZone is missing")
+    return _zone(element)
+
+
+def parse_zones(body: bytes) -> tuple[list[HostedZone], dict[str, str]]:
+    """Parse a page of ListHostedZones into its zones and the query for the next page."""
+    page = parse(body, "ListHostedZonesResponse")
+    zones = [_zone(one) for one in _children(page, "HostedZones")]
+    return zones, _next_page(page, {"marker": "NextMarker"})
+
+
+def parse_record_sets(body: bytes) -> tuple[list[RecordSet], dict[str, str]]:
+    """Parse a page of ListResourceRecordSets into its sets and the query for the next page."""
+    page = parse(body, "ListResourceRecordSetsResponse")
+    sets = [_record_set(one) for one in _children(page, "ResourceRecordSets")]
+    tags = {key: f"NextRecord{key.title()}" for key in ("name", "type", "identifier")}
+    return sets, _next_page(page, tags)
+
+
+def _record_set(element: Xml.Element) -> RecordSet:
+    values = tuple(_text(one, "Value") for one in element.iterfind("ResourceRecords/*"))
+    special = tuple(sorted({part.tag for part in element} - SIMPLE_FIELDS))
+    if not values and not special:
+        raise ValueError("a record set has no records")
+    return RecordSet(
+        unescape_name(_text(element, "Name")),
+        _text(element, "Type"),
+        int(element.findtext("TTL", "0") if special else _text(element, "TTL")),
+        values,
+        special,
+        element.findtext("AliasTarget/DNSName", "").removesuffix("."),
+    )
+
+
+def parse_error(body: bytes) -> tuple[str, str]:
+    """Return the code and the message of an error response."""
+    root = parse(body)
+    # InvalidChangeBatch may come as the root element, with one message for each failed change.
+    code = root.findtext(".//Code") or (root.tag if root.tag == "InvalidChangeBatch" else "")
+    return code, " ".join(one.text or "" for one in root.iter("Message"))
+
+
+def change_batch(changes: Iterable[tuple[str, RecordSet]]) -> bytes:
+    """Return the body of ChangeResourceRecordSets for pairs of an action and a simple set."""
+    root = Xml.Element("ChangeResourceRecordSetsRequest", xmlns=_NAMESPACE)
+    listed = _add(_add(root, "ChangeBatch"), "Changes")
+    for action, one in changes:
+        change = _add(listed, "Change")
+        _add(change, "Action", action)
+        rrset = _add(change, "ResourceRecordSet")
+        _add(rrset, "Name", escape_name(one.name))
+        _add(rrset, "Type", one.rtype)
+        _add(rrset, "TTL", str(one.ttl))
+        records = _add(rrset, "ResourceRecords")
+        for value in one.values:
+            _add(_add(records, "ResourceRecord"), "Value", value)
+    return Xml.tostring(root, encoding="unicode").encode()
+
+
+def _add(parent: Xml.Element, tag: str, text: str | None = None) -> Xml.Element:
+    child = Xml.SubElement(parent, tag)
+    child.text = text
+    return child

@@ -1,0 +1,115 @@
+"""Finds AWS credentials and signs Route 53 requests, both with botocore.
+
+botocore is slow to import, and may read files or call AWS to get credentials. Both therefore happen
+in a thread, when the first request is signed.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from importlib.util import find_spec
+from typing import Any
+from urllib.parse import urlsplit
+
+import trio
+
+from dnslb.errors import ConfigError, ProviderError, ProviderRefusal, ProviderTemporary
+from dnslb.providers.http_api import Authorization
+
+log = logging.getLogger(__name__)
+
+FETCH_S_MAX = 15.0
+THREADS_MAX = 4
+"""The most threads that may wait for credentials, so that a hanging source cannot use up all."""
+_REGIONS = {".amazonaws.com.cn": "cn-northwest-1", ".us-gov.amazonaws.com": "us-gov-west-1"}
+"""The signing region by the end of the API's host name; everywhere else it is us-east-1."""
+
+
+class AwsCredentials:
+    """Implements `RequestSigner` with the standard AWS credential chain.
+
+    ``profile`` selects a profile of the AWS configuration files. ``mask`` receives each secret, so
+    that it can be hidden in logs. Raises `ConfigError` if botocore is not installed.
+    """
+
+    def __init__(
+        self, url: str, profile: str | None = None, mask: Callable[[str], None] = lambda _: None
+    ) -> None:
+        if find_spec("botocore") is None:
+            raise ConfigError(
+                "provider route53 requires the Python package botocore, which is not installed; "
+                "install dnslb with its route53 extra, as described in docs/providers/route53.md"
+            )
+        host = urlsplit(url).hostname or ""
+        self._region = next((r for end, r in _REGIONS.items() if host.endswith(end)), "us-east-1")
+        self._profile = profile
+        self._mask = mask
+        # botocore's credentials object, which refreshes temporary credentials by itself.
+        self._source: Any = None
+        self._first = trio.Lock()
+        self._threads = trio.CapacityLimiter(THREADS_MAX)
+
+    async def sign(self, method: str, url: str, body: bytes) -> Authorization:
+        current = await self._current()
+        secrets = tuple(one for one in (current.secret_key, current.token) if one)
+        for secret in secrets:
+            self._mask(secret)
+        from botocore.auth import SigV4Auth  # noqa: PLC0415 - lazy: an optional dependency
+        from botocore.awsrequest import AWSRequest  # noqa: PLC0415
+
+        request = AWSRequest(method, url, data=body)
+        SigV4Auth(current, "route53", self._region).add_auth(request)
+        return Authorization(dict(request.headers), secrets)
+
+    def renew(self) -> None:
+        """Search for credentials again, because AWS has rejected the current ones. This blocks."""
+        try:
+            self._fetch(anew=True)
+        except ProviderError as error:
+            log.warning("could not reload the AWS credentials; keeping the old ones: %s", error)
+
+    async def _current(self) -> Any:
+        with trio.move_on_after(FETCH_S_MAX):
+            if self._source is not None:
+                return await self._fetch_in_thread()
+            async with self._first:  # Concurrent first requests share one search.
+                return await self._fetch_in_thread()
+        raise ProviderTemporary(
+            f"Getting AWS credentials took longer than {FETCH_S_MAX:g} s, so Route 53 was not "
+            "contacted: check this machine's access to AWS STS or the metadata service."
+        )
+
+    async def _fetch_in_thread(self) -> Any:
+        return await trio.to_thread.run_sync(
+            self._fetch, abandon_on_cancel=True, limiter=self._threads
+        )
+
+    def _fetch(self, *, anew: bool = False) -> Any:
+        """Return the current access key, secret key and session token. This blocks."""
+        from botocore.exceptions import ProfileNotFound  # noqa: PLC0415 - lazy: optional
+        from botocore.session import Session  # noqa: PLC0415
+
+        source = None if anew else self._source
+        try:
+            source = source or Session(profile=self._profile).get_credentials()
+            current = source and source.get_frozen_credentials()
+        except ProfileNotFound as error:
+            raise ProviderRefusal(
+                f"Cannot get AWS credentials ({error}): check route53-profile, AWS_PROFILE and the "
+                "AWS configuration files of the user that runs dnslb."
+            ) from error
+        except Exception as error:
+            # Credential sources also raise OSError, RuntimeError and errors of JSON parsing.
+            raise ProviderTemporary(
+                f"Cannot get AWS credentials, so Route 53 was not contacted: {error}"
+            ) from error
+        if current is None:
+            # Not a refusal: botocore also finds nothing while the metadata service is unreachable.
+            raise ProviderTemporary(
+                "No AWS credentials were found, so Route 53 was not contacted. Set "
+                "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, set route53-profile, or give this "
+                "machine or pod an IAM role."
+            )
+        self._source = source
+        return current

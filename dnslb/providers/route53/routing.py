@@ -1,0 +1,35 @@
+"""Recognizes Route 53 record sets that are more than plain records, which dnslb never changes."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from dnslb.model.readiness import Blocker
+
+_FEATURES = {
+    "TrafficPolicyInstanceId": "a traffic policy",
+    "Weight": "weighted routing",
+    "MultiValueAnswer": "multivalue answer routing",
+    "Failover": "failover routing",
+    "Region": "latency routing",
+    "GeoLocation": "geolocation routing",
+    "GeoProximityLocation": "geoproximity routing",
+    "CidrRoutingConfig": "IP-based routing",
+    "AliasTarget": "an alias target",
+    "HealthCheckId": "a Route 53 health check",
+}
+
+
+def routing_blocker(name: str, rtype: str, special: Collection[str]) -> Blocker | None:
+    """Return why a record set blocks its name, or None if it does not.
+
+    ``special`` are the set's API fields other than its name, type, TTL and records.
+    """
+    if not special or rtype not in ("A", "AAAA", "CNAME"):
+        return None
+    known = (feature for field, feature in _FEATURES.items() if field in special)
+    return Blocker(
+        f"{name} {rtype} uses {next(known, ', '.join(sorted(special)))}, and dnslb manages only "
+        "Route 53 record sets with simple routing",
+        "replace its record sets with a simple one, or remove the name from the configuration",
+    )

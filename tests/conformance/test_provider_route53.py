@@ -1,0 +1,31 @@
+"""The Route 53 provider passes the conformance suites, against moto behind a strict front."""
+
+from __future__ import annotations
+
+import pytest
+
+from dnslb.model.lease import FencingToken
+from tests.conformance.cname import CnameSuite
+from tests.conformance.convergence import ConvergenceSuite
+from tests.conformance.fence import FenceBench, FenceSuite
+from tests.conformance.provider import ProviderSuite
+from tests.providers.route53_stage import Route53Bench, bench
+
+__all__ = ["bench"]
+
+
+class TestRoute53(ProviderSuite, FenceSuite, CnameSuite):
+    coexists = False
+
+    async def mark(self, bench: FenceBench, token: FencingToken) -> None:
+        assert isinstance(bench, Route53Bench)
+        bench.mark(token)
+
+
+@pytest.mark.long
+class TestRoute53ReadByName(TestRoute53, ConvergenceSuite):
+    @pytest.fixture(autouse=True)
+    def large_zone(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        """Make the zone look so large that reading names one by one is always cheaper."""
+        monkeypatch.setattr("dnslb.providers.route53.provider.PAGE", 0.01)
+        monkeypatch.setattr("dnslb.providers.route53.provider.NAME_PAGE", 1)

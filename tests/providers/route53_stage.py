@@ -1,0 +1,93 @@
+"""The Route 53 provider in front of moto. Not a test module."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import AsyncIterator, Collection
+
+import pytest
+
+from dnslb.model.lease import FencingToken
+from dnslb.model.rate_limit import RateLimit
+from dnslb.model.records import RRset, RRsetKey
+from dnslb.providers import marker
+from dnslb.providers.route53.credentials import AwsCredentials
+from dnslb.providers.route53.provider import Route53Api, Route53Provider
+from tests.conformance.provider import ALIAS, ALIAS_TARGET, INNER_ZONE, NAMES, RECORDS, TOKEN, ZONE
+from tests.doubles.hosted.api import SECRET
+from tests.doubles.route53_moto import KEY_ID, MotoRoute53
+
+MARKER = f"_dnslb.{ZONE}"
+AWS_ENVIRONMENT = {
+    "AWS_EC2_METADATA_DISABLED": "true",
+    "AWS_CONFIG_FILE": os.devnull,
+    "AWS_SHARED_CREDENTIALS_FILE": os.devnull,
+    "BOTO_CONFIG": os.devnull,
+    "AWS_ACCESS_KEY_ID": KEY_ID,
+    "AWS_SECRET_ACCESS_KEY": SECRET,
+}
+
+
+class Route53Bench:
+    """Implements `ProviderBench` and `FenceBench`."""
+
+    def __init__(self, aws: MotoRoute53) -> None:
+        self.aws = aws
+        self.zone_id = aws.add_zone(ZONE)
+        aws.add_zone(INNER_ZONE)
+        for one in RECORDS:
+            aws.put(*one.key, one.ttl, one.values)
+        aws.put(ALIAS, "CNAME", 300, [ALIAS_TARGET])
+        aws.put(f"other.{ZONE}", "A", 300, ["198.51.100.2"])
+        self.mark(TOKEN)
+        self.dumped: list[str] = []
+        self.started: list[Route53Provider] = []
+        self.restart()
+
+    def restart(self, zone_ids: Collection[str] = (), profile: str | None = None) -> None:
+        """Replace the provider with one that remembers nothing."""
+        credentials = AwsCredentials(self.aws.url, profile)
+        unlimited = RateLimit(10_000, 1.0)
+        self.api = Route53Api(
+            self.aws.url, credentials, zone_ids, dump=self.dumped.append, limit=unlimited
+        )
+        self.provider = Route53Provider(self.api, TOKEN.owner_id)
+        self.started.append(self.provider)
+
+    def mark(self, token: FencingToken) -> None:
+        self.aws.put(MARKER, "TXT", 300, [f'"{marker.format_marker(token)}"'])
+
+    def fill(self, count: int) -> None:
+        """Add ``count`` names that sort between the ownership marker and www."""
+        for number in range(count):
+            self.aws.add(f"host{number}.{ZONE}", "A", 60, ["198.51.100.1", "198.51.100.2"])
+
+    async def edit(self, key: RRsetKey, rrset: RRset | None) -> None:
+        self.aws.put(*key, *((rrset.ttl, rrset.values) if rrset else (0, ())))
+
+    async def set_cname(self, name: str, target: str) -> None:
+        self.aws.put(name, "CNAME", 300, [f"{target}."])
+
+    async def break_zone(self) -> None:
+        del self.aws.backend.zones[self.zone_id]
+
+    async def foreign(self) -> object:
+        return {key: one for key, one in self.aws.rrsets().items() if key[0] not in NAMES}
+
+
+def use_fake_aws_credentials(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in [name for name in os.environ if "proxy" in name.lower() or "AWS_" in name]:
+        monkeypatch.delenv(name)
+    for name, value in AWS_ENVIRONMENT.items():
+        monkeypatch.setenv(name, value)
+
+
+@pytest.fixture
+async def bench(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Route53Bench]:
+    use_fake_aws_credentials(monkeypatch)
+    aws = MotoRoute53()
+    with aws.serving():
+        made = Route53Bench(aws)
+        yield made
+        for provider in made.started:
+            await provider.aclose()
