@@ -23,7 +23,11 @@ _ADDRESS_AS_ID = re.compile(
 
 
 def encode_subject(subject: str) -> str:
-    """Encode an address as an endpoint id; return an endpoint id or site unchanged."""
+    """Return an override's target in a form that older releases can read.
+
+    A bare address is disguised as an endpoint id (``none://ADDRESS:1``). An endpoint id or a site
+    is returned unchanged.
+    """
     if _ADDRESS.fullmatch(subject) is None:
         return subject
     return f"none://[{subject}]:1" if ":" in subject else f"none://{subject}:1"

@@ -74,7 +74,10 @@ from dnslb.model.status import ChangeView, Status
 from dnslb.model.stored_state import Checkpoint
 
 _HEALTH_CHANGES_LOGGED_MAX = 20
-"""The most health changes logged per pass; one shared server can change a thousand endpoints."""
+"""The maximum number of endpoint health changes that one controller pass logs.
+
+The failure of one shared server can change a thousand endpoints at once.
+"""
 _CHANGES_LOGGED_MAX = 100
 """The most DNS changes by another instance that are logged per pass."""
 _RELEASED_NAMES_MAX = 1000
@@ -337,8 +340,8 @@ class Controller:
         """
         self._journal.count("loop_stalls")
         self._log_stall(event.stalled_s, now)
-        # A small part of each stall still counts as downtime, so that a host that stalls constantly
-        # can still fail over.
+        # Deduct slightly less than the whole stall from the `down-after` timers. Otherwise they
+        # would never run out on a host that stalls constantly, and it could not fail over.
         self._discount_stall(event.stalled_s - STALL_S - self._late_s, now)
         self._late_s = 0.0
         if event.stalled_s >= LONG_STALL_S and not self._gate.is_waiting:
@@ -432,9 +435,10 @@ class Controller:
                 self._actions.append(ReadMarker(name))
 
     def _compare_marker(self, name: str, token: FencingToken | None) -> None:
-        """Mark a zone's ownership marker to be claimed again if it no longer has our token.
+        """If ``token``, read from the zone's ownership marker, is not ours, schedule a new claim of
+        the marker.
 
-        Claiming it follows `safety.md` 2.2, which also determines who owns the zone.
+        That claim then determines which instance owns the zone (`safety.md` 2.2).
         """
         zone = self._zones.by_name.get(name)
         if zone is not None and zone.fence not in (None, token):
@@ -476,9 +480,9 @@ class Controller:
         self._zones.news.add(plan.zone)
         names = {change.key.name for change in plan.changes}
         if not isinstance(result, Failure):
-            # Queue the written names for evaluation before recording their new addresses. In the
-            # other order, a name that was just published for the first time would needlessly be
-            # queued as urgent.
+            # Queue the written names for evaluation before recording their new addresses.
+            # Otherwise, a name that was just published for the first time would be queued as urgent
+            # without need.
             self._evaluate_soon(names)
         self._writer.record_outcome(event.outcome, now)
         if isinstance(result, Failure):
@@ -582,7 +586,11 @@ class Controller:
         )
 
     def _on_commit_ended(self, result: CommandResult | None, now: Now) -> None:
-        """Finish a pending takeover and, if ``result`` is set, the command that was committed."""
+        """Continue the work that was waiting for a state commit to end.
+
+        A new leader can now load its predecessor's decisions. If the commit carried an operator's
+        command, ``result`` is set, and the command is completed.
+        """
         if self._store.finish_takeover(now):
             self._on_state_replaced(now)
         if result is not None:
@@ -714,7 +722,11 @@ class Controller:
                 balancer.dampers[address].restore(flaps, self._store.guard_age_s(now), now.mono)
 
     def _set_lease(self, lease: Lease | None, now: Now) -> None:
-        """Handle gaining or losing the lease; a lease that was fenced out counts as lost."""
+        """Handle gaining or losing the lease.
+
+        If this instance was fenced out under the lease's token, the lease is treated as lost even
+        if the elector still reports it.
+        """
         if lease is not None and self._resigned is not None:
             if lease.token == self._resigned.token:
                 lease = None
@@ -897,7 +909,8 @@ class Controller:
         ]
         if self._lease is not None:
             due += [self._writer.due_mono, self._store.next_due(now)]
-        # Ignore past times: this pass handled them, and waking up again at once would not help.
+        # Ignore due times that are not in the future. This pass has already handled them, so waking
+        # up again at once would achieve nothing.
         soonest = min((at for at in due if at is not None and at > now.mono), default=float("inf"))
         return None if soonest == float("inf") else soonest
 

@@ -42,7 +42,9 @@ class MemberConfigsCompared:
     """Event: the members of the cluster compared their configurations."""
 
     digest: str
-    """The digest that all voters share; "" if they differ or one is unreachable."""
+    """The configuration digest that all voters have in common; "" if their digests differ or a
+    voter is unreachable.
+    """
     without_cname: tuple[str, ...] = ()
     """The members that are not known to support CNAME targets."""
 
@@ -75,7 +77,7 @@ class StateLoaded:
 
     state: StoredState
     guard_age_s: float
-    """The age of the withdrawal guard's snapshot in that state."""
+    """The seconds since the withdrawal guard's part of ``state`` was saved."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -300,7 +302,9 @@ class PublishMonitorList:
 
     monitors: MonitorList
     token: FencingToken | None
-    """The lease's fencing token; None if another instance publishes the list."""
+    """The fencing token of this instance's lease; None if another instance is responsible for
+    publishing the monitor list.
+    """
 
 
 @dataclass(frozen=True, slots=True)

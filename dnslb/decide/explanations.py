@@ -24,7 +24,10 @@ _ADDRESSES_SHOWN = 3
 OVERRIDE_PARTICIPLES = {"drain": "drained", "force-up": "forced up", "force-down": "forced down"}
 """The past participle for each kind of override."""
 NO_MAJORITY = "no majority, so DNS is unchanged"
-"""Part of the description of an endpoint without a majority. The demo hides events that have it."""
+"""The phrase that describes an endpoint on which the agents have no majority.
+
+``dnslb demo`` hides the events that contain this phrase.
+"""
 
 
 def describe_votes(seen: Verdict, index: int, vote_details: VoteDetails) -> str:

@@ -136,13 +136,16 @@ class Planner:
 
     def __init__(self) -> None:
         self.rewrites = RepairBackoff()
-        # The held changes of each name, with the RRsets that they were based on.
+        # For each name, its held changes and the RRsets from which they were computed.
         self._asked: dict[str, tuple[_Standing, list[HeldChange]]] = {}
 
     def draft(
         self, zone: ZoneState, balancers: list[Balancer], inputs: PlanningInputs
     ) -> Generator[None, None, ZoneDraft]:
-        """Find the differences at these load balancers of a zone that dnslb may change."""
+        """Compare the given load balancers with the zone's records, and return a draft plan.
+
+        The draft contains the differences that dnslb is allowed to correct.
+        """
         out = ZonePlan()
         under_way = zone.keys_in_flight()
         different: list[RRsetDifference] = []
@@ -253,8 +256,8 @@ class Planner:
                 self._release_held(RRsetKey(name, rtype), zone, balancer, decisions)
         ttl_min = inputs.settings.provider_of(zone.name).capabilities.ttl_min
         different, equal = diff_load_balancer(balancer, zone, decisions.owned, ttl_min)
-        # Record the RRsets that already match as owned. Skip this if another zone is authoritative
-        # for the name, so that the existing ownership records stay unchanged.
+        # An RRset that already has the desired contents is recorded as owned by dnslb. If another
+        # zone is authoritative for the name, skip this and keep the existing ownership records.
         for key in () if hidden else equal:
             existing = zone.rrsets.get(key)
             if balancer.desired.mirrors_dns and not matches_our_write(
@@ -283,9 +286,10 @@ class Planner:
     def _release_held(
         self, key: RRsetKey, zone: ZoneState, balancer: Balancer, decisions: WriteAheadState
     ) -> None:
-        """Cancel the held withdrawal of addresses that have recovered or are no longer in DNS.
+        """Stop holding the withdrawal of addresses that have recovered or are no longer in DNS.
 
-        A healthy address that is to be replaced by one of a better priority stays held.
+        A healthy address that should still be withdrawn, because a preferred priority has taken
+        over, stays held.
         """
         if episode := decisions.guard.episode(key):
             rrset = zone.rrsets.get(key)
@@ -348,10 +352,10 @@ class Planner:
         inputs: PlanningInputs,
         out: ZonePlan,
     ) -> list[RRsetDifference]:
-        """Hold the first records at a name that a wildcard matches, unless they are approved.
+        """Hold the creation of a name that a wildcard currently answers for, unless it is approved.
 
-        ``different`` has the differences at one name; the result has those that may be written.
-        Records that dnslb has had there before are restored without approval.
+        ``different`` has the RRset differences at one name, and the result has those that may be
+        written. No approval is needed to restore records that dnslb has had at that name before.
         """
         if not different or (wildcard := zone.wildcards.get(different[0].key.name)) is None:
             return different
@@ -405,10 +409,11 @@ class Planner:
     def _note_adoption(
         self, zone: ZoneState, d: RRsetDifference, inputs: PlanningInputs, out: ZonePlan
     ) -> None:
-        """Attach the approval for adopting an unmanaged RRset to the plan.
+        """If the operator approved overwriting this unmanaged RRset, attach that approval to the
+        plan.
 
-        The RRset is stored as owned before it is written, so the approval stays valid until the
-        write consumes it.
+        The RRset is recorded as owned before it is written, and so no longer counts as unmanaged.
+        Attaching the approval keeps it in effect until the write has used it.
         """
         if inputs.operator.approvals:
             question = questions.held_for_ownership(zone.name, d, "first-contact")
@@ -416,10 +421,10 @@ class Planner:
                 out.approvals[question.id] = (d.key, d.withdrawn)
 
     def _add_held_withdrawals(self, draft: ZoneDraft, inputs: PlanningInputs) -> None:
-        """List the withdrawals that the guard holds.
+        """Add the withdrawals that exceed the withdrawal limit to the plan's held changes.
 
-        They stay listed while a stall, a pause or unknown health delays them anyway, because alerts
-        and open approval dialogs depend on the list.
+        A withdrawal stays in this list even while an event loop stall, a pause or unknown health
+        would delay it anyway, because alerts and open approval dialogs depend on the list.
         """
         zone, out = draft.zone, draft.out
         different = {d.key: d for d in draft}
@@ -454,7 +459,10 @@ class Planner:
     def _keep_held_while_unknown(
         self, zone: ZoneState, balancers: Iterable[Balancer], inputs: PlanningInputs, out: ZonePlan
     ) -> None:
-        """Keep held changes listed while a name's health is unknown, unless its records changed."""
+        """Keep a name's earlier held changes in the plan while the name's health is unknown.
+
+        They are dropped if the name's records have changed in the meantime.
+        """
         asked: dict[str, list[HeldChange]] = {}
         for question in out.held:
             if question.kind != "withdrawal":
@@ -550,8 +558,8 @@ class Planner:
                 elif cause == "drift":
                     out.waiting.append((change, explanations.describe_pause(pause)))
                 else:
-                    # This name is paused, so try the next one. A test write is not listed as
-                    # waiting, because nothing depends on it.
+                    # Updates of this name are paused, so try the next name for the test write. Do
+                    # not list the test write as waiting, because nothing depends on it.
                     continue
                 return
 
@@ -670,7 +678,10 @@ def _held_addresses(
 
 
 def _attach_failback_approvals(d: RRsetDifference, inputs: PlanningInputs, out: ZonePlan) -> None:
-    """Attach failback approvals to the plan, so that publishing the address consumes them."""
+    """Add to the plan the failback approvals for the addresses that it will publish.
+
+    The approvals are then marked as used when the write succeeds.
+    """
     name = d.balancer.lb.name
     for address in frozenset(d.wanted).difference(d.before):
         if (id_ := failback_id(name, address)) in inputs.operator.approvals:

@@ -68,7 +68,11 @@ def earlier_possible_values(
 
 
 def owned_after_write(zone: str, stored: RRset, asked_ttl: int) -> OwnedRRset:
-    """Return the ownership record for a write that requested ``asked_ttl`` and left ``stored``."""
+    """Return the ownership record for an RRset that dnslb has just written.
+
+    ``stored`` is the RRset as the provider accepted it, and ``asked_ttl`` is the TTL that the write
+    requested.
+    """
     if stored.ttl == asked_ttl:
         return OwnedRRset(zone, stored.ttl, stored.values)
     return OwnedRRset(zone, stored.ttl, stored.values, asked_ttl=asked_ttl)

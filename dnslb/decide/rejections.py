@@ -49,8 +49,9 @@ def lapsed_rejections(
         ):
             return True
         if kind == "configuration" and not writer.active_configuration.is_agreed:
-            # Keep the rejection while the members' configurations differ. Only the member with the
-            # other configuration holds this change, and that member may become the leader again.
+            # Keep the rejection of a configuration change while the members' configurations differ.
+            # The change is held only when the member with the differing configuration leads, and
+            # that member may become the leader again.
             return False
         return is_known(name, kind)
 

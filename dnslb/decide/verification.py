@@ -87,7 +87,10 @@ class PropagationTracker:
         self._changed.add(zone.name)
 
     def drop_outdated(self, leads: bool, now: Now) -> Iterator[None]:
-        """Drop the expectations for RRsets that have changed again, or all if the lease is lost."""
+        """Stop verifying the RRsets that have changed again since they were written.
+
+        If this instance is no longer the leader, all verification stops.
+        """
         zones, news = self._zones.by_name, self._zones.news
         self._leads = leads
         if not leads:
@@ -107,10 +110,10 @@ class PropagationTracker:
                 zone.is_answered = name in self._taken_up and not self._expected.get(name)
 
     def verify_actions(self, is_crowded: bool, now: Now) -> list[Action]:
-        """Return `VerifyPropagation` actions for the zones whose expectations changed.
+        """Return `VerifyPropagation` actions for the zones whose expected records have changed.
 
-        ``is_crowded`` means that many writes are queued, so zones that are not watched yet are
-        deferred.
+        ``is_crowded`` is true if many DNS writes are queued. Zones that the verifier is not
+        querying yet are then postponed.
         """
         zones, news = self._zones.by_name, self._zones.news
         told = self._changed & self._watched | self._next_zones(is_crowded, now)
@@ -132,10 +135,10 @@ class PropagationTracker:
         return actions
 
     def _next_zones(self, is_crowded: bool, now: Now) -> set[str]:
-        """Return the next batch of zones for the verifier to start watching.
+        """Return the next batch of zones that the verifier should start to query.
 
-        The batch is limited because each zone starts tasks, and is empty while writes have
-        priority.
+        The batch size is limited because each zone needs its own tasks. The batch is empty while
+        verification is postponed in favour of queued DNS writes.
         """
         waiting = self._changed - self._watched
         if not (is_crowded and waiting):

@@ -82,13 +82,15 @@ class PassContext:
 
 
 class _ReadyPlan(NamedTuple):
-    """A zone's planned changes, waiting for their intent to become durable."""
+    """A zone's planned changes that will be sent once the state store has recorded the intent to
+    write them.
+    """
 
     zone: ZoneState
     plan: ZonePlan
     changes: list[Change]
     version: int
-    """The version of the decisions that must be committed before the changes are sent."""
+    """The changes may be sent once the decisions up to this version number are durably stored."""
     made: Now
     """When the changes were decided."""
 
@@ -131,9 +133,14 @@ class WriteDispatcher:
         """The zones that may have to withdraw an address; they are planned first."""
         self._to_plan = WorkQueue(self._withdrawing.__contains__)
         self._incomplete: set[str] = set()
-        """The zones to plan once all their names are evaluated, to avoid needless writes."""
+        """The zones that will be planned only once all their names have been evaluated.
+
+        Planning them earlier would cause several writes where one is enough.
+        """
         self._asked: dict[str, list[Withdrawal]] = {}
-        """The zones whose withdrawals wait until the guard can see those of all zones."""
+        """By zone, the withdrawals that wait until those of all zones can be checked against the
+        limit together.
+        """
         self._judged = WorkQueue()
         """The zones whose withdrawals were checked against the withdrawal limit, but whose plans
         are not finished yet.
@@ -142,7 +149,9 @@ class WriteDispatcher:
         """
         self._ready: dict[str, _ReadyPlan] = {}
         self._replanned: dict[str, _ReadyPlan] = {}
-        """Ready plans that were invalidated by a change in their zone before they were sent."""
+        """By zone, a finished plan that was discarded before it was sent, because the
+        zone changed.
+        """
         self._basis: tuple[object, ...] = ()
         self._no_withdrawals: str | None = None
         self._due = DueTimes()
@@ -233,8 +242,9 @@ class WriteDispatcher:
         drafts: list[ZoneDraft] = []
         for zone, balancers in self._next_zones(context.balancers, unevaluated):
             drafts.append((yield from self._planner.draft(zone, balancers, inputs)))
-        # Every name with an address to withdraw is queued as urgent. So once no urgent work is
-        # queued, the guard has seen all withdrawals.
+        # A name with an address to withdraw is always queued as urgent. An empty urgent queue
+        # therefore means that all withdrawals are known, and can be checked against the limit
+        # together.
         is_whole = not (unevaluated.has_urgent or self._to_plan.has_urgent)
         drafts, kept = yield from self._apply_guard(drafts, inputs, is_whole=is_whole)
         actions: list[Action] = []
@@ -392,10 +402,11 @@ class WriteDispatcher:
         )
 
     def _zones_affected_by_stall(self, no_withdrawals: str | None) -> set[str]:
-        """Return the zones to plan again when a stall starts or stops blocking withdrawals.
+        """Return the zones to plan again because an event loop stall has begun or ceased to block
+        withdrawals.
 
-        Only zones with withdrawals are returned: on a slow host, planning everything would stall
-        the event loop again.
+        Only zones with withdrawals are returned. On a slow host, planning all zones would stall the
+        event loop again.
         """
         before, self._no_withdrawals = self._no_withdrawals, no_withdrawals
         concerned: set[str] = set()
@@ -544,14 +555,19 @@ class WriteDispatcher:
     def _record_intent(
         self, zone: ZoneState, plan: ZonePlan, changes: list[Change], now: Now
     ) -> None:
-        """Record the intent to write these changes; it must be durable before they are sent."""
+        """Record which addresses these changes are about to write.
+
+        This record must be durably stored before the write is sent, so that the next leader
+        recognizes the addresses as written by dnslb.
+        """
         decisions = self._store.decisions
         for change in changes:
             known = decisions.owned.get(change.key)
             values = change.before.values if change.before else ()
             ttl = change.before.ttl if change.before else change.after.ttl if change.after else 0
             if known is not None:
-                # Do not record the external edit that we are reverting as our own values.
+                # If this change reverts an external edit, the addresses now in DNS are someone
+                # else's. Do not record them as written by dnslb.
                 values = known.values if change.cause == "drift" else values
                 ttl = known.ttl
             intended = change.after.values if change.after else ()
@@ -566,8 +582,9 @@ class WriteDispatcher:
             # decision time. With a later time, the write would have to wait for another Raft
             # heartbeat to confirm the lease (`safety.md` 1.8).
             now = before.made
-        # Wait for the current state version, which includes both the write's intent and the
-        # withdrawals that the guard counted for it.
+        # Send the plan only when the current version of the decisions is stored. That version
+        # records both the intended write and the withdrawals that it uses from the withdrawal
+        # limit.
         self._ready[zone.name] = _ReadyPlan(zone, plan, changes, decisions.version, now)
 
     def _send(self, ready: _ReadyPlan, context: PassContext, lease: Lease) -> list[Action]:
@@ -639,7 +656,10 @@ class WriteDispatcher:
     def _remember_written(
         self, plan: Plan, receipt: WriteReceipt, under_way: Collection[RRsetKey]
     ) -> None:
-        """Record what the provider stored as owned; its TTL may differ from the plan's."""
+        """After a successful write, record its RRsets as owned by dnslb.
+
+        The values come from the provider's receipt, because the provider may have changed the TTL.
+        """
         decisions = self._store.decisions
         stored = {rrset.key: rrset for rrset in receipt.rrsets}
         for change in plan.changes:

@@ -173,7 +173,9 @@ def _rrsets(rows: Rows) -> tuple[RRset, ...]:
 
 
 def _grouped(blockers: Mapping[RRsetKey, Blocker]) -> list[tuple[Blocker, list[RRsetKey]]]:
-    """Group RRsets by blocker, since thousands of them may share one."""
+    """Group RRsets by the problem that blocks their failover, since thousands may have the same
+    problem.
+    """
     groups: dict[Blocker, list[RRsetKey]] = {}
     for key in sorted(blockers):
         groups.setdefault(blockers[key], []).append(key)

@@ -271,8 +271,9 @@ class ReconstructedState:
     def published_of(self, line: LoadBalancerLine) -> tuple[str, ...] | None:
         """Return the load balancer's addresses in DNS, or None if they are unknown.
 
-        Followers do not read zones, so they use what the leader stored as written or about to be
-        written. The completion of a write is stored only with the next decision.
+        A follower does not read zones, so its result comes from the state that the leader stored. A
+        write that the leader was about to send is assumed to have succeeded, because its completion
+        is stored only with the leader's next decision.
         """
         owned = self.state.checkpoint.owned
         ours = [owned.get(RRsetKey(line.name, rtype)) for rtype in MANAGED_RTYPES]

@@ -25,7 +25,8 @@ ReasonKind = Literal[
     "certificate-expired",
     "certificate",  # the server's certificate is rejected for any other reason
     "warning",  # a command exited with WARNING, which counts as healthy
-    "connect-only",  # healthy, but a service check has never completed its exchange
+    # healthy: the port is open, but the service's protocol exchange has never completed
+    "connect-only",
     "login-refused",  # healthy, but a MySQL server refuses the check's login
     "unresolved",  # a CNAME target has no address, or leads back to the published name
     "not-checked",  # a problem on the agent's machine; the check is inconclusive
@@ -91,7 +92,9 @@ class Reason(NamedTuple):
 
 
 def join_cause(text: str, cause: str) -> str:
-    """Append the text of a cause to that of a kind, which may be empty or end in a separator."""
+    """Append the explanation ``cause`` to the failure message ``text``, with ": " between them if
+    needed.
+    """
     return f"{text}{cause}" if text[-1:] in ("", " ") else f"{text}: {cause}"
 
 

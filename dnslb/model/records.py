@@ -150,7 +150,9 @@ class Change:
         return _minus(self.before, self.after)
 
     def is_applied_in(self, standing: RRset | None) -> bool:
-        """Return whether the RRset now in DNS (``standing``) shows that this change was applied."""
+        """Return whether this change has taken effect, given the RRset ``standing`` that is now in
+        DNS.
+        """
         values = standing.values if standing else ()
         return values == (self.after.values if self.after else ()) and standing != self.before
 
@@ -245,7 +247,7 @@ class WriteReceipt:
     rrsets: tuple[RRset, ...] = ()
     """The records as written, with their new ``basis``."""
     basis: object = None
-    """The zone's new `ZoneReading.basis`."""
+    """The provider's opaque version of the zone after this write; see `ZoneReading.basis`."""
     notices: tuple[str, ...] = ()
     """Non-fatal problems, such as a failed reload command."""
 
@@ -381,7 +383,9 @@ class ServerLag:
     key.
     """
     serials: SerialComparison | None = None
-    """The server's serial compared with the newest one; None until they have been compared."""
+    """This name server's SOA serial and the zone's newest known serial; None until they have been
+    compared.
+    """
     is_fault: bool = True
     """Whether the operator must act once the lag is ``overdue``."""
     is_here: bool = False
@@ -413,13 +417,15 @@ class VerificationReport:
     unverified: str | None = None
     """Why no name server can be queried; None if at least one can."""
     unasked: tuple[str, ...] = ()
-    """The servers that cannot be queried from this machine, with the reason.
+    """The name servers that cannot be queried from this machine, each with the reason.
 
-    The report excludes them.
+    The other fields of the report do not take these servers into account.
     """
     answered: tuple[tuple[RRsetKey, tuple[str, ...]], ...] = ()
-    """For RRsets where a server lags, the addresses from all servers combined; up to
-    `ANSWERED_MAX`.
+    """For each RRset on which a name server lags, the union of the addresses that the servers
+    return.
+
+    At most `ANSWERED_MAX` RRsets are listed.
     """
     silent: bool = False
     """Whether no name server gives a usable response, so that it is unknown what

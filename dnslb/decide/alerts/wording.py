@@ -50,10 +50,11 @@ _NO_EXPIRY_DRAIN_WARNING_S = 7 * 86400.0
 """A drain without an expiry becomes a warning only after a week, since long drains are normal."""
 _ENDS_SOON_SHARE = 0.1
 _ENDS_SOON_S_MIN, _ENDS_SOON_S_MAX = 45.0, 3600.0
-"""Bounds on the advance warning that an override will expire.
+"""The shortest and the longest time before an override's expiry during which an alert warns of it.
 
-The warning covers the last tenth of the override's duration, up to the maximum. If that is less
-than the minimum there is no warning: nobody could act in time, and the author still remembers.
+The warning lasts for the final tenth of the override's duration, up to the maximum. If that tenth
+is less than the minimum, there is no warning: nobody could act in time, and the operator who set so
+short an override still remembers it.
 """
 _ZONE_CRITICAL_AFTER_S = 15.0
 """A provider failure that lasts this many seconds becomes critical, since no name in the zone can
@@ -206,8 +207,11 @@ def _is_skewed(agent: AgentView) -> bool:
 
 
 def _agent_next_step(agent: AgentView, *, is_anchor_seen: bool) -> str:
-    """Return the next step for an agent that is suspect or whose votes are ignored."""
-    # Reports in etcd are timestamped by the Go healthd, so its clock matters too.
+    """Return the advice for an alert about an agent whose network seems broken or whose votes are
+    ignored.
+    """
+    # A report that arrives through etcd gets its timestamp from the Go healthd process, so
+    # healthd's clock may be the wrong one.
     is_dated = agent.report is not None and agent.report.via == "etcd"
     if _is_skewed(agent):
         clocks = f"the clock of agent {agent.name}{' and of its healthd' * is_dated}"
@@ -378,7 +382,10 @@ def provider_failure_alerts(
 
 
 def escalates_in_s(zone: ZoneState, now: Now) -> float:
-    """Return the seconds until a failing zone's alert becomes critical, or at most 0 if none."""
+    """Return the seconds until a failing zone's alert becomes critical.
+
+    The result is 0 or negative if the alert is already critical, or if the zone is not failing.
+    """
     trouble = zone.current_failure
     return 0.0 if trouble is None else trouble.since_wall + _ZONE_CRITICAL_AFTER_S - now.wall
 
@@ -455,8 +462,9 @@ def released_name_alerts(
     """Return an alert for each name that has records of ours but is no longer configured."""
     rows = []
     for name in names:
-        # The name may belong to another instance with the same owner id, whose names the ownership
-        # marker also lists. The advice therefore warns before deleting.
+        # Another instance with the same owner id may manage this name, because the ownership marker
+        # lists its names too. The advice therefore warns against deleting records that are still in
+        # use.
         text = f"{name} is no longer configured; its records stay in DNS without failover"
         step = (
             f"to keep the records and stop managing them, run dnslbctl release {name}; to "

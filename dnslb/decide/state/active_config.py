@@ -102,10 +102,11 @@ class _DigestComparison:
 
 
 def _without_configuration_changes(d: RRsetDifference, prints: bytes | None) -> RRsetDifference:
-    """Return the difference ``d`` without the changes that only our configuration would cause.
+    """Return the RRset difference ``d`` without the changes that only this instance's configuration
+    causes.
 
-    ``prints`` has the load balancer's digests in the active configuration, or is None if that has
-    no such load balancer.
+    ``prints`` has the load balancer's digests in the active configuration. It is None if the active
+    configuration does not have this load balancer.
     """
     existing = d.existing
     if prints is None:
@@ -156,14 +157,14 @@ class ActiveConfiguration:
         """
         # The configuration that is to become active but is not stored yet.
         self.due: ConfigDigests | None = None
-        # Incremented whenever ``in_force`` or ``due`` may have changed.
+        # Incremented whenever ``current`` or ``due`` may have changed.
         self.revision = 0
 
     def configure(self, settings: Settings, *, leads: bool) -> None:
-        """Use new settings.
+        """Use new settings, as after a reload.
 
-        On the leader, a load balancer's new configuration becomes the active one if its previous
-        configuration was active.
+        If this is the leader and its previous configuration of a load balancer was the active one,
+        the new configuration becomes active without approval.
         """
         before, stored = self._mine, self._stored.prints
         lbs = settings.loadbalancers if settings.digest else ()
@@ -192,7 +193,9 @@ class ActiveConfiguration:
         return self._agreed == self._digest
 
     def on_lease_lost(self) -> None:
-        """Drop pending activations, since another instance may now activate its own."""
+        """Discard the pending updates of the active configuration, because the next leader may
+        activate its own configuration.
+        """
         self._looked_at, self._meant, self.due = (), set(), None
 
     def refresh(self, stored: ConfigDigests, *, storable: bool) -> None:
@@ -245,7 +248,9 @@ class ActiveConfiguration:
         return d if (free.wanted, free.ttl) == (d.wanted, d.ttl) else free
 
     def after_approving(self, names: Iterable[str]) -> ConfigDigests:
-        """Return the active configuration as it would be after approving ours for these names."""
+        """Return what the active configuration would be if this instance's version of ``names``
+        were approved.
+        """
         return self._with_ours(self._stored, self._meant.union(names))
 
     def _with_ours(self, base: ConfigDigests, names: set[str]) -> ConfigDigests:

@@ -42,10 +42,11 @@ def providers_by_name(settings: Settings, names: Iterable[str]) -> dict[str, dic
 def inherited_overrides(
     overrides: Overrides, settings: Settings, owned: Collection[str]
 ) -> tuple[Override, ...]:
-    """Return the overrides to store: the copies, and their originals with `decided_for` updated.
+    """Return the overrides that must be stored so that newly configured providers inherit them.
 
-    ``owned``: the load balancers that have records of ours, configured or not. Once the result is
-    stored, nothing more is returned for the same arguments.
+    The result has a copy for each new provider, and each original with its `decided_for` updated.
+    Once these are stored, another call returns nothing. ``owned`` names the load balancers that
+    have records owned by dnslb, whether or not they are still configured.
     """
     configured = providers_by_name(settings, (lb for lb, _ in overrides))
     has_absent_provider = {plain_name(name) for name in owned if name not in settings.by_name}
@@ -60,9 +61,10 @@ def inherited_overrides(
         present, decided = configured[plain], set(override.decided_for)
         must_record = False
         if not decided:
-            # Older releases did not store which providers an override covers, so assume the current
-            # ones. If a provider is absent now, store this list, so that the provider inherits the
-            # override when it is added back.
+            # Older releases did not store which providers an override covers, so assume that it
+            # covers the current ones. If a provider of this name is currently removed from the
+            # configuration, store that assumption now, so that the provider inherits the override
+            # when it is added back.
             decided = {p for p, name in present.items() if name in owned or name == override.lb}
             must_record = bool(decided) and plain in has_absent_provider
         heirs = {
@@ -87,7 +89,10 @@ def inherited_overrides(
 
 
 def _same_server(override: Override, lb: LoadBalancer, settings: Settings) -> list[str]:
-    """Return the override subjects in ``lb`` for the server overridden at another provider."""
+    """Return the override targets in ``lb`` that refer to the same server as ``override``.
+
+    ``override`` belongs to the load balancer with the same DNS name at another provider.
+    """
     if override.endpoint in _subjects(lb):
         return [override.endpoint]
     origin = settings.by_name.get(override.lb)

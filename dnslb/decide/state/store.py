@@ -51,30 +51,34 @@ from dnslb.model.zone_holder import PLACE_OF_ALL, ZoneHolder
 _RETRY_S = 1.0
 _RETRY_S_MAX = 60.0
 
-# Each commit encodes all decisions, which is slow with thousands of zones. Commits that no write
-# waits for are limited to `_NOT_AWAITED_MAX` per `_NOT_AWAITED_S`, and to a tenth of the time.
+# Each commit encodes all decisions, which is slow with thousands of zones. Commits that no DNS
+# write is waiting for are therefore limited: to `_NOT_AWAITED_MAX` commits per `_NOT_AWAITED_S`
+# seconds, and to 10% of the elapsed time.
 _NOT_AWAITED_MAX = 8
 _NOT_AWAITED_S = 2.0
 _NOT_AWAITED_REST = 10.0
 _NOT_AWAITED_REST_S_MAX = 10.0
 
-# While more writes are expected, commits are spaced to take at most a fifth of the time.
+# While more DNS writes are expected, pause between commits, so that committing takes at most 20% of
+# the elapsed time.
 _APART_S = 0.05
 _APART_REST = 5.0
 _APART_S_MAX = 2.0
 
 
 class WriteAheadState:
-    """The state that must be durable before a write is sent: owned RRsets and the guard's state.
+    """The state that must be stored before a DNS write is sent: the owned RRsets and the withdrawal
+    guard.
 
-    It is loaded from the store, and runs ahead of the store while this instance holds the lease.
+    It is loaded from the store. On the leader, it then contains changes that are not stored yet.
     Each change increments ``version``, and a write waits until ``committed`` reaches its version
     (`safety.md` 4.5).
 
-    An RRset is owned at one location (``place``): provider, server, account and owner id. The
-    leader sets aside the RRsets that were stored for a different location, zone by zone, until
-    `resolve_ownership` says which are ours at the new one (`safety.md` 3.8). A follower sets
-    nothing aside: what the leader stored is in DNS, however the follower spells the location.
+    Ownership of an RRset is valid for one location (``place``): a provider, server, account and
+    owner id. If a zone's stored RRsets have a different location, the leader stops treating them as
+    owned until `resolve_ownership` decides which of them it owns at the new location (`safety.md`
+    3.8). A follower does not do this: what the leader stored is in DNS, even if the follower's
+    configuration describes the location differently.
     """
 
     def __init__(self) -> None:
@@ -117,7 +121,9 @@ class WriteAheadState:
 
     @property
     def settings(self) -> Settings:
-        """The settings from `use_locations`, with each provider's names as they are stored."""
+        """The settings last passed to `use_locations`, with ``@provider`` suffixes on names as in
+        the stored state.
+        """
         return self._settings
 
     def load(self, checkpoint: Checkpoint, guard_age_s: float, now: Now, *, leads: bool) -> None:
@@ -142,10 +148,10 @@ class WriteAheadState:
         self._set_aside_relocated(leads)
 
     def use_locations(self, settings: Settings, *, leads: bool) -> None:
-        """Adopt the provider, server, account and owner id from these settings.
+        """Use the provider, server, account and owner id from new settings.
 
-        Records written under different values do not count as owned until `resolve_ownership`
-        decides.
+        Records that were written under different values stop counting as owned, until
+        `resolve_ownership` decides whether they still belong to dnslb.
         """
         if settings is self._configured:
             return
@@ -199,9 +205,9 @@ class WriteAheadState:
             place = self._places.get(owned.zone, before) or here
             holder = of_closest_zone(plain_name(owned.zone), ended) if ended else None
             if place != here and holder is not None and holder.is_final:
-                # Forget the record: one provider has replaced several named providers. Each of them
-                # had an ownership marker with our owner id, so the marker cannot show which of them
-                # remains.
+                # Stop owning this record. Several named providers of the zone were replaced by a
+                # single one. All of them had an ownership marker with our owner id, so the marker
+                # cannot show which one the remaining provider is.
                 self._changed[key] = None
                 del self._owned[key]
                 self.names_revision += 1
@@ -237,10 +243,10 @@ class WriteAheadState:
         self.version += 1
 
     def resend_missing_locations(self, stored: Checkpoint) -> None:
-        """Queue for the next commit the zones' provider locations that the stored state lacks.
+        """Include in the next commit any zone locations that are missing from the stored state.
 
-        A location is the server, account and owner id. Members of an older release drop these
-        fields.
+        A location is the server, account and owner id that a zone's records were written to.
+        Locations can be missing because members on an older release drop these fields.
         """
         if stored.places != self._places:
             missing = {zone: p for zone, p in self._places.items() if stored.places.get(zone) != p}
@@ -304,7 +310,11 @@ class WriteAheadState:
         return name in self._proxied
 
     def note_proxied(self, present: Iterable[RRsetKey], proxied: AbstractSet[str]) -> None:
-        """Record which names of the ``present`` RRsets are proxied; others keep their setting."""
+        """Record, for each name that has an RRset in ``present``, whether it is behind the
+        provider's proxy.
+
+        Names without an RRset there keep their recorded setting.
+        """
         if not (proxied or self._proxied):
             return
         names = {key.name for key in present}
@@ -314,7 +324,11 @@ class WriteAheadState:
             self.set_owned(key, self._owned.get(key))
 
     def note_guard_changes(self) -> None:
-        """Increment the version if the guard's state changed; call after the guard has run."""
+        """Increment ``version`` if the withdrawal guard's state has changed, so that the change
+        gets stored.
+
+        Call this after applying the withdrawal limit.
+        """
         if self.guard.version != self._guard_version:
             self._guard_version = self.guard.version
             self.version += 1
@@ -415,10 +429,10 @@ class StoreClient:
 
     @property
     def operator(self) -> OperatorState:
-        """The operators' overrides, pauses and approvals that are in effect.
+        """The overrides, pauses and approvals that are currently in effect.
 
-        Two things apply before they are stored: an approval that a write has consumed is gone, and
-        a newly added provider has the overrides that it inherits.
+        This can be ahead of the stored state in two ways: it omits approvals that a write has
+        already used, and it includes the overrides that a newly added provider inherits.
         """
         return self._operator
 
@@ -465,10 +479,11 @@ class StoreClient:
         self.loaded = True
 
     def use_settings(self, settings: Settings) -> set[str]:
-        """Work out which overrides the configured providers inherit.
+        """Determine which overrides newly configured providers inherit, and return the affected
+        load balancers.
 
-        Call it after the settings have changed and after a state was loaded. Returns the load
-        balancers that are affected."""
+        Call this after the settings have changed, and after a state was loaded.
+        """
         before, self._settings = self._inherited, settings
         self._inherit()
         self._set_state(self._state)
@@ -490,7 +505,12 @@ class StoreClient:
         self.finish_takeover(now)
 
     def finish_takeover(self, now: Now) -> bool:
-        """Complete a pending takeover unless a commit is in flight; return whether it completed."""
+        """If this instance has just become the leader, load the decisions that the previous leader
+        stored.
+
+        Returns whether they were loaded. Nothing happens while a commit of decisions is still in
+        flight.
+        """
         if not (self._taking_over and self.loaded and self._record is None):
             return False
         self._taking_over = False
@@ -500,11 +520,16 @@ class StoreClient:
 
     @property
     def is_ready(self) -> bool:
-        """Whether the stored decisions have been adopted, so that planning may start."""
+        """Whether this instance has loaded the latest stored decisions, and so may start planning
+        DNS changes.
+        """
         return self.loaded and not self._taking_over
 
     def pop_flaps(self) -> Mapping[Member, Flaps]:
-        """Return the stored flap histories that have not been restored yet, and clear them."""
+        """Return the stored flap histories, so that the caller can restore them.
+
+        Each is returned only once.
+        """
         flaps = self._flaps
         if self.loaded:
             self._flaps = {}

@@ -55,7 +55,9 @@ class _ProviderState:
     waiting: DueTimes = field(default_factory=DueTimes)
     """The zones whose read is waiting, each with the end of its wait."""
     missed: set[str] = field(default_factory=set)
-    """The zones and names that first failed after the provider's last success."""
+    """The zones and names whose requests began to fail after this provider's last
+    successful call.
+    """
 
 
 @dataclass(slots=True)
@@ -67,9 +69,12 @@ class _ZoneLookup:
     missing: bool = False
     """Whether the provider has no zone for the name."""
     trouble: FailureStreak | None = None
-    """The failures of the lookup, if it is failing."""
+    """The consecutive failures of this zone lookup; None if it is not failing."""
     was_deferred: bool = False
-    """Whether the provider already asked for a short wait, which is not reported the first time."""
+    """Whether this lookup was already postponed once at the provider's request.
+
+    A second such request is reported as a failure.
+    """
     not_before_mono: float = float("-inf")
 
 
@@ -79,7 +84,9 @@ _DEFERRAL_S_MAX = 1.0
 If it asks for a longer delay than this, the lookup counts as failed.
 """
 _REQUESTS_PER_PASS = 50
-"""The most zone requests that start in one pass."""
+"""The maximum number of provider requests for zones, such as reads, that one controller pass
+starts.
+"""
 
 
 class ZoneRegistry:
@@ -190,8 +197,9 @@ class ZoneRegistry:
     def _read_interval_s(self, zone: ZoneState) -> float:
         """Return the interval between two reads of a zone.
 
-        Where reads are cheap, a failed readiness check is repeated sooner: fixing a permission
-        changes no record, so nothing else would clear the alert.
+        If the zone failed its readiness check and reads are cheap at its provider, the interval is
+        shorter. Fixing a permission changes no record, so only another read can notice the fix and
+        clear the alert.
         """
         interval_s = self._settings.download_interval_s
         if not zone.blockers:
@@ -338,9 +346,10 @@ class ZoneRegistry:
         return True
 
     def _defer_lookup(self, search: _ZoneLookup, failure: Failure, now: Now) -> bool:
-        """Retry a lookup once without reporting it, if the provider only asked for a short wait.
+        """Schedule one silent retry of a zone lookup if the provider only asked for a short wait.
 
-        That is no error: for example, a zone file is not read in the second after an edit.
+        Returns whether a retry was scheduled. Such a wait is normal: for example, dnslb does not
+        read a zone file within a second of an edit.
         """
         wait_s = failure.retry_after_s
         if search.was_deferred or search.trouble or wait_s is None or wait_s > _DEFERRAL_S_MAX:
@@ -354,8 +363,9 @@ class ZoneRegistry:
     ) -> None:
         """Record whether a provider call for a zone succeeded.
 
-        The first success after a provider outage ends the back-off of everything that failed during
-        it. A zone that fails while others succeed keeps backing off.
+        When a provider recovers from an outage, its first successful call ends the back-off of all
+        zones and lookups that began to fail during that outage. A zone that fails while the
+        provider's other zones succeed keeps backing off.
         """
         if failure is not None:
             self._record_outage_failure(zone, trouble, failure)
@@ -474,7 +484,11 @@ class ZoneRegistry:
         return False
 
     def _routine_read_kind(self, zone: ZoneState, members: AbstractSet[str]) -> RoutineWork | None:
-        """Return which kind of routine work the next read is; None if a write may depend on it."""
+        """Return the kind of non-urgent work that the zone's next read counts as, for rate
+        limiting.
+
+        Returns None if the read is urgent, because a DNS write may be waiting for it.
+        """
         if not zone.is_unread(members):
             return RoutineWork.RECHECK if zone.touched else RoutineWork.SCAN
         is_retry = zone.read_trouble is not None and self.pacing.has_unfinished_read(zone.name)
@@ -518,7 +532,10 @@ class ZoneRegistry:
         self._search_due_mono = float("-inf")
 
     def on_lease_lost(self) -> None:
-        """Clear the failures of the zones in this pass; the new lease holder reports its own."""
+        """Clear the provider failures of the zones that changed in this controller pass.
+
+        This instance is not the leader, and the leader reports its own failures.
+        """
         for name in self.news & self.by_name.keys():
             self.by_name[name].on_lease_lost()
 
@@ -609,10 +626,10 @@ class ZoneRegistry:
         return max(found, default=None)
 
     def is_ready_to_plan(self, zone: ZoneState) -> bool:
-        """Return whether the zone's known records are current enough for planning.
+        """Return whether the zone's cached records are current enough for planning changes.
 
-        They are during a periodic scan too, because a zone's reads and writes run in the order in
-        which they were requested.
+        A periodic re-read in progress does not prevent planning, because a zone's reads and writes
+        run in the order in which they were requested.
         """
         return not zone.is_unread(frozenset())
 

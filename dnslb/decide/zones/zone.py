@@ -34,10 +34,13 @@ from dnslb.model.status import ZoneView
 from dnslb.model.wildcards import Wildcard
 
 _UNANSWERED_MAX = 4
-"""The number of older unconfirmed writes kept per RRset; few can be in flight at once."""
+"""How many earlier writes with an unknown outcome are remembered per RRset.
+
+A small number is enough, because only a few writes can be in flight at once.
+"""
 
 GATED_WAIT_S = 0.05
-"""The retry delay after the lease check stopped a write."""
+"""The delay before a retry if a write was not sent because the lease may have been lost."""
 
 
 class UnconfirmedWrite(NamedTuple):
@@ -46,7 +49,7 @@ class UnconfirmedWrite(NamedTuple):
     change: Change
     plan_id: str
     approvals: Mapping[str, frozenset[str]]
-    """The approvals that the change consumes, as addresses by held change id."""
+    """The approvals that this change uses up: for each held change id, the approved addresses."""
 
 
 @dataclass(slots=True)
@@ -74,16 +77,19 @@ class ZoneState:
     read_mono: float | None = None
     read_wall: float | None = None
     read_after_mono: float = float("-inf")
-    """The earliest time for a read, after which no previous leader's write can be in flight."""
+    """The earliest time at which the zone may be read.
+
+    Before then, a previous leader's write may still be in flight.
+    """
     stale: bool = True
     """Whether the zone must be read again before it is written."""
     reading: bool = False
     reading_is_void: bool = False
     """Whether the read in flight was requested under an earlier lease, and must be ignored."""
     touched: bool = False
-    """Whether the zone may have changed since the last read was requested.
+    """Whether someone else may have changed the zone since its last read was requested.
 
-    Writes continue meanwhile, since each is compared with the zone.
+    This does not stop writes, because each write is checked against the zone's current contents.
     """
     outstanding: dict[str, Plan] = field(default_factory=dict)
     """The writes in flight, by plan id."""
@@ -146,14 +152,20 @@ class ZoneState:
     wildcards: dict[str, Wildcard] = field(default_factory=dict)
     """The wildcard that currently matches each name; see `ZoneReading.wildcards`."""
     blockers: Mapping[RRsetKey, Blocker] = field(default_factory=dict)
-    """The result of the last readiness check; the same object until it changes."""
+    """The RRsets that a failover could not write, each with the cause that the last readiness check
+    found.
+
+    The mapping is replaced only when its contents change, so callers can compare it by identity.
+    """
     blocked_readings: int = 0
     """The number of consecutive reads in which the readiness check found a problem."""
 
     def on_lease_acquired(self, read_after_mono: float) -> None:
-        """Require a new marker claim, and a new read no earlier than ``read_after_mono``.
+        """Prepare the zone for a new lease: its ownership marker must be claimed, and the zone read
+        again.
 
-        A read that is in flight is ignored, because it may predate another writer's last write.
+        That read may not start before ``read_after_mono``. A read that is already in flight is
+        ignored, because it may have missed the previous leader's last write.
         """
         self.stale = True
         self.read_after_mono = read_after_mono
@@ -162,7 +174,10 @@ class ZoneState:
         self.fence = self.taking = self.fence_trouble = None
 
     def on_lease_lost(self) -> None:
-        """Clear all failures, since without the lease no success could clear them."""
+        """Clear the zone's failures and lag reports after losing the lease.
+
+        This instance no longer reads or writes the zone, so no later success would ever clear them.
+        """
         self.fence_trouble = self.read_trouble = self.write_trouble = None
         self.lagging, self.unasked, self.answered, self.silent = (), (), (), False
         self.not_serving = ()
@@ -181,7 +196,10 @@ class ZoneState:
             self.not_before_mono = float("-inf")
 
     def begin_reading(self) -> None:
-        """Record that a read has started, so that any later change needs another one."""
+        """Record that a read of the zone has started.
+
+        If the zone changes after this, it needs another read.
+        """
         self.reading, self.touched = True, False
 
     def forget(self, name: str) -> None:
@@ -205,10 +223,10 @@ class ZoneState:
         return self.fence != token and self.taking is None and mono >= self.not_before_mono
 
     def record_marker_claim(self, token: FencingToken, failure: Failure | None, now: Now) -> None:
-        """Record the result of a marker claim.
+        """Record the result of claiming the zone's ownership marker.
 
-        On success the zone becomes stale, since an earlier read may predate another writer's last
-        write.
+        After a successful claim the zone must be read again, because another writer may have
+        changed it since the last read.
         """
         self.taking = None
         if failure is None:
@@ -350,9 +368,11 @@ class ZoneState:
             self._back_off(self.write_trouble, failure, now)
 
     def record_refusal(self, plan: Plan, failure: Failure, now: Now) -> None:
-        """Record a refused write, which affects either one quarantined RRset or the whole zone.
+        """Record a write that the provider refused.
 
-        A plan with several RRsets can count against the zone until the faulty one is known.
+        If a single RRset is or may be the cause, only that RRset is held back. Otherwise the whole
+        zone backs off, which can also happen before the faulty RRset of a larger plan has been
+        identified.
         """
         if self.quarantine.record_refusal(plan.changes, failure, now):
             self.stale = True
@@ -404,9 +424,10 @@ class ZoneState:
         self.written_mono = mono
 
     def may_write_at(self, upload_s: float | None) -> float:
-        """Return the earliest time for the next write.
+        """Return the earliest time for the next write to this zone.
 
-        ``upload_s`` is a fixed interval between writes; if it is None, the adaptive pause applies.
+        ``upload_s`` is the configured minimum interval between writes. If it is None, ``pause_s``
+        applies, which grows while changes keep coming.
         """
         return self.written_mono + (self.pause_s if upload_s is None else upload_s)
 

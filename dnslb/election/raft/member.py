@@ -93,7 +93,9 @@ class MemberOptions:
     first_members: Mapping[str, str] = field(default_factory=dict)
     """The addresses of the initial members, by id; see `ClusterBootstrap`."""
     dry_run: bool = False
-    """Whether to only show the directory's contents, without ever voting or leading."""
+    """Whether to only report what the state directory contains, without ever voting or becoming the
+    leader.
+    """
     moved: Mapping[str, str] = field(default_factory=dict)
     """Maps the old addresses of members that have moved to their new addresses."""
 
@@ -417,7 +419,11 @@ class RaftElection:
         return await self._around.perform(command, timeout_s)
 
     async def read_here(self, path: str, parameters: Mapping[str, str]) -> bytes:
-        """Serve a query from another member, either as the leader or about this member itself."""
+        """Serve a query from another member.
+
+        Queries about this member's own alerts, configuration or provider access work on any member.
+        All others are control API queries, which this member serves as the leader.
+        """
         if path == PROBE:
             return await self.successors.answer(parameters)
         if path in LOCAL_QUERY_PATHS:
@@ -476,7 +482,10 @@ class RaftElection:
         return zone in self.machine.marked
 
     def sole_voter_since(self) -> int | None:
-        """Return the term since which only this process can have led; None if others vote."""
+        """Return the first term from which on no other process can have been the leader.
+
+        Returns None unless this member is the only voter.
+        """
         journal = self._journal
         if journal.configuration.voters != {self.node.member.id}:
             return None

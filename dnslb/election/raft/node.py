@@ -273,7 +273,8 @@ class RaftNode:
         return await self._propose(opaque_command(data))
 
     async def _propose(self, *commands: bytes) -> ProposalResult:
-        # Check the limits here too: a later rejection would fail every proposal in the same batch.
+        # Check the size and queue limits before batching this proposal. If it were rejected later,
+        # all other proposals in the same batch would fail too.
         queued = sum(len(one.commands) for one in self._proposals)
         self.member.check_proposal_limits(commands, queued=queued)
         proposal = _Proposal(commands)

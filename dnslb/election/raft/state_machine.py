@@ -81,7 +81,9 @@ it.
 
 @dataclass(frozen=True, slots=True)
 class RecordMarkers:
-    """A command recording that these zones' ownership markers have held a token of this cluster."""
+    """A Raft command that records the zones to whose ownership markers this cluster has written its
+    fencing token.
+    """
 
     zones: tuple[str, ...]
 
@@ -119,15 +121,16 @@ _KINDS: dict[str, type[_Encoded]] = {
     "settle": RemoveSettledEntries,
 }
 DELTA_SINCE = 4
-"""The first command version in which decisions are recorded as diffs and include zone locations and
-lost endpoints, and in which large commands are split. Version 3 was never released, and lacks some
-of these fields.
+"""The first Raft command version that records decisions as diffs and splits large commands.
+
+It also added the zones' locations and the addresses withdrawn as unhealthy to the recorded
+decisions. Version 3 was never released, and lacks some of these fields.
 """
 KNOWN_TO_ALL = 2
-"""The highest command version that every release supports.
+"""The highest Raft command version that every release supports.
 
-Such commands need no announcement, so a member that was just added never blocks the leader from
-recording its active configuration.
+The leader can propose such commands without waiting for each member to announce its version. A
+member that was just added therefore never keeps the leader from storing the active configuration.
 """
 _SINCE = {
     "decided": DELTA_SINCE,
@@ -184,8 +187,9 @@ def _decode_change(change: _Encoded) -> tuple[ReplicatedChange, ...]:
     """Undo `_encode_change`."""
     match change:
         case RecordDiscovered() if ways := decode_auto_checks(change.found):
-            # A leader on an older release may remove both discovered endpoints and auto-detected
-            # checks in one command, so separate the two.
+            # Auto-detected checks are encoded as discovered endpoints. A leader on an older release
+            # cannot tell them apart and may remove both in one command, so split that command in
+            # two.
             found = {
                 place: there
                 for place, there in change.found.items()
@@ -231,11 +235,12 @@ def without_new_fields(changes: tuple[ReplicatedChange, ...]) -> tuple[Replicate
 def commands_for_older_members(
     changes: tuple[ReplicatedChange, ...],
 ) -> Iterator[tuple[ReplicatedChange, ...]]:
-    """Yield the changes as commands that older members can read and that fit in a log entry.
+    """Yield the changes as Raft commands that older releases can read and that each fit in a log
+    entry.
 
-    Each command contains the guard's whole state, because older members do not support diffs. If
-    that alone is too large, the flap histories are dropped, and then the address counts per load
-    balancer, of which only the total matters.
+    Older releases do not support diffs, so each command contains the withdrawal guard's whole
+    state. If that state is too large, its flap histories are dropped. If it is still too large, its
+    address counts per load balancer are replaced by their total.
     """
     plain = without_new_fields(changes)
     record = plain[0]
@@ -327,8 +332,8 @@ class ReplicatedStateMachine:
         self.composed = 0
         # The proposer's wall clock time at the latest change of the guard's state.
         self.composed_wall = 0.0
-        # The ages in the withdrawal guard's state refer to a time this many seconds before its
-        # latest change (see `state_diff`).
+        # The ages in the withdrawal guard's state are all measured at one reference time, which
+        # lies this many seconds before ``composed_wall`` (see `state_diff`).
         self.anchor_age_s = 0.0
         self._parts: tuple[CommandPart, ...] = ()
 
@@ -435,10 +440,10 @@ class RaftStateStore:
     # ---------------------------------------------------------------------------- the guard's age
 
     def _update_guard_age(self) -> None:
-        """Compute the age of the guard's state, if it has changed.
+        """If the withdrawal guard's stored state has changed, compute when that state was saved.
 
-        A state recorded before this process started is aged by the wall clock. Any later state
-        counts as brand new, whatever the leader's clock showed.
+        For a state saved before this process started, the wall clock gives its age. A state saved
+        later is taken to be new, because the leader's clock may differ from ours.
         """
         machine = self._machine
         if machine.composed == self._composed:
@@ -483,8 +488,9 @@ class RaftStateStore:
         assert isinstance(state, StoredState)
         for change in changes:
             if isinstance(change, RecordDecisions):
-                # The state machine stores the withdrawal guard's ages relative to an earlier time.
-                # The caller needs current ages, so return the ones that it proposed.
+                # In the replicated state, the withdrawal guard's ages are measured at an earlier
+                # reference time. The caller needs current ages, so return the guard state that it
+                # proposed.
                 checkpoint = replace(state.checkpoint, guard=change.guard)
                 state = replace(state, checkpoint=checkpoint)
         return state

@@ -22,9 +22,10 @@ CHANCE = 1e-6
 REMEMBERED = 100
 """The approximate number of responses in a record's statistics; older ones decay."""
 RECORDS_MAX = 100
-"""Beyond this many records, only those in the latest response are kept.
+"""The limit on records per name. Above it, records that are missing from the latest response are
+dropped at once.
 
-It is also the limit of `named` for one name.
+BIND has the same limit for one name.
 """
 T = TypeVar("T")
 
@@ -53,7 +54,9 @@ class LookupResult(NamedTuple, Generic[T]):
     """The records found; empty if the name has none."""
     ttl_s: float = RETRY_S
     failed: str = ""
-    """"A" or "AAAA" if the query for that type failed while the other succeeded."""
+    """The record type, "A" or "AAAA", whose query failed while the other one succeeded; otherwise
+    "".
+    """
     aliases: tuple[str, ...] = ()
     """The targets of the CNAMEs that led to the records."""
 
