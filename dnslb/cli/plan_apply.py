@@ -329,8 +329,10 @@ async def _daemon_has_same_endpoints(socket: Path, config: Config, name: str) ->
     plain = set() if lb is None else {server.address for server in lb.visits.servers}
 
     def key(endpoint: str, address: str, priority: int) -> tuple[str, str, int]:
-        """Return a key for comparing endpoints, ignoring auto-detected checks, which are not
-        configured.
+        """Return a key for comparing an endpoint in the configuration with one in the daemon.
+
+        For a bare address the key omits the check, because only the daemon knows which check it has
+        auto-detected.
         """
         return "" if address in plain else endpoint, address, priority
 

@@ -1,7 +1,7 @@
 """Declares the keys of the tables in a configuration file.
 
-Each class groups related keys. If its docstring names a class of `dnslb.model`, the keys use the
-field names and the defaults of that class.
+Each class groups related keys. Some groups set the fields of a class in `dnslb.model`, which the
+group's docstring names; their keys have the same field names and defaults as that class.
 """
 
 from __future__ import annotations

@@ -56,7 +56,10 @@ class ZoneContents:
     basis: object = field(default=None, compare=False, repr=False)
     """Opaque service-specific data from this read, passed back to the service with a change."""
     unready: Blocker | None = None
-    """A zone-wide reason why failover would not work. Writes are harmless and still attempted."""
+    """A reason why failover would not work anywhere in this zone, or None.
+
+    Writes are still attempted, because they do no harm.
+    """
     wildcards: Mapping[str, Wildcard] = field(default_factory=dict)
     """The wildcards that cover the requested names, as returned by `find_wildcards`."""
     proxied: frozenset[str] = frozenset()
@@ -67,8 +70,9 @@ class ZoneContents:
 
 @dataclass(frozen=True, slots=True)
 class RRsetEdit:
-    """A change to one RRset: replace its ``present`` records with ``values``, or delete it if
-    empty.
+    """A change to one RRset: replace its ``present`` records with ``values``.
+
+    If ``values`` is empty, the RRset is deleted.
     """
 
     key: RRsetKey
@@ -222,7 +226,9 @@ class ZoneSnapshot:
         return change.cause == "drift" and change.proxied is True
 
     def _check_proxied(self, changes: Sequence[Change]) -> None:
-        """Refuse to remove the last record of a proxied name, unless the name is released."""
+        """Raise `WriteBlocked` if ``changes`` remove the last address of a name whose traffic the
+        service proxies (such as Cloudflare), unless the operator released that name.
+        """
         removed = {c.key.name for c in changes if c.after is None and c.cause != "release"}
         for name in sorted(removed & self.contents.proxied):
             after = self.rrsets | {change.key: change.after for change in changes}

@@ -1,4 +1,6 @@
-"""Looks closer at the HTTP results of ``dnslb check``: what answered, and why a server hung up."""
+"""Examines the HTTP results of ``dnslb check``, to find out whether the application itself
+responded, and why a server closed the connection.
+"""
 
 from __future__ import annotations
 
@@ -26,10 +28,11 @@ async def with_cause(monitor: Monitor, result: CheckResult) -> CheckResult:
 async def accepted_response(
     monitor: Monitor, result: CheckResult, context: CheckContext
 ) -> HttpSuccess | None:
-    """Return the facts about an HTTP response that counts as healthy, or None.
+    """Return the details of an HTTP response that counts as healthy, or None if there is none.
 
-    A detection check fails on a 404 or a redirect, which auto-detection may accept afterwards. It
-    is then repeated with that status expected.
+    The checks that auto-detection runs fail on a 404 or a redirect, although auto-detection may
+    later accept that status. Such a check is repeated here with the status allowed, to get the
+    response.
     """
     status = result.reason.status
     if 300 <= status < 500 and is_page_check(monitor):

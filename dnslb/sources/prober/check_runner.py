@@ -141,7 +141,10 @@ class CheckRunner(Generic[K]):
     def _connect(
         self, key: K, monitor: Monitor, names: Collection[str], *, sends_request: bool
     ) -> RunningCheck | CheckResult:
-        """Start a check that waits in the epoll set."""
+        """Start connecting for a tcp or http check, and register its socket with epoll.
+
+        Returns the check's result instead if it fails immediately.
+        """
         visit = self._held.begin(key, monitor, monitor.port) if monitor.hold else None
         try:
             sock = tcp.begin(monitor.host, monitor.port)
@@ -405,7 +408,7 @@ class _HttpCheck(Generic[K]):
     ) -> tuple[CheckResult | None, ...]:
         """End the request, and close its connection or keep it as an idle connection.
 
-        Returns the result, followed by None if the check should be repeated immediately.
+        Returns ``(result,)``, or ``(result, None)`` if the check should be repeated immediately.
         """
         visit, is_to_repeat = self._visit, False
         self._unregister()

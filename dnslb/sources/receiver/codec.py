@@ -195,7 +195,9 @@ class MatchedVotes:
     expiring: Mapping[int, float] = field(default_factory=dict)
     """By monitor index: the Unix time at which the certificate expires, if that is soon."""
     origins: Mapping[int, OriginNote] = field(default_factory=dict)
-    """What answers each HTTP check, by monitor index; see `Report.origins`."""
+    """What responds to each HTTP check (such as the application or a cache), by monitor index; see
+    `Report.origins`.
+    """
 
 
 class WireMonitors:
@@ -271,7 +273,9 @@ class WireMonitors:
         return self._match_addresses(statuses)
 
     def _are_in_order(self, statuses: list[LegacyStatus]) -> bool:
-        """Return whether every status has the ip:port expected at its position, with no blanks."""
+        """Return whether each status has the IP address and port of the monitor at the same
+        position in the list. A blank status (no result yet) does not match.
+        """
         return [status.ip for status in statuses] == self._ips and [
             status.port for status in statuses
         ] == self._ports
@@ -326,9 +330,11 @@ class Matcher:
         trust_position: bool,
         read: Callable[[], bytes] | None = None,
     ) -> MatchedVotes:
-        """Return the votes in ``told``, like `WireMonitors.match`, but cached.
+        """Return the votes in the body ``told``, like `WireMonitors.match`, reusing the last result
+        if nothing changed.
 
-        If ``told`` contains more than the statuses, ``read`` must return just those.
+        If the body contains more than the list of statuses, pass ``read``, a function that extracts
+        that list.
         """
         # Keep only a hash, because the bodies of all agents together can take many megabytes.
         basis = (hash(told), wire, rich, trust_position)
@@ -558,7 +564,7 @@ def _from_rich(item: RichMonitor, http: HttpOptions | None) -> Monitor:
         fall=item.fall,
         hold=None if item.hold is msgspec.UNSET else item.hold,
         http=http,
-        service=service_named(item.service or ""),  # for an unknown service, only connect
+        service=service_named(item.service or ""),  # an unknown service gets a plain TCP check
         role=item.role or None,
         password=SourcedValue("", item.password) if item.password else None,
         send=send,

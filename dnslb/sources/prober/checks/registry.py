@@ -69,7 +69,9 @@ class CheckContext(NamedTuple):
     matching regular expressions.
     """
     redirected_to: RequestTarget | None = None
-    """Where to continue an HTTP check whose first request the fast path made."""
+    """The redirect target at which to continue an HTTP check, if `check_runner` has already made
+    the first request itself.
+    """
     servers: ServerStates | None = None
     """The state that service checks keep about each server between runs; None for a
     one-off check.
