@@ -75,10 +75,8 @@ def event_label(event: Mapping[str, object]) -> str:
 
 def describe_override(order: messages.EndpointOverride | messages.StandingOrder, at: str) -> str:
     """Describe an override in one phrase: its kind, who set it, and when it expires."""
-    return (
-        f"{OVERRIDE_LABELS[order['kind']]} by {order['by']}, "
-        f"{format_expiry(order['expires_at'], at)}"
-    )
+    end = "until uncordoned" if "node" in order else format_expiry(order["expires_at"], at)
+    return f"{OVERRIDE_LABELS[order['kind']]} by {order['by']}, {end}"
 
 
 def up_count(state: str, up: int) -> str:

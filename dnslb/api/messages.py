@@ -287,6 +287,8 @@ class EndpointOverride(TypedDict):
     expires_at: str | None
     site: str | None
     """The name of the site if the override covers a whole site, otherwise null."""
+    node: NotRequired[str]
+    """The Kubernetes node whose cordon drains the endpoint; absent for an operator's override."""
 
 
 class AgentVote(TypedDict):

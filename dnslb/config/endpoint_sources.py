@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from dnslb.config.errors import describe_found
+from dnslb.config.kubernetes_source import K8S, read_url
 from dnslb.errors import InvalidValue
 from dnslb.model.exec_check import EXEC
 from dnslb.model.loadbalancer import ANY_ADDRESS, Endpoint, EndpointSource
@@ -19,7 +20,8 @@ SOURCE_LENGTH_MAX = 1024
 SRV = "srv://"
 EXPECTED_SOURCE = (
     'the absolute path of a file, such as "/etc/dnslb/web.json", '
-    'or an SRV record, such as "srv://_http._tcp.web.example.org"'
+    'an SRV record, such as "srv://_http._tcp.web.example.org", '
+    'or Kubernetes objects, such as "k8s://nodes?check=tcp:80"'
 )
 _URL = re.compile(r"(\w+://)([^/:@\[\]]+)([:/].*)", re.DOTALL)
 _NUMBER = re.compile(r"[0-9]+|0x[0-9a-f]*|.", re.IGNORECASE)
@@ -66,11 +68,16 @@ def read_sources(
 def _read_source(
     text: object, plain: Mapping[str, Any], http: Mapping[str, Any], options: Mapping[str, Any]
 ) -> EndpointSource:
-    def pattern(protocol: str, path: str = "") -> Endpoint:
+    def pattern(protocol: str, path: str = "", port: int = 1) -> Endpoint:
         more = http if protocol in HTTP_PROTOCOLS else plain
-        monitor = Monitor.from_url(f"{protocol}://{ANY_ADDRESS}:1{path}", **more)
+        monitor = Monitor.from_url(f"{protocol}://{ANY_ADDRESS}:{port}{path}", **more)
         return Endpoint(monitor, ANY_ADDRESS, **options)
 
+    if isinstance(text, str) and text.startswith(K8S):
+        if len(text) > SOURCE_LENGTH_MAX:
+            raise InvalidValue(f"a k8s:// URL may have at most {SOURCE_LENGTH_MAX} characters")
+        source, check = read_url(text)
+        return EndpointSource(source.place, (pattern(check.protocol, check.path, check.port),))
     if isinstance(text, str) and len(text) <= SOURCE_LENGTH_MAX and text.isprintable():
         if text.startswith("/"):
             return EndpointSource(text, (pattern("tcp"), pattern("http")))

@@ -19,7 +19,7 @@ from dnslb.model.draining import DrainRemainder, classify_remainder
 from dnslb.model.instant import Now
 from dnslb.model.names import name_spellings, plain_name, to_qualified_name
 from dnslb.model.normalize import normalize_selector
-from dnslb.model.operator_commands import Command
+from dnslb.model.operator_commands import Command, Cordon
 from dnslb.model.sites import site_in, to_subject
 from dnslb.model.status import EndpointView, LoadBalancerView, Status
 
@@ -240,6 +240,9 @@ class PreviewBuilder:
 
     def _clear_one(self, one: TargetedEndpoints, order: Command) -> None:
         row = one.endpoints[0]
+        if isinstance(row.override, Cordon):
+            self._told["forbids"] = row.override.advice
+            return
         if row.override is None and not self._is_overridden(order):
             self._told["forbids"] = "it no longer has an override"
             return
@@ -335,7 +338,11 @@ class PreviewBuilder:
         Endpoints under a site-wide override are skipped, because clearing it would also affect
         endpoints that the operator did not select.
         """
-        held = [row for row in one.endpoints if row.override is not None]
+        if cordoned := sum(isinstance(row.override, Cordon) for row in one.endpoints):
+            self._warn(
+                f"{cordoned} skipped (cordoned in Kubernetes); use kubectl uncordon", one.name
+            )
+        held = [r for r in one.endpoints if r.override and not isinstance(r.override, Cordon)]
         mine = [row for row in held if row.override and not row.override.site]
         if of_site := len(held) - len(mine):
             self._warn(

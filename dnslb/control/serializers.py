@@ -30,7 +30,7 @@ from dnslb.model.instant import Now
 from dnslb.model.loadbalancer import Endpoint
 from dnslb.model.monitor import Monitor
 from dnslb.model.normalize import normalize_selector
-from dnslb.model.operator_commands import Approval, Override, Pause
+from dnslb.model.operator_commands import Approval, Cordon, Override, Pause
 from dnslb.model.status import (
     AgentView,
     ChangeView,
@@ -287,13 +287,16 @@ def _endpoint_message(lb: str, view: EndpointView, votes: VoteLookup) -> message
 def override_message(override: Override | None) -> messages.EndpointOverride | None:
     if override is None:
         return None
-    return {
+    message: messages.EndpointOverride = {
         "kind": override.kind,
         "reason": override.reason,
         "by": override.by,
         "expires_at": time_or_none(override.expires_wall),
         "site": override.site,
     }
+    if isinstance(override, Cordon):
+        message["node"] = override.node
+    return message
 
 
 # ----------------------------------------------------------------------- changes, orders, events

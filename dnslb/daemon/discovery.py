@@ -1,4 +1,4 @@
-"""Discovers endpoints from host names, SRV records and files written by other programs.
+"""Discovers endpoints from host names, SRV records, Kubernetes and files of other programs.
 
 Only the leader polls these discovery sources. It passes new results to the controller, which stores
 them for all members. A failed or empty lookup changes nothing: the last good result stays in use,
@@ -10,14 +10,18 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
+from pathlib import Path
 from typing import TypeVar
 
 import trio
 
 from dnslb.config.endpoint_sources import SRV
+from dnslb.config.kubernetes_source import K8S, read_place
 from dnslb.config.loadbalancers import ENDPOINTS_MAX
 from dnslb.config.target_file import ListedTarget, read_targets
 from dnslb.config.target_labels import TargetWarning
+from dnslb.daemon.kubernetes_discovery.advice import resolution_step
+from dnslb.daemon.kubernetes_discovery.watch import SourceWatch
 from dnslb.decide.explanations import plural
 from dnslb.errors import DnslbError, InvalidValue
 from dnslb.model.decision_settings import Settings
@@ -32,6 +36,8 @@ from dnslb.ports import Alerts
 
 ALERT = "endpoints-from"
 LOOK_S = 1.0
+BATCH_S = 0.2
+"""The shortest interval between two polls of a Kubernetes source, which batches its changes."""
 STORE_S_MAX = 15.0
 LOOKUPS_MAX = 20
 """The maximum number of concurrent DNS lookups."""
@@ -60,6 +66,7 @@ class Discovery:
       stored.
     - ``resolver``: creates a resolver; it is called once for each DNS name that is tracked.
     - ``dead``: returns the unhealthy addresses of a load balancer.
+    - ``kubeconfig``: the default for Kubernetes sources; None means the pod's service account.
     """
 
     def __init__(
@@ -69,12 +76,15 @@ class Discovery:
         tell: Callable[[DiscoveredTargets], None],
         resolver: Callable[[], Resolver],
         dead: Callable[[str], Collection[str]] = lambda name: (),
+        kubeconfig: Path | None = None,
     ) -> None:
         self._clock = clock
         self._alerts = alerts
         self._tell = tell
         self._resolver = resolver
         self._dead = dead
+        self._kubeconfig = kubeconfig
+        self._watches: dict[str, SourceWatch] = {}
         self._places: frozenset[str] = frozenset()
         self._users: dict[str, list[str]] = {}
         self._leads = False
@@ -126,15 +136,28 @@ class Discovery:
         while True:
             revision = self._watched.revision
             async with trio.open_nursery() as nursery:
+                self._watches = {
+                    place: SourceWatch(read_place(place), self._kubeconfig)
+                    for place in self._watched.value
+                    if place.startswith(K8S)
+                }
+                for watch in self._watches.values():
+                    nursery.start_soon(watch.run)
                 for place in self._watched.value:
                     nursery.start_soon(self._follow, place)
                 await self._watched.wait_changed(revision)
                 nursery.cancel_scope.cancel()
 
     async def _follow(self, place: str) -> None:
+        watch = self._watches.get(place)
         changed_mono: float | None = None
+        known: tuple[Target, ...] = ()
         while True:
+            revision = watch.changes.revision if watch else 0
             targets, problems = await self._poll_source(place)
+            if self.in_force.get(place, ()) != known:
+                # An earlier result was stored, so the store works although the source changes.
+                changed_mono = None
             known, is_unstored = self.in_force.get(place, ()), False
             if targets and set(targets) != set(known):
                 now_mono = self._clock.now().mono
@@ -153,7 +176,12 @@ class Discovery:
                 self._answered.add(place)
                 if self._places <= self._answered:
                     self._all_answered.set()
-            await trio.sleep(LOOK_S)
+            if watch is None:
+                await trio.sleep(LOOK_S)
+                continue
+            with trio.move_on_after(LOOK_S):
+                await trio.sleep(BATCH_S)
+                await watch.changes.wait_changed(revision)
 
     async def _poll_source(self, place: str) -> tuple[tuple[Target, ...], list[str]]:
         """Poll one discovery source, and return its targets and any errors.
@@ -200,6 +228,10 @@ class Discovery:
         if place.startswith("/"):
             file = self._files.setdefault(place, TargetFile(place))
             return await file.targets(), []
+        if (watch := self._watches.get(place)) is not None:
+            if (problem := watch.problem) is None:
+                return watch.listing.rows, []
+            return watch.listing.rows or self._stored_entries(place), [problem.sentence]
         if not place.startswith(SRV):
             return [ListedTarget(place, Target("", name=place.removesuffix(".")))], []
         name = place.removeprefix(SRV)
@@ -220,6 +252,16 @@ class Discovery:
             for one in services
         ]
         return rows, [f"{name} {lookup.problem}"] if lookup.problem else []
+
+    def _stored_entries(self, place: str) -> list[ListedTarget]:
+        """Return the entries of a source's stored endpoints, so that host names stay resolved."""
+        entries = (
+            ListedTarget(f"{one.name}.", one._replace(host=""))
+            if one.name
+            else ListedTarget("", one)
+            for one in self.in_force.get(place, ())
+        )
+        return list(dict.fromkeys(entries))
 
     def _lookup(self, place: str, name: str) -> RecordTracker[str]:
         """Create the address lookup for a host name, seeded with the addresses in effect."""
@@ -261,12 +303,18 @@ class Discovery:
             )
         elif place.startswith("/"):
             step = "fix the file; it is reread automatically"
+        elif (watch := self._watches.get(place)) is not None:
+            step = watch.problem.step if watch.problem else resolution_step(watch.source)
         self._raise_alert(place, first, known, step)
 
     def _report_warnings(self, place: str) -> None:
         """Raise an alert for the warnings of a discovery source that works, or clear its alert if
         it has no warnings.
         """
+        if place in self._watches and (skipped := self._watches[place].warning) is not None:
+            text = f"{skipped.sentence}; dnslb uses the source's other endpoints"
+            self._alerts.put("warning", ALERT, place, text, skipped.step)
+            return
         warnings = self._files[place].warnings if place in self._files else []
         if not warnings:
             self._alerts.clear(ALERT, place)

@@ -14,6 +14,7 @@ from typing import Literal, NamedTuple
 
 from dnslb.decide import explanations
 from dnslb.decide.cname_choice import choose_target, is_unresolved
+from dnslb.decide.cordons import apply_cordons
 from dnslb.decide.damping import FlapDamper
 from dnslb.decide.desired import (
     AddressCandidate,
@@ -379,9 +380,12 @@ class Balancer:
         standing = frozenset(published or ())
         self.due_mono, self.is_dying = None, False
         out = frozenset(self._needing_manual_failback(operator, outages, now)) - standing
+        cordoned = dict(self.lb.cordoned)
         candidates = [
-            self._build_candidate(a, votes, overrides, standing, out, now) for a in self._addresses
+            self._build_candidate(a, votes, overrides, standing, out, cordoned, now)
+            for a in self._addresses
         ]
+        candidates, overrides, cordon_note = apply_cordons(self.lb, candidates, overrides)
         if out:
             candidates = self._readmit_standbys(candidates, outages)
         candidates = promote_spares(candidates)
@@ -399,6 +403,8 @@ class Balancer:
             desired = choose_target(candidates, published or (), past)
         else:
             desired = choose_addresses(self.lb.policy, candidates, published, past)
+        if cordon_note:
+            desired = desired._replace(sentence=f"{desired.sentence}; {cordon_note}")
         if self.awaiting:
             text = explanations.describe_pending_failback(sorted(self.awaiting))
             desired = desired._replace(sentence=f"{desired.sentence}; {text}")
@@ -413,11 +419,13 @@ class Balancer:
         overrides: Sequence[Override | None],
         standing: frozenset[str],
         out: frozenset[str],
+        cordoned: Collection[str],
         now: Now,
     ) -> AddressCandidate:
         """Advance an address's flap damper, apply its overrides, and return the result.
 
-        ``standing`` has the addresses in DNS, and ``out`` those that need manual failback.
+        ``standing`` has the addresses in DNS, and ``out`` those that need manual failback. The
+        failure of an address in ``cordoned`` is planned, and does not count as a flap.
         """
         damper = one.damper
         word: EffectiveOverride | None = None
@@ -442,9 +450,10 @@ class Balancer:
             )
         if state == "down" and one.address in self.lb.visits.unseen:
             state = "unknown"
+        is_ordered = word is not None or one.address in cordoned
         if state != damper.state:
-            damper.set_state(state, now, is_ordered=word is not None)
-        damper.is_ordered = word is not None
+            damper.set_state(state, now, is_ordered=is_ordered)
+        damper.is_ordered = is_ordered
         published = one.address in standing
         due = damper.settle(self.lb.policy, published, now)
         self.is_dying |= due is not None and state == "down"
@@ -582,6 +591,10 @@ class Balancer:
                 forced_up, published = order.kind == "force-up", one.address in standing
                 if forced_up == published and (one.damper.state == "up") != forced_up:
                     self._ended[one.address] = order
+
+    def override_of(self, address: str) -> Override | None:
+        """Return the override or cordon that applied to an address in the last evaluation."""
+        return self._orders.get(address)
 
     def describe_causing_override(self, address: str, *, adds: bool) -> str | None:
         """Describe the override that added or withdrew an address, or return None."""

@@ -1,4 +1,4 @@
-"""Merges discovered endpoints (from host names, files or SRV records) into load balancers.
+"""Merges discovered endpoints (from DNS, files or Kubernetes) into load balancers.
 
 Only the lease holder runs discovery. It stores the results, so that all cluster members decide on
 the same endpoints. No I/O.
@@ -24,6 +24,8 @@ from dnslb.model.loadbalancer import (
 from dnslb.model.monitor import HTTP_PORTS, HTTP_PROTOCOLS, Protocol
 from dnslb.model.names import plain_name
 
+_CORDONED = "cordoned:"
+
 
 class Target(NamedTuple):
     """One discovered address to check. Empty fields take their values from the configuration."""
@@ -32,12 +34,25 @@ class Target(NamedTuple):
     port: int = 0
     protocol: Protocol | None = None
     path: str = ""
+    """The path of an HTTP check, or the mark that `cordoned` sets.
+
+    The mark has no field of its own, because older releases reject stored targets with more fields.
+    """
     name: str = ""
     """The host name that resolved to ``host``, if any."""
     address: str = ""
     """The address to publish, if it differs from ``host``."""
     priority: int = 0
     site: str = ""
+
+    def cordoned(self, node: str) -> Target:
+        """Return this target marked as belonging to the cordoned Kubernetes node ``node``."""
+        return self._replace(path=_CORDONED + node)
+
+    @property
+    def cordoned_node(self) -> str:
+        """The name of the target's Kubernetes node if that node is cordoned; otherwise ""."""
+        return self.path.removeprefix(_CORDONED) if self.path.startswith(_CORDONED) else ""
 
 
 DiscoveredTargets = Mapping[str, tuple[Target, ...]]
@@ -77,8 +92,11 @@ def _add_discovered(lb: LoadBalancer, found: DiscoveredTargets) -> LoadBalancer:
     for endpoint in lb.endpoints:
         first.setdefault(endpoint.address, endpoint)
     checked = {(endpoint.monitor, endpoint.address) for endpoint in lb.endpoints}
+    cordoned: dict[str, str] = {}
     for source in lb.sources:
         for target in found.get(source.place, ()):
+            if node := target.cordoned_node:
+                cordoned[target.address or target.host] = node
             made = (
                 _to_cname_endpoint(lb.name, source, target)
                 if lb.policy.is_cname
@@ -102,7 +120,13 @@ def _add_discovered(lb: LoadBalancer, found: DiscoveredTargets) -> LoadBalancer:
         )
     )
     extended = tuple(endpoints)
-    return replace(lb, endpoints=extended, found=extended[len(lb.endpoints) :], missing=missing)
+    return replace(
+        lb,
+        endpoints=extended,
+        found=extended[len(lb.endpoints) :],
+        missing=missing,
+        cordoned=tuple(pair for pair in cordoned.items() if pair[0] in first),
+    )
 
 
 def _cname_target(name: str, target: Target) -> str | None:
@@ -126,6 +150,8 @@ def _to_endpoint(source: EndpointSource, target: Target) -> Endpoint:
         if target.protocol is None or (one.monitor.protocol in HTTP_PROTOCOLS) == is_http
     )
     monitor = pattern.monitor
+    if target.cordoned_node:
+        target = target._replace(path="")
     if EXEC in (monitor.protocol, target.protocol):
         # A target may come from the network, so it must never choose the command to run.
         target = target._replace(protocol=monitor.protocol, path=monitor.path)

@@ -55,6 +55,25 @@ class Override:
 
 
 @dataclass(frozen=True, slots=True)
+class Cordon(Override):
+    """The drain of a cordoned Kubernetes node's address. It is not stored and cannot be cleared."""
+
+    node: str = ""
+
+    @classmethod
+    def of(cls, lb: str, address: str, node: str) -> Cordon:
+        return cls(lb, address, "drain", f"node {node} is cordoned", "Kubernetes", 0.0, node=node)
+
+    @property
+    def advice(self) -> str:
+        """The explanation for an operator who tries to clear the drain."""
+        return (
+            f"{self.endpoint} is drained because its Kubernetes node is cordoned; to end the "
+            f"drain, run kubectl uncordon {self.node}"
+        )
+
+
+@dataclass(frozen=True, slots=True)
 class Pause:
     """An operator's suspension of DNS writes for everything (``scope`` ""), a zone or a name."""
 

@@ -290,7 +290,7 @@ class CommandActions(App[None]):
 
     async def action_drain(self) -> None:
         def of_one(key: Key, row: EndpointRow) -> Form:
-            if (order := row.override) is not None and order["kind"] == "drain":
+            if (order := row.override) and order["kind"] == "drain" and "node" not in order:
                 return active_overrides.active_drain_form(key, order, self.picture)
             return overrides.drain_form(key, row)
 
@@ -307,6 +307,10 @@ class CommandActions(App[None]):
         def of_one(key: Key, row: EndpointRow) -> Form | str:
             if row.override is None:
                 return "this endpoint has no override to clear"
+            if node := row.override.get("node"):
+                return (
+                    f"its node is cordoned; to end the drain, run kubectl uncordon {sanitize(node)}"
+                )
             return active_overrides.clear_form(key, row.override, self.picture.at)
 
         await self._open_for_endpoints(of_one, bulk.clear_form)

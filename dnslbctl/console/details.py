@@ -51,7 +51,8 @@ def _override_hints(rows: RowFormatter, row: messages.Attention) -> Iterator[Lin
     for name, balancer in rows.picture.lbs.items():
         if balancer.head["state"] != "down" or name not in row["about"].get("names", ()):
             continue
-        if out := [one for one in balancer.rows if one.state == "up" and one.override]:
+        healthy = (one for one in balancer.rows if one.state == "up")
+        if out := [one for one in healthy if one.override and "node" not in one.override]:
             order = out[0].override
             subject = f"site:{order['site']}" if order and order.get("site") else out[0].id
             text = (

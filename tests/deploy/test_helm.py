@@ -95,6 +95,7 @@ def test_helm_finds_nothing_wrong() -> None:
         ("replica=3", "replica"),
         ("raft.storage.size=lots", "/raft/storage/size"),
         ("k8s.lockName=No", "/k8s/lockName"),
+        ("discovery.services={front}", "/discovery/services"),
         ("config=", "/config"),
         ("agents.enabled=true,election=k8s", "/election"),
     ],
@@ -153,6 +154,7 @@ def test_every_chart_value_is_in_the_schema_and_tested() -> None:
     assert schema - {"global"} == known
     named = {"election", "config", "replicas", "resources", "nameOverride", "fullnameOverride"}
     named |= {"serviceMonitor", "prometheusRule", "checkSecrets", "enabled", "rbac", "hostNetwork"}
+    named |= {"discovery"}
     assert known == EVERYTHING.keys() | named
 
 

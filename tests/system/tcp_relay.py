@@ -32,13 +32,16 @@ class TcpRelay:
     def resume(self) -> None:
         self._flowing.set()
 
-    def close(self) -> None:
-        """Drop all connections and refuse new ones."""
+    def drop_all(self) -> None:
+        """Drop all connections and refuse new ones, like a server that has stopped."""
         _shut_down(self._listener)
         self._acceptor.join()
         for connection in self._sockets:
             _shut_down(connection)
         self.resume()
+
+    def close(self) -> None:
+        self.drop_all()
         for thread in self._threads:
             thread.join()
         for connection in (self._listener, *self._sockets):

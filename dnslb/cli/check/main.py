@@ -22,6 +22,7 @@ from dnslb.cli.help_pages import CHECK
 from dnslb.cli.options import JSON, OFFLINE
 from dnslb.config.config import Config
 from dnslb.config.errors import ConfigProblems, Problem, format_key_path
+from dnslb.config.kubernetes_source import K8S
 from dnslb.config.load import load_config
 from dnslb.config.value_parsing import format_duration
 from dnslb.decide.explanations import join_limited
@@ -53,6 +54,7 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
     given = parse_arguments(argv, (JSON, OFFLINE), USAGE, leaves_mistakes=True)
     config: Config | None
     trial: EndpointCheckSummary | None = None
+    listed: dict[str, int] = {}
     try:
         given.reject_unknown_flags()
         config = load_config(given.flags, environ)
@@ -61,13 +63,16 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
         if not given[OFFLINE] and config.endpoints_total and config.local_agent:
             trial = _check_endpoints(config)
             warnings += tuple(_endpoint_warnings(trial))
+        if not given[OFFLINE]:
+            listed, of_sources = _read_kubernetes_sources(config)
+            warnings += tuple(str(Problem("endpoints-from", one)) for one in of_sources)
         problems = ConfigProblems(found, warnings)
     except ConfigProblems as raised:
         config, problems = None, raised
     if given[JSON]:
         print(json.dumps(_result_to_json(config, problems, trial), indent=2))
     else:
-        _print(config, problems, trial)
+        _print(config, problems, trial, listed)
     return 1 if problems.problems else 0
 
 
@@ -76,6 +81,18 @@ def _check_endpoints(config: Config) -> EndpointCheckSummary:
     from dnslb.cli.check.endpoints import check_endpoints_once  # noqa: PLC0415
 
     return run_async(partial(check_endpoints_once, config.loadbalancers))
+
+
+def _read_kubernetes_sources(config: Config) -> tuple[dict[str, int], list[str]]:
+    """Return the number of endpoints that each ``k8s://`` source lists, and warnings."""
+    places = sorted(one for one in discovery_sources(config.loadbalancers) if one.startswith(K8S))
+    if not places:
+        return {}, []
+    from dnslb.cli.async_runner import run_async  # noqa: PLC0415 - importing trio is slow
+    from dnslb.cli.check.kubernetes import read_sources_once  # noqa: PLC0415
+
+    kubeconfig = config.kubernetes.kubeconfig if config.kubernetes else None
+    return run_async(partial(read_sources_once, places, kubeconfig))
 
 
 def _endpoint_warnings(trial: EndpointCheckSummary) -> Iterator[str]:
@@ -160,7 +177,10 @@ def _list_warnings(path: str) -> list[str]:
 
 
 def _print(
-    config: Config | None, problems: ConfigProblems, trial: EndpointCheckSummary | None
+    config: Config | None,
+    problems: ConfigProblems,
+    trial: EndpointCheckSummary | None,
+    listed: Mapping[str, int],
 ) -> None:
     for problem in problems.problems:
         print(f"error: {problem}", file=sys.stderr)
@@ -175,13 +195,18 @@ def _print(
         print(counted, file=sys.stderr)
         return
     sys.stderr.flush()
-    for title, text in _summary(config, trial):
+    for title, text in _summary(config, trial, listed):
         print(f"{title + ':':17}{text}")
     print(counted)
 
 
-def _summary(config: Config, trial: EndpointCheckSummary | None) -> list[tuple[str, str]]:
-    """Return the summary of the configuration as (label, text) rows."""
+def _summary(
+    config: Config, trial: EndpointCheckSummary | None, listed: Mapping[str, int]
+) -> list[tuple[str, str]]:
+    """Return the summary of the configuration as (label, text) rows.
+
+    ``listed`` has the number of endpoints of each discovery source that was read.
+    """
     lbs = len(config.loadbalancers)
     checks = {e.monitor for lb in config.loadbalancers for e in lb.as_written}
     counted = (
@@ -208,6 +233,7 @@ def _summary(config: Config, trial: EndpointCheckSummary | None) -> list[tuple[s
     if trial is not None:
         rows.insert(2, ("health checks", _describe_check_results(trial, config.endpoints_total)))
     if places := sorted(discovery_sources(config.loadbalancers)):
+        places = [f"{p} ({_count(listed[p], 'endpoint')})" if listed.get(p) else p for p in places]
         rows.insert(2, ("discovery", f"from {join_limited(places, PLACES_SHOWN_MAX)}"))
     delayed = [
         lb.name

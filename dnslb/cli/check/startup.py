@@ -19,18 +19,21 @@ from dnslb.config.config import (
 )
 from dnslb.config.errors import Problem
 from dnslb.config.flag_types import PATH, Flag
+from dnslb.config.kubernetes_source import K8S, K8S_FEATURE
 from dnslb.errors import ConfigError, DnslbError
+from dnslb.model.discovery import discovery_sources
 
 LOOPBACK = "127.0.0.1"
 
 
 def find_startup_problems(config: Config) -> Iterator[Problem]:
-    """Yield each problem that would make the daemon exit at startup."""
+    """Yield each problem that would make the daemon exit at startup, or disable a feature."""
     for flag, work in _TRIALS:
         try:
             work(config)
         except DnslbError as error:
             yield Problem(f"--{_flag_of_file(error, config) or flag.name}", str(error))
+    yield from _kubernetes_discovery(config)
 
 
 def _flag_of_file(error: DnslbError, config: Config) -> str | None:
@@ -114,6 +117,17 @@ def _kubernetes_library(config: Config) -> None:
         from dnslb.net.kubernetes.session import connector  # noqa: PLC0415 - lazy: start-up
 
         connector(None)
+
+
+def _kubernetes_discovery(config: Config) -> Iterator[Problem]:
+    """Yield an error if ``k8s://`` sources cannot work because their library is missing."""
+    if any(place.startswith(K8S) for place in discovery_sources(config.loadbalancers)):
+        from dnslb.net.kubernetes.session import require_package  # noqa: PLC0415 - lazy: start-up
+
+        try:
+            require_package(K8S_FEATURE)
+        except ConfigError as error:
+            yield Problem("endpoints-from", str(error))
 
 
 def _kubeconfig(config: Config) -> None:

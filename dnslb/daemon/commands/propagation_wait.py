@@ -16,7 +16,7 @@ from dnslb.decide.balancer import find_override
 from dnslb.decide.change_history import DONE_MAX
 from dnslb.decide.events import RespondToCommand
 from dnslb.model.loadbalancer import rtype_of
-from dnslb.model.operator_commands import Command, Override
+from dnslb.model.operator_commands import Command, Cordon, Override
 from dnslb.model.records import RRsetKey
 from dnslb.model.status import ChangeView, LoadBalancerView, Status
 
@@ -66,7 +66,8 @@ def _override_on(status: Status, view: LoadBalancerView, address: str) -> Overri
 
 def _is_override_evaluated(view: LoadBalancerView, address: str) -> bool:
     """Return whether the desired records already take the address's override into account."""
-    return any(one.endpoint.address == address and one.override for one in view.endpoints)
+    overrides = (one.override for one in view.endpoints if one.endpoint.address == address)
+    return any(one and not isinstance(one, Cordon) for one in overrides)
 
 
 def _why_stopped(status: Status, view: LoadBalancerView, address: str) -> str | None:

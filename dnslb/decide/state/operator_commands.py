@@ -29,6 +29,7 @@ from dnslb.model.operator_commands import (
     ClearOverrides,
     ClearPauses,
     Command,
+    Cordon,
     OperatorState,
     Override,
     OverrideKind,
@@ -392,8 +393,8 @@ def _override_keys(lb: str | None, live: CommandContext) -> list[tuple[str, str]
 def _already_clear(command: Command, live: CommandContext) -> AcceptedCommand:
     """Accept a ``clear`` that has nothing to do, so that deployment scripts can be rerun.
 
-    Raises `CommandRefused` if there is no such endpoint, or if a wider override still applies to
-    it.
+    Raises `CommandRefused` if there is no such endpoint, or if a wider override or a cordon
+    still applies to it.
     """
     found, is_site = _resolve_endpoints(command, live), site_in(command.subjects[0]) is not None
     spoken = dict.fromkeys(endpoint.display_name for _, endpoint in found)
@@ -408,6 +409,8 @@ def _already_clear(command: Command, live: CommandContext) -> AcceptedCommand:
                 f"{explanations.describe_override(order)}; to clear the whole site, run "
                 f"dnslbctl{only} clear {order.endpoint}"
             )
+        if not is_site and isinstance(cordon := balancer.override_of(endpoint.address), Cordon):
+            raise CommandRefused(cordon.advice)
     sentence = f"no override to clear for {labels}{where}"
     return AcceptedCommand((), sentence, *_affected_names_and_addresses(found))
 

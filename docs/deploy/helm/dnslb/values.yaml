@@ -79,6 +79,15 @@ k8s:
   # The name of the Lease and its ConfigMap. Defaults to the release's full name.
   lockName: ""
 
+# What the k8s:// sources in `config` read from this cluster. Setting any of these mounts the
+# service account token and grants list and watch on exactly these objects.
+discovery:
+  nodes: false
+  # Each entry is NAMESPACE/NAME. The namespaces must exist.
+  services: []
+  ingresses: []
+  gateways: []
+
 serviceAccount:
   create: true
   # Defaults to the release's full name. With `create: false`, an existing account (or `default`).
@@ -86,7 +95,7 @@ serviceAccount:
   annotations: {}
 
 rbac:
-  # With k8s: create the Role and the RoleBinding for the Lease and its ConfigMap.
+  # Create the roles and bindings for `discovery` and, with k8s, for the Lease and its ConfigMap.
   create: true
 
 networkPolicy:

@@ -1,6 +1,6 @@
 {{- if .Values.networkPolicy.enabled }}
 # Restricts ingress only. dnslb needs egress to the endpoints, the provider, the name servers and,
-# with a Lease, the API server.
+# with a Lease or k8s:// sources, the API server.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

@@ -25,7 +25,7 @@ spec:
       {{- include "dnslb.podMetadata" . | nindent 6 }}
     spec:
       {{- include "dnslb.podSpec" . | nindent 6 }}
-      automountServiceAccountToken: false
+      automountServiceAccountToken: {{ not (empty (include "dnslb.discovers" .)) }}
       containers:
         - {{- include "dnslb.container" . | nindent 10 }}
           command: [/bin/sh, -c]

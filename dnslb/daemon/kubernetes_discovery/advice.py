@@ -1,0 +1,114 @@
+"""The problems of a Kubernetes discovery source, each with the operator's next step."""
+
+from __future__ import annotations
+
+import shlex
+from typing import NamedTuple
+
+from dnslb.config.kubernetes_source import KubernetesSource
+from dnslb.daemon.kubernetes_discovery.objects import Listing
+from dnslb.daemon.kubernetes_discovery.requests import RESOURCES, describe_objects
+from dnslb.decide.explanations import plural
+from dnslb.errors import (
+    KubernetesError,
+    KubernetesInvalidResponse,
+    KubernetesRefusal,
+    KubernetesThrottled,
+)
+
+OUTSIDE_POD = (
+    "Outside a pod, add kubeconfig=/PATH to the source; in a pod, mount the service account token "
+    "(the Helm chart does so if a value under discovery is set)."
+)
+
+
+class SourceProblem(NamedTuple):
+    """A problem of a discovery source, as the two parts of an alert. Neither ends with a period."""
+
+    sentence: str
+    step: str
+
+
+def request_problem(source: KubernetesSource, error: KubernetesError) -> SourceProblem:
+    """Describe a failed list or watch request."""
+    text = str(error).removesuffix(".")
+    return SourceProblem(f"{source.place}: {text[:1].lower()}{text[1:]}", _step(source, error))
+
+
+def _step(source: KubernetesSource, error: KubernetesError) -> str:
+    match error:
+        case KubernetesRefusal(status=403):
+            return _permission_step(source)
+        case KubernetesRefusal(status=401):
+            return (
+                "renew the token or client certificate, which the API server rejects; dnslb "
+                "reloads it without a restart"
+            )
+        case KubernetesRefusal(status=None):
+            return "fix the kubeconfig or service account; dnslb reloads it without a restart"
+        case KubernetesRefusal(status=404) if source.resource == "gateways":
+            return "install the Gateway API's CRDs, version 1.0 or newer, in that cluster"
+        case KubernetesRefusal(status=400):
+            return "correct the source's URL in endpoints-from, and reload dnslb"
+        case KubernetesRefusal() | KubernetesInvalidResponse():
+            return "check the API server's URL: another server may be responding in its place"
+        case KubernetesThrottled():
+            return "check the load on the API server; dnslb keeps retrying"
+    return "check the API server, the network path to it, and TLS; dnslb keeps retrying"
+
+
+def _permission_step(source: KubernetesSource) -> str:
+    resource = f"{source.resource}.{RESOURCES[source.resource].group}".removesuffix(".")
+    rule = f"--verb=list,watch --resource={resource}"
+    if source.name:
+        role = f"role dnslb-{source.resource}-{source.name} -n {source.namespace}"
+        rule += f" --resource-name={source.name}"
+        chart = f"add {source.namespace}/{source.name} to discovery.{source.resource}"
+    else:
+        role, chart = "clusterrole dnslb-nodes", "set discovery.nodes=true"
+    step = (
+        f"grant list and watch on {resource}: run `kubectl create {role} {rule}` and bind that "
+        "role to the user in the error"
+    )
+    return step if source.kubeconfig else f"{step}, or {chart} in the Helm chart's values"
+
+
+def listing_problem(source: KubernetesSource, listing: Listing, objects: int) -> SourceProblem:
+    """Describe why a source with ``objects`` objects yields no endpoints, or skips some."""
+    if listing.skipped:
+        first, more = listing.skipped[0], len(listing.skipped) - 1
+        text = f"{first} (and {plural(more, 'more warning')})" if more else first
+    elif not source.name:
+        text = "no node matches the selector" if source.selector else "the cluster has no nodes"
+    elif objects:
+        text = f"{describe_objects(source)} has no load balancer address in its status"
+    else:
+        text = f"{describe_objects(source)} does not exist"
+    step = f"run `{_kubectl_get(source)}` to check what Kubernetes reports"
+    if listing.skipped and not (source.name or source.publishes_internal):
+        step = (
+            "exclude nodes without an external address with the source's selector, or add "
+            "publish=internal to publish the internal addresses of all nodes"
+        )
+    return SourceProblem(f"{source.place}: {text}", step)
+
+
+def resolution_step(source: KubernetesSource) -> str:
+    """Return the next step if the objects were read, but their addresses cannot be used."""
+    if not source.name:
+        return "select fewer nodes with the source's selector, and reload dnslb"
+    return (
+        f"run `{_kubectl_get(source)}` to see the host names in the status, and `getent ahosts "
+        "NAME` on this machine to check their lookup"
+    )
+
+
+def _kubectl_get(source: KubernetesSource) -> str:
+    words = ["kubectl", "get", source.resource]
+    if source.name:
+        words += [source.name, "-n", source.namespace]
+    if source.selector:
+        words += ["-l", source.selector]
+    if source.kubeconfig:
+        words += ["--kubeconfig", source.kubeconfig]
+    return shlex.join([*words, "-o", "wide"])

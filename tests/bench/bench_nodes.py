@@ -1,0 +1,177 @@
+"""Measures discovery from a cluster of 5,000 nodes, of which 1,000 are selected.
+
+    python -m tests.bench.bench_nodes [--nodes N] [--selected N]
+
+The benchmark starts its own kube-apiserver and etcd, which must be on the PATH. Each node has 50
+images, as a kubelet reports by default. A daemon with the file provider runs three times: with one
+listed endpoint, with one selected node, and with all selected nodes. Memory is the daemon's peak
+resident set (VmHWM), in the last run after a heartbeat of each selected node and ten cordons.
+Goals: at most 30 MB more memory, no stored change from heartbeats, and a cordon in DNS within 2 s.
+All health checks go to addresses in 127.0.0.0/8.
+"""
+
+from __future__ import annotations
+
+import argparse
+import resource
+import selectors
+import socket
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, contextmanager
+from pathlib import Path
+from statistics import median
+
+from tests.system.kube_apiserver import KubeApiServer
+from tests.system.kube_namespace import Namespace
+from tests.system.kube_objects import NODES, Nodes, node_status
+from tests.system.ports import free_port
+
+ZONE = "$ORIGIN example.org.\n$TTL 60\n@ SOA ns hostmaster 1 3600 600 86400 60\n@ NS ns.example.\n"
+WAIT_S_MAX = 120.0
+CORDONS = 10
+
+
+def address(prefix: str, number: int) -> str:
+    return f"{prefix}.{number // 250}.{number % 250 + 1}"
+
+
+def create_nodes(kube: Namespace, nodes: Nodes, total: int, selected: int) -> None:
+    """Create the nodes; the selected ones are the first ``selected`` and have the label edge."""
+
+    def create(number: int) -> None:
+        labels = {f"feature.example.org/label-{i}": "true" for i in range(20)}
+        labels |= {"topology.kubernetes.io/zone": f"zone-{number % 3}", "number": str(number)}
+        labels |= {"edge": "yes"} if number < selected else {}
+        addresses = [
+            ("InternalIP", address("127.1", number)),
+            ("ExternalIP", address("198.18", number)),
+        ]
+        metadata = {"name": nodes.name(number), "labels": labels}
+        node = {"metadata": metadata, "status": node_status(addresses, images=50)}
+        kube.admin.post(NODES, json=node).raise_for_status()
+
+    with ThreadPoolExecutor(4) as pool:
+        list(pool.map(create, range(total)))
+
+
+@contextmanager
+def health_port(count: int) -> Iterator[int]:
+    """Accept and close connections on the internal addresses of the first ``count`` nodes."""
+    selector = selectors.DefaultSelector()
+    stopped, port = threading.Event(), 0
+
+    def serve() -> None:
+        while not stopped.is_set():
+            for key, _ in selector.select(0.2):
+                key.data.accept()[0].close()
+
+    with ExitStack() as stack:
+        for number in range(count):
+            listener = stack.enter_context(socket.create_server((address("127.1", number), port)))
+            port = listener.getsockname()[1]
+            selector.register(listener, selectors.EVENT_READ, listener)
+        thread = threading.Thread(target=serve)
+        thread.start()
+        stack.callback(thread.join)
+        stack.callback(stopped.set)
+        yield port
+
+
+def seconds_until(condition: Callable[[], bool]) -> float:
+    began = time.monotonic()
+    while not condition():
+        if time.monotonic() > began + WAIT_S_MAX:
+            raise TimeoutError("the daemon did not publish the expected addresses")
+        time.sleep(0.02)
+    return time.monotonic() - began
+
+
+class Daemon:
+    """A daemon that publishes one name, whose table contains the line ``endpoints``."""
+
+    def __init__(self, directory: Path, endpoints: str) -> None:
+        (directory / "zones").mkdir(parents=True)
+        self._directory = directory
+        self._zone = directory / "zones/example.org.zone"
+        self._zone.write_text(ZONE)
+        (directory / "dnslb.toml").write_text(
+            'election = "singleton"\nprovider = "file"\nfile-dir = "zones"\nstate-dir = "state"\n'
+            f'control-socket = "{directory}/s.sock"\nverify-servers = "off"\nport = {free_port()}\n'
+            f'[lb."edge.example.org"]\n{endpoints}\n'
+        )
+        command = [Path(sys.executable).with_name("dnslb"), "--config", "dnslb.toml"]
+        with (directory / "log").open("wb") as log:
+            self._process = subprocess.Popen(command, cwd=directory, stderr=log)
+
+    def wait_published(self, count: int) -> float:
+        return seconds_until(lambda: self._zone.read_text().count("198.18.") == count)
+
+    def peak_mb(self) -> float:
+        lines = Path(f"/proc/{self._process.pid}/status").read_text().splitlines()
+        return next(int(line.split()[1]) for line in lines if line.startswith("VmHWM")) / 1000
+
+    def discovery_events(self) -> int:
+        """Return how often the controller has received discovered endpoints, by its journal."""
+        files = (self._directory / "state/journal").iterdir()
+        return sum(file.read_bytes().count(b'"found",') for file in files)
+
+    def close(self) -> None:
+        self._process.kill()
+        self._process.wait()
+
+
+def measure(kube: Namespace, nodes: Nodes, port: int, selected: int) -> None:
+    kubeconfig = kube.kubeconfig([])
+    nodes.allow("list", "watch")
+    source = f'endpoints-from = "k8s://nodes?check=tcp:{port}&kubeconfig={kubeconfig}&selector='
+    listed = f'endpoints = [{{ monitor = "tcp://127.1.0.1:{port}", address = "198.18.0.1" }}]'
+    for title, line in (("one listed endpoint", listed), ("one node", f'{source}number=0"')):
+        with closing(Daemon(kube.directory / title[4:8], line)) as daemon:
+            daemon.wait_published(1)
+            print(f"memory with {title}: {daemon.peak_mb():.1f} MB", flush=True)
+    with closing(Daemon(kube.directory / "all", f'{source}edge=yes"')) as daemon:
+        print(f"{selected} nodes published after {daemon.wait_published(selected):.1f} s")
+        print(f"memory then: {daemon.peak_mb():.1f} MB", flush=True)
+        before = daemon.discovery_events()
+        for number in range(selected):
+            nodes.heartbeat(number)
+        time.sleep(3)
+        print(f"controller events: {before} before, {daemon.discovery_events()} after heartbeats")
+        times = []
+        for number in range(CORDONS):
+            nodes.cordon(number)
+            times.append(daemon.wait_published(selected - number - 1))
+            time.sleep(2)
+        print(f"cordon to zone file: median {median(times):.2f} s, maximum {max(times):.2f} s")
+        print(f"memory with {selected} nodes: {daemon.peak_mb():.1f} MB")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--nodes", type=int, default=5000)
+    parser.add_argument("--selected", type=int, default=1000)
+    given = parser.parse_args()
+    # Each selected node takes one listening socket.
+    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+    with ExitStack() as stack:
+        directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        server = KubeApiServer(directory)
+        stack.callback(server.stop)
+        server.wait_ready()
+        kube = Namespace(server, stack.enter_context(server.client(server.admin_token)), directory)
+        nodes = Nodes(kube)
+        create_nodes(kube, nodes, given.nodes, given.selected)
+        size = len(kube.admin.get(f"{NODES}/{nodes.name(0)}").content)
+        print(f"{given.nodes} nodes of {size / 1000:.1f} kB each", flush=True)
+        measure(kube, nodes, stack.enter_context(health_port(given.selected)), given.selected)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,314 @@
+"""Discovery from ``k8s://`` sources, on a real API server."""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, closing
+from pathlib import Path
+
+import pytest
+import trio
+
+from dnslb.config.endpoint_sources import read_sources
+from dnslb.daemon import discovery as discovery_module
+from dnslb.daemon.alerts import ActiveAlerts
+from dnslb.daemon.discovery import Discovery
+from dnslb.daemon.kubernetes_discovery import requests, watch
+from dnslb.daemon.kubernetes_discovery.requests import SourceRequest
+from dnslb.daemon.kubernetes_discovery.watch import SourceWatch
+from dnslb.model.decision_settings import Settings
+from dnslb.model.discovery import DiscoveredTargets, Target
+from dnslb.model.loadbalancer import LoadBalancer
+from dnslb.net.clock import Backoff, Clock
+from dnslb.net.dns.lookup import LookupResult
+from dnslb.net.kubernetes import connection
+from dnslb.net.kubernetes.api import ApiResponse
+from tests.decide.world import World, settings
+from tests.patience import PATIENCE_S
+from tests.system.kube_namespace import Namespace
+from tests.system.kube_objects import Nodes, create_object, object_path, set_addresses
+from tests.system.ports import HOST
+from tests.system.tcp_relay import TcpRelay
+
+A, B, C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
+CLOUD_NAME = "lb.cloud.example"
+READ_ALL = {"apiGroups": ["*"], "resources": ["*"], "verbs": ["list", "watch"]}
+
+
+class Resolver:
+    async def find_addresses(self, name: str) -> LookupResult[str]:
+        return LookupResult((C,) if name == f"{CLOUD_NAME}." else (), 60.0)
+
+
+class Leader:
+    """A leader's discovery of one source, whose results are stored at once."""
+
+    def __init__(self, url: str, kubeconfig: Path | None) -> None:
+        self._alerts = ActiveAlerts(lambda: 0.0, lambda: None)
+        self._status = World(settings()).start().status
+        self.discovery = Discovery(
+            Clock(), self._alerts, self._store, Resolver, kubeconfig=kubeconfig
+        )
+        sources = read_sources(f"{url}{'&' if '?' in url else '?'}check=tcp:80", {}, {})
+        self.discovery.configure(Settings((LoadBalancer("www.example", (), sources=sources),)))
+        self.results: list[DiscoveredTargets] = []
+
+    def _store(self, found: DiscoveredTargets) -> None:
+        self.results.append(found)
+        self.discovery.in_force = found
+
+    @property
+    def targets(self) -> list[Target]:
+        return [one for targets in self.discovery.in_force.values() for one in targets]
+
+    @property
+    def addresses(self) -> list[str]:
+        return [one.address or one.host for one in self.targets]
+
+    @property
+    def alert(self) -> str:
+        rows = self._alerts.merge_into(self._status).attention
+        return "".join(f"{r.sentence} | {r.next}" for r in rows if r.kind == "endpoints-from")
+
+    async def until(self, condition: Callable[[], object]) -> None:
+        with trio.move_on_after(PATIENCE_S):
+            while not condition():  # noqa: ASYNC110 - the conditions have no event
+                await trio.sleep(0.01)
+        assert condition(), (self.targets, self.alert)
+
+
+@asynccontextmanager
+async def leading(url: str, kubeconfig: Path | None) -> AsyncIterator[Leader]:
+    leader = Leader(url, kubeconfig)
+    leader.discovery.set_leading(True)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(leader.discovery.run)
+        yield leader
+        nursery.cancel_scope.cancel()
+
+
+@pytest.fixture(autouse=True)
+def quick(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Retry at once, and never poll, so that only the watch can trigger an update."""
+    monkeypatch.setattr(watch, "RETRY", Backoff(first_s=0.02, max_s=0.02))
+    monkeypatch.setattr(discovery_module, "BATCH_S", 0.01)
+    monkeypatch.setattr(discovery_module, "LOOK_S", 3600.0)
+
+
+@pytest.fixture
+def verbs(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """The verbs of the requests that have been sent."""
+    sent: list[str] = []
+    target = SourceRequest.target.fget
+    monkeypatch.setattr(
+        SourceRequest, "target", property(lambda r: sent.append(r.verb) or target(r))
+    )
+    return sent
+
+
+def readable_nodes(kube: Namespace, count: int) -> tuple[Nodes, Path]:
+    nodes, kubeconfig = Nodes(kube), kube.kubeconfig([])
+    nodes.allow("list", "watch")
+    for number in range(1, count + 1):
+        nodes.add(number)
+    return nodes, kubeconfig
+
+
+async def test_nodes_are_checked_internally_and_published_externally(kube: Namespace) -> None:
+    nodes, kubeconfig = readable_nodes(kube, 0)
+    internal = [("InternalIP", "10.0.0.1"), ("InternalIP", "10.0.9.1"), ("InternalIP", "fd00::1")]
+    external = [("ExternalIP", A), ("ExternalIP", "2001:db8::1"), ("Hostname", "one")]
+    nodes.add(1, internal + external, {"topology.kubernetes.io/zone": "Fra-1a"})
+    nodes.add(2, [("ExternalIP", B)])
+    nodes.add(3, [("InternalIP", "10.0.0.3"), ("ExternalIP", "pending")])
+    nodes.add(4, labels={"test": "not-selected"})
+    async with leading(nodes.url, kubeconfig) as leader:
+        await leader.until(lambda: leader.targets)
+        assert leader.targets == [
+            Target("10.0.0.1", address=A, site="fra-1a"),
+            Target("fd00::1", address="2001:db8::1", site="fra-1a"),
+            Target(B),
+        ]
+        assert f"node {nodes.name(3)} is skipped, because it has no ExternalIP" in leader.alert
+        nodes.delete(3)
+        await leader.until(lambda: not leader.alert)
+    async with leading(f"{nodes.url}&publish=internal&site=ams", kubeconfig) as leader:
+        await leader.until(lambda: leader.targets)
+        assert leader.targets == [Target("10.0.0.1", site="ams"), Target("fd00::1", site="ams")]
+
+
+async def test_one_paged_list_and_one_watch_report_changes_but_no_heartbeats(
+    kube: Namespace, verbs: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(requests, "PAGE_SIZE", 2)
+    nodes, kubeconfig = readable_nodes(kube, 3)
+    async with leading(nodes.url, kubeconfig) as leader:
+        await leader.until(lambda: "watch" in verbs and leader.targets)
+        listed = verbs.copy()
+        for number in (1, 2, 3):
+            nodes.heartbeat(number)
+        nodes.cordon(2)
+        await leader.until(lambda: leader.targets[1].cordoned_node == nodes.name(2))
+        assert leader.addresses == [A, B, C]
+        assert len(leader.results) == 2
+        nodes.patch(3, metadata={"labels": {"test": None}})
+        await leader.until(lambda: leader.addresses == [A, B])
+    assert verbs == listed
+    assert (verbs[:2], verbs.count("watch")) == (["list", "list"], 1)
+
+
+async def test_address_that_moved_from_a_cordoned_node_is_not_drained(kube: Namespace) -> None:
+    nodes, kubeconfig = readable_nodes(kube, 1)
+    nodes.cordon(1)
+    nodes.add(2, [("InternalIP", "10.0.0.2"), ("ExternalIP", A)])
+    async with leading(nodes.url, kubeconfig) as leader:
+        await leader.until(lambda: leader.targets == [Target("10.0.0.2", address=A)])
+
+
+@pytest.mark.parametrize("resource", ["services", "ingresses", "gateways"])
+async def test_status_addresses_are_followed_and_outlive_their_object(
+    kube: Namespace, resource: str
+) -> None:
+    create_object(kube, resource, "front")
+    create_object(kube, resource, "other")
+    set_addresses(kube, resource, "other", B)
+    url = f"k8s://{kube.name}/{resource}/front?kubeconfig={kube.kubeconfig([READ_ALL])}"
+    async with leading(url, None) as leader:
+        await leader.until(lambda: "has no load balancer address in its status" in leader.alert)
+        set_addresses(kube, resource, "front", A, CLOUD_NAME)
+        await leader.until(lambda: leader.targets == [Target(A), Target(C, name=CLOUD_NAME)])
+        assert not leader.alert
+        kube.admin.delete(object_path(kube, resource, "front"))
+        await leader.until(lambda: f"{kube.name}/front does not exist" in leader.alert)
+        assert leader.addresses == [A, C]
+
+
+async def test_empty_result_keeps_the_last_nodes(kube: Namespace) -> None:
+    nodes, kubeconfig = readable_nodes(kube, 1)
+    async with leading(nodes.url, kubeconfig) as leader:
+        await leader.until(lambda: leader.targets)
+        nodes.delete(1)
+        await leader.until(lambda: "no node matches the selector" in leader.alert)
+        assert "keeps using and health-checking 1 previously discovered endpoint" in leader.alert
+        assert leader.addresses == [A]
+
+
+async def test_missing_permission_is_named_and_the_advised_role_fixes_it(kube: Namespace) -> None:
+    create_object(kube, "ingresses", "front")
+    set_addresses(kube, "ingresses", "front", A)
+    async with leading(f"k8s://{kube.name}/ingresses/front", kube.kubeconfig([])) as leader:
+        leader.discovery.in_force = {f"k8s://{kube.name}/ingresses/front": (Target(B),)}
+        await leader.until(lambda: 'cannot list resource "ingresses"' in leader.alert)
+        assert f"system:serviceaccount:{kube.name}:dnslb" in leader.alert
+        assert leader.addresses == [B]
+        (command,) = re.findall("`(.*)`", leader.alert)
+        role = kube.run(*shlex.split(command), "-o", "json")
+        kube.grant(json.loads(role.stdout)["rules"])
+        await leader.until(lambda: leader.addresses == [A] and not leader.alert)
+
+
+async def test_missing_watch_permission_is_reported_while_lists_keep_working(
+    kube: Namespace,
+) -> None:
+    nodes, kubeconfig = Nodes(kube), kube.kubeconfig([])
+    nodes.allow("list")
+    async with leading(nodes.url, kubeconfig) as leader:
+        await leader.until(lambda: 'cannot watch resource "nodes"' in leader.alert)
+        assert "discovery.nodes=true" in leader.alert
+        nodes.add(1)
+        await leader.until(lambda: leader.addresses == [A])
+        nodes.allow("list", "watch")
+        await leader.until(lambda: not leader.alert)
+
+
+async def test_expired_version_causes_a_new_list_and_no_alert(
+    kube: Namespace, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The server's history of Gateways begins with their CRD, so version 1 is always too old."""
+    create_object(kube, "gateways", "front")
+    set_addresses(kube, "gateways", "front", A)
+    kubeconfig = kube.kubeconfig([READ_ALL])
+    real_list, real_raise = SourceWatch._list, SourceRequest.raise_failure
+    statuses: list[int] = []
+    failures: list[object] = []
+
+    async def list_with_old_version(self: SourceWatch) -> str:
+        version = await real_list(self)
+        if statuses:
+            return version
+        set_addresses(kube, "gateways", "front", A, B)
+        return "1"
+
+    def record(self: SourceRequest, answer: ApiResponse) -> None:
+        statuses.append(answer.status)
+        real_raise(self, answer)
+
+    monkeypatch.setattr(SourceWatch, "_list", list_with_old_version)
+    monkeypatch.setattr(SourceRequest, "raise_failure", record)
+    monkeypatch.setattr(SourceWatch, "_set_failure", lambda _, failure: failures.append(failure))
+    async with leading(f"k8s://{kube.name}/gateways/front", kubeconfig) as leader:
+        await leader.until(lambda: leader.addresses == [A, B])
+        set_addresses(kube, "gateways", "front", A, B, C)
+        await leader.until(lambda: leader.addresses == [A, B, C])
+    assert (statuses, any(failures)) == ([410], False)
+
+
+async def test_outage_keeps_the_nodes_and_missed_changes_arrive_afterwards(kube: Namespace) -> None:
+    nodes, kubeconfig = readable_nodes(kube, 2)
+    token = kube.token()
+    with closing(TcpRelay(kube.server.port)) as relay:
+        kube.server.write_kubeconfig(kubeconfig, token, kube.name, f"https://{HOST}:{relay.port}")
+        async with leading(nodes.url, kubeconfig) as leader:
+            await leader.until(lambda: leader.targets)
+            relay.pause()
+            nodes.delete(1)
+            relay.drop_all()
+            await leader.until(lambda: "no response to the request to list nodes" in leader.alert)
+            assert leader.addresses == [A, B]
+            kube.server.write_kubeconfig(kubeconfig, token, kube.name)
+            await leader.until(lambda: leader.addresses == [B] and not leader.alert)
+
+
+async def test_rejected_token_is_never_shown_and_a_new_one_is_used_without_a_restart(
+    kube: Namespace, caplog: pytest.LogCaptureFixture
+) -> None:
+    nodes, kubeconfig = readable_nodes(kube, 1)
+    token_file, revoked = kubeconfig.with_suffix(".token"), kube.token()[:-8]
+    token_file.write_text(revoked)
+    with caplog.at_level("DEBUG"):
+        async with leading(nodes.url, kubeconfig) as leader:
+            await leader.until(lambda: "returned 401" in leader.alert)
+            assert revoked[-40:] not in leader.alert + caplog.text
+            token_file.write_text(kube.token())
+            await leader.until(lambda: leader.addresses == [A] and not leader.alert)
+
+
+@pytest.mark.long
+async def test_watch_resumes_with_a_rotated_token_and_without_a_new_list(
+    kube: Namespace, verbs: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The API server caches a successful authentication for 10 s, so the test takes that long."""
+    monkeypatch.setattr(connection, "WATCH_S", 6)
+    nodes, kubeconfig = readable_nodes(kube, 1)
+    kube.grant([], "next")
+    nodes.allow("list", "watch", account="next")
+    async with leading(nodes.url, kubeconfig) as leader:
+        await leader.until(lambda: "watch" in verbs)
+        lists = verbs.count("list")
+        kubeconfig.with_suffix(".token").write_text(kube.token("next"))
+        kube.delete("ServiceAccount", "dnslb")
+        await leader.until(lambda: verbs.count("watch") >= 4)
+        nodes.add(2)
+        await leader.until(lambda: leader.addresses == [A, B])
+        assert (verbs.count("list"), leader.alert) == (lists, "")
+
+
+async def test_source_without_a_cluster_advises_a_kubeconfig(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.delenv("KUBERNETES_SERVICE_HOST", raising=False)
+    async with leading("k8s://nodes", None) as leader:
+        await leader.until(lambda: "Outside a pod, add kubeconfig=/PATH" in leader.alert)

@@ -1,0 +1,112 @@
+"""A real daemon and the ``dnslb`` commands with endpoints from a real Kubernetes API server."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from dnslb.cli.main import run as main_run
+from dnslb.net.kubernetes import session
+from tests.system.daemons import run
+from tests.system.kube_namespace import Namespace
+from tests.system.kube_objects import Nodes
+from tests.system.stage import Stage
+
+WWW = "www.example.org"
+
+
+class NodeStage(Stage):
+    """A daemon that publishes the test's nodes, whose health checks all go to one local server."""
+
+    def __init__(self, directory: Path, kube: Namespace, **lb: object) -> None:
+        super().__init__(directory, endpoints=1, **lb)
+        self.nodes = Nodes(kube)
+        self.kubeconfig = kube.kubeconfig([])
+        self.nodes.allow("list", "watch")
+        self.use_source(self.nodes.url)
+
+    def use_source(self, url: str) -> None:
+        query = f"kubeconfig={self.kubeconfig}&check=http:{self.endpoints[0].port}/"
+        options = {"endpoints-from": f"{url}{'&' if '?' in url else '?'}{query}", **self.options}
+        rows = "".join(f"{key} = {json.dumps(value)}\n" for key, value in options.items())
+        head = self.config.read_text().partition("[lb.")[0]
+        self.config.write_text(f'{head}[lb."{WWW}"]\n{rows}')
+
+
+@pytest.fixture
+def stage(tmp_path: Path, kube: Namespace) -> Iterator[NodeStage]:
+    made = NodeStage(tmp_path, kube, interval=0.1, **{"up-after": 0})
+    yield made
+    made.close()
+
+
+def test_rolling_replacement_of_all_nodes_needs_no_approval(stage: NodeStage) -> None:
+    nodes = stage.nodes
+    nodes.add(1)
+    nodes.add(2)
+    stage.start()
+    stage.wait_answer("1", "2")
+    nodes.cordon(1)
+    stage.wait_answer("2")
+    shown = " ".join(stage.ctl("why", WWW).stdout.split())
+    assert f"drained by Kubernetes: node {nodes.name(1)} is cordoned" in shown
+    nodes.delete(1)
+    nodes.cordon(2)
+    stage.wait(lambda: "cordoned but not drained" in stage.json(f"why/{WWW}")["sentence"])
+    assert stage.answer() == {"2"}
+    nodes.add(3)
+    stage.wait_answer("3")
+    nodes.delete(2)
+    nodes.add(4)
+    stage.wait_answer("3", "4")
+    changes = stage.json(f"why/{WWW}")["changes"]
+    assert all(change["after"] and change["state"] != "held" for change in changes)
+
+
+@pytest.mark.long
+def test_restart_without_the_api_server_keeps_the_nodes_and_their_cordons(stage: NodeStage) -> None:
+    stage.nodes.add(1)
+    stage.nodes.add(2)
+    stage.nodes.cordon(2)
+    stage.start()
+    stage.wait_answer("1")
+    stage.stop()
+    stage.kubeconfig.unlink()
+    stage.start()
+    assert "2 previously discovered endpoints" in stage.wait_row("endpoints-from")["sentence"]
+    stage.wait(
+        lambda: [one["state"] for one in stage.json(f"why/{WWW}")["endpoints"]] == ["up"] * 2
+    )
+    assert stage.json(f"why/{WWW}")["desired"] == ["192.0.2.1"]
+
+
+def test_check_and_plan_read_the_source(stage: NodeStage) -> None:
+    stage.nodes.add(1)
+    stage.nodes.add(2)
+    stage.nodes.cordon(2)
+    stage.nodes.add(3, [("InternalIP", "127.0.0.1")])
+    checked = run("check", "--config", str(stage.config))
+    assert checked.returncode == 0
+    assert "(2 endpoints)" in checked.stdout
+    assert f"node {stage.nodes.name(3)} is skipped" in checked.stderr
+    assert "skipped" not in run("check", "--offline", "--config", str(stage.config)).stderr
+    planned = run("plan", "--config", str(stage.config))
+    assert planned.returncode == 2, planned.stderr
+    assert [line for line in planned.stdout.splitlines() if "+ " in line] == ["  + 192.0.2.1"]
+    assert f"node {stage.nodes.name(2)} is cordoned" in planned.stdout
+
+
+def test_check_reports_a_missing_library_as_one_error(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr(session, "find_spec", lambda name: None)
+    config = tmp_path / "dnslb.toml"
+    config.write_text(
+        f'election = "singleton"\nstate-dir = "{tmp_path}"\n'
+        f'[lb."{WWW}"]\nendpoints-from = "k8s://nodes?check=tcp:80"\n'
+    )
+    assert main_run(["check", "--config", str(config)]) == 1
+    assert capsys.readouterr().err.count("also install dnslb-kubernetes") == 1
