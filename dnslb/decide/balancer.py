@@ -118,7 +118,9 @@ _AWAITED_S_MAX = 60.0
 """An alert fires if a replacement address has no health state after this many seconds."""
 _STATES_WORST_FIRST = (DOWN, UNKNOWN, UP)
 _NONE: frozenset[str] = frozenset()
-"""A shared empty set, since each new one takes 216 bytes."""
+"""An empty set that all load balancers share to save memory; each separate one would take 216
+bytes.
+"""
 _NO_ROLES: Mapping[int, tuple[int, ...]] = {}
 
 CountsAs = Literal["living", "dead", "unknown", "drained"]
@@ -129,13 +131,13 @@ class _Address(NamedTuple):
 
     address: str
     positions: tuple[int, ...]
-    """The positions of its endpoints in `LoadBalancer.endpoints`."""
+    """The indexes of this address's endpoints in `LoadBalancer.endpoints`."""
     indexes: tuple[int, ...]
-    """The indexes of its endpoints' monitors in the monitor list."""
+    """For each endpoint of this address, the index of its monitor in the monitor list."""
     endpoints: int
     """The number of endpoints that the status shows for this address."""
     priority: int
-    """The best (lowest) priority among its endpoints."""
+    """The best (lowest) priority among this address's endpoints."""
     damper: FlapDamper
     roles: Mapping[int, tuple[int, ...]]
     """For each priority of this address, lowest first, its endpoints as indexes into ``positions``.
@@ -197,7 +199,9 @@ class _AddressStatus(NamedTuple):
     settles_wall: float | None
     awaits_approval: bool
     lives_otherwise: bool
-    """Whether the address is healthy at one of several priorities, even if an endpoint is down."""
+    """Whether the address is healthy at one of its several priorities, although an endpoint at
+    another priority may be down.
+    """
     standby_priority: int | None
     """The address's priority if it is healthy but a better priority is preferred; else None."""
 
@@ -259,7 +263,8 @@ class Balancer:
         self.unsure: frozenset[str] = _NONE
         self.awaiting: frozenset[str] = _NONE
         """The recovered addresses that await manual failback."""
-        # Recently added addresses, which may replace removed ones.
+        # The addresses that were recently added to the configuration. Removed addresses stay in DNS
+        # until the health of these is known.
         self._new = frozenset(lb.addresses)
         self._new_until_mono: float | None = None
         self._evaluated_mono = -math.inf
@@ -487,9 +492,9 @@ class Balancer:
         if self.lb.policy.failback != "manual":
             outages.allow_failback(name, tuple(kept_out))
         elif not self.lb.sources or len(kept_out) > ADDRESSES_MAX:
-            # Drop the failback requirement of addresses that are no longer configured. With
-            # discovery this is normally skipped, because a source such as Consul may omit an
-            # address while it is down.
+            # An address that is no longer configured needs no failback approval any more. With
+            # discovery, the requirement normally stays, because a source such as Consul may omit an
+            # address only while it is down.
             outages.allow_failback(
                 name, [address for address in kept_out if address not in self.dampers]
             )
@@ -525,7 +530,10 @@ class Balancer:
         outages: OutageTracker,
         now: Now,
     ) -> AddressHistory:
-        """Update the outage tracking, and return the history that affects the desired addresses."""
+        """Update the record of withdrawals and total outages for this load balancer.
+
+        Returns the facts about its past that are needed to choose the addresses to publish.
+        """
         self._evaluated_mono = now.mono
         if self._new_until_mono is None:
             self._new_until_mono = now.mono + _NEW_S_MAX

@@ -236,8 +236,8 @@ def _override_key_and_label(balancer: Balancer, endpoint: Endpoint) -> tuple[tup
     """
     if balancer.lb.policy.is_cname or endpoint in balancer.lb.visits.checks:
         return (balancer.lb.name, endpoint.address), endpoint.address
-    # Decode the id as the store does when loading, so that the key is the same after a restart. An
-    # id that encodes a bare address is loaded as that address.
+    # When the state is loaded, an endpoint id that encodes a bare address is converted to that
+    # address. Convert it here too, so that the override has the same key after a restart.
     return (balancer.lb.name, decode_subject(endpoint.id)), endpoint.display_name
 
 
@@ -299,7 +299,10 @@ def _affected_names_and_addresses(found: list[Target]) -> tuple[tuple[str, ...],
 
 
 def _check_drains(found: list[Target], insist: bool, live: CommandContext) -> None:
-    """Run `_check_drain` for each load balancer; a refusal lists those that allow the drain."""
+    """Refuse a drain that would leave any of its load balancers with too few healthy endpoints.
+
+    The error message also mentions the load balancers in which the drain would be allowed.
+    """
     refusals, possible = [], []
     for balancer in {b.lb.name: b for b, _ in found}.values():
         try:
