@@ -27,6 +27,7 @@ from dnslb.config.flag_types import (
     NAME,
     ON_OFF,
     PATH,
+    ROUTE53_ZONES,
     SECRET,
     SUBDOMAIN,
     SWITCH,
@@ -113,7 +114,7 @@ class Config:
     )
     provider: Flag[str | None] = Flag(
         "provider",
-        choice("autodns", "bind", "cloudflare", "file", "octodns", "powerdns"),
+        choice("autodns", "bind", "cloudflare", "file", "octodns", "powerdns", "route53"),
         None,
         "the DNS provider that records are written to",
         "none; DNS is not updated",
@@ -124,7 +125,7 @@ class Config:
         None,
         "the owner name in each zone's ownership marker (a TXT record); must be the same on "
         "all instances of one installation, and differ between installations",
-        "required with autodns, bind, cloudflare, octodns, powerdns",
+        "required with every provider except file",
     )
     upload_interval_s: Flag[float | None] = Flag(
         "zone-sync-interval-upload",
@@ -288,6 +289,7 @@ class Config:
     octodns: OctodnsConfig | None = None
     powerdns: PowerdnsConfig | None = None
     cloudflare: CloudflareConfig | None = None
+    route53: Route53Config | None = None
     notify: NotifyConfig | None = None
     providers: tuple[Config, ...] = ()
     """One configuration per [provider.NAME] table, with the load balancers that it publishes."""
@@ -434,6 +436,8 @@ class Config:
             where = (self.powerdns.url,)
         elif self.cloudflare is not None:
             where = (self.cloudflare.url, sorted(self.cloudflare.zones), sorted(self.zones))
+        elif self.route53 is not None:
+            where = (self.route53.url, self.route53.profile or "", sorted(self.route53.zones))
         else:
             return ""
         return digest_of((self.provider, self.owner_id or "", *where), 8).hex()
@@ -863,6 +867,30 @@ class CloudflareConfig:
     )
 
 
+@dataclass(frozen=True, kw_only=True)
+class Route53Config:
+    """Settings of the Route 53 provider."""
+
+    needs: ClassVar[Requirement] = ("provider", "route53")
+    zones: Flag[tuple[tuple[str, str], ...]] = Flag(
+        "route53-zones",
+        ROUTE53_ZONES,
+        (),
+        "the id of each hosted zone to use; needed if several have the same name",
+        "all hosted zones of the account",
+    )
+    profile: Flag[str | None] = Flag(
+        "route53-profile",
+        TEXT.with_placeholder("NAME"),
+        None,
+        "the profile in the AWS configuration files whose credentials are used",
+        "the standard AWS credential chain",
+    )
+    url: Flag[str] = Flag(
+        "route53-url", URL, "https://route53.amazonaws.com", "base URL of the Route 53 API"
+    )
+
+
 FLAGS: tuple[Flag[Any], ...] = tuple(
     flag
     for part in (
@@ -877,6 +905,7 @@ FLAGS: tuple[Flag[Any], ...] = tuple(
         FileConfig,
         OctodnsConfig,
         PowerdnsConfig,
+        Route53Config,
     )
     for flag in flags_of(part)
 )

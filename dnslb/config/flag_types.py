@@ -413,6 +413,27 @@ CLOUDFLARE_ZONES: ValueKind[Any] = replace(
     ),
     is_table=True,
 )
+
+
+def _route53_zone(text: str) -> tuple[str, str]:
+    zone, _, zone_id = (part.strip() for part in text.partition("="))
+    # The AWS CLI prints ids with this prefix.
+    zone_id = zone_id.removeprefix("/hostedzone/")
+    if not re.fullmatch("[A-Z0-9]{1,32}", zone_id):
+        raise ValueError
+    return to_name(zone), zone_id
+
+
+ROUTE53_ZONES: ValueKind[Any] = replace(
+    list_of(
+        ValueKind(
+            "ZONE=ID,...",
+            'zones and their hosted zone ids, such as { "example.org" = "Z0123456789ABC" }',
+            _route53_zone,
+        )
+    ),
+    is_table=True,
+)
 VERIFY_OFF = Address("off", 53)
 VERIFY_SERVER: ValueKind[Address] = ValueKind("HOST,...|off", HOST.expected, host_port(53).read)
 

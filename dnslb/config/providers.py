@@ -21,6 +21,7 @@ from dnslb.config.config import (
     FileConfig,
     OctodnsConfig,
     PowerdnsConfig,
+    Route53Config,
 )
 from dnslb.config.errors import (
     FromVariable,
@@ -225,6 +226,7 @@ def read_provider(
         "cloudflare": v.make(CloudflareConfig) if provider == "cloudflare" else None,
         "octodns": v.make(OctodnsConfig, table=octodns) if provider == "octodns" else None,
         "powerdns": v.make(PowerdnsConfig) if provider == "powerdns" else None,
+        "route53": v.make(Route53Config) if provider == "route53" else None,
     }
     own = (v.get(AutodnsConfig.password), v.get(PowerdnsConfig.key), v.get(CloudflareConfig.token))
     secrets = [*own, *secrets_within(octodns.settings)]

@@ -42,6 +42,7 @@ _TITLES = {
     ("provider", "cloudflare"): "With --provider cloudflare",
     ("provider", "octodns"): "With --provider octodns",
     ("provider", "powerdns"): "With --provider powerdns",
+    ("provider", "route53"): "With --provider route53",
 }
 
 

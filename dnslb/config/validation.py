@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
@@ -27,6 +28,7 @@ from dnslb.config.config import (
     OctodnsConfig,
     PowerdnsConfig,
     RaftConfig,
+    Route53Config,
 )
 from dnslb.config.errors import ProblemCollector, format_key_path
 from dnslb.config.flag_types import PATH, VERIFY_OFF, ZONE_FILES, Address, Flag, is_loopback
@@ -139,17 +141,25 @@ def _check_provider(values: SettingValues, findings: ProblemCollector) -> None:
         "file": (FileConfig.directory,),
         "octodns": (Config.owner_id, OctodnsConfig.class_name),
         "powerdns": (Config.owner_id, PowerdnsConfig.key),
+        "route53": (Config.owner_id,),
     }
     _require(values, findings, f"provider {provider}", *needs.get(provider, ()))
     for name, flag, secret in (
         ("autodns", AutodnsConfig.url, "password"),
         ("cloudflare", CloudflareConfig.url, "API token"),
         ("powerdns", PowerdnsConfig.url, "API key"),
+        ("route53", Route53Config.url, "signed requests"),
     ):
         if provider == name and not _is_secure_url(url := values[flag]):
             findings.error(
                 values.place(flag), f"{url} would receive the {secret} unencrypted; use https"
             )
+    if provider == "route53" and find_spec("botocore") is None:
+        findings.warn(
+            values.place(Config.provider),
+            "route53 requires the Python package botocore, so dnslb cannot start on this machine; "
+            "install dnslb with its route53 extra (see docs/providers/route53.md)",
+        )
     election = values[Config.election]
     is_local = (
         provider == "file" and not values[FileConfig.shared] and values.is_valid(FileConfig.shared)

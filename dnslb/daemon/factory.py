@@ -22,6 +22,7 @@ from dnslb.config.config import (
     FileConfig,
     OctodnsConfig,
     PowerdnsConfig,
+    Route53Config,
 )
 from dnslb.config.octodns_guard_tables import reveal_secrets, secrets_within
 from dnslb.daemon.coordinators.base import Coordinator
@@ -143,6 +144,8 @@ def _make_publication(config: Config, clock: Clock, beside: bool) -> ProviderBun
         return _octodns(config.octodns, config.owner_id or "", clock)
     if config.powerdns is not None:
         return _powerdns(config, config.powerdns, clock)
+    if config.route53 is not None:
+        return _route53(config, config.route53, clock)
     raise ConfigError("no provider is configured")
 
 
@@ -352,6 +355,7 @@ def _cloudflare(config: Config, cloudflare: CloudflareConfig, clock: Clock) -> P
         provider,
         provider.fence,
         rehearse=provider.rehearse,
+        condition_probe=provider.condition_probe,
         name_servers=provider.name_servers,
         reload=reload,
         aclose=provider.aclose,
@@ -409,6 +413,39 @@ def _powerdns(config: Config, powerdns: PowerdnsConfig, clock: Clock) -> Provide
         provider.fence,
         name_servers=provider.name_servers,
         reload=reload,
+    )
+
+
+def _route53(config: Config, route53: Route53Config, clock: Clock) -> ProviderBundle:
+    from dnslb.providers.route53.credentials import AwsCredentials  # noqa: PLC0415 - lazy: start-up
+    from dnslb.providers.route53.provider import Route53Api, Route53Provider  # noqa: PLC0415
+    from dnslb.verify.servers import NameServersUnknown  # noqa: PLC0415 - lazy: start-up
+
+    api = Route53Api(
+        route53.url,
+        AwsCredentials(route53.url, route53.profile, mask_secret),
+        dict(route53.zones),
+        dump=log_exchange if config.dump_http else None,
+        clock=clock,
+    )
+    provider = Route53Provider(api, config.owner_id or "", clock)
+
+    async def name_servers(zone: str) -> tuple[str, ...]:
+        if (await api.hosted_zone(zone)).is_private:
+            # The hosts in its NS records do not serve it, and public DNS may have another zone of
+            # the same name.
+            raise NameServersUnknown(
+                f"{zone} is a private hosted zone, which has no name servers that dnslb can query"
+            )
+        return await api.name_servers(zone)
+
+    return ProviderBundle(
+        provider,
+        provider.fence,
+        rehearse=provider.rehearse,
+        condition_probe=provider.condition_probe,
+        name_servers=name_servers,
+        aclose=provider.aclose,
     )
 
 

@@ -262,6 +262,12 @@ def missing_zone_next_step(name: str, provider: str | None) -> str:
             "give the token access to the zone, and list the zone in cloudflare-zones if that is "
             "set; if the name is not needed, remove it from the configuration"
         )
+    if provider == "route53":
+        return (
+            "check that the AWS credentials belong to the zone's account, and list the zone in "
+            "route53-zones if that is set; if the name is not needed, remove it from the "
+            "configuration"
+        )
     if provider != "file":
         return "create the zone at the provider, or remove the name from the configuration"
     above = name.partition(".")[2]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import AsyncIterator, Collection
+from collections.abc import AsyncIterator, Mapping
 
 import pytest
 
@@ -44,7 +44,7 @@ class Route53Bench:
         self.started: list[Route53Provider] = []
         self.restart()
 
-    def restart(self, zone_ids: Collection[str] = (), profile: str | None = None) -> None:
+    def restart(self, zone_ids: Mapping[str, str] = {}, profile: str | None = None) -> None:
         """Replace the provider with one that remembers nothing."""
         credentials = AwsCredentials(self.aws.url, profile)
         unlimited = RateLimit(10_000, 1.0)

@@ -180,15 +180,21 @@ async def test_special_record_set_blocks_only_its_name(
 
 async def test_ambiguous_zone_is_refused_until_its_id_is_configured(bench: Route53Bench) -> None:
     private = bench.aws.add_zone(ZONE, private=True)
-    with pytest.raises(ProviderRefusal, match=rf"{private} \(private\).*route53-zone-ids"):
+    with pytest.raises(ProviderRefusal, match=rf"{private} \(private\).*route53-zones"):
         await bench.provider.read(ZONE, NAMES)
     bench.aws.denied = {"ListHostedZones"}
-    bench.restart([private])
+    bench.restart({ZONE: private})
     public = bench.aws.rrsets()
     await fence_of(bench).take(ZONE, TOKEN)
     await fail_over(bench, WITHDRAWN)
     assert (await bench.api.hosted_zone(ZONE)).is_private
     assert bench.aws.rrsets() == public
+
+
+async def test_id_of_another_zone_is_refused(bench: Route53Bench) -> None:
+    bench.restart({ZONE: bench.aws.add_zone("example.net")})
+    with pytest.raises(ProviderRefusal, match=r"is example\.net, not example\.org"):
+        await bench.provider.find_zone(WWW)
 
 
 async def test_second_zone_of_the_same_name_does_not_stop_a_running_provider(
@@ -199,7 +205,7 @@ async def test_second_zone_of_the_same_name_does_not_stop_a_running_provider(
     await bench.api.zones.get(0.0)
     await fail_over(bench, WITHDRAWN)
     assert addresses(bench) == ["192.0.2.1"]
-    assert "route53-zone-ids" in caplog.text
+    assert "route53-zones" in caplog.text
 
 
 async def test_recreated_zone_is_found_at_the_second_attempt(bench: Route53Bench) -> None:
@@ -296,7 +302,7 @@ async def test_no_call_is_made_before_retry_after(bench: Route53Bench) -> None:
 )
 async def test_missing_permission_is_named(bench: Route53Bench, action: str) -> None:
     bench.aws.denied = {action}
-    bench.restart([bench.zone_id] if action == "GetHostedZone" else [])
+    bench.restart({ZONE: bench.zone_id} if action == "GetHostedZone" else {})
     with pytest.raises(ProviderRefusal, match=f"must allow route53:{action} on"):
         await bench.provider.rehearse(ZONE, NAMES)
 

@@ -313,6 +313,8 @@ def _provider(config: Config) -> str:
         return f"cloudflare at {config.cloudflare.url}"
     if config.powerdns:
         return f"powerdns at {config.powerdns.url}"
+    if config.route53:
+        return f"route53 at {config.route53.url}"
     if config.autodns:
         autodns = config.autodns
         return f"autodns, user {autodns.username} in context {autodns.context} at {autodns.url}"

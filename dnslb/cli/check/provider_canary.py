@@ -76,6 +76,8 @@ class CanaryTest:
         self._stands = False
         # Whether the outcome of the last write is unknown.
         self._unsure = False
+        # Whether the TXT record of the condition probe may exist.
+        self._has_text = False
         self._is_zone_served = False
         self._why_left = "it was interrupted"
         self._work = trio.CancelScope()
@@ -177,6 +179,7 @@ class CanaryTest:
         nursery.start_soon(self._query_servers, began_mono, asked)
         await self._wait_readable(began_mono)
         await self._try_fence()
+        await self._try_condition()
         await asked.wait()
         took_s = await self._delete()
         self._record_result("delete_seconds", took_s, f"deleted in {_ms(took_s)}")
@@ -256,6 +259,21 @@ class CanaryTest:
                 "accepted, so a former leader could overwrite DNS changes",
                 "error",
             )
+
+    async def _try_condition(self) -> None:
+        """Report whether the service itself would refuse the write of a former leader."""
+        probe = self._publication.condition_probe
+        if probe is None:
+            return
+        self._has_text = True
+        try:
+            verdict, sentence = await probe.run(self._zone, self._name)
+        except ProviderError as error:
+            sentence = f"cannot tell whether the service refuses a former leader's write: {error}"
+            self._record_result("condition", "unknown", sentence, "error")
+        else:
+            level: Level = "ok" if verdict == "holds" else "warning"
+            self._record_result("condition", verdict, sentence, level)
 
     async def _query_servers(self, began_mono: float, asked: trio.Event) -> None:
         self.measured["served"] = []
@@ -383,10 +401,11 @@ class CanaryTest:
         cancelled.
         """
         attempt = 0
-        while self._stands or self._taken is not None:
+        while self._stands or self._has_text or self._taken is not None:
             try:
                 if self._stands:
                     await self._remove()
+                await self._remove_text()
                 await self._remove_own_marker()
             except ProviderError as error:
                 self._why_left = str(error)
@@ -407,6 +426,12 @@ class CanaryTest:
             if held is not None and held.owner_id == self._config.owner_id:
                 self._token = held
         await self._delete()
+
+    async def _remove_text(self) -> None:
+        probe = self._publication.condition_probe
+        if probe is not None and self._has_text:
+            await probe.clean(self._zone, self._name)
+            self._has_text = False
 
     async def _remove_own_marker(self) -> None:
         fence = self._publication.fence
@@ -431,6 +456,13 @@ class CanaryTest:
                 f"the test record could not be removed ({self._why_left}), so {self._key} "
                 f"{ADDRESS} may be left in {self._zone}: remove it by hand",
             )
+        if self._has_text:
+            self.measured["left"] = self._name
+            self._report(
+                "error",
+                f"the cleanup failed ({self._why_left}), so a TXT record that starts with 'dnslb "
+                f"canary' may be left at {self._name}: remove it by hand",
+            )
         if self._taken is not None:
             self._report(
                 "error",
@@ -438,7 +470,7 @@ class CanaryTest:
                 f"{self._zone}. A running dnslb replaces it automatically. To remove it "
                 f"yourself, run 'dnslb fence reset {self._zone} --config FILE'",
             )
-        if not self._stands and self._taken is None:
+        if not self._stands and not self._has_text and self._taken is None:
             self._report("ok", "the canary was cleaned up")
 
     # -------------------------------------------------------------------------------- telling

@@ -21,6 +21,7 @@ from dnslb.ports import PreparedWrite
 from dnslb.providers import http_api
 from dnslb.providers.call_budget import urgent_calls
 from dnslb.providers.hosted.api import HostedApi
+from dnslb.providers.hosted.condition_probe import BatchConditionProbe
 from dnslb.providers.hosted.session import HostedService, HostedSession
 from dnslb.providers.service import MarkerWrite, PendingEdits, ServiceProvider, ZoneWrite
 from dnslb.providers.suspend import check_not_suspended
@@ -63,6 +64,7 @@ class HostedProvider(ServiceProvider):
             call_limits=CallLimits((limit,)),
         )
         self.hosted = HostedService(api)
+        self.condition_probe = BatchConditionProbe(api)
         self._turns = trio.CapacityLimiter(WRITES_AT_ONCE)
         super().__init__(self.hosted, owner_id, capabilities, clock=clock)
 

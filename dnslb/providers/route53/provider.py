@@ -71,7 +71,7 @@ def _needs(action: str, resource: str) -> dict[int, str]:
 class Route53Api:
     """Implements `dnslb.providers.hosted.api.HostedApi` for Route 53.
 
-    ``zone_ids`` are the only hosted zones to use; if empty, all zones of the account are used.
+    ``zone_ids`` has the id of each hosted zone to use, by name; if empty, all zones are used.
     Raises `ConfigError` for an invalid URL.
     """
 
@@ -84,7 +84,7 @@ class Route53Api:
         self,
         url: str,
         credentials: AwsCredentials,
-        zone_ids: Collection[str] = (),
+        zone_ids: Mapping[str, str] = {},
         *,
         dump: Dump | None = None,
         limit: RateLimit = LIMIT,
@@ -143,15 +143,20 @@ class Route53Api:
                 raise self._http.invalid_response(what, "the listing repeats a page")
             queries.append(following)
 
+    async def _look_up(self, zone: str, zone_id: str) -> HostedZone:
+        advice = _needs("GetHostedZone", f"on hostedzone/{zone_id}")
+        advice[404] = "check its id in route53-zones, and the AWS account of the credentials"
+        found = await self._get(f"/{zone_id}", f"looking up {zone}", advice, codec.parse_zone)
+        if found.name != zone:
+            raise ProviderRefusal(
+                f"The hosted zone {zone_id} is {found.name}, not {zone}: correct route53-zones."
+            )
+        return found
+
     async def _list_zones(self) -> Mapping[str, Sequence[HostedZone]]:
-        listed = []
-        for zone_id in dict.fromkeys(self._zone_ids):
-            advice = _needs("GetHostedZone", f"on hostedzone/{zone_id}")
-            advice[404] = "check route53-zone-ids, and that the credentials belong to its account"
-            what = f"looking up the hosted zone {zone_id}"
-            listed.append(await self._get(f"/{zone_id}", what, advice, codec.parse_zone))
+        listed = [await self._look_up(name, zone_id) for name, zone_id in self._zone_ids.items()]
         if not self._zone_ids:
-            advice = _needs("ListHostedZones", "on all resources, unless route53-zone-ids is set")
+            advice = _needs("ListHostedZones", "on all resources, unless route53-zones is set")
             listed, _, _ = await self._pages("", "listing the zones", advice, codec.parse_zones)
         zones: dict[str, list[HostedZone]] = {}
         for one in listed:
@@ -264,8 +269,8 @@ class Route53Api:
 def _ambiguity(zones: Sequence[HostedZone]) -> str:
     listed = ", ".join(f"{one.id} ({'private' if one.is_private else 'public'})" for one in zones)
     return (
-        f"Route 53 has several hosted zones named {zones[0].name}: {listed}. List only the one to "
-        "update in route53-zone-ids."
+        f"Route 53 has several hosted zones named {zones[0].name}: {listed}. Set the id of the one "
+        "to update in route53-zones."
     )
 
 
