@@ -466,8 +466,8 @@ class Flag(Generic[T]):
     toml_key: str | None = None
     """The TOML key if it differs from the name, or "" if the setting is not allowed in a file."""
     for_provider: bool = False
-    """Whether each provider table has its own value, although the setting is not specific to a
-    provider type.
+    """Whether each [provider.NAME] table sets this flag separately, even though the flag applies to
+    every type of provider.
     """
     field_name: str = field(default="", init=False)
     owner: type = field(default=object, init=False)

@@ -41,7 +41,7 @@ from dnslb.model.loadbalancer import ANY_ADDRESS, LoadBalancer
 from dnslb.net import file_access
 
 _CLOCK_DRIFT = 0.1  # the clock drift between members that safety.md assumes
-_RETRY_JITTER = 1.2  # As in client-go, a retry may take this multiple of its period.
+_RETRY_JITTER = 1.2  # As in client-go, jitter may stretch a retry period by this factor.
 _KEEP_ALIVE_S = 30.0  # a health agent sends a report at least this often
 _SOCKET_PATH_BYTES_MAX = 107  # The longest path of a Unix socket; see unix(7).
 

@@ -625,8 +625,8 @@ def make_store_source(
         agents=agents,
         clock=clock,
         alerts=alerts,
-        # Monitors that are left out of the list in etcd need no warning if agents can connect to
-        # dnslb directly, because such agents get the full list.
+        # The monitor list in etcd cannot express every monitor. That deserves a warning, unless
+        # agents can connect to dnslb directly and get the full list from there.
         left_out="warning" if config.healthd is None else "info",
         login=Login(
             etcd.user,
