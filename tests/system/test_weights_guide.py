@@ -1,0 +1,210 @@
+"""Runs the snippets of the weights and geo guide, with local addresses and paths and no delays."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Callable, Iterator
+from ipaddress import IPv4Network
+from pathlib import Path
+
+import dns.edns
+import dns.message
+import dns.query
+import dns.rcode
+import dns.rdatatype
+import pytest
+
+from tests.patience import PATIENCE_S, looks
+from tests.system import daemons, geoip
+from tests.system.named import HEAD, KEY, StartNamed, key_statement, named
+from tests.system.pdns import KEY as API_KEY, Pdns, rrset, start_pdns
+from tests.system.ports import HOST
+from tests.system.stage import Stage
+from tests.system.test_guides import blocks
+
+__all__ = ["named"]
+
+GUIDE = "docs/guides/weights-and-geo.md"
+(POOLS,) = blocks(GUIDE, "toml")
+LUA_SETTINGS, GEOIP_SETTINGS = blocks(GUIDE, "ini")
+BY_WEIGHT, BY_NETWORK, BY_CONTINENT, VIEW_RECORDS = blocks(GUIDE, "dns")
+(VIEWS,) = blocks(GUIDE, "text")
+ZONE, WWW = "example.org", "www.example.org"
+FRA, IAD = "192.0.2.1", "198.51.100.1"
+StartPdns = Callable[..., Pdns]
+
+
+class Pools(Stage):
+    """The daemon with the guide's pools, whose checks go to two web servers on loopback."""
+
+    def configure(self) -> None:
+        super().configure()
+        pools = POOLS.replace("endpoints =", "up-after = 0\nendpoints =")
+        for address, server in zip((FRA, IAD), self.endpoints, strict=True):
+            local = f'"http://{HOST}:{server.port}/healthz", address = "{address}"'
+            pools = pools.replace(f'"http://{address}/healthz"', local)
+        self.config.write_text(self.config.read_text().partition("[lb.")[0] + pools)
+
+    def run_with(self, publisher: str) -> None:
+        """Start the daemon with these provider settings, and wait until both pools exist."""
+        self.publisher = f'owner-id = "tests"\n{publisher}'
+        self.configure()
+        # After a clean stop, the second run need not wait for a predecessor's write.
+        self.start()
+        assert self.stop() == 0
+        self.start()
+        self.wait_published(FRA, IAD)
+
+    def fail_fra(self) -> None:
+        self.endpoints[0].down()
+        self.wait_published(IAD, IAD)
+
+    def wait_published(self, *addresses: str) -> None:
+        def published() -> list[object]:
+            return [self.json(f"why/{one}.pool.{ZONE}")["published"] for one in ("fra", "iad")]
+
+        self.wait(lambda: published() == [[address] for address in addresses])
+
+
+@pytest.fixture
+def pools(tmp_path: Path) -> Iterator[Pools]:
+    stage = Pools(tmp_path)
+    yield stage
+    stage.close()
+
+
+def resolve(port: int, *, source: str = HOST, subnet: str = "", name: str = WWW) -> str:
+    """Return the only address of ``name``, following a CNAME as a resolver would."""
+    options = [dns.edns.ECSOption.from_text(subnet)] if subnet else None
+    query = dns.message.make_query(name, "A", use_edns=0, options=options)
+    response = dns.query.udp(query, HOST, PATIENCE_S, port, source)
+    (record,) = response.answer[-1]
+    if record.rdtype == dns.rdatatype.CNAME:
+        return resolve(port, source=source, subnet=subnet, name=record.to_text())
+    return record.to_text()
+
+
+# ------------------------------------------------------------------------------------ PowerDNS
+
+
+@pytest.fixture
+def powerdns(tmp_path: Path) -> Iterator[StartPdns]:
+    """Start PowerDNS with the guide's settings and one of its LUA records."""
+    started: list[Pdns] = []
+
+    def start(record: str, *settings: str) -> Pdns:
+        started.append(start_pdns(tmp_path / "pdns", LUA_SETTINGS, *settings))
+        name, ttl, _, rtype, content = record.strip().split(None, 4)
+        started[0].add(ZONE, rrset(f"{name}.{ZONE}", rtype, content, ttl=int(ttl)))
+        return started[0]
+
+    yield start
+    for server in started:
+        server.stop()
+
+
+def powerdns_provider(server: Pdns) -> str:
+    return f'provider = "powerdns"\npowerdns-url = "{server.url}"\npowerdns-key = "{API_KEY}"\n'
+
+
+@pytest.mark.long
+def test_powerdns_splits_answers_by_weight_until_a_pool_fails(
+    pools: Pools, powerdns: StartPdns
+) -> None:
+    server = powerdns(BY_WEIGHT)
+    pools.run_with(powerdns_provider(server))
+    counts = Counter(resolve(server.port) for _ in range(400))
+    # The mean is 300 and the standard deviation 8.7, so chance fails this once in 10**11 runs.
+    assert 240 < counts[FRA] < 360
+    assert counts[FRA] + counts[IAD] == 400
+    pools.fail_fra()
+    assert {resolve(server.port) for _ in range(50)} == {IAD}
+
+
+@pytest.mark.long
+def test_powerdns_steers_by_network_and_a_site_can_be_drained(
+    pools: Pools, powerdns: StartPdns
+) -> None:
+    server = powerdns(BY_NETWORK)
+    pools.run_with(powerdns_provider(server))
+    subnets = ("10.1.2.0/24", "10.2.2.0/24")
+    assert [resolve(server.port, subnet=one) for one in subnets] == [FRA, IAD]
+    assert pools.ctl("drain", "site:fra", "--reason", "maintenance").returncode == 0
+    assert [resolve(server.port, subnet=one) for one in subnets] == [IAD, IAD]
+
+
+@pytest.mark.long
+def test_powerdns_steers_by_continent_until_a_pool_fails(
+    pools: Pools, powerdns: StartPdns, tmp_path: Path
+) -> None:
+    if not any(Path("/usr/lib").glob("*/pdns/libgeoipbackend.so")):
+        pytest.skip("pdns-backend-geoip is not installed")
+    europe, elsewhere = "203.0.113.0/24", "198.18.0.0/24"
+    (tmp_path / "GeoLite2-City.mmdb").write_bytes(geoip.database(IPv4Network(europe), "EU"))
+    server = powerdns(BY_CONTINENT, GEOIP_SETTINGS.replace("/var/lib/GeoIP", str(tmp_path)))
+    pools.run_with(powerdns_provider(server))
+    assert [resolve(server.port, subnet=one) for one in (europe, elsewhere)] == [FRA, IAD]
+    pools.fail_fra()
+    assert [resolve(server.port, subnet=one) for one in (europe, elsewhere)] == [IAD, IAD]
+
+
+@pytest.mark.long
+def test_bind_secondary_returns_an_empty_answer_for_a_lua_record(
+    powerdns: StartPdns, named: StartNamed
+) -> None:
+    primary, secondary = powerdns(BY_WEIGHT), named()
+    primary.change(ZONE, *(rrset(f"{one}.pool.{ZONE}", "A", FRA) for one in ("fra", "iad")))
+    with (secondary.directory / "named.conf").open("a") as conf:
+        source = f"primaries port {primary.port} {{ {HOST}; }};"
+        print(f'zone "{ZONE}" {{ type secondary; {source} }};', file=conf)
+    secondary.rndc("reconfig")
+    query = dns.message.make_query(WWW, "A")
+    for in_time in looks():
+        response = dns.query.udp(query, HOST, PATIENCE_S, secondary.port)
+        if response.rcode() == dns.rcode.NOERROR:
+            break
+        assert in_time, secondary.log
+    assert response.answer == []
+    assert resolve(secondary.port, name=f"fra.pool.{ZONE}") == resolve(primary.port) == FRA
+
+
+@pytest.mark.long
+def test_steering_name_in_the_configuration_is_refused(tmp_path: Path, powerdns: StartPdns) -> None:
+    server = powerdns(BY_WEIGHT)
+    stage = Stage(tmp_path, publisher=f'owner-id = "tests"\n{powerdns_provider(server)}')
+    try:
+        done = daemons.run("check", "provider", "-cfg", str(stage.config))
+    finally:
+        stage.close()
+    assert done.returncode == 1
+    assert f"{WWW} has the PowerDNS record LUA" in " ".join(done.stdout.split())
+
+
+# ---------------------------------------------------------------------------------------- BIND
+
+
+@pytest.mark.parametrize(
+    "fra_network",
+    ["127.1.0.0/16", pytest.param("127.0.0.0/15", marks=pytest.mark.long)],
+    ids=["dnslb in the second view", "dnslb in the first view"],
+)
+def test_bind_views_steer_by_network_until_a_pool_fails(
+    pools: Pools, named: StartNamed, fra_network: str
+) -> None:
+    server = named()
+    home, head = server.directory, re.sub(r"\bns1\b", "ns", HEAD)
+    (home / f"pool.{ZONE}.db").write_text(head)
+    for view in ("fra", "iad"):
+        (home / f"{ZONE}.{view}.db").write_text(head + VIEW_RECORDS.replace("fra", view))
+    with (home / "named.conf").open("a") as conf:
+        conf.write(VIEWS.replace("10.1.0.0/16", fra_network).replace("/var/lib/bind", str(home)))
+    server.rndc("reconfig")
+    (key := home / "dnslb.key").write_text(key_statement(KEY))
+    key.chmod(0o600)
+    address = f"{HOST}:{server.port}"
+    pools.run_with(f'provider = "bind"\nbind-server = "{address}"\nbind-key-file = "{key}"\n')
+    resolvers = ("127.1.0.53", "127.2.0.53")
+    assert [resolve(server.port, source=one) for one in resolvers] == [FRA, IAD]
+    pools.fail_fra()
+    assert [resolve(server.port, source=one) for one in resolvers] == [IAD, IAD]
