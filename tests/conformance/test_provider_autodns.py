@@ -10,7 +10,7 @@ import trio
 
 from dnslb.model.lease import FencingToken
 from dnslb.model.records import RRset, RRsetKey
-from tests.conformance.cname import CnameSuite
+from tests.conformance.cname import KEY, CnameSuite, read_cnames
 from tests.conformance.fence import FenceBench, FenceSuite
 from tests.conformance.provider import (
     ALIAS_TARGET,
@@ -69,6 +69,13 @@ class TestAutoDnsProvider(ProviderSuite, FenceSuite, CnameSuite):
     async def mark(self, bench: FenceBench, token: FencingToken) -> None:
         assert isinstance(bench, AutoDnsBench)
         bench.api.zones.records(ZONE).append(marker_record(token))
+
+    async def test_free_text_line_of_any_type_blocks_a_cname(self, bench: AutoDnsBench) -> None:
+        lines = ['new IN TXT "text"', 'www IN TXT "harmless beside addresses"']
+        bench.api.zones.by_key[ZONE, "a.ns14.net"]["freeText"] = lines
+        blockers = (await read_cnames(bench.provider, NEW)).blockers
+        assert set(blockers) == {KEY}
+        assert lines[0] in blockers[KEY].cause
 
     @pytest.fixture(autouse=True)
     def mock_time(self, request: pytest.FixtureRequest) -> None:

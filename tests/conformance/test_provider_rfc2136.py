@@ -22,8 +22,10 @@ from tests.conformance.provider import (
     ZONE,
     ProviderSuite,
 )
+from tests.system.knot import Knot, StartKnot, knot
 from tests.system.named import CNAME_POLICY, KEY, POLICY, Named, NamedZone, StartNamed
 
+__all__ = ["knot"]
 RECORDS = f"""\
 www 60 A 192.0.2.1
 www 60 A 192.0.2.2
@@ -41,13 +43,14 @@ INLINE = POLICY + " dnssec-policy default; inline-signing yes;"
 
 
 class BindBench:
-    def __init__(self, named: Named, provider: FencedProvider) -> None:
+    def __init__(self, named: Named | Knot, provider: FencedProvider) -> None:
         self.named = named
         self.provider = provider
 
     async def edit(self, key: RRsetKey, rrset: RRset | None) -> None:
         def edit(update: dns.update.UpdateMessage) -> None:
-            update.delete(f"{key.name}.", key.rtype)
+            if rrset is None or key.rtype != "CNAME":  # Knot would ignore the new CNAME.
+                update.delete(f"{key.name}.", key.rtype)
             if rrset is not None:
                 update.add(f"{key.name}.", rrset.ttl, key.rtype, *rrset.values)
 
@@ -108,6 +111,20 @@ class TestRfc2136CnamesInSignedZone(TestRfc2136Cnames):
 @pytest.mark.long
 class TestRfc2136CnamesInInlineSignedZone(TestRfc2136Cnames):
     options = CNAME_POLICY + " dnssec-policy default; inline-signing yes;"
+
+
+@pytest.mark.long
+class TestRfc2136CnamesInZoneSignedByKnot(CnameSuite):
+    coexists = False
+
+    @pytest.fixture
+    async def bench(self, knot: StartKnot) -> AsyncIterator[BindBench]:
+        server = knot(ZONE, RECORDS)
+        provider = Rfc2136Provider(server.address, KEY, TOKEN.owner_id)
+        assert provider.fence is not None
+        await provider.fence.take(ZONE, TOKEN)
+        yield BindBench(server, provider)
+        await provider.aclose()
 
 
 class TestRfc2136ProviderWithoutOwnership(BindSuite):

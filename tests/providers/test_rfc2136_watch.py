@@ -156,6 +156,19 @@ async def test_unreachable_server_is_reported_as_outage_not_as_zone_change(
 
 
 @pytest.mark.usefixtures("quick")
+async def test_external_change_is_reported_if_every_name_is_a_cname(named: StartNamed) -> None:
+    server, news = named(NamedZone(ZONE, "www CNAME a.cdn.example.\n")), News()
+    async with provider_on(server, takes=TOKEN) as provider, trio.open_nursery() as nursery:
+        nursery.start_soon(provider.watch, news)
+        await news.several_rounds()
+        await provider.read(ZONE, frozenset({WWW}), configured=frozenset({RRsetKey(WWW, "CNAME")}))
+        assert await news.several_rounds() == []
+        await change(server, lambda update: update.add("www", 60, "CNAME", "theirs.example."))
+        assert await news.several_rounds() == [ZONE]
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.usefixtures("quick")
 async def test_what_others_change_after_the_marker_was_taken_is_read(named: StartNamed) -> None:
     server, news = named(NamedZone(ZONE, "www A 192.0.2.1\n")), News()
     async with provider_on(server, clock=StillClock()) as provider, trio.open_nursery() as nursery:

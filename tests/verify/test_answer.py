@@ -39,6 +39,12 @@ def test_addresses_are_returned_in_canonical_form_with_ttl() -> None:
     )
 
 
+def test_cname_query_yields_the_canonical_target() -> None:
+    found = answered(f"{NAME}. 60 IN CNAME A.Cdn.Example.", rtype="CNAME")
+    assert found == Records(("a.cdn.example.",), 60)
+    assert answered(f"{NAME}. 60 IN A 192.0.2.1", rtype="CNAME") == Records()
+
+
 @pytest.mark.parametrize("rcode", ["NOERROR", "NXDOMAIN"])
 def test_nxdomain_and_nodata_yield_empty_records(rcode: str) -> None:
     assert answered(rcode=rcode) == Records()

@@ -6,6 +6,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from dnslb.model.records import RRsetKey
 from dnslb.net.clock import FakeClock
 from dnslb.net.dns.wire import DnsResponse
 from dnslb.verify.delegation import DELEGATED, EVERY_S, FIRST_S, SIGNATURES, DelegationChecker
@@ -37,6 +38,7 @@ class World:
         self.servers = (OURS,)
         self.asked: list[str] = []
         self.board = Board()
+        self.published = Records(key().name)
 
     async def find(self, zone: str) -> tuple[NameServer, ...]:
         await trio.lowlevel.checkpoint()
@@ -67,7 +69,7 @@ def world(nursery: trio.Nursery) -> World:
     made = World(f"{ZONE}. 60 IN NS ns1.elsewhere.test.")
     outside = DelegationChecker(
         made.find,
-        Records(key().name),
+        made.published,
         made.board,  # type: ignore[arg-type]
         FakeClock(),
         ask=made.ask,
@@ -108,6 +110,17 @@ async def test_legitimate_other_name_servers_raise_no_alert(
     await trio.sleep(FIRST_S + 1)
     assert world.board.rows == {}
     assert (world.asked == []) == (why == "loopback"), "nothing leaves a machine that is alone"
+
+
+@pytest.mark.parametrize(("resolved", "is_told"), [("10.0.0.9", False), ("10.9.9.9", True)])
+async def test_cname_counts_as_served_if_the_resolver_returns_the_addresses_of_its_target(
+    world: World, autojump_clock: MockClock, resolved: str, is_told: bool
+) -> None:
+    name = key().name
+    world.published.known[name] = {RRsetKey(name, "CNAME"): ("a.cdn.example.",)}
+    world.resolved = (resolved,)
+    await trio.sleep(FIRST_S + 1)
+    assert ((DELEGATED, ZONE) in world.board.rows) == is_told
 
 
 @pytest.mark.parametrize(
