@@ -1,0 +1,287 @@
+"""A validating resolver never gets an empty or bogus answer while dnslb switches a signed CNAME.
+
+Everything runs in a private network namespace. Unbound is also the daemon's system resolver, with
+which it looks up the targets. Run with ``-s`` to see the number of queries.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import subprocess
+import threading
+from collections import Counter
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from itertools import pairwise
+from pathlib import Path
+from typing import NamedTuple
+
+import dns.flags
+import dns.message
+import dns.query
+import dns.rcode
+import dns.rdatatype
+import dns.update
+import pytest
+
+from tests.patience import PATIENCE_S, looks
+from tests.system import daemons
+from tests.system.knot import Knot, StartKnot, knot
+from tests.system.named import CNAME_POLICY, KEY, NamedZone, StartNamed, key_statement, named
+from tests.system.network import MakeNetwork, Place, network
+from tests.system.pdns import KEY as API_KEY, rrset, start_pdns
+from tests.system.ports import HOST, free_port
+from tests.system.stage import CLI, Endpoint, Stage
+from tests.system.unbound import validating_unbound
+
+__all__ = ["knot", "named", "network"]
+pytestmark = pytest.mark.long
+
+SWITCHES = 100
+ZONE, WWW = "example.org", "www.example.org."
+TARGETS = ("a.cdn.example.org.", "b.cdn.example.org.")
+
+
+class SignedZone(NamedTuple):
+    """A running name server, and the provider settings with which dnslb writes to it."""
+
+    port: int
+    provider: str
+
+
+@pytest.fixture
+def host(network: MakeNetwork) -> Iterator[Place]:
+    """Move the test, and the threads and processes that it starts, into a private network."""
+    free_port()  # Reserve this process's block of ports in the network that all tests share.
+    place = network("host").places["host"]
+    with place.inside():
+        yield place
+
+
+def records(host: Place) -> str:
+    return f"{WWW} CNAME {TARGETS[0]}\n" + "".join(f"{one} A {host.address}\n" for one in TARGETS)
+
+
+def by_updates(port: int, key_directory: Path | None) -> SignedZone:
+    """Return the settings for dynamic updates, which are unsigned without ``key_directory``."""
+    provider = f'provider = "bind"\nbind-server = "{HOST}:{port}"\n'
+    if key_directory is not None:
+        (key := key_directory / "tsig.key").write_text(key_statement(KEY))
+        key.chmod(0o600)
+        provider += f'bind-key-file = "{key}"\n'
+    return SignedZone(port, provider)
+
+
+@pytest.fixture(params=["bind", "bind-inline-signing", "knot", "powerdns", "powerdns-rfc2136"])
+def signed_zone(
+    request: pytest.FixtureRequest, host: Place, named: StartNamed, knot: StartKnot, tmp_path: Path
+) -> Iterator[SignedZone]:
+    if request.param == "knot":
+        yield by_updates(knot(ZONE, records(host)).port, tmp_path)
+    elif request.param.startswith("bind"):
+        inline = "inline-signing yes;" if request.param == "bind-inline-signing" else ""
+        options = f"{CNAME_POLICY} dnssec-policy default; {inline}"
+        yield by_updates(named(NamedZone(ZONE, records(host), options)).port, tmp_path)
+    else:
+        server = start_pdns(tmp_path / "pdns", "dnsupdate=yes")
+        try:
+            lines = (line.split() for line in records(host).splitlines())
+            rrsets = [rrset(name[:-1], rtype, value) for name, rtype, value in lines]
+            server.add(ZONE, *rrsets, dnssec=True, api_rectify=True)
+            api = f'provider = "powerdns"\npowerdns-url = "{server.url}"\n'
+            api += f'powerdns-key = "{API_KEY}"\n'
+            is_api = request.param == "powerdns"
+            yield SignedZone(server.port, api) if is_api else by_updates(server.port, None)
+        finally:
+            server.stop()
+
+
+def trust_anchors(port: int) -> list[str]:
+    """Wait until the server has signed the names under test, and return the zone's keys."""
+
+    def answer(name: str, rtype: str) -> dict[int, list[str]]:
+        query = dns.message.make_query(name, rtype, want_dnssec=True)
+        rrsets = dns.query.tcp(query, HOST, PATIENCE_S, port).answer
+        return {one.rdtype: [record.to_text() for record in one] for one in rrsets}
+
+    questions = [(ZONE, "DNSKEY"), (WWW, "CNAME"), *((target, "A") for target in TARGETS)]
+    for in_time in looks():
+        if all(dns.rdatatype.RRSIG in answer(*question) for question in questions):
+            break
+        assert in_time, "the zone was not signed"
+    return answer(ZONE, "DNSKEY")[dns.rdatatype.DNSKEY]
+
+
+def resolve() -> str:
+    """Query Unbound for www; return the CNAME's target, or else what is wrong with the answer."""
+    response = dns.query.udp(dns.message.make_query(WWW, "A", want_dnssec=True), HOST, PATIENCE_S)
+    found = {rrset.rdtype: rrset for rrset in response.answer}
+    if response.rcode() != dns.rcode.NOERROR:
+        return dns.rcode.to_text(response.rcode())
+    if dns.rdatatype.CNAME not in found or dns.rdatatype.A not in found:
+        return "empty"
+    return found[dns.rdatatype.CNAME][0].to_text() if response.flags & dns.flags.AD else "insecure"
+
+
+@contextlib.contextmanager
+def continuous_queries() -> Iterator[list[str]]:
+    """Call `resolve` in a thread without a pause, and collect its results."""
+    results, done = [resolve()], threading.Event()
+
+    def run() -> None:
+        while not done.is_set():
+            results.append(resolve())
+
+    with ThreadPoolExecutor(1) as pool:
+        running = pool.submit(run)
+        try:
+            yield results
+        finally:
+            done.set()
+        running.result()
+
+
+class CnameDaemon(Stage):
+    """The daemon with www as a CNAME load balancer, and with Unbound as its system resolver."""
+
+    def __init__(self, directory: Path, host: Place, zone: SignedZone) -> None:
+        verify = f'verify-servers = "{HOST}:{zone.port}"\n'
+        super().__init__(directory, 0, f'owner-id = "tests"\n{zone.provider}{verify}')
+        self.endpoints = [Endpoint(host) for _ in TARGETS]
+        ports = zip(TARGETS, (endpoint.port for endpoint in self.endpoints), strict=True)
+        urls = ", ".join(f'"http://{target[:-1]}:{port}/"' for target, port in ports)
+        self.config.write_text(
+            self.config.read_text().partition("[lb.")[0]
+            + f'[lb."{WWW[:-1]}"]\nrecord = "CNAME"\nendpoints = [{urls}]\n'
+            + "interval = 0.1\ntimeout = 10\nup-after = 0\n"
+        )
+
+    @contextlib.contextmanager
+    def running(self) -> Iterator[None]:
+        (resolv_conf := self.directory / "resolv.conf").write_text(f"nameserver {HOST}\n")
+        script = f'mount --bind {resolv_conf} /etc/resolv.conf && exec "$@"'
+        command = ["unshare", "--mount", "sh", "-c", script, "sh", *CLI, "-cfg", str(self.config)]
+        with (self.directory / "log").open("wb") as log:
+            process = subprocess.Popen(command, stderr=log)
+        try:
+            self.wait(self._answers)
+            yield
+        finally:
+            process.kill()
+            process.wait()
+            self.close()
+
+    def is_settled(self) -> bool:
+        """Return whether both targets are up, and every name server has the last change."""
+        why = self.json(f"why/{WWW[:-1]}")
+        is_verified = all(change["state"] == "published" for change in why["changes"][:1])
+        return is_verified and all(one["state"] == "up" for one in why["endpoints"])
+
+
+def test_no_empty_or_bogus_answer_during_100_failovers(
+    signed_zone: SignedZone, host: Place, tmp_path: Path
+) -> None:
+    daemon, port = CnameDaemon(tmp_path, host, signed_zone), signed_zone.port
+    with (
+        validating_unbound(tmp_path, ZONE, port, trust_anchors(port)),
+        continuous_queries() as results,
+        daemon.running(),
+    ):
+        for switch in range(SWITCHES):
+            daemon.wait(daemon.is_settled)
+            failing = daemon.endpoints[switch % 2]
+            failing.down()
+            daemon.wait(lambda old=TARGETS[switch % 2]: results[-1] != old)
+            failing.up()
+            assert set(results) == set(TARGETS), Counter(results)
+        daemon.wait(daemon.is_settled)
+    changes = sum(old != new for old, new in pairwise(results))
+    print(f"\n{len(results)} queries, {changes} changes: {dict(Counter(results))}")
+    assert set(results) == set(TARGETS), Counter(results)
+    assert changes == SWITCHES
+
+
+def test_record_that_displaces_the_cname_is_reported_and_blocks_only_that_name(
+    host: Place, knot: StartKnot, tmp_path: Path
+) -> None:
+    server = knot(ZONE, records(host))
+    daemon = CnameDaemon(tmp_path, host, by_updates(server.port, tmp_path))
+    urls = [f"http://{host.address}:{endpoint.port}/" for endpoint in daemon.endpoints]
+    apis = ", ".join(
+        f'{{ monitor = "{url}", address = "192.0.2.{i}" }}' for i, url in enumerate(urls)
+    )
+    with daemon.config.open("a") as config:
+        config.write(f'[lb."api.{ZONE}"]\nendpoints = [{apis}]\n')
+
+    def values(name: str) -> list[str]:
+        lines = (line.split() for line in server.records(ZONE))
+        return [one[4] for one in lines if one[0] == name and one[3] not in ("RRSIG", "NSEC")]
+
+    def check_provider() -> tuple[int, str]:
+        done = daemons.run("check", "provider", "-cfg", str(daemon.config), place=host)
+        return done.returncode, " ".join(done.stdout.split())
+
+    with (
+        validating_unbound(tmp_path, ZONE, server.port, trust_anchors(server.port)),
+        daemon.running(),
+    ):
+        daemon.wait(lambda: len(values(f"api.{ZONE}.")) == 2 and daemon.is_settled())
+        code, output = check_provider()
+        assert (code, f"CNAME {TARGETS[0]}" in output) == (0, True), output
+        server.change(ZONE, delete_then_add_text)
+        cause = f"{WWW[:-1]} has TXT records, and a CNAME must be alone at its name"
+        assert cause in daemon.wait_row("not-ready")["sentence"]
+        code, output = check_provider()
+        assert (code, cause in output) == (1, True), output
+        daemon.endpoints[0].down()
+        daemon.wait(lambda: values(f"api.{ZONE}.") == ["192.0.2.1"])
+        assert values(WWW) == ['"theirs"']
+        server.change(ZONE, lambda update: update.delete(WWW, "TXT"))
+        daemon.wait(lambda: resolve() == TARGETS[1])
+
+
+def delete_then_add_text(update: dns.update.UpdateMessage) -> None:
+    update.delete(WWW)
+    update.add(WWW, 60, "TXT", "theirs")
+
+
+# ----------------------------------------------- controls: the faults that the test above can see
+
+
+def delete(update: dns.update.UpdateMessage) -> None:
+    update.delete(WWW, "CNAME")
+
+
+def add(target: str) -> Callable[[dns.update.UpdateMessage], None]:
+    return lambda update: update.add(WWW, 60, "CNAME", target)
+
+
+@pytest.fixture
+def knot_behind_unbound(host: Place, knot: StartKnot, tmp_path: Path) -> Iterator[Knot]:
+    server = knot(ZONE, records(host))
+    with validating_unbound(tmp_path, ZONE, server.port, trust_anchors(server.port)):
+        assert resolve() == TARGETS[0]
+        yield server
+
+
+def test_resolver_cache_hides_no_gap(knot_behind_unbound: Knot) -> None:
+    for switch in range(SWITCHES):
+        knot_behind_unbound.change(ZONE, delete)
+        assert resolve() == "NXDOMAIN"
+        knot_behind_unbound.change(ZONE, add(TARGETS[switch % 2]))
+        assert resolve() == TARGETS[switch % 2]
+
+
+def test_knot_loses_a_signed_cname_that_one_update_deletes_and_adds(
+    knot_behind_unbound: Knot,
+) -> None:
+    knot_behind_unbound.change(ZONE, lambda update: (delete(update), add(TARGETS[1])(update)))
+    assert resolve() == "NXDOMAIN"
+
+
+def test_resolver_rejects_signatures_of_an_untrusted_key(
+    host: Place, knot: StartKnot, tmp_path: Path
+) -> None:
+    server, other = knot(ZONE, records(host)), knot(ZONE, records(host))
+    with validating_unbound(tmp_path, ZONE, server.port, trust_anchors(other.port)):
+        assert resolve() == "SERVFAIL"
