@@ -13,6 +13,7 @@ from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.decide.alerts.readiness import names_by_blocker
 from dnslb.decide.explanations import missing_zone_next_step
 from dnslb.errors import ProviderError
+from dnslb.model.cname import ADDRESS_RTYPES, CNAME, MANAGED_RTYPES
 from dnslb.model.failover_rrsets import failover_rrsets
 from dnslb.model.long_ttl import long_ttl
 from dnslb.model.proxying import proxy_blockers
@@ -124,7 +125,7 @@ class ReadOnlyProviderCheck:
                 self._tell(ProviderFinding("error", name, f"cannot fail over: {blocker}"))
         names = [name for name in names if name not in blocked]
         for name in names:
-            self._tell(_existing_records_finding(reading, name))
+            self._tell(_existing_records_finding(reading, name, self._is_cname(name)))
             self._report_long_ttl(reading, name)
         if self._publication.fence is not None:
             self._tell(
@@ -146,8 +147,12 @@ class ReadOnlyProviderCheck:
         else:
             self._tell(ProviderFinding("ok", zone, sentence))
 
+    def _is_cname(self, name: str) -> bool:
+        return RRsetKey(name, CNAME) in self._rrsets.get(name, ())
+
     def _report_long_ttl(self, reading: ZoneReading, name: str) -> None:
-        rrsets = (reading.rrsets.get(RRsetKey(name, rtype)) for rtype in ("A", "AAAA"))
+        rtypes = (CNAME,) if self._is_cname(name) else ADDRESS_RTYPES
+        rrsets = (reading.rrsets.get(RRsetKey(name, rtype)) for rtype in rtypes)
         ttl = max((rrset.ttl for rrset in rrsets if rrset), default=0)
         if slow := long_ttl(name, self._policies[name], ttl, self._provider.capabilities.ttl_min):
             self._tell(ProviderFinding("info", name, slow.sentence.removeprefix(f"{name} ")))
@@ -216,8 +221,8 @@ def _write_untested_finding(zone: str, *, is_marked: bool) -> ProviderFinding:
     return ProviderFinding("warning", zone, sentence)
 
 
-def _existing_records_finding(reading: ZoneReading, name: str) -> ProviderFinding:
-    if (target := reading.cnames.get(name)) is not None:
+def _existing_records_finding(reading: ZoneReading, name: str, is_cname: bool) -> ProviderFinding:
+    if not is_cname and (target := reading.cnames.get(name)) is not None:
         sentence = (
             f"is a CNAME to {target} in {reading.zone}, so it cannot have "
             "address records; remove the CNAME, or remove the name from the "
@@ -232,11 +237,12 @@ def _existing_records_finding(reading: ZoneReading, name: str) -> ProviderFindin
             "then. Run 'dnslb plan' to see what would be lost, then 'dnslbctl approve'"
         )
         return ProviderFinding("warning", name, sentence)
-    found = [reading.rrsets.get(RRsetKey(name, rtype)) for rtype in ("A", "AAAA")]
+    found = [reading.rrsets.get(RRsetKey(name, rtype)) for rtype in MANAGED_RTYPES]
     shown = "; ".join(
         f"{rrset.key.rtype} {', '.join(rrset.values)} (TTL {rrset.ttl})" for rrset in found if rrset
     )
-    return ProviderFinding("ok", name, f"in {reading.zone}: {shown or 'no address records yet'}")
+    absent = "no CNAME record yet" if is_cname else "no address records yet"
+    return ProviderFinding("ok", name, f"in {reading.zone}: {shown or absent}")
 
 
 def _subject(names: Iterable[str]) -> str:
