@@ -505,10 +505,20 @@ _TABLES: dict[str, Iterable[str]] = {
 }
 
 
+_STEERING_KEYS = frozenset({"weight", "weights", "geo", "geoip", "region", "regions"})
+_STEERING_HINT = (
+    "; dnslb gives all clients the same records, but your name server can steer them by weight or "
+    "location: see docs/guides/weights-and-geo.md"
+)
+
+
 def unknown_key_hint(key: str, known: Iterable[str]) -> str:
-    """Return a hint for an unknown key: the table that it belongs in, a similar ``known`` key, or
-    "".
+    """Return a hint to append to the error for an unknown key, or "".
+
+    The hint names the table that the key belongs in, the guide for it, or a similar ``known`` key.
     """
+    if key.lower() in _STEERING_KEYS:
+        return _STEERING_HINT
     for table, keys in _TABLES.items():
         if key in keys:
             return f"; this key belongs in {table}"

@@ -1,0 +1,29 @@
+"""`dnslb check` points to the guide when a configuration asks for weights or geographic routing."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.system import daemons
+from tests.tidy import ROOT
+
+GUIDE = "docs/guides/weights-and-geo.md"
+
+
+@pytest.mark.parametrize("key", ["weight", "geo", "region"])
+def test_steering_key_is_an_error_that_names_the_guide(tmp_path: Path, key: str) -> None:
+    (config := tmp_path / "dnslb.toml").write_text(f"""\
+election = "singleton"
+{key} = 1
+[lb."a.example.org"]
+endpoints = [{{ address = "127.0.0.1", {key} = 3 }}]
+[lb."b.example.org"]
+endpoints = ["127.0.0.1"]
+{key} = {{ eu = 1 }}
+""")
+    done = daemons.run("check", "--offline", "--config", str(config))
+    assert done.returncode == 1
+    assert (done.stdout + done.stderr).count(GUIDE) == 3, done
+    assert (ROOT / GUIDE).exists()
