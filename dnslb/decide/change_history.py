@@ -256,14 +256,21 @@ class ChangeHistory:
         self._done.append(view)
         del self._done[: -max(DONE_MAX, self._unlisted)]
 
-    def record_published(self, seen: Iterable[ExpectedRRset], now: Now) -> None:
-        """Mark changes as published once all queried name servers return them."""
+    def record_published(
+        self, seen: Iterable[ExpectedRRset], now: Now, *, proxied: bool = False
+    ) -> None:
+        """Mark changes as published once all queried name servers return them.
+
+        ``proxied`` means that the names are proxied, and the provider's API returns the changes.
+        """
         keys = {(e.plan_id, e.key, e.applied_wall) for e in seen}
         if not keys:
             return
         for i, view in enumerate(self._done):
             if (view.plan_id, view.key, view.applied_wall) in keys and view.state == "applied":
-                self._done[i] = replace(view, state="published", published_wall=now.wall)
+                self._done[i] = replace(
+                    view, state="published", published_wall=now.wall, proxied=proxied
+                )
                 self.revision += 1
 
     def forget_zones(self, zones: Iterable[str]) -> None:

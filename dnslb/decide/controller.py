@@ -468,7 +468,7 @@ class Controller:
             if result.shows_marker:
                 self._compare_marker(zone.name, result.marker)
             self._relocation.record_reading(zone, now)
-            self._store.decisions.note_proxied(zone.rrsets, zone.proxied)
+            self._store.decisions.remember(zone.rrsets.values(), zone.proxied, result.attributes)
             for change, plan_id, _ in self._writer.confirm_unanswered_writes(zone, now):
                 self._journal.log(
                     "applied", change_event(change.key, change.reason), now, plan=plan_id

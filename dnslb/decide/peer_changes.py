@@ -6,6 +6,7 @@ The leader stores each intended write before sending it, and all instances recei
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 from dnslb.api import legacy_text
 from dnslb.decide.change_history import build_change_view, change_id
@@ -53,4 +54,5 @@ def _change(
         "health",
     )
     id_ = change_id(owned.zone, change)
-    return build_change_view(id_, owned.zone, change, "applied", wall, applied_wall=wall)
+    view = build_change_view(id_, owned.zone, change, "applied", wall, applied_wall=wall)
+    return replace(view, proxied=True) if owned.proxied is True else view

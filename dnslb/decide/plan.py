@@ -15,7 +15,7 @@ from collections.abc import (
     Mapping,
     Set as AbstractSet,
 )
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 
 from dnslb.decide import explanations, held_changes as questions
 from dnslb.decide.alerts import wording
@@ -273,9 +273,10 @@ class Planner:
                 decisions.guard.outages.allow_failback(name, existing.values)
                 decisions.guard.note_published(name, existing.values)
             known = decisions.owned.get(key)
-            decisions.set_owned(
-                key, owned_from_existing(zone.name, existing, known) if existing else None
-            )
+            if existing is None:
+                decisions.set_absent(key)
+            else:
+                decisions.set_owned(key, owned_from_existing(zone.name, existing, known))
         for d in different:
             if d.key not in under_way:
                 decisions.guard.note_published(name, frozenset(d.before).intersection(d.wanted))
@@ -529,8 +530,7 @@ class Planner:
                 if not (d.wanted or stays or others_live):
                     out.troubles.append(wording.would_empty_alert(d.key))
                 continue
-            if change.before is None and inputs.decisions.was_proxied(d.key.name):
-                change = replace(change, proxied=True)
+            change = inputs.decisions.remembered.complete(change, zone, None)
             pause = inputs.find_pause(zone.name, d.balancer.lb.name)
             if pause is not None:
                 out.waiting.append((change, explanations.describe_pause(pause)))

@@ -82,8 +82,14 @@ def owned_from_existing(zone: str, existing: RRset, known: OwnedRRset | None) ->
     """Return the ownership record for an RRset that already has the desired contents."""
     if known is None or known.ttl != existing.ttl:
         return OwnedRRset(zone, existing.ttl, existing.values)
-    asked_ttl, proxied = known.asked_ttl, known.proxied
-    return OwnedRRset(zone, existing.ttl, existing.values, asked_ttl=asked_ttl, proxied=proxied)
+    return OwnedRRset(
+        zone,
+        existing.ttl,
+        existing.values,
+        asked_ttl=known.asked_ttl,
+        proxied=known.proxied,
+        attributes=known.attributes,
+    )
 
 
 class RRsetDifference(NamedTuple):
@@ -153,7 +159,10 @@ def diff_load_balancer(
             continue
         standing = mine or existing
         kept_ttl = standing.ttl if standing and policy.keeps_ttl else 0
-        ttl = max(kept_ttl or policy.ttl, ttl_min)
+        # An existing TTL below the provider's usual minimum shows that this account may use it.
+        ttl = max(kept_ttl or policy.ttl, min(ttl_min, (existing and existing.ttl) or ttl_min))
+        if existing is not None and key.name in zone.proxied:
+            ttl = existing.ttl  # The provider fixes the TTL of a proxied name.
         asked_ttl = None
         if mine and mine.asked_ttl == ttl and not (existing and existing.ttl == ttl):
             # The provider changed the TTL that we requested, and would do so again; accept it.

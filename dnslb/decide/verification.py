@@ -86,6 +86,27 @@ class PropagationTracker:
                 )
         self._changed.add(zone.name)
 
+    def confirm_proxied(
+        self, zone: ZoneState, plans: Mapping[RRsetKey, str], now: Now
+    ) -> list[ExpectedRRset]:
+        """Log and return the proxied RRsets among those that the provider has just read back.
+
+        No DNS query can show their values, so the provider's API is their only verification.
+        """
+        confirmed = [
+            ExpectedRRset(key, zone.rrsets.get(key), plan_id, now.mono, now.wall)
+            for key, plan_id in plans.items()
+            if key.name in zone.proxied
+        ]
+        for one in confirmed:
+            self._journal.count("published")
+            text = (
+                f"{one.key}: verified through the provider's API; the name is proxied, so the "
+                "change does not wait for a TTL"
+            )
+            self._journal.log("published", text, now, plan=one.plan_id)
+        return confirmed
+
     def drop_outdated(self, leads: bool, now: Now) -> Iterator[None]:
         """Stop verifying the RRsets that have changed again since they were written.
 

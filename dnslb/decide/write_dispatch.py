@@ -647,11 +647,18 @@ class WriteDispatcher:
             self._mark_written_names_in_sync(plan, zone)
             self.verification.expect(zone, {c.key: plan.id for c in plan.changes}, now)
         self.history.record_applied(plan, now)
+        if zone is not None and zone.proxied:
+            self._confirm_proxied(zone, {c.key: plan.id for c in plan.changes}, now)
         self._remember_written(plan, result, set() if zone is None else zone.keys_in_flight())
         changed = {change.key for change in plan.changes}
         for id_, (key, addresses) in approvals.items():
             if key in changed:
                 self._consume_approval(id_, key, addresses)
+
+    def _confirm_proxied(self, zone: ZoneState, plans: Mapping[RRsetKey, str], now: Now) -> None:
+        """Mark the changes of proxied names as published: the provider's API has returned them."""
+        confirmed = self.verification.confirm_proxied(zone, plans, now)
+        self.history.record_published(confirmed, now, proxied=True)
 
     def _remember_written(
         self, plan: Plan, receipt: WriteReceipt, under_way: Collection[RRsetKey]
@@ -662,6 +669,7 @@ class WriteDispatcher:
         """
         decisions = self._store.decisions
         stored = {rrset.key: rrset for rrset in receipt.rrsets}
+        decisions.remember(receipt.rrsets, receipt.proxied, receipt.attributes)
         for change in plan.changes:
             after, known = change.after, decisions.owned.get(change.key)
             owned = None
@@ -673,7 +681,10 @@ class WriteDispatcher:
                 owned = owned or OwnedRRset(plan.zone, known.ttl, ())
                 earlier = earlier_possible_values(known.intended, owned.values, known)
                 owned = replace(owned, intended=known.intended, earlier=earlier)
-            decisions.set_owned(change.key, owned)
+            if owned is None and change.cause != "release":
+                decisions.set_absent(change.key)
+            else:
+                decisions.set_owned(change.key, owned)
 
     def _consume_approval(self, approval: str, key: RRsetKey, addresses: frozenset[str]) -> None:
         """Mark an approval as used now that its change is written, and stop holding its
@@ -724,7 +735,9 @@ class WriteDispatcher:
             found.append(done._replace(change=replace(done.change, reason=told)))
         if found:
             self.history.record_confirmed_by_read(zone.name, found, now)
-            self.verification.expect(zone, {one.change.key: one.plan_id for one in found}, now)
+            plans = {one.change.key: one.plan_id for one in found}
+            self.verification.expect(zone, plans, now)
+            self._confirm_proxied(zone, plans, now)
         return found
 
     def verify(self, leads: bool, now: Now) -> Generator[None, None, list[Action]]:

@@ -68,6 +68,7 @@ from dnslb.model.records import (
     Failure,
     Plan,
     ReadOutcome,
+    RecordAttributes,
     RRset,
     RRsetKey,
     ServerLag,
@@ -109,6 +110,7 @@ class _StoredZoneRead(msgspec.Struct, omit_defaults=True):
     wildcards: dict[str, Wildcard] = {}
     calls: int = 1
     needs_test_write: bool = False
+    attributes: list[tuple[RRsetKey, RecordAttributes]] = []
 
 
 class _StoredWriteResult(msgspec.Struct, omit_defaults=True):
@@ -121,6 +123,8 @@ class _StoredWriteResult(msgspec.Struct, omit_defaults=True):
     rrsets: Rows = []
     notices: tuple[str, ...] = ()
     failure: Failure | None = None
+    proxied: list[str] = []
+    attributes: list[tuple[RRsetKey, RecordAttributes]] = []
 
 
 class _StoredPropagation(msgspec.Struct, omit_defaults=True):
@@ -201,12 +205,20 @@ def _encode_event(event: Event) -> tuple[str, object]:
                 wildcards=dict(reading.wildcards),
                 calls=reading.calls,
                 needs_test_write=reading.needs_test_write,
+                attributes=list(reading.attributes.items()),
             )
         case WriteEnded(WriteOutcome(plan, Failure() as failure, took_s)):
             return "written", _StoredWriteResult(plan.zone, plan.id, took_s, failure=failure)
         case WriteEnded(WriteOutcome(plan, WriteReceipt() as receipt, took_s)):
-            rows = _rows(receipt.rrsets)
-            return "written", _StoredWriteResult(plan.zone, plan.id, took_s, rows, receipt.notices)
+            return "written", _StoredWriteResult(
+                plan.zone,
+                plan.id,
+                took_s,
+                _rows(receipt.rrsets),
+                receipt.notices,
+                proxied=sorted(receipt.proxied),
+                attributes=list(receipt.attributes.items()),
+            )
         case PublicationChecked(sighting):
             seen = [
                 _StoredPropagation(
@@ -255,11 +267,17 @@ def _decode_event(name: str, raw: msgspec.Raw, find_plan: FindPlan) -> ZoneResul
             wildcards=read.wildcards,
             calls=read.calls,
             needs_test_write=read.needs_test_write,
+            attributes=dict(read.attributes),
         )
         return ZoneRead(ReadOutcome(read.zone, reading))
     if name == "written":
         written = msgspec.json.decode(raw, type=_StoredWriteResult)
-        result = written.failure or WriteReceipt(_rrsets(written.rrsets), None, written.notices)
+        result = written.failure or WriteReceipt(
+            _rrsets(written.rrsets),
+            notices=written.notices,
+            proxied=frozenset(written.proxied),
+            attributes=dict(written.attributes),
+        )
         plan = find_plan(written.zone, written.plan)
         return WriteEnded(WriteOutcome(plan, result, written.took_s))
     if name == "sighted":

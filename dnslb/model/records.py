@@ -92,6 +92,8 @@ class ZoneReading:
     proxied: frozenset[str] = frozenset()
     """The names for which the name servers return the service's proxy, so that no DNS query can
     verify their records."""
+    attributes: Mapping[RRsetKey, RecordAttributes] = field(default_factory=dict)
+    """The attributes of the records in ``rrsets``, if the service has any."""
     calls: int = 1
     """The number of API calls that this read charged to `Capabilities.call_limits`."""
     needs_test_write: bool = False
@@ -134,9 +136,9 @@ class Change:
     """Whether the RRset is rewritten unchanged, to increment the zone's serial or as a test write.
     """
     proxied: bool | None = None
-    """Whether the name is meant to be behind the service's proxy; None if that is unknown.
+    """Whether new records must be behind the service's proxy; None leaves that to the provider.
 
-    The name's existing records take precedence, unless the change reverts an external edit.
+    A name that is proxied at the time of the write stays proxied in any case.
     """
     attributes: RecordAttributes = field(default=(), compare=False, repr=False)
     """The last known attributes of the RRset's records, to restore those that are added again."""
@@ -250,6 +252,10 @@ class WriteReceipt:
     """The provider's opaque version of the zone after this write; see `ZoneReading.basis`."""
     notices: tuple[str, ...] = ()
     """Non-fatal problems, such as a failed reload command."""
+    proxied: frozenset[str] = frozenset()
+    """The written names that are proxied now."""
+    attributes: Mapping[RRsetKey, RecordAttributes] = field(default_factory=dict)
+    """The attributes of the written RRsets' records, including those that the write removed."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -366,6 +366,8 @@ class ChangeView:
     """Seconds from a withdrawn address's first failed check until the write; None if not a
     failover.
     """
+    proxied: bool = False
+    """Whether the change was applied to a name behind the provider's proxy."""
 
     @property
     def failover_s(self) -> float | None:
@@ -381,6 +383,8 @@ class ChangeView:
     @property
     def cached_until_wall(self) -> float | None:
         """When the previous records expire from resolver caches; None if none were replaced yet."""
+        if self.proxied:
+            return None  # Resolvers see only the proxy's addresses.
         is_replaced = self.applied_wall is not None and self.before
         return self.ended_wall + self.ttl_before if is_replaced else None
 

@@ -15,7 +15,7 @@ from dnslb.model.auto_checks import AutoChecks, StoredAutoCheck
 from dnslb.model.discovery import DiscoveredTargets, Target
 from dnslb.model.incident import Incident
 from dnslb.model.operator_commands import OperatorChange, OperatorState
-from dnslb.model.records import RRsetKey
+from dnslb.model.records import RecordAttributes, RRsetKey
 from dnslb.model.zone_holder import Naming, ZoneHolder
 
 EARLIER_MAX = 4
@@ -51,6 +51,8 @@ class OwnedRRset:
     The service loses this setting when the name's records are deleted, so dnslb needs it to restore
     them. Releases before 0.4.0 ignore it.
     """
+    attributes: RecordAttributes | UnsetType = UNSET
+    """The attributes of the present and the withdrawn records; omitted if there are none."""
 
     @property
     def newest(self) -> tuple[str, ...]:

@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from dnslb.errors import OutcomeUnknown, ProviderConflict
-from dnslb.model.cname import ADDRESS_RTYPES, CNAME, MANAGED_RTYPES
+from dnslb.model.cname import ADDRESS_RTYPES, CNAME
 from dnslb.model.lease import FencingToken
 from dnslb.model.loadbalancer import address_of
 from dnslb.model.names import ancestors, is_within, marker_name
@@ -80,7 +80,7 @@ class RRsetEdit:
     ttl: int
     values: tuple[str, ...]
     proxied: bool | None = None
-    """Whether new records must be proxied; None if unknown, for a name without records."""
+    """Whether new records must be proxied; None if the name's setting is unknown."""
     attributes: RecordAttributes = ()
     """See `Change.attributes`."""
 
@@ -165,6 +165,15 @@ class ZoneSnapshot:
         kept = record if value == record.value else replace(record, value=value)
         self._records.setdefault(RRsetKey(record.name, record.rtype), []).append(kept)
 
+    def attributes(self, keys: Iterable[RRsetKey]) -> dict[RRsetKey, RecordAttributes]:
+        """Return the record attributes of those RRsets in ``keys`` that have any."""
+        found = {}
+        for key in keys:
+            records = self._records.get(key, ())
+            if known := {r.value: r.attributes for r in records if r.attributes is not None}:
+                found[key] = tuple(sorted(known.items()))
+        return found
+
     @property
     def token(self) -> FencingToken | None:
         """The token of the newest ownership marker, or None if the zone has no marker.
@@ -213,17 +222,9 @@ class ZoneSnapshot:
                     "written."
                 )
             edit = self.edit(change.key, *((after.ttl, after.values) if after else (0, ())))
-            proxied = self._must_proxy(change)
+            proxied = name in self.contents.proxied or change.proxied
             edits.append(replace(edit, proxied=proxied, attributes=change.attributes))
         return edits
-
-    def _must_proxy(self, change: Change) -> bool | None:
-        name = change.key.name
-        if name in self.contents.proxied:
-            return True
-        if self.rtypes.get(name, set()).isdisjoint(MANAGED_RTYPES):
-            return change.proxied
-        return change.cause == "drift" and change.proxied is True
 
     def _check_proxied(self, changes: Sequence[Change]) -> None:
         """Raise `WriteBlocked` if ``changes`` remove the last address of a name whose traffic the
@@ -275,7 +276,8 @@ class ZoneSnapshot:
                 raise self._mismatch_error(changes, stand, change.key)
         kept = tuple(rrset for rrset in stand if rrset is not None)
         notices = _ttl_notices(changes, stand, self.contents.proxied)
-        return WriteReceipt(rrsets=kept, notices=tuple(notices))
+        proxied = self.contents.proxied.intersection(change.key.name for change in changes)
+        return WriteReceipt(rrsets=kept, notices=tuple(notices), proxied=proxied)
 
     def _mismatch_error(
         self, changes: Sequence[Change], stand: Sequence[RRset | None], key: RRsetKey

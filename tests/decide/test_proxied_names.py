@@ -6,10 +6,10 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.decide.events import ZonesPossiblyChanged
+from dnslb.decide.events import WriteEnded, ZonesPossiblyChanged
 from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
 from dnslb.model.loadbalancer import LoadBalancer
-from dnslb.model.records import Failure, ZoneReading
+from dnslb.model.records import Failure, Plan, WriteReceipt, ZoneReading
 from tests.decide.world import World, balancer, settings
 
 ZONE, WWW, API = "example.org", "www.example.org", "api.example.org"
@@ -22,6 +22,13 @@ class Proxying(World):
     def _read(self, zone: str, names: frozenset[str]) -> ZoneReading | Failure:
         reading = super()._read(zone, names)
         return reading if isinstance(reading, Failure) else replace(reading, proxied=self.proxied)
+
+    def _write(self, plan: Plan) -> WriteEnded:
+        outcome = super()._write(plan).outcome
+        if isinstance(outcome.result, WriteReceipt):
+            names = self.proxied.intersection(change.key.name for change in plan.changes)
+            outcome = replace(outcome, result=replace(outcome.result, proxied=names))
+        return WriteEnded(outcome)
 
     def verified_names(self) -> set[str]:
         return {key.name for key in self.expected.get(ZONE, ())}

@@ -101,12 +101,18 @@ EVENTS = (
                 {},
                 wildcards={NAME: Wildcard("*.a", ("MX",))},
                 proxied=frozenset({NAME}),
+                attributes={KEY: (("192.0.2.1", "{}"),)},
                 calls=3,
             ),
         )
     ),
     events.ZonesPossiblyChanged((ZONE,)),
     events.WriteEnded(WriteOutcome(PLAN, WriteReceipt((RRSET,), None, ("reload failed",)), 0.25)),
+    events.WriteEnded(
+        WriteOutcome(
+            PLAN, WriteReceipt(proxied=frozenset({NAME}), attributes={KEY: (("192.0.2.1", "{}"),)})
+        )
+    ),
     events.WriteEnded(WriteOutcome(PLAN, FAILURE)),
     events.PublicationChecked(
         VerificationReport(
@@ -165,11 +171,11 @@ def test_examples_cover_every_event_type() -> None:
             ZoneReading,
             (
                 "zone names rrsets cnames basis hidden shows_marker marker serial_fell blockers "
-                "wildcards proxied calls needs_test_write"
+                "wildcards proxied attributes calls needs_test_write"
             ),
         ),
         (RRset, "key ttl values basis"),
-        (WriteReceipt, "rrsets basis notices"),
+        (WriteReceipt, "rrsets basis notices proxied attributes"),
         (WriteOutcome, "plan result took_s"),
         (VerificationReport, "zone seen lagging unverified unasked answered silent not_serving"),
     ],

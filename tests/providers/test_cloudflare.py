@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from dnslb.errors import OutcomeUnknown, ProviderConflict, ProviderRefusal, ProviderTemporary
-from dnslb.model.records import Cause, Change, Plan, RRset, RRsetKey
+from dnslb.model.records import Change, Plan, RRset, RRsetKey
 from tests.conformance.cname import FIRST, SECOND, cname
 from tests.conformance.provider import API, NEW, TOKEN, WWW, ZONE, carry_out, plan_for, rrset
 from tests.doubles.hosted.api import SECRET, Fault, Reply
@@ -31,11 +31,9 @@ def api(bench: CloudflareBench) -> Cloudflare:
     return bench.api
 
 
-async def change(
-    bench: CloudflareBench, after: RRset, cause: Cause = "health", **fields: Any
-) -> None:
+async def change(bench: CloudflareBench, after: RRset, **fields: Any) -> None:
     before = (await bench.read()).rrsets.get(after.key)
-    one = replace(Change(after.key, before, after, "a test", cause), **fields)
+    one = replace(Change(after.key, before, after, "a test", "health"), **fields)
     await carry_out(bench.provider, Plan(ZONE, (one,), TOKEN.term))
 
 
@@ -140,15 +138,6 @@ async def test_proxy_switched_between_read_and_write_exposes_nothing(
     api.before_write = lambda: api.edit(WWW, edited, proxied=not was_proxied)
     await bench.publish(WWW, *after, ttl=300)
     assert (await bench.read()).proxied == {WWW}
-
-
-@pytest.mark.parametrize(("cause", "proxied"), [("health", False), ("drift", True)])
-async def test_proxy_is_turned_on_again_only_to_revert_an_external_edit(
-    bench: CloudflareBench, api: Cloudflare, cause: Cause, proxied: bool
-) -> None:
-    api.add(WWW, THREE)
-    await change(bench, rrset(WWW, ONE, TWO), cause, proxied=True)
-    assert api.at(WWW, "proxied") == {ONE: (proxied,), TWO: (proxied,)}
 
 
 @pytest.mark.parametrize("proxied", [True, False])

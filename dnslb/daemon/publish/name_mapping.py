@@ -168,6 +168,7 @@ class _Provider:
             cnames={back(name): target for name, target in found.cnames.items()},
             hidden=frozenset(map(back, found.hidden)),
             proxied=frozenset(map(back, found.proxied)),
+            attributes={_key(key, back): one for key, one in found.attributes.items()},
             blockers={_key(key, back): one for key, one in found.blockers.items()},
             wildcards={back(name): one for name, one in found.wildcards.items()},
         )
@@ -190,7 +191,12 @@ class _Write:
 
     async def send(self) -> WriteReceipt:
         receipt = await self._write.send()
-        return replace(receipt, rrsets=tuple(_rrset(one, self._back) for one in receipt.rrsets))
+        return replace(
+            receipt,
+            rrsets=tuple(_rrset(one, self._back) for one in receipt.rrsets),
+            proxied=frozenset(map(self._back, receipt.proxied)),
+            attributes={_key(key, self._back): one for key, one in receipt.attributes.items()},
+        )
 
     async def aclose(self) -> None:
         with self._request:

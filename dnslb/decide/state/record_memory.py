@@ -10,8 +10,9 @@ from dataclasses import replace
 
 from msgspec import UNSET
 
+from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.cname import MANAGED_RTYPES
-from dnslb.model.records import RecordAttributes, RRset, RRsetKey
+from dnslb.model.records import Change, RecordAttributes, RRset, RRsetKey
 from dnslb.model.stored_state import OwnedRRset
 
 WITHDRAWN_MAX = 100
@@ -27,7 +28,25 @@ class RecordMemory:
             key: one.attributes for key, one in owned.items() if one.attributes is not UNSET
         }
 
-    def proxy_setting(self, name: str) -> bool | None:
+    def complete(self, change: Change, zone: ZoneState, configured: bool | None) -> Change:
+        """Return ``change`` with the proxy setting and the attributes that new records need.
+
+        ``configured`` is the name's ``proxied`` key. It applies only while the name has no
+        records, and cannot turn a remembered proxy off.
+        """
+        name = change.key.name
+        proxied, attributes = self._proxy_setting(name), self.attributes(change.key)
+        if change.before is not None and name in zone.proxied:
+            proxied = None  # The write will see whether the operator has turned the proxy off.
+        elif (
+            configured is not None and not proxied and zone.rrsets.keys().isdisjoint(_keys_at(name))
+        ):
+            proxied = configured
+        if proxied is None and not attributes:
+            return change
+        return replace(change, proxied=proxied, attributes=attributes)
+
+    def _proxy_setting(self, name: str) -> bool | None:
         """Return whether ``name`` was proxied when it last had records; None if that is unknown."""
         if name in self._proxied:
             return True

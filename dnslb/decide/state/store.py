@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable, Mapping, Set as AbstractSet
-from dataclasses import replace
 from typing import NamedTuple
 
 from msgspec import UNSET
@@ -17,6 +16,7 @@ from dnslb.decide.events import Action, Commit
 from dnslb.decide.state.inherited_drains import inherited_overrides
 from dnslb.decide.state.operator_commands import AcceptedCommand
 from dnslb.decide.state.override_expiry import OverrideExpiry
+from dnslb.decide.state.record_memory import RecordMemory
 from dnslb.decide.withdrawal_guard import APPROVAL_S_MAX, WithdrawalGuard
 from dnslb.decide.zones.failure_backoff import RetryBackoff
 from dnslb.model.cname import MANAGED_RTYPES
@@ -34,7 +34,7 @@ from dnslb.model.operator_commands import (
     RequestDeletion,
     SetOverrides,
 )
-from dnslb.model.records import RRsetKey
+from dnslb.model.records import RecordAttributes, RRset, RRsetKey
 from dnslb.model.stored_state import (
     ActivateConfig,
     Checkpoint,
@@ -106,8 +106,7 @@ class WriteAheadState:
         self.loads = 0
         self.emptied: set[str] = set()
         """The names from which an owned RRset was removed during this process's lifetime."""
-        self._proxied: set[str] = set()
-        """The names whose records were behind the provider's proxy when they were last read."""
+        self.remembered = RecordMemory({})
 
     @property
     def owned(self) -> Mapping[RRsetKey, OwnedRRset]:
@@ -135,7 +134,7 @@ class WriteAheadState:
         self.loads += 1
         self.emptied.update(key.name for key in self._owned.keys() - checkpoint.owned.keys())
         self._owned = dict(checkpoint.owned)
-        self._proxied = {key.name for key, one in self._owned.items() if one.proxied is True}
+        self.remembered = RecordMemory(self._owned)
         self._places = dict(checkpoint.places)
         self._naming = dict(checkpoint.naming)
         self._aside = {}
@@ -283,8 +282,7 @@ class WriteAheadState:
 
     def set_owned(self, key: RRsetKey, owned: OwnedRRset | None) -> None:
         """Record an RRset as owned, or as no longer owned if None; the next commit stores this."""
-        if owned is not None and (owned.proxied is True) != self.was_proxied(key.name):
-            owned = replace(owned, proxied=self.was_proxied(key.name) or UNSET)
+        owned = owned and self.remembered.annotate(key, owned)
         if self._owned.get(key) == owned:
             return
         if owned is None or key not in self._owned:
@@ -292,6 +290,7 @@ class WriteAheadState:
         if owned is None:
             self._owned.pop(key, None)
             self.emptied.add(key.name)
+            self.remembered.forget(key)
         else:
             self._owned[key] = owned
         self._changed[key] = owned
@@ -305,23 +304,25 @@ class WriteAheadState:
             self._record_current_location(owned.zone)
         self.version += 1
 
-    def was_proxied(self, name: str) -> bool:
-        """Return whether the name was behind the provider's proxy when it last had records."""
-        return name in self._proxied
+    def set_absent(self, key: RRsetKey) -> None:
+        """Record that a managed RRset has no records; it stays owned if it has attributes."""
+        known = self._owned.get(key)
+        if known is not None and self.remembered.attributes(key):
+            self.set_owned(key, OwnedRRset(known.zone, known.ttl, ()))
+        else:
+            self.set_owned(key, None)
 
-    def note_proxied(self, present: Iterable[RRsetKey], proxied: AbstractSet[str]) -> None:
-        """Record, for each name that has an RRset in ``present``, whether it is behind the
-        provider's proxy.
-
-        Names without an RRset there keep their recorded setting.
-        """
-        if not (proxied or self._proxied):
-            return
-        names = {key.name for key in present}
-        changed = sorted(name for name in names if (name in proxied) != self.was_proxied(name))
-        self._proxied.symmetric_difference_update(changed)
-        for key in (RRsetKey(name, rtype) for name in changed for rtype in MANAGED_RTYPES):
-            self.set_owned(key, self._owned.get(key))
+    def remember(
+        self,
+        present: Iterable[RRset],
+        proxied: AbstractSet[str],
+        attributes: Mapping[RRsetKey, RecordAttributes],
+    ) -> None:
+        """Record which of the ``present`` RRsets are proxied, and the attributes of records."""
+        changed = self.remembered.note_proxied(present, proxied, self._owned)
+        for key in (*changed, *self.remembered.note_attributes(attributes)):
+            if (owned := self._owned.get(key)) is not None:
+                self.set_owned(key, owned)
 
     def note_guard_changes(self) -> None:
         """Increment ``version`` if the withdrawal guard's state has changed, so that the change

@@ -307,6 +307,9 @@ class ZoneState:
                 self.cnames.pop(change.key.name, None)
                 if change.after is not None:
                     self.cnames[change.key.name] = change.after.values[0].removesuffix(".")
+        was_proxied = self.proxied.intersection(change.key.name for change in plan.changes)
+        if was_proxied != receipt.proxied:
+            self.proxied = (self.proxied - was_proxied) | receipt.proxied
         if self.wildcards:
             self._end_wildcards([plain_name(c.key.name) for c in plan.changes if c.after])
         if receipt.basis is not None:

@@ -1,0 +1,138 @@
+"""The controller with the Cloudflare provider: what survives a restart, and what is reported."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from dnslb.decide.events import ZonesPossiblyChanged
+from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
+from tests.conformance.convergence import A, B, C, Driven
+from tests.conformance.provider import WWW, ZONE
+from tests.decide.world import balancer
+from tests.doubles.hosted.cloudflare import Cloudflare
+from tests.providers.cloudflare_stage import CloudflareBench, bench
+
+__all__ = ["bench"]
+SIX, FOREIGN = "2001:db8::2", "203.0.113.9"
+FIELDS = ("ttl", "proxied", "comment", "tags", "settings")
+
+
+@pytest.fixture
+def api(bench: CloudflareBench) -> Cloudflare:
+    """The double, without records at WWW."""
+    for rtype in ("A", "AAAA"):
+        bench.api.put(WWW, rtype, 0, ())
+    return bench.api
+
+
+async def start(bench: CloudflareBench, *addresses: str, **policy: Any) -> Driven:
+    driven = await Driven(bench.provider, balancer(WWW, *addresses, **policy)).start()
+    await driven.vote(SIX, "up")
+    return driven
+
+
+async def restart(bench: CloudflareBench, driven: Driven) -> Driven:
+    """Start a new controller and provider on the stored state, with all endpoints up."""
+    state = from_bytes(to_bytes(SavedState(driven.world.state)), "state.json").state
+    bench.restart()
+    again = await Driven(bench.provider, *driven.world.settings.loadbalancers, state=state).start()
+    await again.vote(SIX, "up")
+    await again.wait(10)
+    return again
+
+
+@pytest.mark.parametrize(
+    ("proxied", "failed"), [(True, (A, SIX)), (False, (A, SIX)), (False, (A, B, SIX))]
+)
+async def test_attributes_survive_a_withdrawal_and_a_restart(
+    bench: CloudflareBench, api: Cloudflare, proxied: bool, failed: tuple[str, ...]
+) -> None:
+    api.add(f"shop.{ZONE}", C, proxied=True)
+    api.add(WWW, A, proxied=proxied, comment="first", settings={"ipv4_only": True})
+    api.add(WWW, B, proxied=proxied, tags=["site:b"])
+    api.add(WWW, SIX, proxied=proxied, comment="six")
+    policy = {} if proxied else {"when_all_down": "none"}
+    driven = await start(bench, A, B, SIX, keeps_ttl=True, **policy)
+    api.edit(WWW, A, comment="edited since the last read")
+    before = api.at(WWW, *FIELDS)
+    for address in failed:
+        await driven.vote(address, "down")
+    assert api.at(WWW).keys() == before.keys() - failed
+    await restart(bench, driven)
+    assert api.at(WWW, *FIELDS) == before
+
+
+async def test_standby_and_primary_each_get_their_own_attributes_back(
+    bench: CloudflareBench, api: Cloudflare
+) -> None:
+    api.add(WWW, A, comment="primary")
+    driven = await start(bench, A, keeps_ttl=True, when_all_down="fallback", fallback=(B,))
+    await driven.vote(A, "down")
+    api.edit(WWW, B, comment="standby", tags=["spare"], settings={"ipv6_only": True})
+    await restart(bench, driven)
+    assert api.at(WWW, *FIELDS) == {A: (1, False, "primary", [], {"ipv6_only": False})}
+
+
+@pytest.mark.parametrize("replacement", [(), (FOREIGN,)], ids=["deleted", "replaced"])
+async def test_proxied_name_is_restored_proxied_after_an_external_edit(
+    bench: CloudflareBench, api: Cloudflare, replacement: tuple[str, ...]
+) -> None:
+    api.add(WWW, A, proxied=True)
+    api.add(WWW, B, proxied=True)
+    driven = await start(bench, A, B)
+    api.put(WWW, "A", 60, replacement)
+    await restart(bench, driven)
+    assert api.at(WWW, "proxied") == {A: (True,), B: (True,)}
+    assert "origin" not in api.responses(WWW)
+
+
+async def test_proxy_that_the_operator_turns_off_stays_off(
+    bench: CloudflareBench, api: Cloudflare
+) -> None:
+    api.add(WWW, A, proxied=True)
+    driven = await start(bench, A)
+    api.edit(WWW, A, proxied=False)
+    await driven.feed(ZonesPossiblyChanged((ZONE,)))
+    await driven.wait(5)
+    api.put(WWW, "A", 0, ())
+    await restart(bench, driven)
+    assert api.at(WWW, "ttl", "proxied") == {A: (60, False)}
+
+
+async def test_failover_does_not_undo_turning_the_proxy_off_since_the_last_read(
+    bench: CloudflareBench, api: Cloudflare
+) -> None:
+    api.add(WWW, A, proxied=True)
+    driven = await start(bench, A, keeps_ttl=True, when_all_down="fallback", fallback=(B,))
+    api.edit(WWW, A, proxied=False)
+    await driven.vote(A, "down")
+    assert api.at(WWW, "proxied") == {B: (False,)}
+
+
+async def test_proxied_name_ignores_the_configured_ttl_and_is_verified_through_the_api(
+    bench: CloudflareBench, api: Cloudflare
+) -> None:
+    api.add(WWW, A, proxied=True)
+    api.add(WWW, B, proxied=True)
+    driven = await start(bench, A, B, ttl=3600)
+    assert api.writes == []
+    await driven.vote(A, "down")
+    await driven.assert_quiet_minute(writes=1)
+    status = driven.world.status
+    assert [(one.state, one.cached_until_wall) for one in status.changes] == [("published", None)]
+    assert "long-ttl" not in {alert.kind for alert in status.attention}
+
+
+async def test_proxy_turned_on_since_the_last_read_is_noticed_by_the_write(
+    bench: CloudflareBench, api: Cloudflare
+) -> None:
+    api.add(WWW, A)
+    api.add(WWW, B)
+    driven = await start(bench, A, B, keeps_ttl=True)
+    api.edit(WWW, A, proxied=True)
+    await driven.vote(A, "down")
+    assert api.at(WWW, "proxied") == {B: (True,)}
+    assert driven.world.status.zones[ZONE].proxied == {WWW}
+    assert [one.proxied for one in driven.world.state.checkpoint.owned.values()] == [True]
