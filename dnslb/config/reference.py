@@ -29,7 +29,10 @@ _DEFAULT_OBJECTS: dict[type, object] = {
     RequestKeys: HttpOptions(),
     PolicyKeys: Policy(),
 }
-"""For each class of keys, a model object with default values, from which the defaults are read."""
+"""For each group of load balancer keys, a default-constructed model object.
+
+The reference reads the keys' default values from it.
+"""
 _TITLES = {
     None: "All installations",
     ("election", "raft"): "With --election raft",

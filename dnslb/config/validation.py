@@ -342,7 +342,7 @@ def _check_paths(
         try:
             why = attempt.result(wait_s)
         except OSError as error:
-            # An OSError also results from a parent directory without search permission.
+            # The check timed out, or failed because a parent directory cannot be searched.
             if isinstance(error, TimeoutError):
                 # Do not wait for the other paths: their checks ran concurrently and have had the
                 # same time.

@@ -152,8 +152,10 @@ class CanaryTest:
         return zone
 
     async def _take_token(self) -> None:
-        """Reuse the token in the zone's marker, so that its writer is not fenced out, or create a
-        marker.
+        """Obtain the fencing token for the test write.
+
+        If the zone has an ownership marker, reuse its token, so that a running daemon is not fenced
+        out. Otherwise create a marker.
         """
         fence = self._publication.fence
         if fence is None:
@@ -421,7 +423,8 @@ class CanaryTest:
             self._stands = False
             return
         if self._publication.fence is not None:
-            # A daemon with our owner id may have taken over the zone meanwhile.
+            # Reread the ownership marker and use its token, because a daemon with our owner id may
+            # have taken over the zone during the test.
             held = await self._publication.fence.read(self._zone)
             if held is not None and held.owner_id == self._config.owner_id:
                 self._token = held
