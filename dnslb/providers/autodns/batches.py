@@ -404,7 +404,7 @@ class BulkRequest:
         finally:
             self.ended.set()
         for member in self._here:
-            # Read back only changes to addresses. A write of the ownership marker is verified by
+            # Read back only changes to records. A write of the ownership marker is verified by
             # the controller's next read of the zone.
             if self._errors[member.write.zone] is None and isinstance(member.write, PlanWrite):
                 self._readings.schedule_read_back(member.write)

@@ -120,9 +120,9 @@ async def check_permission(
 ) -> None:
     """Check that the server would accept our updates to ``zone``, without changing anything.
 
-    Raises `ProviderError` for the first name at which no A, AAAA or CNAME may be written. Which of
-    those types a name needs is checked by `denied_rrsets`. With ``marked``, the ownership marker is
-    checked too.
+    Raises `ProviderError` for the first name at which no A, AAAA or CNAME may be written. A name
+    that allows only some of those types passes here; `denied_rrsets` checks each type. With
+    ``marked``, permission to write the ownership marker is checked too.
     """
     if marked and (error := await _probe_marker(link, zone, [marker_name(zone)])) is not None:
         try:

@@ -222,8 +222,9 @@ def update_error(
     """Return the error for an update that was rejected, other than for a failed prerequisite.
 
     - ``marked``: ownership markers are enabled.
-    - ``rehearsed``: a dry run was just accepted, so the zone does accept updates from us.
-    - ``names``: the names that the update changed, in case the key may change only others.
+    - ``rehearsed``: a no-op update was just accepted, so the zone accepts some updates from us.
+    - ``names``: the names in the update. The error suggests granting them, since the key may be
+      limited to other names.
     - ``rtypes``: the record types that the update changed.
     """
     if rcode == dns.rcode.REFUSED:

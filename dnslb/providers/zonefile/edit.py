@@ -62,10 +62,11 @@ def locate_entries(zone: ZoneText, names: Collection[str]) -> Located:
 
 
 def rrsets_of(zone: ZoneText, located: Located) -> dict[RRsetKey, RRset]:
-    """Return the A, AAAA and CNAME RRsets at the located names.
+    """Return the A, AAAA and CNAME RRsets at the names in ``located``.
 
-    If the records of an RRset have different TTLs, this uses the one that `named` uses: the first
-    TTL in the owner's last group of consecutive lines.
+    If the records of an RRset have different TTLs, use the same TTL as `named`. Where a name's
+    records are spread over the file, that is the RRset's first TTL in the last group of
+    consecutive lines.
     """
     values: dict[RRsetKey, set[str]] = {}
     ttls: dict[RRsetKey, int] = {}
@@ -282,8 +283,8 @@ class _LineEdits:
     def change(self, change: Change, anchors: Mapping[int, str]) -> None:
         """Plan the line edits for one RRset change.
 
-        Lines that are already correct are kept, lines of removed addresses are reused for new
-        addresses, and any remaining addresses get new lines.
+        Lines that are already correct are kept, lines of removed values are reused for new values,
+        and any remaining values get new lines.
         """
         key, after = change.key, change.after
         entries, siblings = self.zone.entries, self.located[change.key.name]
@@ -316,10 +317,10 @@ class _LineEdits:
             self.tail += added
 
     def _reuse_lines(self, free: Sequence[int], key: RRsetKey, ttl: int, todo: list[str]) -> None:
-        """Overwrite the zone file lines in ``free`` with the addresses in ``todo``, and delete the
+        """Overwrite the zone file lines in ``free`` with the values in ``todo``, and delete the
         lines that are left over.
 
-        A line keeps its former address if that address is still needed.
+        A line keeps its former value if that value is still needed.
         """
         for i in free:
             self.instead[i] = None
