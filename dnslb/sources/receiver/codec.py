@@ -135,10 +135,12 @@ class WireCname(msgspec.Struct, frozen=True):
 class RichMonitor(msgspec.Struct, frozen=True):
     """One entry of a monitor list in the rich format (`MONITORS_TYPE`). Times are in seconds.
 
-    With ``http``, ``script`` or ``role``, the URL is in ``check`` instead of ``url``. Older agents
-    require ``url``, so they skip the entry rather than check it incorrectly. They ignore
-    ``service``, and vote by connecting. Agents of 0.2.0 and 0.3.0 understand ``check`` together
-    with ``http``, so an entry with ``connection`` or ``cname`` has its URL only there.
+    An entry that sets ``http``, ``script`` or ``role`` has its URL in ``check`` instead of ``url``.
+    Older agents require ``url``, so they skip such an entry rather than check it incorrectly. They
+    also ignore ``service``, and run a plain TCP check instead.
+
+    Agents of 0.2.0 and 0.3.0 understand ``check`` together with ``http``, so an entry with
+    ``connection`` or ``cname`` has its URL only there.
     """
 
     id: str
