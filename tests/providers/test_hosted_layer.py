@@ -10,9 +10,10 @@ from dnslb.errors import FenceLost, ProviderConflict, ProviderRefusal, ProviderT
 from dnslb.model.lease import FencingToken
 from dnslb.model.rate_limit import RateLimit
 from dnslb.model.records import RRset, RRsetKey
+from dnslb.net.clock import FakeClock
 from dnslb.providers import marker
 from dnslb.providers.call_budget import CallBudget, urgent_calls
-from dnslb.providers.hosted.api import Batch
+from dnslb.providers.hosted.api import Batch, Listing
 from dnslb.providers.hosted.provider import HostedProvider
 from tests.conformance.fence import FenceBench, FenceSuite, fence_of
 from tests.conformance.provider import (
@@ -186,6 +187,23 @@ async def test_condition_that_could_not_be_tried_is_settled_by_the_first_write()
     bench.api.condition_error = ProviderRefusal("no")
     await write(bench.provider, {WITHDRAWN.key: WITHDRAWN}, NAMES)
     assert bench.api.values(ZONE, WWW, "A") == ["192.0.2.1"]
+
+
+async def test_nothing_is_written_if_the_machine_was_suspended_during_the_read(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    bench, clock = Bench(), FakeClock()
+    bench.provider = HostedProvider(bench.api, TOKEN.owner_id, RateLimit(5, 1.0), clock=clock)
+    read_name = bench.api.read_name
+
+    async def suspend_first(zone: str, name: str) -> Listing:
+        clock.suspend(60)
+        return await read_name(zone, name)
+
+    monkeypatch.setattr(bench.api, "read_name", suspend_first)
+    with pytest.raises(ProviderTemporary, match="suspended"):
+        await bench.fail_over(WITHDRAWN)
+    assert bench.api.batches == []
 
 
 async def test_urgent_call_overtakes_waiting_reads(autojump_clock: trio.testing.MockClock) -> None:

@@ -136,6 +136,7 @@ def test_switch_from_octodns_changes_no_record_and_holds_no_change(
         stage.start()
         stage.wait(lambda: aws.history != [] and stage.json(f"why/{WWW}")["published"] is not None)
         assert all(zone == before for zone in records())
+        assert stage.json("status")["held_changes"] == 0
         stage.endpoints[2].up()
         stage.wait(lambda: len(served()) == 3)
         stage.endpoints[0].down()

@@ -237,14 +237,15 @@ class CanaryTest:
             await self._write(self._canary_rrset(ANOTHER, self.measured["ttl_asked"]), stranger)
         except FenceLost:
             how = "holds" if capabilities.fenced else "compared"
-            when = (
-                ""
-                if capabilities.fenced
-                else (
+            if capabilities.fenced:
+                when = ""
+            elif self._publication.condition_probe is not None:
+                when = " by dnslb's own check before writing"
+            else:
+                when = (
                     " (dnslb checks before writing, so one write by a former leader could still "
                     "succeed)"
                 )
-            )
             self._record_result(
                 "fence",
                 how,

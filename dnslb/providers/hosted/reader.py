@@ -34,6 +34,8 @@ class _Fetched:
     whole: Listing | None = None
     """The whole zone, if it was read."""
     calls: int = 0
+    saw_records: bool = False
+    """Whether any call returned a record, even at a name that was not requested."""
 
     def add(self, listing: Listing, complete: Iterable[str]) -> None:
         found = {
@@ -45,6 +47,7 @@ class _Fetched:
                 found[record.name].records.append(record)
         self.names |= found
         self.calls += listing.calls
+        self.saw_records |= bool(listing.records)
 
 
 class HostedReader:
@@ -88,8 +91,7 @@ class HostedReader:
     async def _fetch(self, required: frozenset[str], wanted: frozenset[str]) -> _Fetched:
         fetched = _Fetched()
         await self._fetch_more(fetched, required, wanted)
-        is_empty = not any(one.records for one in fetched.names.values())
-        if self._marker in fetched.names and is_empty:
+        if self._marker in fetched.names and not fetched.saw_records:
             # Finding nothing at all may be a fault of the service. The whole zone shows whether it
             # is, because `ZoneSession` distrusts a zone that has become empty.
             await self._fetch_zone(fetched, wanted)
