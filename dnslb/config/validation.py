@@ -9,7 +9,6 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
@@ -154,12 +153,6 @@ def _check_provider(values: SettingValues, findings: ProblemCollector) -> None:
             findings.error(
                 values.place(flag), f"{url} would receive the {secret} unencrypted; use https"
             )
-    if provider == "route53" and find_spec("botocore") is None:
-        findings.warn(
-            values.place(Config.provider),
-            "route53 requires the Python package botocore, so dnslb cannot start on this machine; "
-            "install dnslb with its route53 extra (see docs/providers/route53.md)",
-        )
     election = values[Config.election]
     is_local = (
         provider == "file" and not values[FileConfig.shared] and values.is_valid(FileConfig.shared)
