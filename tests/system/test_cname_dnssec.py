@@ -6,6 +6,7 @@ which it looks up the targets. Run with ``-s`` to see the number of queries.
 
 from __future__ import annotations
 
+import base64
 import contextlib
 import subprocess
 import threading
@@ -31,6 +32,7 @@ from tests.system.named import CNAME_POLICY, KEY, NamedZone, StartNamed, key_sta
 from tests.system.network import MakeNetwork, Place, network
 from tests.system.pdns import KEY as API_KEY, rrset, start_pdns
 from tests.system.ports import HOST, free_port
+from tests.system.service_servers import program
 from tests.system.stage import CLI, Endpoint, Stage
 from tests.system.unbound import validating_unbound
 
@@ -52,7 +54,9 @@ class SignedZone(NamedTuple):
 @pytest.fixture
 def host(network: MakeNetwork) -> Iterator[Place]:
     """Move the test, and the threads and processes that it starts, into a private network."""
-    free_port()  # Reserve this process's block of ports in the network that all tests share.
+    # The block of ports and the fork server outlive this test, so create them outside.
+    free_port()
+    daemons.prepare()
     place = network("host").places["host"]
     with place.inside():
         yield place
@@ -62,14 +66,22 @@ def records(host: Place) -> str:
     return f"{WWW} CNAME {TARGETS[0]}\n" + "".join(f"{one} A {host.address}\n" for one in TARGETS)
 
 
-def by_updates(port: int, key_directory: Path | None) -> SignedZone:
-    """Return the settings for dynamic updates, which are unsigned without ``key_directory``."""
-    provider = f'provider = "bind"\nbind-server = "{HOST}:{port}"\n'
-    if key_directory is not None:
-        (key := key_directory / "tsig.key").write_text(key_statement(KEY))
-        key.chmod(0o600)
-        provider += f'bind-key-file = "{key}"\n'
-    return SignedZone(port, provider)
+def by_updates(port: int, directory: Path) -> SignedZone:
+    """Return the settings for dynamic updates, with a key file in ``directory``."""
+    (key := directory / "tsig.key").write_text(key_statement(KEY))
+    key.chmod(0o600)
+    server = f'bind-server = "{HOST}:{port}"\n'
+    return SignedZone(port, f'provider = "bind"\n{server}bind-key-file = "{key}"\n')
+
+
+def allow_updates(powerdns_directory: Path) -> None:
+    """Let `KEY` update the zone at PowerDNS."""
+    pdnsutil = [program("pdnsutil"), f"--config-dir={powerdns_directory}"]
+    for arguments in (
+        ("import-tsig-key", KEY.name, KEY.algorithm, base64.b64encode(KEY.secret).decode()),
+        ("set-meta", ZONE, "TSIG-ALLOW-DNSUPDATE", KEY.name),
+    ):
+        subprocess.run([*pdnsutil, *arguments], check=True, capture_output=True)
 
 
 @pytest.fixture(params=["bind", "bind-inline-signing", "knot", "powerdns", "powerdns-rfc2136"])
@@ -90,8 +102,9 @@ def signed_zone(
             server.add(ZONE, *rrsets, dnssec=True, api_rectify=True)
             api = f'provider = "powerdns"\npowerdns-url = "{server.url}"\n'
             api += f'powerdns-key = "{API_KEY}"\n'
+            allow_updates(tmp_path / "pdns")
             is_api = request.param == "powerdns"
-            yield SignedZone(server.port, api) if is_api else by_updates(server.port, None)
+            yield SignedZone(server.port, api) if is_api else by_updates(server.port, tmp_path)
         finally:
             server.stop()
 
@@ -145,8 +158,8 @@ class CnameDaemon(Stage):
     """The daemon with www as a CNAME load balancer, and with Unbound as its system resolver."""
 
     def __init__(self, directory: Path, host: Place, zone: SignedZone) -> None:
-        verify = f'verify-servers = "{HOST}:{zone.port}"\n'
-        super().__init__(directory, 0, f'owner-id = "tests"\n{zone.provider}{verify}')
+        more = f'verify-servers = "{HOST}:{zone.port}"\nadopt-existing = true\n'
+        super().__init__(directory, 0, f'owner-id = "tests"\n{zone.provider}{more}')
         self.endpoints = [Endpoint(host) for _ in TARGETS]
         ports = zip(TARGETS, (endpoint.port for endpoint in self.endpoints), strict=True)
         urls = ", ".join(f'"http://{target[:-1]}:{port}/"' for target, port in ports)
@@ -175,7 +188,8 @@ class CnameDaemon(Stage):
         """Return whether both targets are up, and every name server has the last change."""
         why = self.json(f"why/{WWW[:-1]}")
         is_verified = all(change["state"] == "published" for change in why["changes"][:1])
-        return is_verified and all(one["state"] == "up" for one in why["endpoints"])
+        is_healthy = all(one["state"] == "up" for one in why["endpoints"])
+        return bool(why["published"]) and is_verified and is_healthy
 
 
 def test_no_empty_or_bogus_answer_during_100_failovers(
