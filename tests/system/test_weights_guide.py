@@ -2,20 +2,26 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections import Counter
 from collections.abc import Callable, Iterator
 from ipaddress import IPv4Network
 from pathlib import Path
+from typing import Any
 
+import botocore.session
 import dns.edns
 import dns.message
 import dns.query
 import dns.rcode
 import dns.rdatatype
 import pytest
+from botocore.validate import validate_parameters
 
+from tests.doubles.route53_moto import MotoRoute53
 from tests.patience import PATIENCE_S, looks
+from tests.providers.route53_stage import use_fake_aws_credentials
 from tests.system import daemons, geoip
 from tests.system.named import HEAD, KEY, StartNamed, key_statement, named
 from tests.system.pdns import KEY as API_KEY, Pdns, rrset, start_pdns
@@ -30,6 +36,7 @@ GUIDE = "docs/guides/weights-and-geo.md"
 LUA_SETTINGS, GEOIP_SETTINGS = blocks(GUIDE, "ini")
 BY_WEIGHT, BY_NETWORK, BY_CONTINENT, VIEW_RECORDS = blocks(GUIDE, "dns")
 (VIEWS,) = blocks(GUIDE, "text")
+ROUTE53_BATCHES = dict(zip(("weight", "latency"), blocks(GUIDE, "json"), strict=True))
 ZONE, WWW = "example.org", "www.example.org"
 FRA, IAD = "192.0.2.1", "198.51.100.1"
 StartPdns = Callable[..., Pdns]
@@ -208,3 +215,48 @@ def test_bind_views_steer_by_network_until_a_pool_fails(
     assert [resolve(server.port, source=one) for one in resolvers] == [FRA, IAD]
     pools.fail_fra()
     assert [resolve(server.port, source=one) for one in resolvers] == [IAD, IAD]
+
+
+# ------------------------------------------------------------------------------------ Route 53
+
+
+@pytest.fixture
+def aws(monkeypatch: pytest.MonkeyPatch) -> Iterator[MotoRoute53]:
+    use_fake_aws_credentials(monkeypatch)
+    account = MotoRoute53()
+    with account.serving():
+        yield account
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("routing", ROUTE53_BATCHES)
+def test_route53_pools_fail_over_and_the_steering_records_stay(
+    aws: MotoRoute53, pools: Pools, routing: str
+) -> None:
+    """Follow the aliases in the stored records, because moto answers no DNS queries."""
+    zone_id = aws.add_zone(ZONE)
+    pools.run_with(f'provider = "route53"\nroute53-url = "{aws.url}"\n')
+    batch = json.loads(ROUTE53_BATCHES[routing].replace("Z0EXAMPLE", zone_id))
+    # The double's front accepts only simple record sets. Validate the batch against AWS's API
+    # model, as the aws command does, and store it in moto directly.
+    operation = (
+        botocore.session.get_session()
+        .get_service_model("route53")
+        .operation_model("ChangeResourceRecordSets")
+    )
+    validate_parameters({"HostedZoneId": zone_id, "ChangeBatch": batch}, operation.input_shape)
+    aws.backend.change_resource_record_sets(zone_id, batch["Changes"])
+
+    def steering() -> dict[str, Any]:
+        rrsets = aws.backend.zones[zone_id].rrsets
+        return {one.set_identifier: dict(vars(one)) for one in rrsets if one.name == f"{WWW}."}
+
+    def addresses() -> dict[str, list[str]]:
+        aliases = {pool: one["alias_target"]["DNSName"] for pool, one in steering().items()}
+        return {pool: aws.rrsets()[name, "A"][1] for pool, name in aliases.items()}
+
+    created = steering()
+    assert addresses() == {"fra": [FRA], "iad": [IAD]}
+    pools.fail_fra()
+    assert addresses() == {"fra": [IAD], "iad": [IAD]}
+    assert steering() == created
