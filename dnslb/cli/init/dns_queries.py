@@ -36,6 +36,8 @@ class ExistingRecords:
     ttl: int = 0
     proxy: str = ""
     """The service, such as Cloudflare, whose proxy addresses hide the real ones in DNS, if any."""
+    is_plain_cname: bool = True
+    """False if ``alias`` is a provider's own record type, such as ALIAS, or a wildcard's CNAME."""
 
 
 async def find_zone_on_server(server: NameServer, name: str) -> str | None:
@@ -99,7 +101,7 @@ class AuthoritativeLookup:
         for rtype in ("A", "AAAA"):
             response = await self._query(name, rtype)
             if alias := response.find(name, CNAME):
-                return ExistingRecords(alias=decode_name(alias.rdatas[0]).lower())
+                return ExistingRecords(alias=decode_name(alias.rdatas[0]).lower(), ttl=alias.ttl)
             if addresses := response.find(name, RTYPES[rtype]):
                 found += (str(ip_address(rdata)) for rdata in addresses.rdatas)
             ttl = max([ttl, *(rrs.ttl for rrs in response.answer)])

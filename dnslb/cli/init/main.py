@@ -88,7 +88,7 @@ def run(argv: Sequence[str]) -> int:
     if is_interactive():
         sites = list(map(confirm_probe_findings, sites))
         sites[0] = replace(sites[0], place=confirm_unsafe_writes(sites[0].place))
-    if all(site.standing.alias for site in sites):
+    if all(site.standing.alias and not site.target for site in sites):
         raise DnslbError("; ".join(map(describe_findings, sites)))
     sites = run_async(partial(choose_service_checks, sites))
     text = render_config(sites, given[INIT_OWNER_ID])
@@ -105,7 +105,7 @@ def run(argv: Sequence[str]) -> int:
         _print_to_stderr(*map(describe_findings, shown), f"Wrote {path}")
     if missing := sites[0].place.missing:
         raise DnslbError(f"the configuration is incomplete: {missing}")
-    if not any(site.standing.addresses for site in sites):
+    if not any(site.has_endpoints for site in sites):
         raise DnslbError(f"the configuration is incomplete: {describe_findings(sites[0])}")
     if unchecked := [site.name for site in sites if site.is_uncheckable]:
         raise DnslbError(

@@ -13,6 +13,7 @@ from dnslb.daemon.factory import make_provider_bundle
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.decide.explanations import missing_zone_next_step
 from dnslb.errors import DnslbError
+from dnslb.model.cname import CNAME
 from dnslb.model.names import ancestors
 from dnslb.model.records import RRsetKey, ZoneReading
 from dnslb.net.clock import Clock
@@ -74,8 +75,13 @@ def _existing_records(reading: ZoneReading, name: str, wildcards: Iterable[str])
         addresses = sorted(value for rrset in rrsets if rrset for value in rrset.values)
         alias = reading.cnames.get(one, "")
         if addresses or alias:
-            ttl = max((rrset.ttl for rrset in rrsets if rrset), default=0)
-            return ExistingRecords(tuple(addresses), alias, "" if one == name else one, ttl)
+            cname = reading.rrsets.get(RRsetKey(one, CNAME))
+            ttl = max((rrset.ttl for rrset in (*rrsets, cname) if rrset), default=0)
+            wildcard, is_plain = (
+                "" if one == name else one,
+                not alias or (one == name and cname is not None),
+            )
+            return ExistingRecords(tuple(addresses), alias, wildcard, ttl, is_plain_cname=is_plain)
     return ExistingRecords()
 
 

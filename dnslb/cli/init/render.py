@@ -112,6 +112,8 @@ def _service_check(site: SurveyedName) -> ServiceCheck:
 
 def _check_keys(site: SurveyedName) -> dict[str, object]:
     """Return the TOML keys that a load balancer's health check needs, such as ``path``."""
+    if site.target is not None:
+        return {"record": "CNAME", **site.target.keys}
     if site.port:
         return _service_check(site).keys
     keys: dict[str, object] = {"path": site.path} if site.path else {}
@@ -127,7 +129,7 @@ def _check_keys(site: SurveyedName) -> dict[str, object]:
 
 def _loadbalancer_lines(site: SurveyedName) -> list[str]:
     comment = list(_comment(describe_findings(site)))
-    if site.standing.alias:
+    if site.standing.alias and site.target is None:
         return comment
     name, keys = json.dumps(site.name), _check_keys(site)
     endpoints = json.dumps(_endpoints(site) or ["ADDRESS", "ADDRESS"])
@@ -137,10 +139,14 @@ def _loadbalancer_lines(site: SurveyedName) -> list[str]:
         lines = [f"[lb.{name}]", f"endpoints = {endpoints}"]
         lines += [f"{key} = {json.dumps(value)}" for key, value in keys.items()]
     is_complete = bool(site.standing.addresses) and _service_check(site).is_usable
+    if site.target is not None:
+        is_complete = not site.target.failure
     return comment + (lines if is_complete else [f"# {line}" for line in lines])
 
 
 def _endpoints(site: SurveyedName) -> Sequence[str]:
+    if site.target is not None:
+        return [site.target.url]
     addresses = site.standing.addresses
     if site.port:
         return [_service_check(site).url(one, site.port) for one in addresses]
@@ -150,6 +156,16 @@ def _endpoints(site: SurveyedName) -> Sequence[str]:
 def describe_findings(site: SurveyedName) -> str:
     """Return a note for the operator on what was found for a name, and what to do about it."""
     standing, name, visit = site.standing, site.name, site.visit
+    if site.target is not None:
+        if site.target.failure:
+            return (
+                f"{name} is a CNAME for {standing.alias}, but the check {site.target.url} failed "
+                f"({site.target.failure}): enter a URL that the target passes"
+            )
+        return (
+            f"{name} is a CNAME for {standing.alias}, which is healthy. It cannot fail over until "
+            "you add a second target to its endpoints; see docs/guides/cname-targets.md"
+        )
     if standing.alias:
         return (
             f"{name} is a CNAME for {standing.alias}, so it cannot have address records. If "

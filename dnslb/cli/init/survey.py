@@ -8,6 +8,7 @@ from typing import Literal, NamedTuple
 
 import trio
 
+from dnslb.cli.init.cname_probe import probe_target
 from dnslb.cli.init.dns_queries import AuthoritativeLookup, ExistingRecords
 from dnslb.cli.init.hosted_services import HostedDnsService
 from dnslb.cli.init.local_servers import LocalNameServers
@@ -16,6 +17,9 @@ from dnslb.cli.init.service_probe import DNS_PORT, ServiceCheck, choose_check, r
 from dnslb.cli.init.web_probe import WebProber, WebProbeResult
 from dnslb.cli.init.zone_location import ChosenProvider, ZoneLocation, find_place
 from dnslb.errors import DnslbError
+from dnslb.model.cname import CNAME
+from dnslb.model.loadbalancer import address_of
+from dnslb.model.names import is_within
 
 FIND_S_MAX = 60.0
 SMTP = 25
@@ -55,10 +59,18 @@ class SurveyedName:
     """Whether no service was found behind the name: it does not seem to be a website, and none of
     the well-known ports responded.
     """
+    target: TargetCheck | None = None
+    """The check of the CNAME's target; None unless the name becomes a CNAME load balancer."""
+
+    @property
+    def has_endpoints(self) -> bool:
+        return bool(self.standing.addresses) or self.target is not None
 
     @property
     def is_uncheckable(self) -> bool:
         """Whether ``dnslb init`` has found no check that the name's servers could pass."""
+        if self.target is not None:
+            return bool(self.target.failure)
         return self.found_nothing or (self.service is not None and not self.service.is_usable)
 
     @property
@@ -164,7 +176,11 @@ async def probe_names(sites: Sequence[SurveyedName]) -> list[SurveyedName]:
 
 
 async def _probe_name(site: SurveyedName, visitor: WebProber) -> SurveyedName:
-    addresses = site.standing.addresses
+    addresses, alias = site.standing.addresses, site.standing.alias
+    # A target in the same zone is the operator's own name, whose addresses can fail over instead.
+    is_external = address_of(alias, CNAME) and not is_within(alias.lower(), site.place.zone)
+    if is_external and site.standing.is_plain_cname:
+        return replace(site, target=await probe_target(site.name, alias, site.port, site.path))
     if site.port or not addresses:
         return site
     visit = await visitor.probe(site.name, addresses, site.path)

@@ -1,0 +1,76 @@
+"""The configuration of load balancers with ``record = "CNAME"``."""
+
+import pytest
+
+from dnslb.model.discovery import Target, with_discovered_endpoints
+from dnslb.model.normalize import normalize_selector
+from tests.config.loading import Loader
+
+HEAD = '[lb."www.example.org"]\nrecord = "CNAME"\n'
+ONE = 'endpoints = ["https://a.cdn.example/"]\n'
+
+
+def test_target_defaults_to_the_monitors_host_and_checks_send_the_published_name(loader: Loader):
+    (lb,) = loader.load(
+        HEAD + 'endpoints = ["https://A.cdn.example/", "tls://c.example:8443", '
+        '{ monitor = "http://192.0.2.1:8080/", target = "b.cdn.example", priority = 1 }]'
+    ).loadbalancers
+    https, tls, http = (one.monitor for one in lb.endpoints)
+    assert lb.addresses == ("a.cdn.example.", "c.example.", "b.cdn.example.")
+    assert lb.sources == ()
+    assert (https.host_header, http.host_header) == ("www.example.org", "www.example.org:8080")
+    assert tls.http is not None
+    assert tls.http.server_name == "www.example.org"
+
+
+def test_host_name_without_record_is_still_a_discovery_source(loader: Loader):
+    (lb,) = loader.load('[lb."www.example.org"]\n' + ONE).loadbalancers
+    assert (lb.places, lb.rtypes) == (("a.cdn.example",), ("A", "AAAA"))
+
+
+@pytest.mark.parametrize("text", ["A.cdn.example", "a.cdn.example:443", "https://a.cdn.example/"])
+def test_commands_select_a_target_without_its_final_dot(loader: Loader, text: str):
+    (lb,) = loader.load(HEAD + ONE).loadbalancers
+    assert lb.endpoints[0].matches_selector(normalize_selector(text))
+
+
+@pytest.mark.parametrize(
+    ("toml", "error"),
+    [
+        (HEAD + ONE + "min-published = 2", "exactly one target is published"),
+        (HEAD + ONE + 'when-all-down = "none"', "the record stays"),
+        (HEAD + ONE + 'fallback = ["192.0.2.1"]', "the record stays"),
+        (HEAD + ONE + "hold = true", "no connection is kept open"),
+        (HEAD + ONE + 'path = "/up"', "put the path in each endpoint's URL"),
+        (HEAD + 'endpoints = ["a.cdn.example"]', "a URL with a host name"),
+        (HEAD + 'endpoints = ["https://192.0.2.1/"]', "cannot point to the address"),
+        (HEAD + 'endpoints = [{ address = "192.0.2.1" }]', "publishes no address"),
+        (HEAD + 'endpoints = [{ monitor = "http://a.b/", target = "::1" }]', "not a host name"),
+        (HEAD + 'endpoints = ["https://www.example.org/"]', "cannot be its own endpoint"),
+        (HEAD + 'endpoints = ["https://a.example/", "https://A.example./"]', "listed twice"),
+        (HEAD.replace("CNAME", "cname") + ONE, "expected address or CNAME"),
+        ('[lb]\n"a.b" = [{ monitor = "http://c.d/", target = "c.d" }]', "target requires record"),
+        (
+            HEAD + 'endpoints = ["http://b.example.org/"]\n[lb."b.example.org"]\nrecord = "CNAME"\n'
+            'endpoints = ["http://www.example.org/"]',
+            "CNAME loop: b.example.org -> www.example.org -> b.example.org",
+        ),
+    ],
+)
+def test_setting_that_makes_no_sense_gets_one_error(loader: Loader, toml: str, error: str):
+    (problem,) = loader.problems(toml)
+    assert error in problem
+
+
+def test_only_discovered_host_names_become_targets(loader: Loader):
+    lbs = loader.load(HEAD + 'endpoints-from = "/etc/dnslb/web.json"').loadbalancers
+    address = Target("192.0.2.1", 443, "https")
+    named = [address._replace(host=f"192.0.2.{i}", name="a.cdn.example") for i in (2, 3)]
+    own = address._replace(name="www.example.org")
+    (lb,) = with_discovered_endpoints(lbs, {"/etc/dnslb/web.json": (address, own, *named)})
+    assert [(one.label, one.monitor.host_header) for one in lb.endpoints] == [
+        ("https://a.cdn.example.:443", "www.example.org")
+    ]
+    assert not lb.missing
+    (lb,) = with_discovered_endpoints(lbs, {"/etc/dnslb/web.json": (address,)})
+    assert (lb.endpoints, lb.missing) == ((), lb.sources)

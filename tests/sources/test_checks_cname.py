@@ -1,0 +1,144 @@
+"""Health checks of CNAME targets, resolved at a real `named` and sent to loopback servers."""
+
+from __future__ import annotations
+
+import json
+from functools import partial
+
+import pytest
+import trio
+
+from dnslb.model.loadbalancer import Endpoint, cname_endpoint
+from dnslb.model.monitor import Monitor
+from dnslb.model.monitor_list import MonitorList
+from dnslb.net.dns import resolver as resolver_module
+from dnslb.net.dns.lookup import TTL_S_MIN, LookupResult
+from dnslb.net.dns.resolv_conf import ResolvConf
+from dnslb.net.dns.resolver import SystemResolver
+from dnslb.sources.prober.check_runner import CheckRunner
+from dnslb.sources.prober.checks.cname import HostAddresses, TargetResolver, check_any_address
+from dnslb.sources.prober.checks.http import TrustStore
+from dnslb.sources.prober.result import SUCCESS, CheckResult, failed, not_checked
+from dnslb.sources.receiver.codec import WireMonitors, read_monitors
+from tests.patience import PATIENCE_S
+from tests.system.named import NamedZone, StartNamed, named
+
+__all__ = ["named"]
+WWW = "www.example.org"
+RECORDS = """
+up A 127.0.0.1
+up A 127.0.0.2
+closed A 127.0.0.2
+www CNAME up
+back CNAME www
+ring CNAME ring2
+ring2 CNAME ring
+"""
+V4, OTHER_V4, V6 = "192.0.2.1", "192.0.2.2", "2001:db8::1"
+DOWN, UNCHECKED = failed("refused"), not_checked("no route")
+
+
+def monitor_of(target: str, port: int = 80, host: str = "", name: str = WWW) -> Monitor:
+    monitor = Monitor("http", host or target, port)
+    return cname_endpoint(name, Endpoint(monitor, target), target).monitor
+
+
+async def respond(requests: list[bytes], stream: trio.SocketStream) -> None:
+    requests.append(bytes(await stream.receive_some()))
+    await stream.send_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+
+
+async def test_target_is_checked_at_its_addresses_and_must_resolve(
+    named: StartNamed, nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch
+):
+    monkeypatch.setattr(resolver_module, "_is_unusable", lambda ip: False)
+    server, requests = named(NamedZone("example.org", RECORDS)), list[bytes]()
+    resolver = SystemResolver(ResolvConf((server.address[0],), timeout_s=PATIENCE_S), server.port)
+    serve = partial(trio.serve_tcp, partial(respond, requests), 0, host="127.0.0.1")
+    port = (await nursery.start(serve))[0].socket.getsockname()[1]
+    monkeypatch.setattr("dnslb.sources.prober.checks.cname.WAIT_S", PATIENCE_S)
+    wake, woken = trio.open_memory_channel[None](1)
+
+    with CheckRunner[int](
+        nursery, TrustStore(), partial(wake.send_nowait, None), resolver
+    ) as runner:
+
+        async def check(target: str, **options: str) -> tuple[bool | None, str]:
+            runner.start(0, monitor_of(target, port, **options))
+            await woken.receive()
+            ((_, result),) = runner.collect()
+            assert result is not None
+            return result.healthy, result.reason.kind
+
+        assert (await check("up.example.org."))[0] is True
+        assert f"host: {WWW}:{port}\r\n".encode() in requests[0].lower()
+        assert await check("closed.example.org.") == (False, "refused")
+        assert await check("none.example.org.") == (False, "unresolved")
+        assert await check("none.example.org.", host="127.0.0.1") == (False, "unresolved")
+        assert (await check("closed.example.org.", host="up.example.org."))[0] is True
+        assert await check("back.example.org.") == (False, "unresolved")
+        assert await check("ring2.example.org.", name="ring.example.org") == (False, "unresolved")
+        assert await check("refused.example.net.") == (None, "not-checked")
+
+
+@pytest.mark.parametrize(
+    ("results", "healthy"),
+    [
+        ({V4: DOWN, OTHER_V4: None, V6: SUCCESS}, True),
+        ({V4: DOWN, OTHER_V4: DOWN}, False),
+        ({V4: DOWN, V6: UNCHECKED}, False),
+        ({V4: DOWN, OTHER_V4: UNCHECKED}, None),
+        ({V6: UNCHECKED}, None),
+    ],
+)
+async def test_target_is_up_if_any_address_is(autojump_clock, results, healthy):
+    async def check(monitor: Monitor) -> CheckResult:
+        return results[monitor.host] or await trio.sleep_forever()
+
+    host = HostAddresses(tuple(results))
+    assert (await check_any_address(monitor_of("a.example."), host, check)).healthy is healthy
+
+
+async def test_address_that_passed_is_checked_alone_until_it_hangs(autojump_clock):
+    asked: list[str] = []
+    working, host, monitor = V4, HostAddresses((V4, OTHER_V4)), monitor_of("a.example.")
+
+    async def check(one: Monitor) -> CheckResult:
+        asked.append(one.host)
+        await trio.sleep(0.1 if one.host == working else 60)
+        return SUCCESS
+
+    await check_any_address(monitor, host, check)
+    asked.clear()
+    await check_any_address(monitor, host, check)
+    assert asked == [V4]
+    working = OTHER_V4
+    with trio.fail_after(monitor.timeout_s):
+        await check_any_address(monitor, host, check)
+    assert host.passed == {monitor: OTHER_V4}
+
+
+async def test_slow_lookup_is_inconclusive_at_first_and_later_leaves_the_last_result_in_use(
+    autojump_clock, nursery: trio.Nursery
+):
+    class SlowResolver(SystemResolver):
+        async def find_public_addresses(self, name: str) -> LookupResult[str]:
+            await trio.sleep(4)
+            return LookupResult((V4,))
+
+    targets, monitor = TargetResolver(nursery, SlowResolver()), monitor_of("a.example.")
+    first = await targets.find(monitor)
+    assert isinstance(first, CheckResult)
+    assert first.healthy is None
+    await trio.sleep(4 + TTL_S_MIN)
+    with trio.fail_after(2):
+        assert await targets.find(monitor) == HostAddresses((V4,))
+
+
+def test_older_agents_get_no_url_for_the_check_of_a_target():
+    monitor = monitor_of("a.example.", host=V4)
+    wire = WireMonitors(MonitorList((monitor,), (0,)))
+    (entry,) = json.loads(wire.rich_body)
+    assert entry.keys().isdisjoint(("url", "check"))
+    assert json.loads(wire.legacy_body) == []
+    assert read_monitors(wire.rich_body, rich=True).monitors.monitors == (monitor,)
