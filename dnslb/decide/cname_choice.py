@@ -54,7 +54,7 @@ def _keep_record(
     past: AddressHistory,
 ) -> DesiredAddresses:
     """Leave DNS unchanged, because no target is known to be healthy."""
-    effect = "the current record is kept" if published else "no record is created"
+    effect = "the current record is kept" if published else "DNS is unchanged"
     if past.missing:
         sources = join_limited(list(past.missing), 3)
         head = f"{head}, and no host name has been discovered yet from {sources}"

@@ -8,7 +8,7 @@ from typing import Literal, NamedTuple
 
 import trio
 
-from dnslb.cli.init.cname_probe import probe_target
+from dnslb.cli.init.cname_probe import TargetCheck, probe_target
 from dnslb.cli.init.dns_queries import AuthoritativeLookup, ExistingRecords
 from dnslb.cli.init.hosted_services import HostedDnsService
 from dnslb.cli.init.local_servers import LocalNameServers

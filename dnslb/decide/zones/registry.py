@@ -590,6 +590,8 @@ class ZoneRegistry:
                 return "it has address records instead of a CNAME"
             if (name, CNAME) in zone.rrsets:
                 return ""
+            if (blocker := zone.blockers.get(RRsetKey(name, CNAME))) and blocker.is_conflict:
+                return "it cannot hold a CNAME"
         if name in zone.cnames:
             return f"it is a CNAME to {zone.cnames[name]}"
         return ""

@@ -18,6 +18,7 @@ import trio
 from dnslb.election.raft import alert_text
 from dnslb.election.raft.admin import MembershipChanges
 from dnslb.election.raft.handshake import Hello
+from dnslb.election.raft.joining import may_join
 from dnslb.election.raft.lease import PROFILES, promise_s
 from dnslb.election.raft.log import BOOTSTRAP_EPOCH, RaftConfiguration, RaftServer
 from dnslb.election.raft.node import RaftNode
@@ -98,7 +99,7 @@ class ClusterBootstrap:
         except CommandRefused as refused:
             self._missing[peer] = str(refused).removesuffix(".")
             return
-        if hello.command_version < self._node.member.settings.command_version:
+        if not may_join(hello.command_version, self._node.member.settings.command_version):
             self._missing[peer] = f"{peer} runs an older dnslb version"
             return
         self._missing.pop(peer, None)
