@@ -2,6 +2,7 @@
 
 import pytest
 
+from dnslb.daemon.factory import unservable_names
 from dnslb.model.discovery import Target, with_discovered_endpoints
 from dnslb.model.normalize import normalize_selector
 from tests.config.loading import Loader
@@ -74,3 +75,16 @@ def test_only_discovered_host_names_become_targets(loader: Loader):
     assert not lb.missing
     (lb,) = with_discovered_endpoints(lbs, {"/etc/dnslb/web.json": (address,)})
     assert (lb.endpoints, lb.missing) == ((), lb.sources)
+
+
+def test_apex_of_a_zone_file_is_an_error(loader: Loader):
+    (loader.directory / "www.example.org.zone").touch()
+    config = loader.load(f'provider = "file"\nfile-dir = "{loader.directory}"\n{HEAD}{ONE}')
+    ((_, error),) = unservable_names(config)
+    assert "is the apex of its zone" in error
+
+
+def test_apex_of_a_listed_zone_is_an_error(loader: Loader):
+    provider = f'[provider.a]\ntype = "file"\nfile-dir = "{loader.directory}"\n'
+    (problem,) = loader.problems(f'{provider}zones = ["www.example.org"]\n{HEAD}{ONE}')
+    assert "is the apex of its zone" in problem

@@ -111,6 +111,18 @@ def test_held_switch_keeps_the_old_target_alone_until_it_is_approved():
     assert world.dns(WWW, "CNAME") == (B,)
 
 
+@pytest.mark.parametrize(("has_sites", "held"), [(False, 6), (True, 0)])
+def test_outage_of_a_shared_target_is_limited_unless_it_is_a_site(has_sites: bool, held: int):
+    lbs = [cname({A: 0, B: 1}, f"n{i}.example.org") for i in range(12)]
+    for i, lb in enumerate(lbs if has_sites else ()):
+        endpoints = tuple(replace(one, site=one.address[0]) for one in lb.endpoints)
+        lbs[i] = replace(lb, endpoints=endpoints)
+    world = running(*lbs)
+    vote(world, {A: "down"})
+    assert len(world.held()) == held
+    assert sum(world.dns(lb.name, "CNAME") == (B,) for lb in lbs) == 12 - held
+
+
 def test_manual_failback_is_held_only_for_a_better_priority():
     world = running(cname({A: 0, B: 0, C: 1}, failback="manual"))
     vote(world, {A: "down"})

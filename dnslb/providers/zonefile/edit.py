@@ -631,9 +631,15 @@ def unloadable_rrset_errors(files: disk.ZoneFileLocator, lb: LoadBalancer) -> It
     This assumes that all endpoints are healthy. The zone file is read only if the result depends on
     it.
     """
+    if lb.policy.is_cname:
+        # The daemon reports an unreadable directory.
+        with contextlib.suppress(ProviderError):
+            if conflict := cname_conflict(lb.name, files.zone_of(lb.name) or "", ()):
+                yield str(conflict)
+        return
     for rtype in lb.rtypes:
         values = tuple(sorted(a for a in lb.addresses if rtype_of(a) == rtype))
-        if rtype == CNAME or not values or not ("_" in lb.name or len(values) > RECORDS_MAX):
+        if not values or not ("_" in lb.name or len(values) > RECORDS_MAX):
             continue
         after = RRset(RRsetKey(lb.name, rtype), lb.policy.ttl, values)
         before, text, place = None, "", "the zone file"
