@@ -147,8 +147,10 @@ _DELETE = Option("--delete", "", "also delete its DNS records (default: keep the
 _FOLLOW = Option("-f", "", "follow new events until the daemon stops")
 _LAST = Option("-n", "N", "show only the last N events")
 _PERIOD = Option("--since", "TIME", "start of the period, such as 24h or 30d (default: 7d)")
-_SINCE = Option("--since", "TIME", "start time, even before a restart: 10m, 2d or 03:12 (UTC)")
-_READ_ONLY = Option("--read-only", "", "disable all commands, such as for a wall display")
+_SINCE = Option(
+    "--since", "TIME", "show events since 10m, 2d or 03:12 (UTC), even from before a restart"
+)
+_READ_ONLY = Option("--read-only", "", "disable all commands, for example on a wall display")
 _REASON = Option("--reason", "R", "reason to record and show in the status", required=True)
 _SITE = Option("--site", "S", "show only these sites, such as fra or fra,ham", completes="sites")
 _SORT = Option(

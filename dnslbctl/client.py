@@ -209,7 +209,9 @@ class Client:
                     event = to_value(self.path, data, dict)
                     seq = event.get("seq")
                     if not isinstance(seq, int) or (last is not None and seq != last + 1):
-                        raise Broken(self.path, f"skipped events after sequence number {last}")
+                        raise Broken(
+                            self.path, f"sent an event stream with a gap after event number {last}"
+                        )
                     last = seq
                     yield event
             except TimeoutError as error:
@@ -491,7 +493,9 @@ class _LeaderProbe:
         try:
             split_address(str(address or ""))
         except ValueError:
-            self._reasons[member] = f"knows of no leader (role: {status.get('role')})"
+            self._reasons[member] = (
+                f"does not know which member is the leader (its role: {status.get('role')})"
+            )
             return None
         return str(address)
 

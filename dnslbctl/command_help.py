@@ -64,8 +64,8 @@ COMMAND_HELP: dict[str, tuple[str, ...]] = {
     "overrides": ("Each is listed with who set it, why, and when it expires.", "overrides"),
     "why": (
         (
-            "It compares the current records with the desired ones, and shows the agents' votes "
-            f"and anything that blocks a change. {_PARTIAL_NAME}"
+            "The output compares the current records with the desired ones, and shows the "
+            f"agents' votes and anything that blocks a change. {_PARTIAL_NAME}"
         ),
         "why www.example.org",
         "why www --at 03:12",
@@ -75,8 +75,8 @@ COMMAND_HELP: dict[str, tuple[str, ...]] = {
         (
             "A drain is refused if fewer than min-published healthy endpoints would remain. "
             "--yes overrides this, but never drains the last healthy endpoint. With --wait, "
-            "the command exits when cached answers have expired and the server can be "
-            f"stopped. Undo a drain with clear. {_ENDPOINT}"
+            "the command returns once resolvers' cached answers have expired, so that you can "
+            f"safely stop the server. Undo a drain with clear. {_ENDPOINT}"
         ),
         'drain 192.0.2.7 --reason "kernel update" --for 2h --wait',
         'drain 192.0.2.7 192.0.2.8 --reason "rack move"',
@@ -120,19 +120,23 @@ COMMAND_HELP: dict[str, tuple[str, ...]] = {
     ),
     "release": (
         (
-            "When you remove a name from the configuration, its records stay in DNS and dnslbctl "
-            "status lists it until you release it."
+            "When you remove a name from the configuration, its records stay in DNS. dnslbctl "
+            "status keeps listing the name until you run this command."
         ),
         "release old.example.org --delete",
     ),
     "sync": (
-        "dnslb compares them with the desired records. Without arguments, it reads all zones.",
+        (
+            "dnslb compares the provider's records with the desired records. Without arguments, "
+            "it reads all zones."
+        ),
         "sync example.org",
     ),
     "learn": (
         (
-            "The current responses of the name's endpoints become the definition of healthy. "
-            "This applies to endpoints that are configured as a bare address."
+            "dnslb accepts what the name's endpoints return now as their healthy response; "
+            "use it after an intended change. This applies only to endpoints that are "
+            "configured as a bare address."
         ),
         "learn www.example.org",
     ),
@@ -158,8 +162,8 @@ COMMAND_HELP: dict[str, tuple[str, ...]] = {
     "pki": ("This runs dnslb pki; see dnslb pki --help for its options.", "pki init --dir pki"),
     "completion": (
         (
-            "To enable it, run source <(dnslbctl completion bash) in bash, likewise in zsh, or "
-            "dnslbctl completion fish | source in fish."
+            "To enable completion in bash, run `source <(dnslbctl completion bash)`; in zsh, "
+            "replace bash with zsh. In fish, run `dnslbctl completion fish | source`."
         ),
         "completion bash",
     ),

@@ -49,7 +49,7 @@ RULE_LABELS = {
     "verdict": "publish the healthy addresses",
     "min-published": "keep enough addresses for min-published",
     "recovery": "keep addresses that may still recover",
-    "replacement": "keep removed addresses until their replacements are checked",
+    "replacement": "keep old addresses until their replacements' health is known",
     "unknown": "health is unknown, so keep the current addresses",
     "keep": "no address is healthy, so keep addresses in DNS",
     "all": "no address is healthy, so publish all",

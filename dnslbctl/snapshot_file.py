@@ -28,7 +28,8 @@ def save(path: str, response: Mapping[str, object]) -> str | None:
         # Refuse an empty snapshot, which releases before 0.4.0 return if the member has no state.
         if not has_content:
             raise Failed(
-                f"the member has no records or overrides; use another member. {path} is unchanged"
+                "no snapshot was saved, because the member has no records or overrides; use "
+                f"another member. {path} is unchanged"
             )
         stale = (
             "this member runs an older dnslb version, which cannot confirm that its state is "

@@ -181,7 +181,7 @@ class PreviewBuilder:
         if not one.living & one.targeted_addresses:
             self._add_effect("it is already down or unknown; healthy endpoints are not affected")
             if one.remainder == "nothing":
-                forbids = "no published address would remain; --yes cannot override this"
+                forbids = "the drain would leave no address in DNS; --yes cannot override this"
                 self._told["forbids"] = forbids
         else:
             self._add_effect(
@@ -199,7 +199,7 @@ class PreviewBuilder:
 
     def _warn_below_minimum(self, one: TargetedEndpoints) -> None:
         if one.remainder == "few":
-            self._warn("the remaining endpoints, fewer than min-published, take all the load")
+            self._warn("fewer than min-published endpoints remain to take all the load")
             self._told["confirm"] = True
             self._told["insist"] += one.orders
 
@@ -216,7 +216,9 @@ class PreviewBuilder:
     def _force_up(self, one: TargetedEndpoints) -> None:
         row = one.endpoints[0]
         if is_target(row.endpoint.address):
-            self._add_effect("it counts as healthy as long as it resolves; one target is published")
+            self._add_effect(
+                "it counts as healthy while it resolves; the CNAME points to one endpoint only"
+            )
         else:
             self._add_effect("it is published regardless of its health checks")
         if row.verdict.state != "up":
@@ -305,7 +307,7 @@ class PreviewBuilder:
 
     def _drain_several(self, one: TargetedEndpoints) -> None:
         if one.remainder == "nothing":
-            self._warn("skipped: it has no other healthy endpoint", one.name)
+            self._warn("skipped: this name has no other healthy endpoint", one.name)
             self._told["left_out"] += one.orders
         else:
             least = one.view.min_published
@@ -346,7 +348,7 @@ class PreviewBuilder:
         mine = [row for row in held if row.override and not row.override.site]
         if of_site := len(held) - len(mine):
             self._warn(
-                f"{of_site} skipped (site-wide override); press c on one to clear the whole site",
+                f"{of_site} skipped: site-wide override; to clear it, press c on one endpoint",
                 one.name,
             )
         called = [normalize_selector(order.subjects[0]) for order in self._orders]
@@ -355,7 +357,7 @@ class PreviewBuilder:
         ]
         if mine:
             back = sum(row.verdict.state == "up" and not row.published for row in mine)
-            said = f"health checks apply again: {back} of {len(mine)} return to DNS"
+            said = f"health checks apply again: {back} of {len(mine)} endpoints return to DNS"
             self._add_effect(said, one.name)
             self._list_subjects(cleared)
         self._told["left_out"] += [i for i in one.orders if i not in cleared]
@@ -370,10 +372,11 @@ class PreviewBuilder:
     def _drain_site(self) -> None:
         endpoints = _pluralize(sum(len(one.endpoints) for one in self._found), "endpoint")
         names = _pluralize(len(self._found), "name")
-        self._add_effect(f"withdraws {endpoints} of {names}, and any added to the site later")
+        self._add_effect(f"withdraws {endpoints} from {names}, and any added to the site later")
         if alone := [one.name for one in self._found if one.living and not one.remain]:
             self._warn(
-                f"the site stays in DNS for {_abbreviate_list(alone)}: no other healthy endpoint"
+                f"the site stays in DNS for {_abbreviate_list(alone)}: no healthy endpoint "
+                "elsewhere"
             )
         few = [one.name for one in self._found if 0 < len(one.remain) < one.view.min_published]
         if few:
@@ -410,7 +413,7 @@ class PreviewBuilder:
         elif kind == "drop":
             records = "these records" if len(held) > 1 else "this record"
             self._add_effect(f"DNS stays as it is for {records}")
-            self._add_effect("the rejection lapses if an endpoint recovers or the change differs")
+            self._add_effect("the rejection ends if an endpoint recovers or the plan changes")
         else:
             self._approve(held)
             if gone:
@@ -423,7 +426,7 @@ class PreviewBuilder:
         """Preview approving or rejecting the held failback of a site or a load balancer."""
         waiting = {row.subject for row in self._status.attention if row.kind == "held-return"}
         if subject not in waiting:
-            self._told["forbids"] = "no failback is waiting for approval there"
+            self._told["forbids"] = "this site or name has no failback waiting for approval"
         elif kind == "approve":
             self._add_effect("the addresses return to DNS immediately")
         else:

@@ -322,7 +322,8 @@ class ControlHandlers:
             since_wall = parse_past_time(parameters["since"], self._clock.now())
             if self.past is None:
                 missing = (
-                    "the journal is disabled on this instance, so only recent events are available"
+                    "the journal (event history on disk) is disabled on this instance, so "
+                    "only recent events are available"
                 )
                 told = HistoryResult(
                     [entry for entry in entries if entry.at_wall >= since_wall], missing

@@ -284,8 +284,8 @@ def _check_roles(peer: PeerIdentity, roles: frozenset[str], changes: bool) -> No
     wanted = OPERATOR if changes else f"viewer or {OPERATOR}"
     may = "has read-only access" if roles & READ_ROLES else "has no access"
     raise AccessDenied(
-        f"{peer} {may}: its certificate has {having}, but this request requires {wanted} "
-        f"(dnslb pki issue NAME --role {wanted.split()[0]})"
+        f"{peer} {may}: its certificate has {having}, but this request requires {wanted}. "
+        f"Issue such a certificate with: dnslb pki issue NAME --role {wanted.split()[0]}"
     )
 
 

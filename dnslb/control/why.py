@@ -101,7 +101,7 @@ def why_message_at(
         known = (
             f"its history starts at {to_time(oldest)}"
             if oldest is not None
-            else "it has no history yet"
+            else "no decisions have been recorded for it yet"
         )
         raise HistoryUnavailable(
             f"no decision is recorded for {view.name} at or before {to_time(at_wall)}; {known}"

@@ -168,8 +168,12 @@ class Discovery:
                 changed_mono = None
             known = self.in_force.get(place, ())
             if is_unstored:
-                text = f"the endpoints newly discovered from {place} could not be stored"
-                self._raise_alert(place, text, len(known), "run dnslbctl events to see the cause")
+                text = (
+                    f"the endpoints from {place} have changed, but dnslb could not save the new "
+                    f"list in its state within {STORE_S_MAX:g} s, so the change is not in effect"
+                )
+                step = "run dnslbctl events to see why saving fails; dnslb keeps retrying"
+                self._raise_alert(place, text, len(known), step)
             else:
                 self._report_problems(place, problems, len(known))
             if targets or problems:
@@ -215,7 +219,10 @@ class Discovery:
         for count, most in ((here, ADDRESSES_MAX), (here + others, ENDPOINTS_MAX)):
             if count > most:
                 return (), [
-                    f"{place} would bring the total to {count} endpoints, above the limit of {most}"
+                    (
+                        f"the endpoint list from {place} is ignored: it would bring the total to "
+                        f"{count} endpoints, above the limit of {most}"
+                    )
                 ]
         targets = (row.target._replace(host=host) for row, some in hosts.items() for host in some)
         return tuple(dict.fromkeys(targets)), problems
@@ -322,8 +329,8 @@ class Discovery:
         first = max(warnings, key=lambda one: one.is_ignored)
         more = f" (and {plural(len(warnings) - 1, 'more warning')})" if warnings[1:] else ""
         step = (
-            "fix the file, which dnslb is using despite the warnings; run dnslb check to list all "
-            "warnings"
+            "fix the file; dnslb is using it despite the warnings. Run dnslb check to list "
+            "all warnings"
         )
         severity: Severity = "warning" if first.is_ignored else "info"
         self._alerts.put(severity, ALERT, place, first.text + more, step)

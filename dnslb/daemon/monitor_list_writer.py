@@ -143,7 +143,7 @@ class MonitorListWorker:
             self._observe_s(self._clock.now().mono - began_mono)
             log.info("the agents' list of health checks was written to etcd")
             return True
-        raise SourceError("the write was interrupted; its outcome is unknown")
+        raise SourceError("the write was interrupted, so etcd may or may not have the new list")
 
     # --------------------------------------------------------------------------------- a rival
 

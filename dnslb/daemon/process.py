@@ -45,7 +45,10 @@ def run_process(config: Config, load: Load) -> int:
     configuration's warnings.
     """
     if not config.loadbalancers and not config.provider_configs:
-        log.warning("there is nothing to publish: neither --lb nor --provider is set")
+        log.warning(
+            "no load balancer (--lb) and no DNS provider (--provider) is configured, so there is "
+            "nothing to publish"
+        )
     raise_descriptor_limit()
     return_freed_memory()
     try:

@@ -13,7 +13,7 @@ _TEXTS: Mapping[ReasonKind, tuple[str, str]] = {
     "connect-only": (
         (
             "the protocol check has never succeeded with {endpoints}, so dnslb only tests "
-            "that the port accepts connections; a hung server would stay in DNS"
+            "that the port accepts connections. If the server hangs, it will stay in DNS"
         ),
         (
             "run dnslbctl why NAME to see the server's response. If the port expects TLS, use "
@@ -22,10 +22,13 @@ _TEXTS: Mapping[ReasonKind, tuple[str, str]] = {
     ),
     "login-refused": (
         (
-            "the health check's login is refused by {endpoints}, so dnslb tries to log in "
-            "only every 5 minutes; a hung server could stay in DNS for that long"
+            "the health check's MySQL login is refused by {endpoints}, so dnslb tries to log "
+            "in only every 5 minutes. If the server hangs, it could stay in DNS for that long"
         ),
-        "create an account without password or privileges: CREATE USER dnslb@'AGENT_ADDRESS'",
+        (
+            "on the MySQL server, create an account without password or privileges for the check: "
+            "CREATE USER dnslb@'AGENT_ADDRESS'"
+        ),
     ),
 }
 """The message and suggested next step of each alert.

@@ -115,7 +115,7 @@ class StateDirectoryMonitor:
             "running; dnslb has restored its lock and the current state"
         )
         if kept is not None:
-            text += f". The file that had replaced dnslb's own was kept as {kept}"
+            text += f". The replacement file that dnslb found there was saved as {kept}"
         self._note("state-store", text)
 
     def _set_taken(self, is_taken: bool) -> None:
@@ -129,7 +129,10 @@ class StateDirectoryMonitor:
             what = "and another process has locked it, so this instance has stopped writing to DNS"
             step = "stop either this instance or the other process"
         else:
-            what = "and the state cannot be written there, so a restart would lose it"
+            what = (
+                "and dnslb cannot write its state there. The state now exists only in memory, so "
+                "a restart would lose it"
+            )
             step = f"make {path} available and writable again; dnslb then rewrites the state"
         if self._is_given_up:
             step += "; this instance resumes writing only after a restart"

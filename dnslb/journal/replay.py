@@ -56,7 +56,10 @@ def replay(directory: Path) -> Iterator[ReplayedStep | SkippedFile]:
             process = _ProcessReplay()
         elif process is None or not process.is_next_file(file):
             process = None
-            yield SkippedFile(file.path, "earlier events of this run are missing from the journal")
+            yield SkippedFile(
+                file.path,
+                "the journal is missing earlier events from the dnslb process that wrote this file",
+            )
             continue
         try:
             yield from process.replay_file(file)

@@ -477,7 +477,8 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     ),
     _counter(
         "dnslb_endpoint_withdrawal_seconds_total",
-        "Total time from the start of each outage until the provider accepted the withdrawal.",
+        "Sum, over the endpoint's outages, of the time from the start of the outage until the "
+        "provider accepted its withdrawal.",
         _of_endpoints(lambda one: one.withdrawal_s),
         by=_ENDPOINT,
     ),

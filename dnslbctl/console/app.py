@@ -157,7 +157,9 @@ class Console(PaneLayout):
     async def action_key(self, action: str, *parameters: object) -> None:
         """Run a key's action, unless the selected row changed just before the key was pressed."""
         if action in _ROW_ACTIONS and self._panes[self.active].rows.has_jumped():
-            self._notify_once("the selected row just changed; check it and press the key again")
+            self._notify_once(
+                "the selection just moved to another row; check it and press the key again"
+            )
             return
         done = getattr(self, f"action_{action}")(*parameters)
         if isawaitable(done):

@@ -10,7 +10,7 @@ from dnslbctl.console.styles import TextStyler
 _SEE = (
     ("1 2 3 4 5", "Now, Endpoints, Members, Changes, Events"),
     ("tab  z", "next pane; zoom between one pane and all"),
-    ("j k g G", "down, up; most urgent row; last row"),
+    ("j k g G", "move down; move up; most urgent row; last row"),
     ("enter", "show details; on an alert, go to its subject"),
     ("w", "explain this name's DNS records"),
     ("/  esc", "filter (all words must match); clear the filter"),

@@ -158,7 +158,7 @@ class RecoveryAdvisor:
         here = self.picture.status["instance_id"]
         dead = [word for one in voters if one != here for word in ("--dead", one)]
         what = (
-            "only if the other members are stopped for good: recover the cluster from this "
+            "only if the other members are permanently lost: recover the cluster from this "
             "member (see docs/operations/disaster-recovery.md)"
         )
         return [_step(what, "dnslb", "raft", "recover", "--config", _CONFIG, *dead)]

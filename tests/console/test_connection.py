@@ -134,8 +134,8 @@ def test_malformed_response_raises_error(tmp_path: Path, said: bytes, told: str)
 @pytest.mark.parametrize(
     ("said", "told"),
     [
-        (b'data: {"seq":1}\n\ndata: {"seq":3}\n\n', "skipped events after sequence number 1"),
-        (b'data: {"at":1}\n\n', "skipped events after sequence number None"),
+        (b'data: {"seq":1}\n\ndata: {"seq":3}\n\n', "with a gap after event number 1"),
+        (b'data: {"at":1}\n\n', "with a gap after event number None"),
         (b": hello\n\n", "without data"),
         (b"data: [1]\n\n", "unexpected type"),
         (b"data: {\n\n", "malformed response"),

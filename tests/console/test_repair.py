@@ -82,7 +82,7 @@ def seen(about: StatusAlert, cluster: ClusterView = RAFT) -> ViewModel:
             {
                 "on fra-2 (10.20.2.5): start it": "systemctl start dnslb",
                 "on ams-3 (10.20.3.5): start it": "systemctl start dnslb",
-                "only if the other members are stopped for good": (
+                "only if the other members are permanently lost": (
                     "dnslb raft recover --config /etc/dnslb/dnslb.toml --dead fra-2 --dead ams-3"
                 ),
             },

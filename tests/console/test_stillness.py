@@ -51,7 +51,7 @@ def test_key_is_ignored_if_row_under_cursor_just_changed(daemon: Daemon) -> None
         assert "192.0.2.10" in marked(hands)
         await hands.press("d")
         assert hands.forms == 0
-        assert "the selected row just changed" in hands.told[0]
+        assert "the selection just moved to another row" in hands.told[0]
         await hands.press("d")
         await hands.until_shown("192.0.2.10:80 of www.example.org")
 

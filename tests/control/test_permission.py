@@ -72,11 +72,13 @@ def test_role_determines_read_and_write_access(
 def test_denial_names_actual_and_required_role() -> None:
     assert str(denial(SYNC, having("viewer"))) == (
         "'alice' at 192.0.2.9:9 has read-only access: its certificate has role viewer, but this "
-        "request requires operator (dnslb pki issue NAME --role operator)"
+        "request requires operator. Issue such a certificate with: "
+        "dnslb pki issue NAME --role operator"
     )
     assert str(denial(STATUS, having("agent"))) == (
         "'alice' at 192.0.2.9:9 has no access: its certificate has role agent, but this "
-        "request requires viewer or operator (dnslb pki issue NAME --role viewer)"
+        "request requires viewer or operator. Issue such a certificate with: "
+        "dnslb pki issue NAME --role viewer"
     )
     assert "has no role, but" in str(denial(STATUS, having()))
 

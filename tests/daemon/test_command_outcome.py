@@ -96,7 +96,7 @@ def test_release_with_delete_explains_why_records_remain() -> None:
     assert "the change is in progress" in why(zones={OLD.name: well})
     assert "zone example.org: it refused" in why(zones={OLD.name: OLD})
     assert about.sentence in why(zones={OLD.name: well}, attention=(about,))
-    assert "has not found their zone" in why(zones={OTHER.name: OTHER})
+    assert "has not found the name's zone" in why(zones={OTHER.name: OTHER})
 
 
 def test_site_drain_reports_number_of_withdrawn_addresses() -> None:

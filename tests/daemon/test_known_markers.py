@@ -107,7 +107,7 @@ async def test_new_epoch_flag_raises_epoch_before_taking_newer_marker(
     held = FencingToken("owner", epoch, term, "n0")
     marker, memory = Marker(held), Memory(*(["z"] if known else []))
     fence = EpochCheckingFence(marker, memory, new_epoch=True)
-    with pytest.raises(ProviderTemporary, match=f"epoch {epoch}, but this cluster has epoch 100"):
+    with pytest.raises(ProviderTemporary, match=f"epoch {epoch}; this cluster has epoch 100"):
         await fence.take("z", OURS)
     assert (marker.held, memory.outbids, memory.zones) == (held, [epoch], {"z"})
     newer = FencingToken("owner", epoch + 1, 4, "n1")
@@ -151,7 +151,7 @@ async def test_known_marker_is_taken_without_prior_read() -> None:
 
 async def test_failure_to_record_taken_marker_is_a_temporary_error() -> None:
     fence = EpochCheckingFence(Marker(None), Memory(fails=True), new_epoch=False)
-    with pytest.raises(ProviderTemporary, match="is saved in the cluster state: no quorum"):
+    with pytest.raises(ProviderTemporary, match="until a retry succeeds: no quorum"):
         await fence.take("z", OURS)
 
 

@@ -75,7 +75,7 @@ def test_no_leader_within_the_timeout_exits_with_4(
     assert code == 4
     assert err.splitlines() == [
         "dnslbctl: no leader found within 60 s:",
-        f"  {a.address}: knows of no leader (role: follower)",
+        f"  {a.address}: does not know which member is the leader (its role: follower)",
         f"  {b.address}: reports {c.address} as the leader, but that member did not confirm it",
         f"  {c.address}: reports {b.address} as the leader, but that member did not confirm it",
     ]

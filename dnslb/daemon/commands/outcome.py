@@ -210,7 +210,7 @@ def _why_not_deleted(status: Status, name: str) -> str | None:
         return why
     zone = status.zones.get(longest_zone(name, status.zones) or "")
     if zone is None:
-        return "dnslb has not found their zone at the provider"
+        return "dnslb has not found the name's zone at the provider"
     if zone.error is not None:
         return f"zone {zone.name}: {zone.error}"
     return _why_paused(status, zone.name, name)

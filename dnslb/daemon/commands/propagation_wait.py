@@ -178,7 +178,10 @@ def why_too_late(
     until = explanations.format_time(done_wall)
     late = f"{gone}, but resolvers may cache it until {until}"
     if is_over:
-        return f"{late}, and the drain expires before then: {_LONGER_FOR}"
+        return (
+            f"{late}. The drain expires before then, so the address may return to DNS: "
+            f"{_LONGER_FOR}"
+        )
     return f"{late}, after the timeout; wait until then, or use a longer --timeout"
 
 

@@ -125,8 +125,8 @@ class KubernetesCoordinator(Coordinator):
                 config.instance_id,
                 "this replica relies only on its own health checks: it treats endpoints that "
                 "it cannot reach as down, even if other replicas reach them",
-                "give all replicas the same health reports: use --etcd, or run agents that "
-                "report to every replica (docs/install/kubernetes.md)",
+                "make all replicas use the same health reports: use --etcd, or run standalone "
+                "agents that report to every replica (docs/install/kubernetes.md)",
             )
 
     async def leave(self, *, clean: bool) -> None:

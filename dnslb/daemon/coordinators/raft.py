@@ -85,7 +85,7 @@ class RaftCoordinator(Coordinator):
             harm = (
                 "the cluster has no leader"
                 if is_alone
-                else "the cluster has one working voter fewer"
+                else "the cluster must reach its quorum without this member"
             )
             daemon.alerts.put(
                 "warning",

@@ -87,8 +87,9 @@ def listing_problem(source: KubernetesSource, listing: Listing, objects: int) ->
     step = f"run `{_kubectl_get(source)}` to check what Kubernetes reports"
     if listing.skipped and not (source.name or source.publishes_internal):
         step = (
-            "exclude nodes without an external address with the source's selector, or add "
-            "publish=internal to publish the internal addresses of all nodes"
+            "change the source's selector to exclude nodes that have no external address. To "
+            "publish the internal addresses of all nodes instead, add publish=internal to the "
+            "source"
         )
     return SourceProblem(f"{source.place}: {text}", step)
 

@@ -170,7 +170,8 @@ class SourceWatch:
         self._short_watches += 1
         if self._short_watches >= _SHORT_WATCHES_MAX:
             raise KubernetesTemporary(
-                f"Each {call} ends within seconds, so dnslb sees changes with a delay."
+                f"The {call} keeps being closed within seconds, so dnslb sees endpoint changes "
+                "with a delay."
             )
         return ""
 

@@ -86,8 +86,9 @@ class EpochCheckingFence:
             await self._memory.record_marker(zone)
         except StoreError as error:
             raise ProviderTemporary(
-                f"This instance claimed the ownership marker of {zone}, but cannot update the "
-                f"zone until the claim is saved in the cluster state: {error}"
+                f"This instance claimed the ownership marker of {zone}, but could not save "
+                "that fact in the cluster state. The zone is not updated until a retry "
+                f"succeeds: {error}"
             ) from error
         return listed
 
@@ -104,8 +105,8 @@ class EpochCheckingFence:
         except StoreError as error:
             why = f"--raft-new-epoch cannot raise the epoch yet: {error}"
         raise ProviderTemporary(
-            f"The ownership marker of {zone} has epoch {held.epoch}, but this cluster has "
-            f"epoch {token.epoch}: {why}"
+            f"{zone} is not updated yet, because another cluster wrote its ownership marker "
+            f"(epoch {held.epoch}; this cluster has epoch {token.epoch}): {why}"
         )
 
     def _check(self, zone: str, held: FencingToken | None, token: FencingToken) -> None:
@@ -116,11 +117,12 @@ class EpochCheckingFence:
         raise ProviderRefusal(
             f"Another cluster wrote the ownership marker of {zone}, so nothing is written to "
             f"that zone. The marker (owner {held.owner_id!r}) has epoch {held.epoch}, but this "
-            f"cluster has epoch {token.epoch}. If this member lost its data: run dnslbctl raft "
-            "remove_server for it on the other members, move its directory away, start it "
-            "without --raft-bootstrap, then run dnslbctl raft add_voter. If this cluster "
-            f"replaces the other one: stop the old cluster, then run 'dnslb fence reset {zone} "
-            "--config FILE'."
+            f"cluster has epoch {token.epoch}. If this member lost its data and bootstrapped a "
+            "new cluster, rejoin the original one: run dnslbctl raft remove_server for it on "
+            "another member, move its state directory away, start it without "
+            "--raft-bootstrap, then run dnslbctl raft add_voter. If this cluster replaces the "
+            f"other one: stop the old cluster, then run 'dnslb fence reset {zone} --config "
+            "FILE'."
         )
 
     async def reset(self, zone: str, *, only: FencingToken | None = None) -> None:

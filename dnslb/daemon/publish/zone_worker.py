@@ -140,7 +140,10 @@ class WriteGate:
         if lease.token == self._barred:
             return "not sent: the leadership is being handed over"
         if not lease.is_valid_at(self._clock.now().boot + self._margin_s):
-            return "not sent: the lease could expire before the write finishes"
+            return (
+                "not sent: this instance's lease (its right to write DNS) could expire before the "
+                "write finishes"
+            )
         return None
 
     def _paused(self, plan: Plan) -> str | None:

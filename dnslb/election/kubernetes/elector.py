@@ -441,7 +441,10 @@ class KubernetesElector:
                 await self._turned.wait()
             if contest.holder == successor:
                 return
-        raise CommandRefused("the API server did not confirm the release of the Lease")
+        raise CommandRefused(
+            "the API server did not confirm that this instance released the Lease, so the leader "
+            "may not have changed"
+        )
 
     async def leave(self) -> None:
         """Release the Lease at shutdown, so that another instance need not wait for it to expire.

@@ -34,8 +34,9 @@ def next_step(error: DnslbError, namespace: str) -> str:
             )
         case StoreImmutable(name=name):
             return (
-                f"run kubectl delete configmap {name} -n {namespace} while this instance is "
-                "running; it recreates the ConfigMap with the same state"
+                "the ConfigMap is marked immutable, so replace it: keep this instance running "
+                f"and run kubectl delete configmap {name} -n {namespace}; dnslb recreates it "
+                "with the same state"
             )
         case KubernetesRefusal(status=status):
             return _REFUSED.get(status, _OTHERWISE_REFUSED).format(namespace=namespace)

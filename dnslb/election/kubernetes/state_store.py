@@ -328,13 +328,16 @@ class KubernetesStateStore:
             else:
                 step = self._next_step(
                     error,
-                    "this instance is not the leader, and will read the ConfigMap again when "
-                    "it takes over",
+                    "DNS is not affected now, because this instance is not the leader; it "
+                    "will read the ConfigMap again when it takes over",
                 )
                 self._set_alert(("warning", f"{self._where} cannot be read: {error}", step))
             return
         problem = f"was {loss} and cannot be rewritten" if loss else "cannot be updated"
-        sentence = f"{self._where} {problem}, so overrides are rejected and {_STAYS}: {error}"
+        sentence = (
+            f"{self._where} {problem}, so drain, force and pause commands are rejected and "
+            f"{_STAYS}: {error}"
+        )
         meanwhile = "dnslb keeps retrying"
         if loss:
             meanwhile += (
@@ -568,8 +571,8 @@ class KubernetesStateStore:
             "(drain, force, pause) are lost"
         )
         step = (
-            "check dnslbctl overrides and dnslbctl changes, and reapply the missing "
-            "overrides; this alert clears after an hour"
+            "dnslbctl overrides and dnslbctl changes show what is in effect now; reapply the "
+            "missing overrides. This alert clears after an hour"
         )
         self._alerts.put("warning", LOST, f"{self._namespace}/{self._name}", sentence, step)
         await trio.sleep(LOST_ALERT_S)

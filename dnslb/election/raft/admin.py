@@ -94,9 +94,9 @@ class MembershipChanges:
             if before is not None and before.incarnation != wanted.incarnation:
                 if address != before.address and member_id in self._living():
                     raise CommandRefused(
-                        f"{member_id} is running at {before.address}, and the instance at "
-                        f"{address} has the same id: give the instance at {address} a "
-                        "different instance-identifier."
+                        f"Two instances have the id {member_id}: the member running at "
+                        f"{before.address}, and the instance at {address}. Give the instance "
+                        f"at {address} a different instance-identifier."
                     )
                 raise CommandRefused(
                     f"{member_id} is already a member, but now runs with a different state "

@@ -163,8 +163,8 @@ def unstable_lease_alert(me: str, lease_s: float, *, is_wan: bool) -> AlertText:
     """Return the alert for a leader whose lease renewals keep arriving too late."""
     return AlertText(
         "critical",
-        f"a quorum does not acknowledge heartbeats within {lease_s:g} s, so the leader {me} "
-        "keeps losing its lease. DNS updates are delayed or blocked",
+        f"the leader {me} keeps losing its lease, because a majority of voters does not answer "
+        f"its heartbeats within {lease_s:g} s. DNS updates are delayed or blocked",
         f"a member or the network between the members is too slow: {_slow_cluster_step(is_wan)}",
     )
 
@@ -196,7 +196,7 @@ def no_failure_tolerance_alert(
     return AlertText(
         "warning",
         f"failure tolerance 0: if {' or '.join(needed)} fails, no leader can be elected and "
-        f"DNS updates stop. No other voter is connected to a quorum ({majority} of {voters} "
+        f"DNS updates stop, because no other voter can reach a quorum ({majority} of {voters} "
         f"voters). Not connected: {_join_truncated(unreached, ', ')}",
         "start the members that are down, and replace any that are permanently lost. Then "
         "check that all members can reach each other at the addresses that dnslbctl members "

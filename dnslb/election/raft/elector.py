@@ -177,7 +177,10 @@ class RaftElector:
                 return None
         except CommandRefused as refused:
             return f"not sent: {refused}"
-        return f"not sent: no quorum confirmed {member.id} as the leader"
+        return (
+            f"not sent: a majority of voters did not confirm in time that {member.id} is still the "
+            "leader"
+        )
 
     # ------------------------------------------------------------------------------ handing over
 
@@ -214,8 +217,8 @@ class RaftElector:
             assert leader is not None
             return leader, member.term
         raise NoLeader(
-            f"The leadership transfer to {successor} started, but no new leader is elected yet; "
-            "try again."
+            f"The leadership transfer to {successor} started, but no new leader is elected "
+            f"yet. Check `dnslbctl status`, and try again if {successor} has not taken over."
         )
 
     async def _start_transfer(self, target: str | None, term: int) -> str:

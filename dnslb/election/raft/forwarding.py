@@ -180,7 +180,7 @@ class LeaderForwarding:
                 if other.id in connected:
                     nursery.start_soon(ask, other.id)
                 elif other.id != member.id:
-                    told.silent[other.id] = f"{member.id} is not connected to it"
+                    told.silent[other.id] = f"not connected to {member.id}"
         return told
 
     async def _request(

@@ -530,7 +530,9 @@ class CloneDetector:
             if not has_run:
                 us = directory.identity().id
                 said = CloneCheckResult(
-                    True, f"{us} has since been started from another copy of this state directory"
+                    True,
+                    f"{us} has been started from another copy of this state directory since "
+                    "this copy was made",
                 )
             if said.passing:
                 self._on_name_conflict(peer)

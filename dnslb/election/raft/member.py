@@ -517,8 +517,8 @@ class RaftElection:
         except CommandRefused as refused:
             raise StoreError(str(refused)) from refused
         text = (
-            f"raised the cluster's epoch to {wanted}, so that it can take over the ownership "
-            f"marker of {zone}"
+            f"raised the cluster's epoch to {wanted}, above the epoch in the ownership marker of "
+            f"{zone}, so that this cluster can take over the zone"
         )
         self._around.note("fence", text, epoch=wanted)
         self.node.step_down()

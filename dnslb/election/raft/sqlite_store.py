@@ -467,7 +467,7 @@ def _find_inconsistency(stored: StoredMember) -> str | None:
         if not first.position <= snapshot.index <= last.position:
             return f"its snapshot ends at {snapshot.index}, its log begins at {first.position}"
         if entries[snapshot.index - first.position].term != snapshot.term:
-            return f"its snapshot does not match entry {snapshot.index}"
+            return f"its snapshot does not match Raft log entry {snapshot.index}"
         if hard_state.commit < snapshot.index:
             return f"its snapshot at {snapshot.index} is not committed"
     if hard_state.commit > last.position:
@@ -481,9 +481,9 @@ def _find_inconsistency(stored: StoredMember) -> str | None:
 
 def _advice() -> str:
     return (
-        "dnslb never resets the store automatically, because it may hold a vote or the only "
-        "copy of committed entries. If the other members have a leader, run 'dnslbctl raft "
-        "remove_server NAME' on one of them, move this directory away, and restart this "
+        "dnslb never resets the store automatically, because it may hold an election vote or "
+        "the only copy of recent changes. If the other members have a leader, run 'dnslbctl "
+        "raft remove_server NAME' on one of them, move this directory away, and restart this "
         "member; dnslbctl status then shows how to add it again. If they have no leader, "
         "restore a backup of the whole directory. A backup is safe only if this member has "
         "not run since it was taken."

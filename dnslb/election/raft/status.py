@@ -293,9 +293,9 @@ class StoppedSibling:
     def why_not_bootstrapped(self, member_id: str) -> str:
         left = self.left
         return (
-            f"{left.directory} contains the state of the stopped cluster member {left.id}, and "
-            f"{member_id} may be that member under a new name. {member_id} therefore will not "
-            "bootstrap a cluster or update DNS"
+            f"{member_id} will not bootstrap a cluster or update DNS, because it may be an "
+            f"existing member that was renamed: {left.directory} contains the state of the "
+            f"stopped cluster member {left.id}"
         )
 
 
@@ -621,7 +621,7 @@ class ClusterStatus:
                 f"{sentence}. {left.directory} contains the state of the stopped member {left.id}"
             )
             return AlertText("info", sentence, f"{keep}; otherwise {step}", self._facts_to_add)
-        step = f"{keep}; otherwise give {me.id} its own --raft-dir"
+        step = f"{keep}; if it is a different member, give {me.id} its own --raft-dir"
         return AlertText("critical", beside.why_not_bootstrapped(me.id), step)
 
     def _step_to_new_address(self, old: str) -> str:
@@ -704,7 +704,11 @@ class ClusterStatus:
         )
         if known := self.inquiries.difference(peer, digest, self.digest):
             sentence = f"{peer} and {me} have different configurations: {known}"
-        return AlertText("warning", sentence, "give both the same configuration, then reload them")
+        return AlertText(
+            "warning",
+            sentence,
+            "give both members the same configuration, then run dnslbctl reload on each",
+        )
 
     def _add_failure_tolerance_alert(self, rows: _AlertRows, now: float) -> None:
         """Add an alert if the failure of one particular voter would cost the cluster its quorum.

@@ -473,7 +473,12 @@ class HealthdReceiver:
     async def _handle_recheck_poll(self, request: ServerRequest, doubts: RecheckQueue) -> Response:
         if not doubts.polls.take(self._clock.now().mono):
             retry = (("retry-after", "1"),)
-            raise self._refusal("too_fast", 429, "Recheck polls are too frequent.", retry)
+            raise self._refusal(
+                "too_fast",
+                429,
+                "This agent asks too often for the list of endpoints to recheck; retry later.",
+                retry,
+            )
         ids = await doubts.wait(request.closing, self._clock)
         return Response(body=encode_recheck_ids(ids), content_type=DOUBTS_TYPE)
 

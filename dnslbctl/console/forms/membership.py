@@ -72,7 +72,8 @@ def explain_no_leader(picture: ViewModel) -> str:
     which = "them" if missing == len(away) else f"{'one' if missing == 1 else missing} of them"
     return (
         f"there is no leader: {' and '.join(away)} {'is' if len(away) == 1 else 'are'} "
-        f"unreachable from here. Start {which}. If already running, open the console there"
+        f"unreachable from here. Start {which}. If dnslb is already running there, open the "
+        "console on that host"
     )
 
 
@@ -145,15 +146,17 @@ class AddMemberForm(Form):
         if known is not None and known["address"] != address:
             return [
                 warning_line(
-                    f"{sanitize(id_)} is currently at {sanitize(known['address'])}; this "
-                    "changes its address in several steps"
+                    f"{sanitize(id_)} is already a member at {sanitize(known['address'])}; "
+                    "this command changes its address"
                 )
             ]
         if known is not None and (votes == (self.command == "add_voter")):
             return [text_line("it already has this role; nothing changes")]
         if self.command == "add_nonvoter":
             if votes:
-                return [warning_line("it is a voter; demote it instead")]
+                return [
+                    warning_line("it is already a voter; use demote_voter to make it a non-voter")
+                ]
             return [text_line("it replicates the log but does not vote; add_voter promotes it")]
         lost = sum(map(is_unreachable, voters))
         so = _describe_quorum_change(voters, lost, len(voters) + 1)
@@ -218,7 +221,9 @@ class DemoteOrRemoveForm(Form):
         if member["role"] == "leader":
             so.append(warning_line("it is the leader: DNS updates pause while it hands over"))
         if self.command == "remove_server":
-            so.append(text_line("stop it afterwards; add_voter can add it back with its data"))
+            so.append(
+                text_line("stop the member afterwards; add_voter can re-add it with its data")
+            )
         return FormEvaluation(
             verb, request, (*so, meaning), wrong, forbids, needs_confirmation=True
         )

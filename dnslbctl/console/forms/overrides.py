@@ -200,7 +200,7 @@ class SyncForm(Form):
         subjects = [zone] if zone else []
         so = [
             text_line(f"reads {sanitize(zone) or 'every zone'} from the provider now"),
-            text_line("unexpected records are handled according to --drift"),
+            text_line("records changed outside dnslb are handled as --drift specifies"),
         ]
         return FormEvaluation(
             format_command_line("sync", *subjects), command_request("sync", subjects), tuple(so)

@@ -294,7 +294,15 @@ class FormScreen(OverlayScreen):
             self._finish(
                 [
                     [(sanitize(str(error)), "bad")],
-                    [("check Events (5) and alerts (1) to see whether it was applied", "")],
+                    [
+                        (
+                            (
+                                "to see whether it was applied, check Events (key 5) and alerts "
+                                "(key 1)"
+                            ),
+                            "",
+                        )
+                    ],
                 ],
                 "error",
             )

@@ -114,8 +114,8 @@ async def test_duplicate_id_error_advises_a_new_id_if_the_member_is_running(
         made.daemons["d"] = RaftDaemon("c", tmp_path / "other", place="d")
         await made.open("d")
         assert await refused(a, "add_voter", "c", "d:1", "0") == (
-            "c is running at c:1, and the instance at d:1 has the same id: give the instance at "
-            "d:1 a different instance-identifier."
+            "Two instances have the id c: the member running at c:1, and the instance at d:1. "
+            "Give the instance at d:1 a different instance-identifier."
         )
 
 
