@@ -206,7 +206,7 @@ class RaftCluster:
             daemon.note,
             daemon,
             daemon.voters.append,
-            daemon.agreed.append,
+            lambda digest, _without_cname: daemon.agreed.append(digest),
         )
         member = RaftElection(
             place,
