@@ -6,6 +6,7 @@ from collections.abc import Callable, Container, Iterator, Mapping
 from dataclasses import replace
 
 from dnslb.config.errors import describe_found
+from dnslb.config.kubernetes_source import K8S
 from dnslb.errors import InvalidValue
 from dnslb.model.cname import to_target
 from dnslb.model.loadbalancer import Endpoint, EndpointSource, LoadBalancer, cname_endpoint
@@ -42,6 +43,10 @@ def find_errors(
     for key, (harmless, why) in _UNSUPPORTED.items():
         if key in table and table[key] != harmless:
             yield key, f'cannot be used with record = "CNAME": {why}'
+    sources = raw if isinstance(raw := table.get("endpoints-from"), list) else [raw]
+    if any(str(one).partition("?")[0].rstrip("/") == f"{K8S}nodes" for one in sources):
+        advice = 'remove record = "CNAME", or use a Service, Ingress or Gateway'
+        yield "endpoints-from", f"{K8S}nodes yields addresses, but no CNAME target; {advice}"
 
 
 def read_endpoint(

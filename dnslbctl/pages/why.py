@@ -200,6 +200,8 @@ def _endpoint(
             f"{_capital(OVERRIDE_LABELS[override['kind']])}, "
             f"{format_expiry(override['expires_at'], at)}; to undo: dnslbctl {ends}"
         )
+        if node := override.get("node"):
+            said = f"Drained while the node is cordoned; to undo: kubectl uncordon {sanitize(node)}"
         lines += [terminal.paint(line, "warn") for line in paragraph(said, terminal, 2)]
     opinions = {(vote["vote"], vote["message"]) for vote in endpoint["votes"].values()}
     if not in_past and len(opinions) == 1 and next(iter(opinions))[1] in endpoint["reason"]:

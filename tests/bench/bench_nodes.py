@@ -93,16 +93,22 @@ def seconds_until(condition: Callable[[], bool]) -> float:
 
 
 class Daemon:
-    """A daemon that publishes one name, whose table contains the line ``endpoints``."""
+    """A daemon that publishes one name, whose table contains the line ``endpoints``.
 
-    def __init__(self, directory: Path, endpoints: str) -> None:
+    The zone file starts with the addresses of the first ``existing`` nodes.
+    """
+
+    def __init__(self, directory: Path, endpoints: str, existing: int = 0) -> None:
         (directory / "zones").mkdir(parents=True)
         self._directory = directory
         self._zone = directory / "zones/example.org.zone"
-        self._zone.write_text(ZONE)
+        self._zone.write_text(
+            ZONE + "".join(f"edge A {address('198.18', i)}\n" for i in range(existing))
+        )
         (directory / "dnslb.toml").write_text(
             'election = "singleton"\nprovider = "file"\nfile-dir = "zones"\nstate-dir = "state"\n'
             f'control-socket = "{directory}/s.sock"\nverify-servers = "off"\nport = {free_port()}\n'
+            "adopt-existing = true\n"
             f'[lb."edge.example.org"]\n{endpoints}\n'
         )
         command = [Path(sys.executable).with_name("dnslb"), "--config", "dnslb.toml"]
@@ -135,7 +141,10 @@ def measure(kube: Namespace, nodes: Nodes, port: int, selected: int) -> None:
         with closing(Daemon(kube.directory / title[4:8], line)) as daemon:
             daemon.wait_published(1)
             print(f"memory with {title}: {daemon.peak_mb():.1f} MB", flush=True)
-    with closing(Daemon(kube.directory / "all", f'{source}edge=yes"')) as daemon:
+    # dnslb writes more than 100 records in one RRset only if the zone file already has as many.
+    with closing(
+        Daemon(kube.directory / "all", f'{source}edge=yes"', min(101, selected - 1))
+    ) as daemon:
         print(f"{selected} nodes published after {daemon.wait_published(selected):.1f} s")
         print(f"memory then: {daemon.peak_mb():.1f} MB", flush=True)
         before = daemon.discovery_events()

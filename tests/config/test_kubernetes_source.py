@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from dnslb.config.cname import find_errors
 from dnslb.config.endpoint_sources import read_sources
 from dnslb.config.kubernetes_source import KubernetesSource, read_place, read_url
 from dnslb.errors import InvalidValue
@@ -84,3 +85,12 @@ def test_invalid_url_is_refused_with_its_reason_and_without_a_secret(url: str, e
         read_sources(f"k8s://{url}", {}, {})
     assert error in str(refused.value)
     assert SECRET not in str(refused.value)
+
+
+def test_cname_accepts_objects_with_host_names_but_not_nodes() -> None:
+    def errors(url: str) -> list[str]:
+        return [text for _, text in find_errors("www.example.org", {"endpoints-from": [url]}, ())]
+
+    assert errors("k8s://nodes/services/front?check=tcp:80") == []
+    (error,) = errors("k8s://nodes?check=tcp:80")
+    assert "yields addresses, but no CNAME target" in error

@@ -53,6 +53,7 @@ def test_rolling_replacement_of_all_nodes_needs_no_approval(stage: NodeStage) ->
     stage.wait_answer("2")
     shown = " ".join(stage.ctl("why", WWW).stdout.split())
     assert f"drained by Kubernetes: node {nodes.name(1)} is cordoned" in shown
+    assert f"to undo: kubectl uncordon {nodes.name(1)}" in shown
     nodes.delete(1)
     nodes.cordon(2)
     stage.wait(lambda: "cordoned but not drained" in stage.json(f"why/{WWW}")["sentence"])
