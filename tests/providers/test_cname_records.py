@@ -180,6 +180,16 @@ async def test_cloudflare_cname_is_switched_in_place_and_keeps_its_comment(host:
     assert (await read_cnames(bench.provider, NEW)).rrsets[KEY] == cname(SECOND)
 
 
+async def test_cloudflare_cname_stays_proxied(host: Host[Any]) -> None:
+    bench = host(Cloudflare())
+    bench.api.add(NEW, FIRST[:-1], type="CNAME", ttl=1, proxied=True)
+    reading = await read_cnames(bench.provider, NEW)
+    assert (reading.proxied, reading.blockers) == ({NEW}, {})
+    await carry_out(bench.provider, plan_for(reading, {KEY: cname(SECOND)}))
+    after = await read_cnames(bench.provider, NEW)
+    assert (after.proxied, after.rrsets[KEY].values) == ({NEW}, (SECOND,))
+
+
 async def test_zone_wide_blocker_is_reported_for_the_cname(host: Host[Any]) -> None:
     bench = host(Hetzner())
     await bench.edit(KEY, cname(FIRST))
