@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Literal
 
 from dnslb.errors import InvalidValue
 from dnslb.model.auto_checks import AutoChecks, ExpansionCache, with_auto_checks
-from dnslb.model.discovery import DiscoveredTargets, with_discovered_endpoints
+from dnslb.model.discovery import DiscoveredTargets, EndpointCache, with_discovered_endpoints
 from dnslb.model.fingerprint import record
 from dnslb.model.loadbalancer import LoadBalancer
 from dnslb.model.monitor import Monitor
@@ -143,9 +143,15 @@ class Settings:
     def with_discovered(self, found: DiscoveredTargets, ways: AutoChecks) -> Settings:
         """Return these settings with discovered endpoints and auto-detected checks added."""
         lbs = with_auto_checks(
-            with_discovered_endpoints(self.loadbalancers, found), ways, self._expansion_cache
+            with_discovered_endpoints(self.loadbalancers, found, self._endpoint_cache),
+            ways,
+            self._expansion_cache,
         )
         return self if lbs is self.loadbalancers else replace(self, loadbalancers=lbs)
+
+    @cached_property
+    def _endpoint_cache(self) -> EndpointCache:
+        return {}
 
     @cached_property
     def _expansion_cache(self) -> ExpansionCache:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
+from functools import partial
 from typing import NamedTuple
 
 from dnslb.model.cname import CNAME
@@ -57,6 +58,12 @@ class Target(NamedTuple):
 
 DiscoveredTargets = Mapping[str, tuple[Target, ...]]
 """The latest discovered targets, by discovery source (`EndpointSource.place`)."""
+EndpointCache = dict[tuple[str, int], dict[Target, Endpoint | None]]
+"""The endpoints last built from a source's targets, by load balancer name and source index.
+
+When one of a thousand targets changes, the others keep their endpoints, which saves time and
+memory. A cache is valid only for the load balancers for which it was filled.
+"""
 
 
 def discovery_sources(lbs: Iterable[LoadBalancer]) -> frozenset[str]:
@@ -65,13 +72,14 @@ def discovery_sources(lbs: Iterable[LoadBalancer]) -> frozenset[str]:
 
 
 def with_discovered_endpoints(
-    lbs: tuple[LoadBalancer, ...], found: DiscoveredTargets
+    lbs: tuple[LoadBalancer, ...], found: DiscoveredTargets, cache: EndpointCache | None = None
 ) -> tuple[LoadBalancer, ...]:
     """Return the load balancers with their discovered endpoints and fallback addresses added."""
     if not any(lb.places for lb in lbs):
         return lbs
     lbs = tuple(_with_fallback(lb, found) if lb.policy.fallback_names else lb for lb in lbs)
-    return tuple(_add_discovered(lb, found) if lb.sources else lb for lb in lbs)
+    cache = {} if cache is None else cache
+    return tuple(_add_discovered(lb, found, cache) if lb.sources else lb for lb in lbs)
 
 
 def _with_fallback(lb: LoadBalancer, found: DiscoveredTargets) -> LoadBalancer:
@@ -81,7 +89,9 @@ def _with_fallback(lb: LoadBalancer, found: DiscoveredTargets) -> LoadBalancer:
     return replace(lb, policy=replace(policy, fallback=addresses))
 
 
-def _add_discovered(lb: LoadBalancer, found: DiscoveredTargets) -> LoadBalancer:
+def _add_discovered(
+    lb: LoadBalancer, found: DiscoveredTargets, cache: EndpointCache
+) -> LoadBalancer:
     """Return ``lb`` with its discovered endpoints added; configured ones win over duplicates.
 
     Never raises: limits are enforced when a source is read, and any excess addresses are dropped
@@ -93,24 +103,25 @@ def _add_discovered(lb: LoadBalancer, found: DiscoveredTargets) -> LoadBalancer:
         first.setdefault(endpoint.address, endpoint)
     checked = {(endpoint.monitor, endpoint.address) for endpoint in lb.endpoints}
     cordoned: dict[str, str] = {}
-    for source in lb.sources:
-        for target in found.get(source.place, ()):
+    for index, source in enumerate(lb.sources):
+        build = partial(_to_cname_endpoint, lb.name) if lb.policy.is_cname else _to_endpoint
+        known = cache.get((lb.name, index), {})
+        built = {one: known.get(one) or build(source, one) for one in found.get(source.place, ())}
+        cache[lb.name, index] = built
+        for target, endpoint in built.items():
             if node := target.cordoned_node:
                 cordoned[target.address or target.host] = node
-            made = (
-                _to_cname_endpoint(lb.name, source, target)
-                if lb.policy.is_cname
-                else _to_endpoint(source, target)
-            )
-            if made is None or (made.monitor, made.address) in checked:
+            if endpoint is None or (endpoint.monitor, endpoint.address) in checked:
                 continue
-            endpoint = made
             if endpoint.address not in first and len(first) >= ADDRESSES_MAX:
                 continue
             checked.add((endpoint.monitor, endpoint.address))
             same = first.setdefault(endpoint.address, endpoint)
             priority = endpoint.priority if target.priority else same.priority
-            endpoints[replace(endpoint, priority=priority, site=same.site)] = None
+            merged = (
+                same if same is endpoint else replace(endpoint, priority=priority, site=same.site)
+            )
+            endpoints[merged] = None
     missing = tuple(
         source
         for source in lb.sources

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -11,7 +12,8 @@ import pytest
 from dnslb.cli.main import run as main_run
 from dnslb.net.kubernetes import session
 from tests.system.daemons import run
-from tests.system.kube_namespace import Namespace
+from tests.system.kube_apiserver import KubeApiServer
+from tests.system.kube_namespace import Namespace, shipped_rules
 from tests.system.kube_objects import Nodes
 from tests.system.stage import Stage
 
@@ -82,6 +84,40 @@ def test_restart_without_the_api_server_keeps_the_nodes_and_their_cordons(stage:
         lambda: [one["state"] for one in stage.json(f"why/{WWW}")["endpoints"]] == ["up"] * 2
     )
     assert stage.json(f"why/{WWW}")["desired"] == ["192.0.2.1"]
+
+
+@pytest.mark.long
+def test_two_clusters_feed_one_name_and_the_outage_of_one_does_not_affect_the_other(
+    stage: NodeStage, kube: Namespace, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    """The source without a kubeconfig reads the cluster that also holds the election's Lease."""
+    with ExitStack() as stack:
+        server = KubeApiServer(tmp_path_factory.mktemp("ams"))
+        stack.callback(server.stop)
+        server.wait_ready()
+        admin = stack.enter_context(server.client(server.admin_token))
+        remote = Namespace(server, admin, server.directory)
+        far, kubeconfig = Nodes(remote), remote.kubeconfig([])
+        far.allow("list", "watch")
+        far.add(3)
+        stage.nodes.add(1)
+        stage.nodes.add(2)
+        kube.grant(shipped_rules())
+        check = f"check=http:{stage.endpoints[0].port}"
+        urls = [f"{stage.nodes.url}&{check}", f"{far.url}&{check}&kubeconfig={kubeconfig}&site=ams"]
+        election = (
+            f'election = "k8s"\nowner-id = "tests"\nfile-shared = true\n'
+            f'k8s-lock-namespace = "{kube.name}"\nk8s-kubeconfig = "{stage.kubeconfig}"'
+        )
+        head = stage.config.read_text().partition("endpoints-from")[0]
+        head = head.replace('election = "singleton"', election)
+        stage.config.write_text(f"{head}endpoints-from = {urls}\nup-after = 0\n")
+        stage.start()
+        stage.wait_answer("1", "2", "3")
+        server.stop()
+        assert stage.wait_row("endpoints-from")["subject"].endswith("site=ams")
+        stage.nodes.cordon(1)
+        stage.wait_answer("2", "3")
 
 
 def test_check_and_plan_read_the_source(stage: NodeStage) -> None:

@@ -23,8 +23,8 @@ from dnslb.errors import (
 )
 from dnslb.net.kubernetes.api import ApiResponse, error_message, parse_retry_after
 
-PAGE_SIZE = 50
-"""The objects per list response. A Node can take 50 kB, and a response at most `BYTES_MAX`."""
+PAGE_SIZE = 25
+"""The objects per list response. A Node can take 50 kB, and a whole page is held in memory."""
 T = TypeVar("T")
 
 
