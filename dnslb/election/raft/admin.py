@@ -15,6 +15,7 @@ import trio
 from dnslb.election.interfaces import EventRecorder
 from dnslb.election.raft.elector import RaftElector
 from dnslb.election.raft.forwarding import LeaderForwarding
+from dnslb.election.raft.joining import may_join
 from dnslb.election.raft.log import RaftConfiguration, RaftServer, Suffrage, majority
 from dnslb.election.raft.node import RaftNode, await_outcome
 from dnslb.election.raft.removals import RemovalNotices
@@ -137,7 +138,7 @@ class MembershipChanges:
             member_id, address, suffrage, "0"
         )  # Validate the id and address before connecting.
         hello = await self._node.transport.probe(member_id, address)
-        if hello.command_version < us.command_version:
+        if not may_join(hello.command_version, us.command_version):
             raise CommandRefused(
                 f"{member_id} runs an older dnslb release than the leader: upgrade it first."
             )

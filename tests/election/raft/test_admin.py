@@ -115,6 +115,20 @@ async def test_a_member_of_another_cluster_is_refused(autojump_clock: Clock) -> 
             await administration(leader).add("z", "z:1", "voter")
 
 
+async def test_older_member_that_reads_all_commands_may_join_and_is_listed(
+    autojump_clock: Clock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("dnslb.election.raft.joining.READS_ALL_COMMANDS_SINCE", 1)
+    async with node_cluster() as (made, _):
+        await made.stop("a")
+        made.places["a"].version = 2
+        await made.start("a")
+        leader = await made.wait_leader()
+        await add(made, leader, "z")
+        assert leader.node is not None
+        assert leader.node.members_not_announcing(2) == ["z"]
+
+
 async def test_a_member_of_an_older_version_is_refused(autojump_clock: Clock) -> None:
     async with node_cluster() as (made, _):
         await made.stop("a")
