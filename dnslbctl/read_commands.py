@@ -152,9 +152,16 @@ def why(session: CommandSession) -> CommandOutput:
 
     if is_endpoint(session.call.arguments[0]):
         return _why_endpoint(session)
-    return _why_page(
-        session, _query_by_partial_name(session, lambda name: _fetch_why(session, name))
-    )
+    try:
+        reply = _query_by_partial_name(session, lambda name: _fetch_why(session, name))
+    except (Denied, Elsewhere):
+        raise
+    except Refused:
+        # A CNAME target is an endpoint whose name looks like that of a load balancer.
+        if not session.get("/endpoints" + query(called=session.call.arguments[0])).value:
+            raise
+        return _why_endpoint(session)
+    return _why_page(session, reply)
 
 
 def _fetch_why(session: CommandSession, name: str) -> Reply:

@@ -713,6 +713,8 @@ class Balancer:
                     )
                 )
         state, sentence = _overall_state(expected), self.desired.sentence
+        if self.lb.policy.is_cname and not self.unsure.isdisjoint(self.desired.addresses):
+            state = "unknown"  # Clients get only that target, however healthy the others are.
         if self.unserved:
             state = "down" if state == "down" else "unknown"
             sentence = f"{self.unserved}; {sentence}"

@@ -97,6 +97,13 @@ def why_page(
     return lines
 
 
+def _rule_label(why: messages.Why) -> str:
+    # Of all record values, only a CNAME target ends with a dot.
+    if why["rule"] == "verdict" and any(value.endswith(".") for value in why["desired"]):
+        return "publish one healthy target"
+    return RULE_LABELS.get(why["rule"], why["rule"])
+
+
 def _summary_rows(why: messages.Why, now: str, *, in_past: bool) -> list[Sequence[Cell]]:
     """Return the table rows for the current and desired records, and what blocks a write."""
     published, desired = why["published"], why["desired"]
@@ -109,7 +116,7 @@ def _summary_rows(why: messages.Why, now: str, *, in_past: bool) -> list[Sequenc
             "no records" if published == [] else addresses(published),
         ),
         ("desired", _desired_cell(published, desired)),
-        ("rule", RULE_LABELS.get(why["rule"], why["rule"])),
+        ("rule", _rule_label(why)),
         ("zone", zone_label(why["zone"], why) if why["zone"] else ("not found yet", "warn")),
     ]
     if answered is not None:

@@ -66,6 +66,7 @@ def test_record_stays_while_all_targets_are_down():
 def test_unknown_target_is_neither_replaced_nor_published():
     world = running(cname({A: 0, B: 1}))
     assert vote(world, {A: "unknown"}) == (A,)
+    assert "unknown" in world.kinds()
     assert vote(world, {A: "down", B: "unknown"}) == (A,)
 
 
