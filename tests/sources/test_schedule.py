@@ -83,6 +83,7 @@ class World:
         self.schedule = Schedule(concurrency)
         self.starts: dict[Monitor, list[float]] = {}
         self.news: list[tuple[float, bytes, bool]] = []
+        self.flights: list[FakeFlight] = []
         self._answer = answer
         self._landings: list[tuple[float, int, Probe, CheckResult, FakeFlight]] = []
         self._numbers = itertools.count()
@@ -116,6 +117,7 @@ class World:
         self.starts.setdefault(probe.monitor, []).append(self.now)
         answered = self._answer(probe.monitor, self.now)
         flight = FakeFlight(self.connects)
+        self.flights.append(flight)
         if answered is None:
             probe.flight = flight
         elif answered[1] == 0:
@@ -576,6 +578,18 @@ def test_rule_3_2_local_processing_delay_does_not_count_toward_timeout() -> None
     assert schedule.counts.timed_out == 0
     schedule.process_due(1.1)
     assert schedule.counts.timed_out == 1
+
+
+def test_hung_server_is_down_after_one_timeout_although_its_check_was_delayed_locally() -> None:
+    """Every TLS handshake is delayed a little, because it waits for its turn on the CPU."""
+    monitor = tcp(1, interval_s=10.0, timeout_s=10.0)
+    world = World(monitor_list(monitor), lambda _, at: None if at > 5 else (SUCCESS, 0.01))
+    while world.starts.get(monitor, [0.0])[-1] <= 5:
+        world.run_until(world.now + 0.01)
+    hung_at = world.now
+    world.flights[-1].delayed_s = 0.002
+    world.run_until(hung_at + 12.0)
+    assert world.news[-1][1] == bytes([DOWN])
 
 
 def test_rule_3_2_second_stall_does_not_restart_round_again() -> None:
