@@ -112,7 +112,7 @@ def run(argv: Sequence[str]) -> int:
             f"the configuration is incomplete: no working check was found for "
             f"{join_limited(unchecked, 5)}; see the comments in it"
         )
-    code = _run_plan(text)
+    code = _run_plan(text, path)
     other = next((site for site in sites if site.owner_id), None)
     _print_to_stderr(
         f"Next: {start_command(path)}" if other is None else other_owner_warning(other)
@@ -191,8 +191,11 @@ def _write(path: Path, text: str) -> None:
         raise DnslbError(f"{path} cannot be written: {error.strerror}") from error
 
 
-def _run_plan(text: str) -> int:
-    """Run ``dnslb plan`` with the configuration ``text``, and return its exit code."""
+def _run_plan(text: str, path: Path | None) -> int:
+    """Run ``dnslb plan`` with the configuration ``text``, and return its exit code.
+
+    ``path`` is the file that has the configuration, or None if it went to standard output.
+    """
     from dnslb.cli import plan  # noqa: PLC0415 - lazy: it needs the whole daemon
 
     _print_to_stderr("Running dnslb plan with this configuration:")
@@ -203,7 +206,11 @@ def _run_plan(text: str) -> int:
         file = Path(directory) / "dnslb.toml"
         file.write_text(text, encoding="utf-8")
         try:
-            return plan.run(["-cfg", str(file), f"-state-dir={directory}"], requires_readiness=True)
+            return plan.run(
+                ["-cfg", str(file), f"-state-dir={directory}"],
+                requires_readiness=True,
+                shown_names={str(file): str(path or "<stdout>")},
+            )
         except ConfigProblems as problems:
             told = [str(problem).removeprefix(f"{file}:") for problem in problems.problems]
             raise DnslbError(
