@@ -69,7 +69,8 @@ def status_page(
     if newest := last_write(changes, lambda then: since(then, at)):
         rows.append(("last write", text_of(newest)))
     if times_s := failover_times_s(changes):
-        rows.append(("failover time", summarize_failover_times(times_s)))
+        summary = summarize_failover_times(times_s)
+        rows.append(("failover time", f"{summary} (from the first failed check)"))
     if cached := still_cached(changes, from_time(at)):
         rows.append(("caches", (cached, "warn")))
     rows += [("zone", _zone(zone, status)) for zone in status["zones"][:20]]
