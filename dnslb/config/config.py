@@ -467,6 +467,13 @@ class Config:
         return digest_of((*shared, *options), 8).hex()
 
     @property
+    def has_proxy(self) -> bool:
+        """Whether this provider can put names behind a proxy."""
+        if self.octodns is not None:
+            return "cloudflare" in self.octodns.class_name.lower()
+        return self.cloudflare is not None
+
+    @property
     def guesses_name_servers(self) -> bool:
         """Whether dnslb must guess which name servers to verify against: it writes zone files, and
         ``--verify-servers`` lists no servers.

@@ -75,7 +75,22 @@ def load_config(
     findings.raise_if_fatal()
     config = _build_config(values, loadbalancers, guard, provider, notify, environ, findings)
     config = replace(config, faults=tuple(map(str, faults))) if faults else config
-    return with_providers(config, tables, findings) if tables else config
+    config = with_providers(config, tables, findings) if tables else config
+    _check_proxy_is_available(config, findings)
+    return config
+
+
+def _check_proxy_is_available(config: Config, findings: ProblemCollector) -> None:
+    """Reject ``proxied = true`` without Cloudflare, because the origin would be published."""
+    name = next((lb.name for lb in config.loadbalancers if lb.policy.proxied), None)
+    providers = [one for one in config.providers or (config,) if one.provider]
+    if name is not None and providers and not any(one.has_proxy for one in providers):
+        findings.error(
+            "proxied",
+            f"is true for {name}, but only Cloudflare has a proxy, so DNS would show the "
+            'addresses of your servers; remove the key, or set provider = "cloudflare"',
+        )
+        findings.raise_if_fatal()
 
 
 def _set_default_instance_id(values: SettingValues, findings: ProblemCollector) -> None:

@@ -327,6 +327,14 @@ class PolicyKeys:
         "a failover",
         "the top-level `ttl`; without that, an existing record keeps its TTL and a new one gets 60",
     )
+    proxied = Flag[Any](
+        "proxied",
+        SWITCH,
+        None,
+        "whether a name that has no records is created behind [Cloudflare's proxy]"
+        "(../providers/cloudflare.md#proxied-names); existing records keep their setting",
+        "the top-level `proxied`; required to create a name in a zone that uses the proxy",
+    )
     up_after_s = Flag[Any](
         "up-after",
         duration(0, 3600),
@@ -487,7 +495,7 @@ LB_KEYS = flags_by_key(
 FROM = "endpoints-from"
 KEYS = ("endpoints", FROM, *LB_KEYS)
 """All valid keys of a load balancer table."""
-DEFAULT_KEYS = {PolicyKeys.ttl.key: PolicyKeys.ttl}
+DEFAULT_KEYS = {flag.key: flag for flag in (PolicyKeys.ttl, PolicyKeys.proxied)}
 """Load balancer keys whose default can be set at the top level of the file.
 
 They have no flag or environment variable, because an unrelated variable such as ``TTL`` must not

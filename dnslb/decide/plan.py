@@ -530,7 +530,9 @@ class Planner:
                 if not (d.wanted or stays or others_live):
                     out.troubles.append(wording.would_empty_alert(d.key))
                 continue
-            change = inputs.decisions.remembered.complete(change, zone, None)
+            change = inputs.decisions.remembered.complete(
+                change, zone, d.balancer.lb.policy.proxied
+            )
             pause = inputs.find_pause(zone.name, d.balancer.lb.name)
             if pause is not None:
                 out.waiting.append((change, explanations.describe_pause(pause)))

@@ -490,6 +490,7 @@ SAMPLES_S = [0.0, 0.009, 0.01, 0.099, 0.1, *map(float, SAMPLES)]
         for key, option in LB_KEYS.items()
         if option.owner not in (RequestKeys, AutoCheckKeys, ClientCertificateKeys, ProxyKeys)
         and key not in ("dead-codes", "expect", "fallback", "hold", "host-header", "role", "site")
+        and key != "proxied"
     ),
 )
 def test_option_bounds_match_those_of_the_model(key: str) -> None:

@@ -95,6 +95,7 @@ def test_the_example_shows_the_defaults() -> None:
         "client-key",
         "role",
         "record",
+        "proxied",
     }
     shown = {"endpoints", *LB_KEYS} - without_default
     assert set(example["lb"]["www.example.org"]) == shown

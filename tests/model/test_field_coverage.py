@@ -68,6 +68,7 @@ EXAMPLES: dict[str, object] = {
     "Endpoint.site": "fra",
     "Policy.record": "CNAME",
     "Policy.ttl": 30,
+    "Policy.proxied": False,
     "Policy.up_after_s": 10.0,
     "Policy.down_after_s": 10.0,
     "Policy.when_all_down": "all",

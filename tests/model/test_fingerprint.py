@@ -46,6 +46,7 @@ def test_golden_configurations_use_every_released_setting() -> None:
         "client-crt",
         "client-key",
         "record",
+        "proxied",
         "target",
     }
     words = {word for path in HERE.glob("*.toml") for word in path.read_text().split()}

@@ -88,6 +88,22 @@ async def test_proxied_name_is_restored_proxied_after_an_external_edit(
     assert "origin" not in api.responses(WWW)
 
 
+@pytest.mark.parametrize(
+    ("existing", "configured", "expected"),
+    [(None, True, True), (None, False, False), (False, True, False), (True, False, True)],
+)
+async def test_proxied_key_applies_only_to_a_name_without_records(
+    bench: CloudflareBench, api: Cloudflare, existing: bool | None, configured: bool, expected: bool
+) -> None:
+    api.add(f"shop.{ZONE}", C, proxied=True)
+    if existing is not None:
+        api.add(WWW, A, proxied=existing)
+    driven = await start(bench, A, SIX, proxied=configured)
+    await driven.wait(5)
+    assert api.at(WWW, "proxied") == {A: (expected,), SIX: (expected,)}
+    await driven.assert_quiet_minute(writes=len(driven.writes))
+
+
 async def test_proxy_that_the_operator_turns_off_stays_off(
     bench: CloudflareBench, api: Cloudflare
 ) -> None:

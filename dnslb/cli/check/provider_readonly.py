@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Literal, NamedTuple
 
+from dnslb.cli.check.proxied_names import proxy_finding
 from dnslb.config.config import Config
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.decide.alerts.readiness import names_by_blocker
@@ -127,6 +128,10 @@ class ReadOnlyProviderCheck:
         for name in names:
             self._tell(_existing_records_finding(reading, name, self._is_cname(name)))
             self._report_long_ttl(reading, name)
+            if self._config.has_proxy and (
+                found := proxy_finding(reading, name, self._policies[name])
+            ):
+                self._tell(ProviderFinding(found[0], name, found[1]))
         if self._publication.fence is not None:
             self._tell(
                 await check_marker_owner(self._publication.fence, zone, self._config.owner_id)

@@ -1,0 +1,32 @@
+"""What ``dnslb check provider`` reports about a name at a provider that has a proxy."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+from dnslb.model.cname import MANAGED_RTYPES
+from dnslb.model.loadbalancer import Policy
+from dnslb.model.records import RRsetKey, ZoneReading
+
+
+def proxy_finding(
+    reading: ZoneReading, name: str, policy: Policy
+) -> tuple[Literal["ok", "warning"], str] | None:
+    """Return the level and the text of the finding about the proxy setting of ``name``, if any."""
+    exists = any(RRsetKey(name, rtype) in reading.rrsets for rtype in MANAGED_RTYPES)
+    if name in reading.proxied:
+        return "ok", (
+            "is proxied and stays so; dnslb verifies changes through the API, and a failover does "
+            "not wait for a TTL"
+        )
+    if exists and policy.proxied:
+        return "warning", (
+            "is not proxied, so DNS shows the addresses of your servers. proxied = true applies "
+            "only to a name without records; turn the proxy on in Cloudflare's dashboard"
+        )
+    if not exists and policy.proxied is None:
+        return "warning", (
+            "has no record that shows whether the name should be proxied, so dnslb may refuse to "
+            "create it; set proxied = true or proxied = false for this name"
+        )
+    return None
