@@ -87,7 +87,7 @@ def test_drain_of_all_endpoints_of_a_name_is_disabled(daemon: Daemon) -> None:
         await hands.write("mail")
         await hands.press("enter", "g", "up", "d")
         await hands.write("move")
-        await hands.until_shown("3 endpoints of 1 name", "it has no other healthy endpoint")
+        await hands.until_shown("3 endpoints of 1 name", "this name has no other healthy endpoint")
         assert hands.form.query_one("#do", Button).disabled
         await hands.press("escape", "f", "tab")
         await hands.write("move")
@@ -124,7 +124,7 @@ def test_a_site_is_drained_from_its_row(daemon: Daemon) -> None:
         await hands.until(lambda: hands.console.selected_key() == ("site-degraded", "fra"))
         await hands.press("d")
         await hands.write("power")
-        await hands.until_shown("site fra", "withdraws 1 endpoint of 1 name")
+        await hands.until_shown("site fra", "withdraws 1 endpoint from 1 name")
         await hands.press("tab", "tab")
         await hands.write("y")
         await order(hands)

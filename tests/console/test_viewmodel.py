@@ -184,7 +184,7 @@ def test_a_whole_site_can_be_drained() -> None:
     assert judgement.needs_confirmation
     assert judgement.verb == "dnslbctl drain site:fra --reason power --for 2h"
     said = "\n".join(text for line in judgement.so for text, _ in line)
-    assert "2 endpoints of 2 names" in said
+    assert "2 endpoints from 2 names" in said
     assert "the site stays in DNS for b:" in said
     alone = form.evaluate({**values, "which": "endpoint"}, found)
     assert alone.request.body["subjects"] == [row.id]
