@@ -112,8 +112,9 @@ def loadbalancer_table() -> str:
         "servers to health-check and publish; see above |"
     )
     lines.append(
-        "| `endpoints-from` | a file, `srv://NAME`, or a list of them | none | [service "
-        "discovery sources](../guides/discovery.md) that list more endpoints |"
+        "| `endpoints-from` | a file, `srv://NAME`, a [`k8s://` URL](#kubernetes-sources), or a "
+        "list of them | none | [service discovery sources](../guides/discovery.md) that list "
+        "more endpoints |"
     )
     for key, option in LB_KEYS.items():
         several = "a list of: " if option.kind.split and not option.kind.is_table else ""

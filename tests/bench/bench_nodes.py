@@ -120,7 +120,7 @@ class Daemon:
 
     def peak_mb(self) -> float:
         lines = Path(f"/proc/{self._process.pid}/status").read_text().splitlines()
-        return next(int(line.split()[1]) for line in lines if line.startswith("VmHWM")) / 1000
+        return next(int(line.split()[1]) for line in lines if line.startswith("VmHWM")) / 1024
 
     def discovery_events(self) -> int:
         """Return how often the controller has received discovered endpoints, by its journal."""
