@@ -29,6 +29,8 @@ TCP_PROTOCOLS = frozenset({"tcp", "http", "https", "tls"})
 """The protocols whose checks open a TCP connection."""
 TEXT_LENGTH_MAX = 1000
 """The maximum length of `Monitor.send` and `Monitor.expect_text`."""
+END_OF_INPUT = "\x04"
+"""The value of `Monitor.send` (Ctrl-D) that makes a ``tcp`` check send FIN instead of text."""
 DEFAULT_PATH = "/healthz"
 _URL = re.compile(
     r"(?P<protocol>[a-z]+)://(?P<host>\[[^\]]*\]|[^/:\[\]]+):(?P<port>\d+)(?P<path>/.*)?"
@@ -101,9 +103,9 @@ class Monitor:
     The service is not part of the monitor's URL, id or fingerprint; see `dnslb.model.services`.
     """
     send: str = ""
-    """The text that a ``tcp`` check sends after connecting."""
+    """The text that a ``tcp`` or ``tls`` check sends after connecting."""
     expect_text: str = ""
-    """The text that a ``tcp`` check must receive."""
+    """The text that a ``tcp`` or ``tls`` check must receive."""
     role: Role | None = None
     """The replication role that a Redis server must have; None accepts any."""
     password: SourcedValue | None = None
@@ -190,8 +192,12 @@ class Monitor:
                 f"{self.protocol} checks do not support the PROXY protocol {self.proxy_protocol!r}"
             )
         if self.has_script:
-            if self.kind != "tcp":
+            if self.kind not in ("tcp", "tls"):
                 raise InvalidValue(f"{self.kind} checks do not support send or expect-text")
+            if self.send == END_OF_INPUT and self.kind != "tcp":
+                raise InvalidValue(
+                    'send = "\\u0004" closes the sending side, which only tcp checks support'
+                )
             if max(len(self.send), len(self.expect_text)) > TEXT_LENGTH_MAX:
                 raise InvalidValue(f"send or expect-text exceeds {TEXT_LENGTH_MAX} characters")
 

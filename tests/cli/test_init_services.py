@@ -1,10 +1,13 @@
-"""``dnslb init`` chooses a service's check from its port and greeting."""
+"""``dnslb init`` chooses a service's check from its port and its responses."""
 
 from __future__ import annotations
 
 import tomllib
+from pathlib import Path
 
 import pytest
+import trio
+import trustme
 
 from dnslb.cli.init import service_probe
 from dnslb.cli.init.dns_queries import ExistingRecords
@@ -12,9 +15,16 @@ from dnslb.cli.init.render import describe_findings, render_config
 from dnslb.cli.init.survey import SurveyedName, choose_service_checks
 from dnslb.cli.init.zone_location import ZoneLocation
 from tests.sources import endpoints
-from tests.sources.test_checks_services import RECORDED
+from tests.sources.test_checks_services import (
+    MYSQL_DENIED,
+    MYSQL_LOGIN,
+    RECORDED,
+    Script,
+    postgres_server,
+)
 
 PLACE = ZoneLocation("example.org", "", (), {"provider": "file"})
+QUIET = {"interval": 10, "timeout": 3}
 
 
 async def surveyed(port: int) -> SurveyedName:
@@ -22,15 +32,42 @@ async def surveyed(port: int) -> SurveyedName:
     return (await choose_service_checks([site]))[0]
 
 
+@pytest.fixture
+def no_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Skip the waits for a greeting, for servers that send none."""
+    monkeypatch.setattr(service_probe, "GREETING_S", 0.0)
+    monkeypatch.setattr(service_probe, "LATE_GREETING_S", 0.0)
+
+
+def responding(request: bytes, response: bytes, seen: list[bytes]) -> endpoints.Serve:
+    """Return a server that responds only to data that starts with ``request``."""
+
+    async def serve(stream: trio.abc.Stream) -> None:
+        seen.append(bytes(await stream.receive_some()))
+        if seen[-1].startswith(request):
+            await stream.send_all(response)
+
+    return serve
+
+
+def written(site: SurveyedName) -> tuple[str, dict[str, object]]:
+    """Return the scheme and the keys that init writes for a name."""
+    table = tomllib.loads(render_config([site]))["lb"][site.name]
+    keys = table if isinstance(table, dict) else {"endpoints": table}
+    (url,) = keys.pop("endpoints")
+    return url.partition(f"://127.0.0.1:{site.port}")[0], keys
+
+
 @pytest.mark.parametrize(
     ("greeting", "scheme", "keys"),
     [
-        pytest.param(RECORDED["ssh"][1], "ssh", {"interval": 10}, id="ssh"),
-        pytest.param(RECORDED["smtp"][1], "smtp", {"interval": 10}, id="smtp"),
-        pytest.param(RECORDED["imap"][1], "imap", {"interval": 10}, id="imap"),
+        pytest.param(RECORDED["ssh"][1], "ssh", QUIET, id="ssh"),
+        pytest.param(RECORDED["smtp"][1], "smtp", QUIET, id="smtp"),
+        pytest.param(RECORDED["imap"][1], "imap", QUIET, id="imap"),
         pytest.param(RECORDED["mysql"][1], "mysql", {}, id="mysql"),
-        pytest.param(b"220 FTP\r\n", "tcp", {"interval": 10, "expect-text": "220"}, id="ftp"),
-        pytest.param(b"RFB 003.008\n", "tcp", {}, id="unknown"),
+        pytest.param(b"220 FTP\r\n", "tcp", {**QUIET, "expect-text": "220"}, id="ftp"),
+        pytest.param(b"RFB 003.008\n", "tcp", {**QUIET, "expect-text": "RFB"}, id="other-text"),
+        pytest.param(b"\xff\xfd\x18", "tcp", {**QUIET, "send": "\x04"}, id="binary"),
     ],
 )
 async def test_greeting_selects_the_check_on_any_port(
@@ -38,20 +75,95 @@ async def test_greeting_selects_the_check_on_any_port(
 ) -> None:
     async with endpoints.serving(lambda stream: stream.send_all(greeting)) as port:
         site = await surveyed(port)
-    urls = [f"{scheme}://127.0.0.1:{port}"]
-    written = tomllib.loads(render_config([site]))["lb"][site.name]
-    assert written == ({"endpoints": urls, **keys} if keys else urls)
-    assert ("logs each check" in describe_findings(site)) == ("interval" in keys)
+    assert written(site) == (scheme, keys)
+    assert ("The interval is 10 s" in describe_findings(site)) == ("interval" in keys)
 
 
-async def test_silent_unknown_service_is_reported_as_only_connected_to(
+@pytest.mark.parametrize(
+    ("asked", "response", "scheme", "keys"),
+    [
+        pytest.param(b"PING", b"-NOAUTH\r\n", "redis", {}, id="redis"),
+        pytest.param(*RECORDED["mqtt"][:2], "mqtt", QUIET, id="mqtt"),
+        pytest.param(b"version", b"?\n", "tcp", {**QUIET, "send": "version\r\n"}, id="other-text"),
+        pytest.param(b"never", b"", "tcp", {**QUIET, "send": "\x04"}, id="only-closes"),
+    ],
+)
+@pytest.mark.usefixtures("no_waiting")
+async def test_response_selects_the_check_on_any_port_without_sending_http(
+    asked: bytes, response: bytes, scheme: str, keys: dict[str, object]
+) -> None:
+    seen: list[bytes] = []
+    async with endpoints.serving(responding(asked, response, seen)) as port:
+        assert written(await surveyed(port)) == (scheme, keys)
+    assert not any(b"HTTP/" in one for one in seen)
+
+
+@pytest.mark.usefixtures("no_waiting")
+async def test_web_server_on_another_port_gets_an_http_check() -> None:
+    async with endpoints.serving(responding(b"", b"HTTP/1.1 401 No\r\n\r\n", [])) as port:
+        keys = {**QUIET, "host-header": f"a.example.org:{port}", "expect": [401, 401]}
+        assert written(await surveyed(port)) == ("http", keys)
+
+
+@pytest.mark.parametrize("is_ping", [True, False])
+@pytest.mark.usefixtures("no_waiting")
+async def test_service_inside_tls_is_checked_or_reported_as_unseen(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, is_ping: bool
+) -> None:
+    ca = trustme.CA()
+    ca.cert_pem.write_to_path(tmp_path / "ca.pem")
+    monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "ca.pem"))
+    serve = responding(b"PING" if is_ping else b"never", b"+PONG\r\n", [])
+    async with endpoints.serving(serve, endpoints.shown(ca.issue_cert("a.example.org"))) as port:
+        site = await surveyed(port)
+    texts = {"send": "PING\r\n", "expect-text": "+PONG"} if is_ping else {}
+    assert written(site) == ("tls", {**QUIET, **texts, "server-name": "a.example.org"})
+    assert ("behind it would stay in DNS" in describe_findings(site)) != is_ping
+
+
+@pytest.mark.parametrize("is_pooler", [True, False])
+@pytest.mark.usefixtures("no_waiting")
+async def test_postgres_pooler_is_reported_and_checked_less_often(is_pooler: bool) -> None:
+    async with endpoints.serving(postgres_server(is_pooler=is_pooler)) as port:
+        site = await surveyed(port)
+    assert written(site) == ("postgres", QUIET if is_pooler else {})
+    assert ("Patroni" in describe_findings(site)) == is_pooler
+
+
+@pytest.mark.parametrize(
+    ("response", "note"),
+    [
+        pytest.param(RECORDED["mysql"][3], "detects a stopped or hung server", id="account"),
+        pytest.param(MYSQL_DENIED, "for up to 5 minutes", id="refused"),
+        pytest.param(b"\x17\0\0\x02\xff\x15\x04#28000ProxySQL Error", "pooler", id="proxysql"),
+    ],
+)
+async def test_mysql_handshake_is_finished_and_decides_the_note(response: bytes, note: str) -> None:
+    script = Script(b"", b"", MYSQL_LOGIN, response)
+
+    async def serve(stream: trio.abc.Stream) -> None:
+        await stream.send_all(RECORDED["mysql"][1])
+        await script(stream)
+
+    async with endpoints.serving(serve) as port:
+        assert note in describe_findings(await surveyed(port))
+    assert (script.connections, script.received.startswith(MYSQL_LOGIN)) == (1, True)
+
+
+@pytest.mark.usefixtures("no_waiting")
+async def test_unresponsive_service_is_reported_as_only_connected_to(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(service_probe, "GREETING_S", 0.0)
-    async with endpoints.serving(endpoints.hang_up) as port:
+    monkeypatch.setattr(service_probe, "RESPONSE_S", 0.0)
+    monkeypatch.setattr(service_probe, "TIMEOUT_S", 0.01)
+
+    async def ignore(_: trio.abc.Stream) -> None:
+        await trio.sleep_forever()
+
+    async with endpoints.serving(ignore) as port:
         site = await surveyed(port)
-    assert "only connects, so a hung server would stay in DNS" in describe_findings(site)
-    assert not site.is_uncheckable
+    assert written(site) == ("tcp", {})
+    assert "a hung server, or a failed one behind a proxy, would stay" in describe_findings(site)
 
 
 async def test_unknown_port_without_tcp_gets_no_check_and_points_to_exec() -> None:

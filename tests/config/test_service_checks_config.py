@@ -79,7 +79,7 @@ def test_invalid_url_gets_one_error(loader: Loader, url: str, error: str) -> Non
 
 def test_send_without_a_tcp_check_is_reported(loader: Loader) -> None:
     warnings = loader.load(f'{LB}endpoints = ["redis://192.0.2.1"]\nsend = "x"').warnings
-    assert "has no effect without a tcp:// check" in "".join(warnings)
+    assert "has no effect without a tcp:// or tls:// check" in "".join(warnings)
 
 
 ROLE = 'endpoints = ["redis://192.0.2.1"]\nrole = "primary"\npassword = "hunter2"\n'
@@ -100,3 +100,9 @@ def test_http_password_is_never_sent_to_redis(loader: Loader) -> None:
     assert wire(loader, f'{both}user = "a"').monitors.monitors[0].password is None
     (problem,) = loader.problems(f'{LB}{both}role = "primary"')
     assert problem.endswith("cannot be shared by role and HTTP checks")
+
+
+def test_send_and_expect_text_apply_to_tls_checks(loader: Loader) -> None:
+    sent = wire(loader, 'endpoints = ["tls://192.0.2.1:9"]\nsend = "a\\u0000"\nexpect-text = " b"')
+    (entry,) = json.loads(sent.rich_body)
+    assert (entry["check"], entry["script"]) == ("tls://192.0.2.1:9", ["a\0", " b"])

@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 from unittest.mock import Mock
 
+import pytest
+
 from dnslb.cli.check.endpoints import check_endpoints_once
 from dnslb.daemon.service_check_alerts import ServiceCheckNotices
 from dnslb.model.health import UP, Report
@@ -12,9 +14,10 @@ from dnslb.model.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.monitor import Monitor
 from dnslb.model.monitor_list import MonitorList
 from dnslb.model.reason import Reason
+from dnslb.model.services import POSTGRES_POOLER
 from dnslb.ports import Alerts
 from tests.sources import endpoints
-from tests.sources.test_checks_services import MYSQL_GREETING
+from tests.sources.test_checks_services import MYSQL_GREETING, postgres_server
 
 
 def test_notice_lasts_while_any_agent_only_connects() -> None:
@@ -46,3 +49,20 @@ async def test_dnslb_check_warns_of_a_plain_tcp_check_on_mysql() -> None:
         lb = LoadBalancer("db.example.org", (Endpoint(monitor, monitor.host),))
         (notice,) = (await check_endpoints_once([lb])).notices
     assert notice.sentence.endswith(f"never logs in, so use mysql://127.0.0.1:{port}")
+
+
+async def test_dnslb_check_does_not_count_a_closed_connection_as_healthy() -> None:
+    async with endpoints.serving(endpoints.hang_up) as port:
+        monitor = Monitor("tcp", "127.0.0.1", port, service="redis")
+        lb = LoadBalancer("db.example.org", (Endpoint(monitor, monitor.host),))
+        summary = await check_endpoints_once([lb])
+    assert (summary.living, summary.connect_only, summary.tried) == (0, 1, 1)
+
+
+@pytest.mark.parametrize("is_pooler", [True, False])
+async def test_dnslb_check_warns_of_a_postgres_pooler(is_pooler: bool) -> None:
+    async with endpoints.serving(postgres_server(is_pooler=is_pooler)) as port:
+        monitor = Monitor("tcp", "127.0.0.1", port, service="postgres", timeout_s=9)
+        lb = LoadBalancer("db.example.org", (Endpoint(monitor, monitor.host),))
+        notices = (await check_endpoints_once([lb])).notices
+    assert [one.sentence for one in notices] == [POSTGRES_POOLER] * is_pooler

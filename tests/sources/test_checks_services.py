@@ -6,6 +6,7 @@ runs the servers themselves. The error responses follow each protocol's specific
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from contextlib import closing
 
@@ -18,9 +19,10 @@ import trustme
 
 from dnslb.compat.reasons import decode_reason, encode_reason
 from dnslb.model.http_options import HttpOptions, SourcedValue
-from dnslb.model.monitor import Monitor
+from dnslb.model.monitor import END_OF_INPUT, Monitor
 from dnslb.model.services import SERVICES, Service
 from dnslb.sources.prober.checks import mysql
+from dnslb.sources.prober.checks.dns import SERVER_FAILURE
 from dnslb.sources.prober.checks.http import TrustStore
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
 from dnslb.sources.prober.checks.service import ServerStates
@@ -80,6 +82,21 @@ class Script:
         async for data in stream:
             self.received += data
         self.saw_fin.set()
+
+
+def postgres_server(*, is_pooler: bool) -> endpoints.Serve:
+    """Return a server that responds to startup messages as PgBouncer or PostgreSQL does."""
+    fields = b"C08P01\0Mno username supplied\0" if is_pooler else b"C28000\0RProcessStartupPacket\0"
+    error = b"SFATAL\0" + fields + b"\0"
+
+    async def serve(stream: trio.abc.Stream) -> None:
+        request = await stream.receive_some()
+        if request == RECORDED["postgres"][0]:
+            await stream.send_all(RECORDED["postgres"][1])
+        elif request[4:8] == b"\0\x03\0\0":
+            await stream.send_all(b"E" + (len(error) + 4).to_bytes(4) + error)
+
+    return serve
 
 
 @pytest.fixture
@@ -241,6 +258,7 @@ async def test_tls_check_verifies_the_certificate(name: str, kind: str) -> None:
     ("path", "rcode", "flags", "message"),
     [
         ("", dns.rcode.REFUSED, 0, "success"),
+        ("", dns.rcode.SERVFAIL, 0, SERVER_FAILURE.message),
         ("/a.example", dns.rcode.NOERROR, dns.flags.AA, "success"),
         (
             "/a.example",
@@ -257,7 +275,9 @@ async def test_dns_check_needs_an_answer_only_for_a_name(
     async def serve() -> None:
         data, client = await sock.recvfrom(512)
         response = dns.message.make_response(dns.message.from_wire(data))
-        assert response.question[0].name.to_text() == f"{path[1:]}."
+        name = f"{path[1:]}." if path else r"dnslb-[0-9a-f]{12}\.localhost\."
+        assert re.fullmatch(name, response.question[0].name.to_text())
+        assert bool(response.flags & dns.flags.RD) == bool(path)
         response.set_rcode(rcode)
         response.flags |= flags
         await sock.sendto(bytes([data[0] ^ 1]) + data[1:], client)  # another id is ignored
@@ -270,3 +290,54 @@ async def test_dns_check_needs_an_answer_only_for_a_name(
             nursery.start_soon(serve)
             assert (await both_ways.check_without_task(monitor)).message == message
     assert await both_ways.check_without_task(monitor) == CheckResult(False, REFUSED)
+
+
+@pytest.mark.parametrize(
+    ("messages", "expect_text"),
+    [
+        pytest.param(RECORDED["smtp"], "220", id="smtp"),
+        pytest.param(RECORDED["imap"], "* OK", id="imap"),
+        pytest.param(RECORDED["mqtt"], " \x02", id="mqtt"),
+    ],
+)
+async def test_tls_check_reaches_the_service_behind_a_proxy_and_says_goodbye(
+    messages: tuple[bytes, ...], expect_text: str
+) -> None:
+    ca, script = trustme.CA(), Script(*messages)
+    options = HttpOptions(ca=SourcedValue("", ca.cert_pem.bytes().decode()))
+    certificate = endpoints.shown(ca.issue_cert(HOST))
+
+    async def serve(stream: trio.abc.Stream) -> None:
+        # Send each response in one piece, as the real servers do.
+        script.received = await stream.receive_some() if messages[0] else b""
+        await stream.send_all(messages[1])
+        script.messages = ()
+        await script(stream)
+
+    async def run(port: int) -> CheckResult:
+        texts = {"send": messages[0].decode(), "expect_text": expect_text}
+        url = f"tls://{HOST}:{port}"
+        monitor = Monitor.from_url(url, http=options, timeout_s=TIMEOUT_S, **texts)
+        return await both_ways.check_without_task(monitor)
+
+    async def without_backend(stream: trio.abc.Stream) -> None:
+        await stream.send_all(b"")  # completes the handshake
+
+    async with endpoints.serving(serve, certificate) as port:
+        assert await run(port) == SUCCESS
+        with trio.fail_after(PATIENCE_S):
+            await script.saw_fin.wait()
+    assert script.received == messages[0] + messages[2]
+    async with endpoints.serving(without_backend, certificate) as port:
+        assert (await run(port)).healthy is False
+
+
+async def test_half_close_passes_only_if_the_server_reacts() -> None:
+    script = Script()
+    async with endpoints.serving(script) as port:
+        monitor = Monitor("tcp", HOST, port, send=END_OF_INPUT, timeout_s=TIMEOUT_S)
+        assert await both_ways.check_without_task(monitor) == SUCCESS
+    assert (script.received, script.saw_fin.is_set()) == (b"", True)
+    with endpoints.listening() as port:
+        monitor = Monitor("tcp", HOST, port, send=END_OF_INPUT, timeout_s=0.05)
+        assert (await check_once(monitor, CheckContext(TrustStore()))).reason.kind == "timeout"

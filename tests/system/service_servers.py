@@ -51,17 +51,17 @@ def _postgres(home: Path, port: int) -> Command:
     return [*user, program("postgres"), f"-D{data}", "-h127.0.0.1", f"-p{port}", f"-k{home}"]
 
 
-def _mariadb(home: Path, port: int, account: str) -> Command:
+def _mariadb(home: Path, port: int, account: str, *options: str) -> Command:
     small = ["--no-defaults", "--user=root", f"--datadir={home}/data", "--innodb-log-file-size=4M"]
     _run(program("mariadb-install-db"), *small, "--skip-test-db")
     setup = _written(home / "setup.sql", f"CREATE USER IF NOT EXISTS {account};")
     return [
         *(program("mariadbd"), *small, f"--socket={home}/socket", f"--init-file={setup}"),
-        *("--bind-address=127.0.0.1", f"--port={port}"),
+        *("--bind-address=127.0.0.1", f"--port={port}", *options),
     ]
 
 
-def _postfix(home: Path, port: int) -> Command:
+def _postfix(home: Path, port: int, *settings: str) -> Command:
     postfix = program("postfix")
     (home / "queue").mkdir()
     _written(
@@ -75,6 +75,7 @@ def _postfix(home: Path, port: int) -> Command:
         f"data_directory = {home}/data",
         f"maillog_file = {home}/log",
         f"maillog_file_prefixes = {home}",
+        *settings,
     )
     _written(
         home / "master.cf",
@@ -86,13 +87,13 @@ def _postfix(home: Path, port: int) -> Command:
     return ["/usr/lib/postfix/sbin/master", "-c", str(home), "-d"]
 
 
-def _dovecot(home: Path, port: int) -> Command:
+def _dovecot(home: Path, port: int, haproxy: str = "no") -> Command:
     config = _written(
         home / "dovecot.conf",
         f"base_dir = {home}/run\nstate_dir = {home}/state\nlog_path = {home}/log",
-        "protocols = imap\nlisten = 127.0.0.1\nssl = no",
+        "protocols = imap\nlisten = 127.0.0.1\nssl = no\nhaproxy_trusted_networks = 127.0.0.1",
         "passdb {\ndriver = static\nargs = password=unused\n}",
-        f"service imap-login {{\ninet_listener imap {{\nport = {port}\n}}\n}}",
+        f"service imap-login {{\ninet_listener imap {{\nport = {port}\nhaproxy = {haproxy}\n}}\n}}",
     )
     return [program("dovecot"), "-F", "-c", config]
 
@@ -128,6 +129,15 @@ def _unbound(home: Path, port: int) -> Command:
     return [program("unbound"), "-d", "-c", config]
 
 
+def _haproxy(home: Path, port: int) -> Command:
+    config = _written(
+        home / "haproxy.cfg",
+        "global\nmaxconn 100\nfrontend web\nmode http\ntimeout client 9s\nmonitor-uri /healthz",
+        f"bind 127.0.0.1:{port} accept-proxy",
+    )
+    return [program("haproxy"), "-db", "-f", config]
+
+
 COMMANDS: Mapping[str, Callable[[Path, int], Command]] = {
     "redis": _redis,
     "postgres": _postgres,
@@ -139,6 +149,14 @@ COMMANDS: Mapping[str, Callable[[Path, int], Command]] = {
     "ldap": _slapd,
     "mqtt": _mosquitto,
     "dns": _unbound,
+    "proxied-smtp": lambda home, port: _postfix(
+        home, port, "smtpd_upstream_proxy_protocol=haproxy"
+    ),
+    "proxied-imap": lambda home, port: _dovecot(home, port, haproxy="yes"),
+    "proxied-mysql": lambda home, port: _mariadb(
+        home, port, "dnslb@'%'", "--proxy-protocol-networks=127.0.0.1"
+    ),
+    "proxied-http": _haproxy,
 }
 """For each server, a function that prepares a directory and returns the command line."""
 

@@ -42,6 +42,7 @@ class Checker:
     def __init__(self, scheme: str, server: Server) -> None:
         self._scheme, self._port = scheme, server.port
         self.states = ServerStates()
+        self.proxy_protocol = ""
 
     def close(self) -> None:
         self.states.close()
@@ -49,7 +50,9 @@ class Checker:
     async def check(self, timeout_s: float = PATIENCE_S) -> CheckResult:
         service = service_named(self._scheme)
         url = f"{'tcp' if service else self._scheme}://127.0.0.1:{self._port}"
-        monitor = Monitor.from_url(url, service=service, timeout_s=min(timeout_s, 60))
+        monitor = Monitor.from_url(
+            url, service=service, timeout_s=min(timeout_s, 60), proxy_protocol=self.proxy_protocol
+        )
         return await check_once(monitor, CheckContext(TrustStore(), servers=self.states))
 
     async def until(self, expected: CheckResult) -> None:
@@ -85,6 +88,18 @@ async def test_check_follows_the_state_of_the_server(scheme: str) -> None:
         await checker.until(CheckResult(False, REFUSED))
         server.start()
         await checker.until(SUCCESS)
+
+
+@pytest.mark.parametrize("scheme", ["smtp", "imap", "mysql", "http"])
+async def test_server_accepts_both_versions_of_the_proxy_header(scheme: str) -> None:
+    with running(f"proxied-{scheme}") as server, closing(Checker(scheme, server)) as checker:
+        checker.proxy_protocol = "v1"
+        await checker.until(SUCCESS)
+        for checker.proxy_protocol in ("v1", "v2"):
+            before = len(await settled_log(server))
+            assert [await checker.check() for _ in range(CHECKS)] == [SUCCESS] * CHECKS
+            logged = (await settled_log(server))[before:]
+            assert len(logged) == CHECKS * LINES_PER_CHECK.get(scheme, 0), logged[:6]
 
 
 async def test_role_check_follows_a_redis_failover() -> None:

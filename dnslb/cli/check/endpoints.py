@@ -68,6 +68,11 @@ class EndpointCheckSummary(NamedTuple):
     """
     notices: tuple[EndpointFailure, ...] = ()
     """Warnings about TCP and service checks that pass."""
+    connect_only: int = 0
+    """The number of endpoints that accept a connection but fail their protocol's exchange.
+
+    They are not counted in ``living``.
+    """
 
 
 class _Attempt(NamedTuple):
@@ -167,13 +172,15 @@ async def check_endpoints_once(loadbalancers: Sequence[LoadBalancer]) -> Endpoin
     failed = [failure for failure, _ in dead]
     explicit = {one.checks[0].monitor: one for one in tried if not one.is_visit}
     notices = await service_notices({monitor: results[monitor] for monitor in explicit})
+    connect_only = sum(results[monitor].reason.kind == "connect-only" for monitor in explicit)
     return EndpointCheckSummary(
         tuple(failed),
-        len(tried) - sum(n for _, n in dead),
+        len(tried) - sum(n for _, n in dead) - connect_only,
         len(tried),
         len(attempts),
         tuple(_origins(tried, results, responses)),
         tuple(EndpointFailure(explicit[m].name, explicit[m].endpoint, text) for m, text in notices),
+        connect_only,
     )
 
 

@@ -259,6 +259,8 @@ def _summary(
 def _describe_check_results(trial: EndpointCheckSummary, endpoints_total: int) -> str:
     left = trial.total - trial.tried
     more = f"; {left} more skipped or timed out" if left else ""
+    if trial.connect_only:
+        more = f"; {trial.connect_only} accepted a connection but gave no valid response{more}"
     if trial.total < endpoints_total:
         return (
             f"{trial.living} of {trial.tried} passed from this machine{more} (a check shared "

@@ -7,8 +7,9 @@ from collections.abc import Mapping
 import trio
 
 from dnslb.model.monitor import Monitor
-from dnslb.sources.prober.checks import mysql
-from dnslb.sources.prober.checks.greeting import read_greeting
+from dnslb.model.services import POSTGRES_POOLER
+from dnslb.sources.prober.checks import mysql, postgres
+from dnslb.sources.prober.checks.sampling import ask_server, sample_response
 from dnslb.sources.prober.result import CheckResult
 
 GREETING_S = 0.25
@@ -26,7 +27,8 @@ async def service_notices(results: Mapping[Monitor, CheckResult]) -> list[tuple[
 
     async def look_for_mysql(monitor: Monitor) -> None:
         async with limit:
-            greeting = await read_greeting(monitor.host, monitor.port, GREETING_S)
+            sample = await sample_response(monitor, b"", GREETING_S)
+        greeting = sample and sample.data
         # MySQL greets late if its reverse lookup of the client's address is slow.
         if mysql.is_greeting(greeting) if greeting else monitor.port == MYSQL_PORT:
             notices[monitor] = (
@@ -35,20 +37,30 @@ async def service_notices(results: Mapping[Monitor, CheckResult]) -> list[tuple[
                 f"mysql://{monitor.host_port}"
             )
 
+    async def look_for_pooler(monitor: Monitor) -> None:
+        async with limit:
+            if await ask_server(monitor, postgres.is_pooler, LOOK_S_MAX):
+                notices[monitor] = POSTGRES_POOLER
+
     with trio.move_on_after(LOOK_S_MAX):
         async with trio.open_nursery() as nursery:
             for monitor, result in results.items():
                 if result.reason.kind == "connect-only":
                     notices[monitor] = (
                         f"accepts connections, but the {monitor.service} exchange failed "
-                        f"({result.reason.detail}). Until that succeeds, only the port is "
-                        "checked, so a hung server would stay in DNS"
+                        f"({result.reason.detail}). The service may be hung or down behind a "
+                        "proxy, or the port may expect TLS or the PROXY protocol. An agent votes "
+                        "down only if it has completed the exchange with this server before"
                     )
                 elif result.reason.kind == "login-refused":
                     notices[monitor] = (
                         f"{result.message}; to detect a hung server sooner, create an account "
-                        "without password or privileges: CREATE USER dnslb@'AGENT_ADDRESS'"
+                        "without password or privileges: CREATE USER dnslb@'AGENT_ADDRESS'. If "
+                        "this is a pooler such as ProxySQL, a failed server behind it stays in "
+                        "DNS even then; use an exec check that logs in and runs a query"
                     )
                 elif result.healthy and monitor.kind == "tcp" and monitor.cname is None:
                     nursery.start_soon(look_for_mysql, monitor)
+                elif result.healthy and monitor.kind == "postgres" and monitor.cname is None:
+                    nursery.start_soon(look_for_pooler, monitor)
     return [(monitor, notices[monitor]) for monitor in results if monitor in notices]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from dnslb.cli.init.service_probe import check_for_port
+from dnslb.cli.init.service_catalog import check_for_port
 from dnslb.model.cname import to_target
 from dnslb.model.loadbalancer import Endpoint, cname_endpoint
 from dnslb.model.monitor import HTTP_PORTS, Monitor

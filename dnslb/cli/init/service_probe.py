@@ -1,236 +1,238 @@
-"""Chooses the health check for a service that is not a website, from its port and greeting."""
+"""Chooses the health check for a service on a given port, by probing its servers.
+
+The port only decides what is tried first. In order of preference, the check waits for a greeting,
+sends a request of a known protocol, sends any line that gets a response, sends FIN, or only
+connects. The first three also work inside TLS, and pass through a proxy to the service behind it.
+"""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import TypeVar
 
 import trio
 
+from dnslb.cli.init import service_catalog as catalog
+from dnslb.cli.init.service_catalog import CONNECT, DNS, DNS_PORT, Request, ServiceCheck
 from dnslb.model.http_options import HttpOptions
 from dnslb.model.monitor import Monitor
 from dnslb.model.normalize import read_url
 from dnslb.model.services import service_named
-from dnslb.net.clock import mono_s
-from dnslb.sources.prober.checks import mysql, postgres, tcp
-from dnslb.sources.prober.checks.connection import Connection
-from dnslb.sources.prober.checks.greeting import read_greeting
+from dnslb.sources.prober.checks import dns, postgres
 from dnslb.sources.prober.checks.http import TrustStore
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
-from dnslb.sources.prober.result import SUCCESS, CheckFailed, CheckResult
+from dnslb.sources.prober.checks.sampling import Sample, ask_server, sample_response
+from dnslb.sources.prober.result import SUCCESS, CheckResult
 
 GREETING_S = 2.0
+LATE_GREETING_S = 7.0
+"""The last wait for a greeting. It outlasts a server's reverse lookup that times out after 5 s."""
+RESPONSE_S = 1.5
 TIMEOUT_S = 2.0
 SERVERS_MAX = 5
 """The number of a name's servers that are probed."""
-QUIET_INTERVAL_S = 10
-DNS_PORT = 53
-EXEC_ADVICE = 'use an exec check, such as "exec://ADDRESS/PATH/TO/PLUGIN {host}"'
-UDP_ADVICE = (
-    f"dnslb cannot check UDP services other than DNS, such as a VPN: for those, {EXEC_ADVICE}"
-)
+_HTTP_STATUS = re.compile(rb"HTTP/1\.[01] ([1-5]\d\d)")
 
 T = TypeVar("T")
 
 
-@dataclass(frozen=True, slots=True)
-class ServiceCheck:
-    """The check that ``dnslb init`` writes for a service."""
-
-    scheme: str
-    method: str
-    """What the check does, as a phrase that follows "is checked"."""
-    is_logged: bool = False
-    """Whether the server logs every check, which calls for a longer interval."""
-    send: str = ""
-    expect_text: str = ""
-    server_name: str = ""
-    limitation: str = ""
-    """A note for the operator on which failures this check misses, and what to do about it; "" if
-    the check detects even a hung server.
-    """
-    is_usable: bool = True
-    """False if dnslb has no way to check the service."""
-
-    @property
-    def keys(self) -> dict[str, object]:
-        """The keys that the load balancer needs besides its endpoints."""
-        keys = {
-            "interval": QUIET_INTERVAL_S if self.is_logged else 0,
-            "send": self.send,
-            "expect-text": self.expect_text,
-            "server-name": self.server_name,
-        }
-        return {key: value for key, value in keys.items() if value}
-
-    def url(self, address: str, port: int) -> str:
-        return f"{self.scheme}://{f'[{address}]' if ':' in address else address}:{port}"
-
-    def describe(self, port: int, why_port: str) -> str:
-        """Return the note for the operator. ``why_port`` says how the port was chosen."""
-        if not self.is_usable:
-            return self.limitation
-        parts = [f"port {port} is checked{self.method}{why_port}", self.limitation]
-        if self.is_logged:
-            parts.append(f"the interval is {QUIET_INTERVAL_S} s because the server logs each check")
-        return "; ".join(filter(None, parts))
-
-
-CONNECT = ServiceCheck(
-    "tcp",
-    "",
-    limitation="the check only connects, so a hung server would stay in DNS. To detect that, set "
-    f"send and expect-text, or {EXEC_ADVICE}",
-)
-DNS = ServiceCheck("dns", " with a DNS query")
-_IMAP = ServiceCheck("imap", " by its IMAP greeting", is_logged=True)
-_MYSQL = ServiceCheck(
-    "mysql",
-    " with a MySQL login",
-    limitation="detecting a hung server can take 5 minutes. To detect it sooner, create an account "
-    "without password or privileges: CREATE USER dnslb@'AGENT_ADDRESS'",
-)
-_POSTGRES = ServiceCheck("postgres", " with a PostgreSQL startup message")
-_REDIS = ServiceCheck("redis", " with a Redis PING")
-_SMTP = ServiceCheck("smtp", " by its SMTP greeting", is_logged=True)
-_SSH = ServiceCheck("ssh", " by its SSH greeting", is_logged=True)
-_TLS = ServiceCheck("tls", " with a TLS handshake", is_logged=True)
-_SERVER_FIRST = {22: _SSH, 25: _SMTP, 143: _IMAP, 587: _SMTP, 3306: _MYSQL}
-_CLIENT_FIRST = {
-    DNS_PORT: DNS,
-    389: ServiceCheck("ldap", " with an anonymous LDAP bind"),
-    1883: ServiceCheck("mqtt", " with an MQTT CONNECT", is_logged=True),
-    5432: _POSTGRES,
-    6379: _REDIS,
-    6432: _POSTGRES,  # PgBouncer, a proxy for PostgreSQL
-    11211: ServiceCheck(
-        "tcp", " with a version request", send="version\r\n", expect_text="VERSION"
-    ),
-    26379: _REDIS,  # Redis Sentinel
-    **dict.fromkeys((443, 465, 636, 853, 993, 995, 5061, 5671, 8883), _TLS),
-}
-
-
-def check_for_port(port: int) -> ServiceCheck:
-    """Return the check for a port that has not been probed."""
-    known = _SERVER_FIRST.get(port) or _CLIENT_FIRST.get(port, CONNECT)
-    return CONNECT if known is _TLS else known
-
-
-def check_for_greeting(greeting: bytes, port: int) -> ServiceCheck | None:
-    """Return the check for a server that sends ``greeting`` first; None if it is not recognized."""
-    if mysql.is_greeting(greeting):
-        # MySQL sends an error packet (0xFF) instead of its greeting if no account may connect from
-        # this host.
-        return replace(_MYSQL, is_logged=True, limitation="") if greeting[4] == 0xFF else _MYSQL
-    if greeting.startswith(b"SSH-"):
-        return _SSH
-    if greeting.startswith(b"* OK"):
-        return _IMAP
-    if greeting.startswith(b"220") and (b"SMTP" in greeting or _SERVER_FIRST.get(port) is _SMTP):
-        return _SMTP
-    for text in ("220", "+OK"):  # the greetings of FTP and POP3
-        if greeting.startswith(text.encode()):
-            return ServiceCheck("tcp", " by its greeting", is_logged=True, expect_text=text)
-    return None
-
-
 async def choose_check(name: str, addresses: Sequence[str], port: int) -> ServiceCheck:
     """Probe the servers of ``name`` on ``port``, and return the best check that works."""
-    addresses = addresses[:SERVERS_MAX]
-    if port == DNS_PORT and await responds_to_dns(addresses):
-        return DNS
-    wait_s = 0.0 if port in _CLIENT_FIRST else GREETING_S
-    greetings = await _for_each(addresses, lambda one: read_greeting(one, port, wait_s))
-    reachable = [one for one, said in zip(addresses, greetings, strict=True) if said is not None]
-    for greeting in filter(None, greetings):
-        if found := check_for_greeting(greeting, port):
-            return found
-    if not reachable:
-        if port in _SERVER_FIRST or port in _CLIENT_FIRST:
+    servers = _Servers(name, addresses[:SERVERS_MAX], port)
+    if port == DNS_PORT and (found := await servers.find_dns()):
+        return found
+    usual = catalog.check_for_port(port)
+    is_client_first = usual is not CONNECT and port not in catalog.SERVER_FIRST
+    wait_s = 0.0 if is_client_first or port in catalog.TLS_PORTS else GREETING_S
+    greetings = await servers.sample("", wait_s)
+    if not greetings:
+        if usual is not CONNECT or port in catalog.TLS_PORTS:
             # Guess from the port: the servers may only be down for now.
-            return check_for_port(port)
-        limitation = (
+            guess = f"{usual.method}, a guess from the port since no server accepts connections"
+            return replace(usual, method=guess)
+        coverage = (
             f"no server accepts TCP connections on port {port}: start the service and run "
-            f"dnslb init again. {UDP_ADVICE}"
+            f"dnslb init again. {catalog.UDP_ADVICE}"
         )
-        return replace(CONNECT, limitation=limitation, is_usable=False)
-    if port in _SERVER_FIRST:
-        return _SERVER_FIRST[port]  # Trust the well-known port: the greeting may just be slow.
-    if any(greetings):
-        return CONNECT
-    return await _confirmed(_CLIENT_FIRST.get(port, _TLS), name, reachable, port)
+        return await servers.find_dns() or replace(CONNECT, coverage=coverage, is_usable=False)
+    if found := await servers.find_by_greeting(greetings):
+        return found
+    if port in catalog.SERVER_FIRST:
+        return usual  # Trust the well-known port: the greeting may just be slow.
+    if any(one.data for one in greetings):
+        return await servers.confirm(catalog.HALF_CLOSE) or CONNECT
+    return await _check_for_silent_servers(servers)
 
 
 async def responds_to_dns(addresses: Sequence[str]) -> bool:
     """Return whether any of the addresses is that of a name server."""
-    return SUCCESS in await _run(DNS, addresses[:SERVERS_MAX], DNS_PORT)
+    results = await _Servers("", addresses[:SERVERS_MAX], DNS_PORT).run(DNS)
+    return SUCCESS in results or dns.SERVER_FAILURE in results
 
 
-async def _confirmed(
-    check: ServiceCheck, name: str, addresses: Sequence[str], port: int
-) -> ServiceCheck:
-    """Return ``check`` if it works on the servers, otherwise one that only connects."""
-    if check is _TLS:
-        check = replace(check, server_name=name)
-    results = await _run(check, addresses, port)
-    # Fall back to a plain TCP check if a certificate was rejected. A TLS check would withdraw every
-    # server whose certificate this machine does not trust.
-    if check.scheme == "tls" and (rejected := list(filter(_is_certificate_error, results))):
-        limitation = (
-            f"a TLS handshake failed ({rejected[0].message}), so the check only connects. "
-            "To detect a hung server, use tls:// and set ca and server-name"
+async def _check_for_silent_servers(servers: _Servers) -> ServiceCheck:
+    """Return the check for servers that accept connections but have sent no greeting."""
+    usual = [one for one in catalog.REQUESTS if servers.port in one.ports]
+    if found := await servers.find_by_request(usual):
+        return found
+    encrypted = replace(servers, is_tls=True)
+    handshakes = await encrypted.run(encrypted.adapt(catalog.TLS))
+    # A TLS check would withdraw every server whose certificate this machine does not trust.
+    if rejected := list(filter(_is_certificate_error, handshakes)):
+        plain = await servers.confirm(catalog.HALF_CLOSE) or CONNECT
+        coverage = (
+            f"{plain.coverage.partition('. ')[0]}. The TLS handshake failed "
+            f"({rejected[0].message}); to check the service inside TLS, use tls:// and set ca, "
+            "server-name, and send or expect-text"
         )
-        return replace(CONNECT, limitation=limitation, is_logged=True)
-    if SUCCESS not in results:
-        return CONNECT
-    if check is _POSTGRES:
-        quiet = await _for_each(addresses, lambda one: _asks_for_password(one, port))
-        return replace(check, is_logged=not all(quiet))
-    return check
+        return replace(plain, coverage=coverage, why_slow=catalog.MAY_BE_LOGGED)
+    if SUCCESS in handshakes:
+        usual = [one for one in catalog.REQUESTS if servers.port in one.ports + one.tls_ports]
+        return (
+            await encrypted.find_by_request(usual)
+            or await encrypted.find_by_greeting(await encrypted.sample("", GREETING_S))
+            or await encrypted.find_any_exchange()
+            or encrypted.adapt(catalog.TLS)
+        )
+    return (
+        await servers.find_any_exchange()
+        # Rule out a slow MySQL server, which would block this host for either check below.
+        or await servers.find_by_greeting(await servers.sample("", LATE_GREETING_S))
+        or await servers.confirm(catalog.HALF_CLOSE)
+        or CONNECT
+    )
 
 
 def _is_certificate_error(result: CheckResult) -> bool:
     return result.reason.kind in ("certificate", "certificate-name", "certificate-expired")
 
 
-async def _run(check: ServiceCheck, addresses: Sequence[str], port: int) -> list[CheckResult]:
-    context = CheckContext(TrustStore())
+@dataclass(frozen=True)
+class _Servers:
+    """The servers of one name on one port. Each probe goes to all of them concurrently."""
 
-    def run(address: str) -> Awaitable[CheckResult]:
-        monitor = Monitor.from_url(
-            read_url(check.url(address, port)),
-            timeout_s=TIMEOUT_S,
-            service=service_named(check.scheme),
-            send=check.send,
-            expect_text=check.expect_text,
-            http=HttpOptions(server_name=check.server_name) if check.server_name else None,
+    name: str
+    addresses: Sequence[str]
+    port: int
+    is_tls: bool = False
+    """Whether the probes run inside TLS."""
+    trust: TrustStore = field(default_factory=TrustStore)
+
+    async def find_dns(self) -> ServiceCheck | None:
+        results = await self.run(DNS)
+        if dns.SERVER_FAILURE in results and SUCCESS not in results:
+            return await self.confirm(replace(catalog.DNS_BY_NAME, path=f"/{self.name}"))
+        return DNS if SUCCESS in results else None
+
+    async def find_by_greeting(self, samples: Sequence[Sample]) -> ServiceCheck | None:
+        """Return the check for the servers' greetings; None if they have no text in common."""
+        found = (catalog.check_for_greeting(one, self.port, is_tls=self.is_tls) for one in samples)
+        checks = list(filter(None, found))
+        if len({one.expect_text for one in checks}) != 1:
+            return None
+        return await self.confirm(checks[0]) if checks[0].expect_text else checks[0]
+
+    async def find_by_request(self, requests: Sequence[Request]) -> ServiceCheck | None:
+        """Return the check for the first of ``requests`` that gets its protocol's response."""
+        for request in requests:
+            samples = await self.sample(request.text, RESPONSE_S)
+            for sample in samples:
+                if check := request.check_for(sample.data, is_tls=self.is_tls):
+                    return await self._refine(check, request)
+                # Send HTTP only to a server that has responded in HTTP: Redis logs it as an attack.
+                if _HTTP_STATUS.match(sample.data):
+                    return await self._find_http()
+            if late := await self.find_by_greeting([one for one in samples if one.login]):
+                return late
+        return None
+
+    async def find_any_exchange(self) -> ServiceCheck | None:
+        """Try all known protocols, and then whether the servers respond to text at all."""
+        if found := await self.find_by_request(catalog.REQUESTS):
+            return found
+        return await self.confirm(catalog.ANY_RESPONSE)
+
+    async def _refine(self, check: ServiceCheck, request: Request) -> ServiceCheck:
+        """Return the check for a recognized protocol, given what else the servers reveal."""
+        if check is catalog.POSTGRES:
+            monitors = self._monitors(CONNECT)
+            if any(await _each(monitors, lambda m: ask_server(m, postgres.is_pooler, TIMEOUT_S))):
+                return catalog.POOLED_POSTGRES
+            asks = postgres.asks_for_password
+            if False in await _each(monitors, lambda m: ask_server(m, asks, TIMEOUT_S)):
+                return replace(check, why_slow=catalog.LOGGED)
+        elif request.check is catalog.POSTGRES:
+            coverage = f"{check.coverage}. A pooler such as PgBouncer counts as the server"
+            check = replace(check, coverage=coverage)
+        elif request is catalog.DNS_OVER_TCP and not self.is_tls:
+            return await self.find_dns() or check  # DNS over TCP: clients mostly use UDP
+        return self.adapt(check)
+
+    async def _find_http(self) -> ServiceCheck | None:
+        request = f"GET / HTTP/1.1\r\nHost: {self.name}:{self.port}\r\nConnection: close\r\n\r\n"
+        found = (_HTTP_STATUS.match(one.data) for one in await self.sample(request, RESPONSE_S))
+        status = min((int(match[1]) for match in found if match), default=200)
+        return replace(
+            catalog.HTTP,
+            scheme="https" if self.is_tls else "http",
+            host_header=f"{self.name}:{self.port}",
+            status=status if 300 <= status < 500 else 0,
         )
-        return check_once(monitor, context)
 
-    return await _for_each(addresses, run)
+    def adapt(self, check: ServiceCheck) -> ServiceCheck:
+        """Return ``check`` as a ``tls`` check if the probes run inside TLS."""
+        if not self.is_tls:
+            return check
+        return replace(
+            check,
+            scheme="tls",
+            method=check.method if check is catalog.TLS else f"{check.method} inside TLS",
+            why_slow=check.why_slow or catalog.MAY_BE_LOGGED,
+            server_name=self.name,
+        )
+
+    async def confirm(self, check: ServiceCheck) -> ServiceCheck | None:
+        """Return ``check``, adapted to TLS if necessary, if any server passes it."""
+        check = self.adapt(check)
+        return check if SUCCESS in await self.run(check) else None
+
+    async def run(self, check: ServiceCheck) -> list[CheckResult]:
+        context = CheckContext(self.trust)
+        return await _each(self._monitors(check), lambda one: check_once(one, context))
+
+    async def sample(self, request: str, wait_s: float) -> list[Sample]:
+        """Send ``request``, and return the first data from each server that is reachable."""
+        trust = self.trust if self.is_tls else None
+        samples = await _each(
+            self._monitors(self.adapt(CONNECT)),
+            lambda one: sample_response(one, request.encode(), wait_s, trust),
+        )
+        return [one for one in samples if one is not None]
+
+    def _monitors(self, check: ServiceCheck) -> list[Monitor]:
+        return [
+            Monitor.from_url(
+                read_url(check.url(address, self.port)),
+                timeout_s=TIMEOUT_S,
+                service=service_named(check.scheme),
+                send=check.send,
+                expect_text=check.expect_text,
+                http=HttpOptions(server_name=check.server_name) if check.server_name else None,
+            )
+            for address in self.addresses
+        ]
 
 
-async def _asks_for_password(address: str, port: int) -> bool:
-    try:
-        with trio.fail_after(TIMEOUT_S), await tcp.connect(address, port) as sock:
-            connection = Connection(sock)
-            asks = await postgres.asks_for_password(connection)
-            await connection.close_politely(b"", mono_s() + TIMEOUT_S)
-            return asks
-    except (CheckFailed, trio.TooSlowError):
-        return False
+async def _each(monitors: Sequence[Monitor], probe: Callable[[Monitor], Awaitable[T]]) -> list[T]:
+    """Probe all monitors concurrently, and return the results in their order."""
+    results: dict[Monitor, T] = {}
 
-
-async def _for_each(addresses: Sequence[str], probe: Callable[[str], Awaitable[T]]) -> list[T]:
-    """Probe all addresses concurrently, and return the results in their order."""
-    results: dict[str, T] = {}
-
-    async def run(address: str) -> None:
-        results[address] = await probe(address)
+    async def run(monitor: Monitor) -> None:
+        results[monitor] = await probe(monitor)
 
     async with trio.open_nursery() as nursery:
-        for address in addresses:
-            nursery.start_soon(run, address)
-    return [results[address] for address in addresses]
+        for monitor in monitors:
+            nursery.start_soon(run, monitor)
+    return [results[monitor] for monitor in monitors]

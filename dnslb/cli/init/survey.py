@@ -13,7 +13,8 @@ from dnslb.cli.init.dns_queries import AuthoritativeLookup, ExistingRecords
 from dnslb.cli.init.hosted_services import HostedDnsService
 from dnslb.cli.init.local_servers import LocalNameServers
 from dnslb.cli.init.provider_read import read_names
-from dnslb.cli.init.service_probe import DNS_PORT, ServiceCheck, choose_check, responds_to_dns
+from dnslb.cli.init.service_catalog import DNS_PORT, ServiceCheck
+from dnslb.cli.init.service_probe import choose_check, responds_to_dns
 from dnslb.cli.init.web_probe import WebProber, WebProbeResult
 from dnslb.cli.init.zone_location import ChosenProvider, ZoneLocation, find_place
 from dnslb.errors import DnslbError

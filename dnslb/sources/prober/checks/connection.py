@@ -48,21 +48,23 @@ class Connection:
         """Append at least one byte to ``buffer``."""
         if self._received >= RECEIVED_BYTES_MAX:
             raise CheckFailed(TOO_LONG)
+        if not (data := await self._receive()):
+            raise CheckFailed(CLOSED)
+        self._received += len(data)
+        self.buffer += data
+
+    async def _receive(self) -> bytes:
+        """Return the next data, or empty bytes once the server has closed the connection."""
         while True:
             await trio.lowlevel.wait_readable(self.sock)
             try:
-                data = self.sock.recv(_CHUNK)
+                return self.sock.recv(_CHUNK)
             except BlockingIOError:
                 continue
             except (BrokenPipeError, ConnectionResetError):
-                data = b""
+                return b""
             except OSError as error:
                 raise CheckFailed(result_of_connection_error(error)) from error
-            if not data:
-                raise CheckFailed(CLOSED)
-            self._received += len(data)
-            self.buffer += data
-            return
 
     async def peek(self, size: int) -> bytes:
         """Return the next ``size`` bytes without consuming them."""

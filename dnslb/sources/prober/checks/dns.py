@@ -1,7 +1,10 @@
 """The ``dns`` check, which sends one query over UDP.
 
-With a name, the server must resolve it. Without one, the query is for the root's NS records and any
-response counts, even REFUSED. (``version.bind`` would not do: BIND limits its rate.)
+With a name, the server must resolve it. Without one, any response counts, even REFUSED, except for
+SERVFAIL, which is what a proxy without a backend returns. That query is for a new name each time,
+so that no cache can respond. The name is below ``localhost`` (RFC 6761 6.3) and recursion is not
+requested, so resolvers neither look it up nor log it. (The class CHAOS would not do: BIND limits
+its rate.)
 """
 
 from __future__ import annotations
@@ -26,7 +29,7 @@ ATTEMPTS = 3
 """How often the query is sent within the timeout, so that one lost packet fails no check."""
 _DATAGRAM_BYTES_MAX = 4096
 _RECURSION_AVAILABLE = 0x0080
-_ROOT_NS = b"\0" + wire.QUESTION.pack(wire.RTYPES["NS"], wire.IN)
+SERVER_FAILURE = failed("the server returned SERVFAIL, as a DNS proxy without a backend does")
 
 
 async def check(monitor: Monitor) -> CheckResult:
@@ -35,7 +38,9 @@ async def check(monitor: Monitor) -> CheckResult:
     if name:
         request = wire.DnsRequest(wire.query(name, "A", message_id, recursion=True))
     else:
-        request = wire.DnsRequest(wire.HEADER.pack(message_id, 0, 1, 0, 0, 0) + _ROOT_NS)
+        # Ask for TXT, because caches keep an empty response for less time than an address.
+        fresh = f"dnslb-{secrets.token_hex(6)}.localhost"
+        request = wire.DnsRequest(wire.query(fresh, "TXT", message_id))
     family = socket.AF_INET6 if ":" in monitor.host else socket.AF_INET
     try:
         sock = trio.socket.socket(family, socket.SOCK_DGRAM)
@@ -71,7 +76,7 @@ def _evaluate(data: bytes, request: wire.DnsRequest, name: str) -> CheckResult:
     except wire.BadMessage:
         return failed("the response is not valid DNS")
     if not name:
-        return SUCCESS
+        return SERVER_FAILURE if response.rcode == dns.rcode.SERVFAIL else SUCCESS
     if response.rcode != dns.rcode.NOERROR:
         return failed(f"the query for {name} returned {dns.rcode.to_text(response.rcode)}")
     if response.answer or response.flags & (

@@ -77,6 +77,15 @@ async def check(
         return await service.judge(state, until, partial(_finish, connection, state))
 
 
+async def log_in_once(connection: Connection) -> tuple[CheckResult, bytes]:
+    """Finish the handshake that a server has begun, so that it does not count against this host.
+
+    Returns the result, and the server's error packet if it sent one. Raises `CheckFailed`.
+    """
+    state = ServerState()
+    return await _log_in(connection, state), state.last_error
+
+
 def _has_data(sock: socket.socket) -> bool:
     poll = select.poll()
     poll.register(sock, select.POLLIN)
@@ -111,6 +120,7 @@ async def _log_in(connection: Connection, state: ServerState) -> CheckResult:
         number, payload = await _read_packet(connection)
         kind = payload[:1]
         if kind == _ERROR:
+            state.last_error = payload
             return _result_of_error(int.from_bytes(payload[1:3], "little"), state)
         if kind == _GREETING and not state.has_sent_login:
             state.has_sent_login = True

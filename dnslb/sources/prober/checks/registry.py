@@ -260,7 +260,7 @@ def check_type_of(monitor: Monitor) -> CheckType:
         return _OF_TARGETS[monitor.kind]
     if monitor.role is not None:
         return _REDIS_ROLE
-    if monitor.has_script:
+    if monitor.has_script and monitor.protocol == "tcp":
         return _SCRIPTED_TCP
     return (_PROXIED if monitor.proxy_protocol else CHECK_TYPES)[monitor.kind]
 

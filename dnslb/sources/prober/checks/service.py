@@ -41,6 +41,8 @@ class ServerState:
     """
     refused_at: float = -math.inf
     """When the server last refused a login, on trio's clock."""
+    last_error: bytes = b""
+    """The most recent error packet from a MySQL server."""
     unfinished: Connection | None = None
     """The connection of a check that timed out halfway through the protocol.
 

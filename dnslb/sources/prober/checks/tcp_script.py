@@ -1,42 +1,83 @@
-"""The ``tcp`` check with ``send``, ``expect-text`` or ``proxy-protocol``."""
+"""Runs ``send`` and ``expect-text``, and the ``tcp`` check that has those or ``proxy-protocol``."""
 
 from __future__ import annotations
 
-from dnslb.model.monitor import Monitor
-from dnslb.sources.prober.checks import proxy_header, service
+import contextlib
+import socket
+
+from dnslb.model.monitor import END_OF_INPUT, Monitor
+from dnslb.sources.prober.checks import mqtt, proxy_header, service
 from dnslb.sources.prober.checks.connection import CLOSED, TOO_LONG, Connection
 from dnslb.sources.prober.checks.http import CheckServices
 from dnslb.sources.prober.result import SUCCESS, CheckFailed, CheckResult, failed
 
+_GOODBYES = {
+    b"220": b"QUIT\r\n",  # SMTP and FTP
+    b"+OK": b"QUIT\r\n",  # POP3
+    b"* OK": b"a LOGOUT\r\n",  # IMAP
+}
 
-async def check(monitor: Monitor, keeper: CheckServices | None) -> CheckResult:
+
+def goodbye_for(request: bytes, response: bytes) -> bytes:
+    """Return the message that ends a session of a well-known protocol, or empty bytes.
+
+    Without it, servers log a lost connection, which fail2ban can count as an attack.
+    """
+    if request:
+        is_session = request == mqtt.CONNECT and response == mqtt.ACCEPTED
+        return mqtt.DISCONNECT if is_session else b""
+    return next((bye for hello, bye in _GOODBYES.items() if response.startswith(hello)), b"")
+
+
+async def exchange(monitor: Monitor, connection: Connection) -> bytes:
     """Send the monitor's text and wait for the expected one, or for any response if it has none.
 
-    A monitor with neither text only sends its PROXY header. The caller enforces the timeout.
+    Returns the goodbye message. Raises `CheckFailed`.
+    """
+    request, expected = monitor.send.encode(), monitor.expect_text.encode()
+    try:
+        if monitor.send == END_OF_INPUT:
+            with contextlib.suppress(OSError):  # the read below reports a closed connection
+                connection.sock.shutdown(socket.SHUT_WR)
+        else:
+            await connection.send(request)
+        while monitor.has_script and (not connection.buffer or expected not in connection.buffer):
+            await connection.receive_more()
+    except CheckFailed as failure:
+        # Only a running process closes its side in response to FIN.
+        if failure.result == CLOSED and monitor.send == END_OF_INPUT and not expected:
+            return b""
+        if connection.buffer and failure.result in (CLOSED, TOO_LONG):
+            text = f"the response does not contain {monitor.expect_text[:80]!r}"
+            raise CheckFailed(failed(text)) from failure
+        raise
+    return goodbye_for(request, bytes(connection.buffer))
+
+
+async def check(monitor: Monitor, keeper: CheckServices | None) -> CheckResult:
+    """Run one check. The caller enforces the timeout.
+
+    A monitor with neither ``send`` nor ``expect-text`` only sends its PROXY header.
     """
     until = service.soft_deadline(monitor)
-    keeps = bool(monitor.hold) and keeper is not None and keeper.begin(monitor.port)
+    may_idle = bool(monitor.hold) and monitor.send != END_OF_INPUT
+    keeps = may_idle and keeper is not None and keeper.begin(monitor.port)
     try:
         connection = Connection(await proxy_header.connect(monitor))
     except CheckFailed as failure:
         return failure.result
-    expected = monitor.expect_text.encode()
     is_kept = False
     try:
         if keeper is not None:
             keeper.connected()
-        await connection.send(monitor.send.encode())
-        while monitor.has_script and (not connection.buffer or expected not in connection.buffer):
-            await connection.receive_more()
+        goodbye = await exchange(monitor, connection)
         if keeper is not None and keeps:
             keeper.keep(connection.sock)
             is_kept = True
         else:
-            await connection.close_politely(b"", until)
+            await connection.close_politely(goodbye, until)
         return SUCCESS
     except CheckFailed as failure:
-        if connection.buffer and failure.result in (CLOSED, TOO_LONG):
-            return failed(f"the response does not contain {monitor.expect_text[:80]!r}")
         return failure.result
     finally:
         if not is_kept:

@@ -1,20 +1,69 @@
-"""The ``tls`` check, which completes a TLS handshake and verifies the certificate."""
+"""The ``tls`` check, which completes a TLS handshake and verifies the certificate.
+
+A proxy that terminates TLS does that by itself. ``send`` and ``expect-text``, which run inside TLS,
+reach the service behind it.
+"""
 
 from __future__ import annotations
 
 import contextlib
+import socket
+from functools import partial
+from typing import Any
 
 import trio
 
 from dnslb.model.monitor import Monitor
-from dnslb.sources.prober.checks import http, proxy_header, service
-from dnslb.sources.prober.checks.connection import Connection
+from dnslb.net.clock import mono_s
+from dnslb.sources.prober.checks import http, proxy_header, service, tcp_script
+from dnslb.sources.prober.checks.connection import CLOSE_S_MAX, Connection
 from dnslb.sources.prober.checks.http import CheckServices, TrustStore
 from dnslb.sources.prober.result import SUCCESS, CheckFailed, CheckResult
 
 
+class _EncryptedConnection(Connection):
+    """A `Connection` that sends and receives through a TLS stream on its socket."""
+
+    def __init__(self, sock: socket.socket, stream: trio.SSLStream[Any], monitor: Monitor) -> None:
+        super().__init__(sock)
+        self._stream, self._monitor = stream, monitor
+
+    async def send(self, data: bytes) -> None:
+        try:
+            if data:
+                await self._stream.send_all(data)
+        except trio.BrokenResourceError as error:
+            raise CheckFailed(http.result_of_broken_stream(error, self._monitor)) from error
+
+    async def _receive(self) -> bytes:
+        try:
+            return bytes(await self._stream.receive_some())
+        except trio.BrokenResourceError as error:
+            raise CheckFailed(http.result_of_broken_stream(error, self._monitor)) from error
+
+    async def close_politely(self, goodbye: bytes, until: float) -> None:
+        """Send ``goodbye``, then close_notify, then FIN. Failures no longer affect the result."""
+        if goodbye:
+            # Let the server respond and close first, or it logs that it could not write.
+            deadline = min(until, mono_s() + CLOSE_S_MAX)
+            with contextlib.suppress(CheckFailed), trio.CancelScope(deadline=deadline):
+                await self.send(goodbye)
+                while True:
+                    await self.receive_more()
+        with contextlib.suppress(trio.BrokenResourceError):
+            await self._stream.aclose()
+        await Connection(self.sock).close_politely(b"", until)
+
+
 async def check(monitor: Monitor, trust: TrustStore, keeper: CheckServices | None) -> CheckResult:
     """Run one check. The caller enforces the timeout."""
+    return await run(monitor, trust, keeper, partial(tcp_script.exchange, monitor))
+
+
+async def run(
+    monitor: Monitor, trust: TrustStore, keeper: CheckServices | None, exchange: service.Exchange
+) -> CheckResult:
+    """Complete the TLS handshake, run ``exchange`` inside TLS, and close the connection."""
     until = service.soft_deadline(monitor)
     try:
         context = trust.context_for(monitor)
@@ -34,11 +83,8 @@ async def check(monitor: Monitor, trust: TrustStore, keeper: CheckServices | Non
                     monitor,
                 )
                 trust.note_certificate(monitor, stream.getpeercert())
-                # Send a TLS close_notify. Many servers close without sending theirs, which is not a
-                # failure.
-                with contextlib.suppress(trio.BrokenResourceError):
-                    await stream.aclose()
-            await Connection(sock).close_politely(b"", until)
+                connection = _EncryptedConnection(sock, stream, monitor)
+                await connection.close_politely(await exchange(connection), until)
     except CheckFailed as failure:
         return failure.result
     except OSError as error:

@@ -1,0 +1,277 @@
+"""The checks that ``dnslb init`` writes for services, and the responses that select them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from typing import NamedTuple
+
+from dnslb.model.monitor import END_OF_INPUT
+from dnslb.model.services import POSTGRES_POOLER
+from dnslb.sources.prober.checks import mqtt, mysql, postgres
+from dnslb.sources.prober.checks.sampling import Sample
+
+QUIET_INTERVAL_S = 10
+QUIET_TIMEOUT_S = 3
+"""The timeout with the longer interval. Servers that look up the client's name can greet late."""
+DNS_PORT = 53
+EXEC_ADVICE = 'use an exec check, such as "exec://ADDRESS/PATH/TO/PLUGIN {host}"'
+UDP_ADVICE = (
+    f"dnslb cannot check UDP services other than DNS, such as a VPN: for those, {EXEC_ADVICE}"
+)
+LOGGED = "the server logs each check"
+MAY_BE_LOGGED = "the server may log each check"
+_SEES_SERVER = (
+    "This detects a stopped or hung server, also behind a proxy that only forwards connections, "
+    "but not a failure of logins, of storage, or of a backend that the server uses later"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class ServiceCheck:
+    """The check that ``dnslb init`` writes for a service."""
+
+    scheme: str
+    method: str
+    """What the check does, as a phrase that follows "is checked"."""
+    why_slow: str = ""
+    """The reason for a longer interval, as a clause; "" keeps the default interval."""
+    send: str = ""
+    expect_text: str = ""
+    server_name: str = ""
+    path: str = ""
+    host_header: str = ""
+    status: int = 0
+    """The status code that an HTTP check expects; 0 accepts any 2xx."""
+    coverage: str = _SEES_SERVER
+    """Sentences for the operator on which failures the check detects and which it misses."""
+    is_usable: bool = True
+    """False if dnslb has no way to check the service. ``coverage`` then says why."""
+
+    @property
+    def keys(self) -> dict[str, object]:
+        """The keys that the load balancer needs besides its endpoints."""
+        keys = {
+            "interval": self.why_slow and QUIET_INTERVAL_S,
+            "timeout": self.why_slow and QUIET_TIMEOUT_S,
+            "send": self.send,
+            "expect-text": self.expect_text,
+            "server-name": self.server_name,
+            "host-header": self.host_header,
+            "expect": self.status and [self.status, self.status],
+        }
+        return {key: value for key, value in keys.items() if value}
+
+    def url(self, address: str, port: int) -> str:
+        return f"{self.scheme}://{f'[{address}]' if ':' in address else address}:{port}{self.path}"
+
+    def describe(self, port: int, why_port: str) -> str:
+        """Return the note for the operator. ``why_port`` says how the port was chosen."""
+        if not self.is_usable:
+            return self.coverage
+        parts = [f"port {port} is checked {self.method}{why_port}", self.coverage]
+        if self.why_slow:
+            parts.append(f"The interval is {QUIET_INTERVAL_S} s because {self.why_slow}")
+        return ". ".join(parts)
+
+
+CONNECT = ServiceCheck(
+    "tcp",
+    "by connecting",
+    coverage="This detects a stopped server, but a hung server, or a failed one behind a proxy, "
+    f"would stay in DNS. To detect those, set send and expect-text, or {EXEC_ADVICE}",
+)
+HALF_CLOSE = ServiceCheck(
+    "tcp",
+    "by closing a connection and waiting for the server to close its side",
+    MAY_BE_LOGGED,
+    send=END_OF_INPUT,
+    coverage="This detects a stopped or hung server, but a failed one behind a proxy would stay "
+    f"in DNS. To detect that, set send and expect-text for its protocol, or {EXEC_ADVICE}",
+)
+TLS = ServiceCheck(
+    "tls",
+    "with a TLS handshake",
+    MAY_BE_LOGGED,
+    coverage="This detects a stopped or hung TLS server. If that is a proxy, a failed service "
+    f"behind it would stay in DNS. To detect that, set send and expect-text, or {EXEC_ADVICE}",
+)
+DNS = ServiceCheck(
+    "dns",
+    "with a DNS query that no cache can answer",
+    "each query can add an entry to a cache",
+    coverage="This detects a stopped or hung name server, also behind a proxy such as dnsdist, "
+    "but not a missing zone or failing recursion. To detect those, add a name to each endpoint, "
+    "as in dns://ADDRESS/NAME",
+)
+DNS_BY_NAME = ServiceCheck(
+    "dns",
+    "with a DNS query for this name, since the servers return SERVFAIL for unknown names",
+    coverage="This detects a stopped or hung name server, but one behind a cache stays in DNS "
+    "until the cached response expires",
+)
+POSTGRES = ServiceCheck("postgres", "with a PostgreSQL startup message")
+POOLED_POSTGRES = replace(
+    POSTGRES,
+    why_slow="the pooler logs each check",
+    coverage=f"This detects only a stopped or hung pooler: {POSTGRES_POOLER}",
+)
+_MYSQL = ServiceCheck("mysql", "with a MySQL login")
+_REFUSED_MYSQL = replace(
+    _MYSQL,
+    coverage="This detects a stopped server at once. Unless the server accepts the login, a hung "
+    "server, or a failed one behind a proxy, stays in DNS for up to 5 minutes. To detect those at "
+    "once, create an account without password or privileges: CREATE USER dnslb@'AGENT_ADDRESS'",
+)
+_POOLED_MYSQL = replace(
+    _MYSQL,
+    coverage="This detects only a stopped pooler, and a hung one after up to 5 minutes: ProxySQL "
+    "and MaxScale respond to the login themselves, so the address stays in DNS while the database "
+    "behind them is down. To detect that, use an exec check that logs in and runs a query",
+)
+_TUNNELED_MYSQL = replace(
+    CONNECT,
+    coverage="this is MySQL behind a TLS tunnel, where dnslb cannot log in, and checks without a "
+    f"login would make the server block the tunnel's host: {EXEC_ADVICE}",
+    is_usable=False,
+)
+_IMAP = ServiceCheck("imap", "by its IMAP greeting", LOGGED)
+_SMTP = ServiceCheck("smtp", "by its SMTP greeting", LOGGED)
+_SSH = ServiceCheck("ssh", "by its SSH greeting", LOGGED)
+SERVER_FIRST: Mapping[int, ServiceCheck] = {
+    22: _SSH,
+    25: _SMTP,
+    143: _IMAP,
+    587: _SMTP,
+    3306: _REFUSED_MYSQL,
+}
+"""The checks for well-known ports whose servers send a greeting."""
+
+
+class Request(NamedTuple):
+    """A harmless request that identifies a server which waits for its client to speak first."""
+
+    text: str
+    response: re.Pattern[bytes]
+    """Matches the responses of that kind of server. The group, if any, becomes ``expect-text``."""
+    check: ServiceCheck
+    """The check for that kind of server without TLS."""
+    ports: tuple[int, ...] = ()
+    """The well-known ports without TLS."""
+    tls_ports: tuple[int, ...] = ()
+
+    def check_for(self, response: bytes, *, is_tls: bool) -> ServiceCheck | None:
+        """Return the check for a server that sent ``response``; None for another kind of server."""
+        if (match := self.response.match(response)) is None:
+            return None
+        if not is_tls and self.check.scheme != "tcp":
+            return self.check
+        expected = match[1].decode() if match.lastindex else ""
+        return replace(self.check, scheme="tcp", send=self.text, expect_text=expected)
+
+
+PING = Request(
+    "PING\r\n",
+    re.compile(rb"(\+PONG)|-(?:NOAUTH|NOPERM|LOADING|DENIED|MASTERDOWN|BUSY)"),
+    ServiceCheck(
+        "redis",
+        "with a Redis PING",
+        coverage="This detects a stopped or hung server, also behind a proxy that only "
+        "forwards connections, but not a server in the wrong replication role",
+    ),
+    (6379, 26379),  # 26379 is Redis Sentinel
+    (6380,),
+)
+VERSION = Request(
+    "version\r\n",
+    re.compile(rb"(VERSION) "),
+    ServiceCheck(
+        "tcp", "with a memcached version request", send="version\r\n", expect_text="VERSION"
+    ),
+    (11211,),
+)
+# A query for the root's NS records, with the id "lb" and EDNS version 1. The response is
+# BADVERS (RFC 6891 6.1.3), which has no TTL, so caches do not store it.
+DNS_OVER_TCP = Request(
+    "\0\x1clb\0\0\0\x01\0\0\0\0\0\x01\0\0\x02\0\x01\0\0)\x04\0\0\x01\0\0\0\0",
+    re.compile(rb"..(lb)[\x80-\xff]", re.DOTALL),
+    ServiceCheck("tcp", "with a DNS query"),
+    tls_ports=(853,),
+)
+REQUESTS = (
+    PING,  # first, so that Redis never receives another request
+    Request(
+        postgres.STARTUP.decode(),
+        re.compile(rb"[RE]\0\0"),
+        POSTGRES,
+        (5432, 6432),  # 6432 is PgBouncer
+    ),
+    Request(
+        mqtt.CONNECT.decode(),
+        re.compile(rb"( \x02)[\0\x01]"),
+        ServiceCheck("mqtt", "with an MQTT CONNECT", LOGGED),
+        (1883,),
+        (8883,),
+    ),
+    # A compare of the root entry's objectClass (RFC 4511 4.10). Unlike a bind, it is valid text.
+    Request(
+        "0\x1b\x02\x01\x01n\x16\x04\x000\x12\x04\x0bobjectClass\x04\x03top",
+        re.compile(rb"0.{1,5}(\x02\x01\x01o)", re.DOTALL),
+        ServiceCheck("ldap", "with an anonymous LDAP request"),
+        (389,),
+        (636,),
+    ),
+    DNS_OVER_TCP,
+    VERSION,
+)
+"""The requests in the order in which they are tried."""
+ANY_RESPONSE = ServiceCheck(
+    "tcp", "by sending a line of text, to which the server responds", MAY_BE_LOGGED, VERSION.text
+)
+HTTP = ServiceCheck(
+    "http",
+    "with an HTTP request for /",
+    MAY_BE_LOGGED,
+    path="/",
+    coverage="This detects a stopped or hung web server. If / comes from a cache or a file, a "
+    "failed application stays in DNS; to detect that, put its health path in each endpoint",
+)
+TLS_PORTS = frozenset({443, 465, 993, 995, 5061, 5671}.union(*(r.tls_ports for r in REQUESTS)))
+_FIRST_WORD = re.compile(rb'2\d\d\b|\* OK|\+OK|["<@?]{0,2}[A-Za-z]{2,20}')
+
+
+def check_for_port(port: int) -> ServiceCheck:
+    """Return the check for a port that has not been probed."""
+    if port == DNS_PORT:
+        return DNS
+    for request in REQUESTS:
+        if port in request.ports:
+            return request.check
+    return SERVER_FIRST.get(port, CONNECT)
+
+
+def check_for_greeting(sample: Sample, port: int, *, is_tls: bool) -> ServiceCheck | None:
+    """Return the check for a server that speaks first; None if its greeting has no fixed text."""
+    greeting = sample.data
+    if mysql.is_greeting(greeting):
+        return _TUNNELED_MYSQL if is_tls else _check_for_mysql(sample)
+    if not is_tls:
+        if greeting.startswith(b"SSH-"):
+            return _SSH
+        if greeting.startswith(b"* OK"):
+            return _IMAP
+        if greeting.startswith(b"220") and (b"SMTP" in greeting or SERVER_FIRST.get(port) is _SMTP):
+            return _SMTP
+    if word := _FIRST_WORD.match(greeting):
+        return ServiceCheck("tcp", "by its greeting", MAY_BE_LOGGED, expect_text=word[0].decode())
+    return None
+
+
+def _check_for_mysql(sample: Sample) -> ServiceCheck:
+    if re.search(rb"(?i)proxysql|maxscale", sample.data + sample.login_error):
+        return _POOLED_MYSQL
+    if sample.login is None or sample.login == mysql.REFUSED:
+        return _REFUSED_MYSQL
+    # If no account may connect from this host, MySQL sends an error instead of its greeting.
+    return replace(_MYSQL, why_slow=LOGGED) if sample.login_error else _MYSQL
