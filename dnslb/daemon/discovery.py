@@ -100,7 +100,7 @@ class Discovery:
         self._indexed = _Index(self.in_force)
 
     async def wait_answered(self) -> None:
-        """Wait until every discovery source has been polled once, successfully or not."""
+        """Wait until every discovery source has failed, or its endpoints are in effect."""
         while not self._places <= self._answered:
             await self._all_answered.wait()
 
@@ -176,7 +176,7 @@ class Discovery:
                 self._raise_alert(place, text, len(known), step)
             else:
                 self._report_problems(place, problems, len(known))
-            if targets or problems:
+            if problems or is_unstored or (targets and changed_mono is None):
                 self._answered.add(place)
                 if self._places <= self._answered:
                     self._all_answered.set()

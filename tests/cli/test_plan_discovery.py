@@ -1,0 +1,19 @@
+"""``dnslb plan`` waits for endpoints that are discovered after the start."""
+
+from __future__ import annotations
+
+from dnslb.cli.plan import is_settled
+from dnslb.decide.events import EndpointsDiscovered
+from dnslb.model.discovery import Target
+from dnslb.model.loadbalancer import ANY_ADDRESS, EndpointSource, LoadBalancer
+from tests.decide.world import World, endpoint, settings
+
+
+def test_plan_is_not_final_before_discovered_endpoints_are_checked() -> None:
+    source = EndpointSource("k8s://nodes", (endpoint(f"tcp://{ANY_ADDRESS}:80"),))
+    world = World(settings(LoadBalancer("www.example.org", (), sources=(source,)))).start()
+    world.vote_all("up")
+    world.feed(EndpointsDiscovered({source.place: (Target("192.0.2.1"),)}))
+    assert (world.status.gate, is_settled(world.status)) == (None, False)
+    world.vote_all("down")
+    assert is_settled(world.status)
