@@ -39,7 +39,10 @@ EXAMPLES = dict(
         (ROOT / "docs/operations/alerting.md").read_text(),
         re.DOTALL,
     )
-)
+) | {
+    name: (ROOT / "docs/deploy/notify" / name.lower()).read_text()
+    for name in ("PagerDuty", "Teams", "Alertmanager", "Mail")
+}
 
 
 async def deliver(config: NotifyConfig, message: Notification, wall: float = 1010.0) -> str | None:
