@@ -29,7 +29,7 @@ UPGRADE = "docs/operations/upgrading.md"
 RECOVERY = "docs/operations/disaster-recovery.md"
 MEMBERS = {"fra-1": "10.0.0.1", "fra-2": "10.0.0.2", "fra-3": "10.0.0.3"}
 NAME_SERVER, WEB = "10.0.0.53", ("10.0.0.81", "10.0.0.82")
-BESIDE = {"mon": "fra-3", "ams-1": "fra-3"}
+BESIDE = {"ams-1": "fra-3"}
 """Other hosts of the guide → the member on which their commands run here."""
 
 
