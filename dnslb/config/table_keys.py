@@ -267,20 +267,20 @@ class ProxyKeys:
 
 
 class TcpKeys:
-    """Keys that apply only to ``tcp://`` checks; they set fields of `Monitor`."""
+    """Keys that apply only to ``tcp://`` and ``tls://`` checks; they set fields of `Monitor`."""
 
     send = Flag[Any](
         "send",
         RAW_TEXT,
         None,
-        "text that a `tcp` check sends after connecting; the server must then respond",
+        "text that a `tcp` or `tls` check sends after connecting; the server must then respond",
         "none",
     )
     expect_text = Flag[Any](
         "expect-text",
         RAW_TEXT,
         None,
-        "text that a `tcp` check must receive within the first 64 KiB",
+        "text that a `tcp` or `tls` check must receive within the first 64 KiB",
         "none",
     )
 
