@@ -498,6 +498,8 @@ class Controller:
         self._journal.count("writes", plan.zone)
         for change in plan.changes:
             self._journal.log("applied", change_event(change.key, change.reason), now, plan=plan.id)
+        if result.proxied and (zone := self._zones.by_name.get(plan.zone)) is not None:
+            self._writer.confirm_proxied(zone, {c.key: plan.id for c in plan.changes}, now)
         for notice in result.notices:
             self._journal.count("write_notices", plan.zone)
             self._journal.log("notice", f"zone {plan.zone}: {notice}", now, plan=plan.id)

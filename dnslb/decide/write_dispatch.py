@@ -647,15 +647,13 @@ class WriteDispatcher:
             self._mark_written_names_in_sync(plan, zone)
             self.verification.expect(zone, {c.key: plan.id for c in plan.changes}, now)
         self.history.record_applied(plan, now)
-        if zone is not None and zone.proxied:
-            self._confirm_proxied(zone, {c.key: plan.id for c in plan.changes}, now)
         self._remember_written(plan, result, set() if zone is None else zone.keys_in_flight())
         changed = {change.key for change in plan.changes}
         for id_, (key, addresses) in approvals.items():
             if key in changed:
                 self._consume_approval(id_, key, addresses)
 
-    def _confirm_proxied(self, zone: ZoneState, plans: Mapping[RRsetKey, str], now: Now) -> None:
+    def confirm_proxied(self, zone: ZoneState, plans: Mapping[RRsetKey, str], now: Now) -> None:
         """Mark the changes of proxied names as published: the provider's API has returned them."""
         confirmed = self.verification.confirm_proxied(zone, plans, now)
         self.history.record_published(confirmed, now, proxied=True)
@@ -737,7 +735,7 @@ class WriteDispatcher:
             self.history.record_confirmed_by_read(zone.name, found, now)
             plans = {one.change.key: one.plan_id for one in found}
             self.verification.expect(zone, plans, now)
-            self._confirm_proxied(zone, plans, now)
+            self.confirm_proxied(zone, plans, now)
         return found
 
     def verify(self, leads: bool, now: Now) -> Generator[None, None, list[Action]]:

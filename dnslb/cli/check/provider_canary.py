@@ -187,16 +187,19 @@ class CanaryTest:
         self._record_result("delete_seconds", took_s, f"deleted in {_ms(took_s)}")
 
     async def _create(self) -> float:
+        ttl = max(TTL_S, self._provider.capabilities.ttl_min)
         try:
-            return await self._write(self._canary_rrset(ADDRESS, TTL_S))
+            return await self._write(self._canary_rrset(ADDRESS, ttl))
         except ProviderRefusal as error:
+            if ttl >= TTL_S_USUAL:
+                raise
             refusal = error
         # Retry with the usual TTL, to find out whether the short TTL caused the refusal.
         took_s = await self._write(self._canary_rrset(ADDRESS, TTL_S_USUAL))
         self._report(
             "warning",
             f"the provider accepted the test record only with a TTL of {TTL_S_USUAL} s; a TTL of "
-            f"{TTL_S} s was refused: {refusal}",
+            f"{ttl} s was refused: {refusal}",
         )
         return took_s
 

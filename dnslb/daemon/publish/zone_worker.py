@@ -593,6 +593,8 @@ def _merge_receipts(receipts: list[WriteReceipt]) -> WriteReceipt:
         rrsets=tuple(rrset for receipt in receipts for rrset in receipt.rrsets),
         basis=receipts[-1].basis,
         notices=tuple(notice for receipt in receipts for notice in receipt.notices),
+        proxied=frozenset(name for receipt in receipts for name in receipt.proxied),
+        attributes={key: one for receipt in receipts for key, one in receipt.attributes.items()},
     )
 
 
