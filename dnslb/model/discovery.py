@@ -99,8 +99,8 @@ def _add_discovered(
     """
     endpoints = dict.fromkeys(lb.endpoints)
     first: dict[str, Endpoint] = {}
-    for endpoint in lb.endpoints:
-        first.setdefault(endpoint.address, endpoint)
+    for listed in lb.endpoints:
+        first.setdefault(listed.address, listed)
     checked = {(endpoint.monitor, endpoint.address) for endpoint in lb.endpoints}
     cordoned: dict[str, str] = {}
     for index, source in enumerate(lb.sources):
