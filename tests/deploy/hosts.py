@@ -53,20 +53,11 @@ case "$1 $2" in
 *) exit 1 ;;
 esac
 """,
-    # Prometheus would be a service of its package.
     "apt-get": """#!/bin/sh
 set -e
 test "$*" != update || exit 0
 test "$1 $2" = "install -y"
-if [ "$3" = prometheus ]; then
-    printf '[Service]\\nExecStart=sleep infinity\\nExecReload=true\\n' \\
-        >/etc/systemd/system/prometheus.service
-    mkdir /etc/prometheus
-    systemctl daemon-reload
-    systemctl start prometheus
-fi
 """,
-    "promtool": "#!/bin/sh\ntest \"$1 $2\" = 'check config'\n",
     # Between two other hosts, both of which are this one.
     "scp": '#!/bin/sh\ntest "$1" = -3 && exec cp "${2#*:}" "${3#*:}"\n',
     # An environment in which pip installs the project out of the one that the tests run in.
@@ -286,9 +277,6 @@ def _write_stand_ins(directory: Path) -> None:
     for program, text in STAND_INS.items():
         (directory / program).write_text(text)
         (directory / program).chmod(0o755)
-    if promtool := shutil.which("promtool"):
-        # Where there is none, test_metrics.py says so.
-        shutil.copy(promtool, directory)
     for entry in distribution("dnslb").entry_points:
         module, _, name = entry.value.partition(":")
         text = f"import sys\nfrom {module} import {name}\nsys.exit({name}())\n"
