@@ -24,6 +24,13 @@ from shutil import copytree, ignore_patterns, rmtree
 RELEASES = "/usr/lib/dnslb"
 MORE = ("/usr/lib/dnslb-kubernetes", "/usr/local/lib/dnslb")
 """Extra import paths, for the dnslb-kubernetes package and for octoDNS providers."""
+ROUTE53 = "../route53"
+"""The import path of botocore, relative to site-packages.
+
+It comes last, so that the boto3 of an octoDNS provider gets the complete botocore installed with it.
+"""
+AWS_SERVICES = ("signin", "sso", "sso-oidc", "sts")
+"""The services that botocore calls to get credentials. dnslb needs no other API description."""
 ONLY_KUBERNETES = ("kubernetes", "urllib3")
 _THIS = f"{sys.version_info.major}.{sys.version_info.minor}"
 
@@ -77,7 +84,9 @@ def make(main: Path, kubernetes: Path, pythons: Collection[str], work: Path) -> 
     project = tomllib.loads(Path("pyproject.toml").read_text())["project"]
     (version,) = re.findall('"(.*)"', Path("dnslb/__init__.py").read_text())
     site = main / "lib/python3/site-packages"
+    route53 = Path(os.path.normpath(site / ROUTE53))
     needed: dict[Path, list[str]] = {site: [], kubernetes: []}
+    needed[route53] = project["optional-dependencies"]["route53"]
     for requirement in project["dependencies"]:
         is_extra = re.match(r"[\w-]+", requirement)[0] in ONLY_KUBERNETES
         needed[kubernetes if is_extra else site].append(requirement)
@@ -87,9 +96,12 @@ def make(main: Path, kubernetes: Path, pythons: Collection[str], work: Path) -> 
         for python in pythons:
             if python != _THIS:
                 add_modules_for(python, pip, target, work)
+    for service in (route53 / "botocore/data").iterdir():
+        if service.is_dir() and service.name not in AWS_SERVICES:
+            rmtree(service)
     for package in ("dnslb", "dnslbctl"):
         copytree(package, site / package, ignore=ignore_patterns("__pycache__"))
-    (site / "more.pth").write_text("".join(f"{path}\n" for path in MORE))
+    (site / "more.pth").write_text("".join(f"{path}\n" for path in (*MORE, ROUTE53)))
 
     (main / "bin").mkdir()
     (main / "bin/python3").symlink_to("/usr/bin/python3")
