@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from unittest.mock import Mock
+
 import pytest
 import trio
 import trio.testing
@@ -11,6 +13,7 @@ from dnslb.model.lease import FencingToken
 from dnslb.model.rate_limit import RateLimit
 from dnslb.model.records import RRset, RRsetKey
 from dnslb.net.clock import FakeClock
+from dnslb.ports import Alerts
 from dnslb.providers import marker
 from dnslb.providers.call_budget import CallBudget, urgent_calls
 from dnslb.providers.hosted.api import Batch, Listing
@@ -178,6 +181,23 @@ async def test_rejected_condition_is_reported_and_left_out(
     await fence_of(bench).take(ZONE, TOKEN)
     assert "will update the zone without that condition" in caplog.text
     assert await bench.fail_over(WITHDRAWN) == [MARKER, "batch", WWW, MARKER]
+
+
+async def test_rejected_condition_is_an_alert_until_the_service_accepts_it() -> None:
+    bench, alerts = Bench(), Mock(spec=Alerts)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(bench.provider.run, alerts)
+        bench.api.condition_error = ProviderRefusal("no")
+        await fence_of(bench).take(ZONE, TOKEN)
+        await trio.testing.wait_all_tasks_blocked()
+        assert [one.args[:3] for one in alerts.mock_calls] == [
+            ("info", "unconditional-writes", ZONE)
+        ]
+        bench.api.condition_error = None
+        await fence_of(bench).take(ZONE, NEWER)
+        await trio.testing.wait_all_tasks_blocked()
+        alerts.clear.assert_called_once_with("unconditional-writes", ZONE)
+        nursery.cancel_scope.cancel()
 
 
 async def test_condition_that_could_not_be_tried_is_settled_by_the_first_write() -> None:

@@ -17,7 +17,7 @@ from dnslb.model.names import marker_name
 from dnslb.model.rate_limit import CallLimits, RateLimit
 from dnslb.model.records import Capabilities, WriteReceipt
 from dnslb.net.clock import Clock
-from dnslb.ports import PreparedWrite
+from dnslb.ports import Alerts, PreparedWrite
 from dnslb.providers import http_api
 from dnslb.providers.call_budget import urgent_calls
 from dnslb.providers.hosted.api import HostedApi
@@ -36,6 +36,8 @@ the rate limit.
 """
 PAUSE_S = 0.1
 """The shortest pause between two writes to one zone."""
+UNCONDITIONAL_WRITES = "unconditional-writes"
+"""The kind of the alert for a zone in which the service rejects the ownership marker condition."""
 
 
 class HostedProvider(ServiceProvider):
@@ -106,6 +108,26 @@ class HostedProvider(ServiceProvider):
         except (ProviderTemporary, OutcomeUnknown) as error:
             # The zone has been taken, and a failover may be waiting for it.
             _log_untested(write.zone, error)
+
+    async def run(self, alerts: Alerts) -> None:
+        """Keep an alert active for each zone that is written without the marker condition."""
+        watched, reported = self.hosted.unconditional, frozenset[str]()
+        while True:
+            for zone in reported - watched.value:
+                alerts.clear(UNCONDITIONAL_WRITES, zone)
+            reported = watched.value
+            for zone in reported:
+                alerts.put(
+                    "info",
+                    UNCONDITIONAL_WRITES,
+                    zone,
+                    f"{self.hosted.name} rejects updates of {zone} that depend on the ownership "
+                    "marker, so dnslb sends them without that condition. Failover still works, but "
+                    "a stalled former leader could write once before it is fenced out",
+                    "no action is required; the log has the service's response, and dnslb tries "
+                    "the condition again after a restart or a change of leader",
+                )
+            await watched.wait_changed(watched.revision)
 
     async def aclose(self) -> None:
         await self.hosted.api.aclose()

@@ -19,6 +19,7 @@ import trio
 
 from dnslb.errors import OutcomeUnknown, ProviderConflict, ProviderError, ProviderRefusal
 from dnslb.model.names import marker_name
+from dnslb.net.watchable import Watchable
 from dnslb.providers.hosted.api import Batch, HostedApi
 from dnslb.providers.hosted.reader import HostedReader
 from dnslb.providers.http_api import DENIED, http_status_of
@@ -35,12 +36,20 @@ def text_records(contents: ZoneContents, name: str) -> tuple[ServiceRecord, ...]
 class HostedZone:
     """What dnslb knows about one zone at a hosted service, shared by all sessions."""
 
-    def __init__(self, api: HostedApi, zone: str) -> None:
+    def __init__(self, api: HostedApi, zone: str, unconditional: Watchable[frozenset[str]]) -> None:
         self.reader = HostedReader(api, zone)
         self.accepts_condition: bool | None = None
         """Whether the service accepts batches that depend on the marker; None if not yet known."""
         self._api = api
         self._zone = zone
+        self._unconditional = unconditional
+
+    def _set_accepts_condition(self, accepts: bool) -> None:
+        self.accepts_condition = accepts
+        before = self._unconditional.value
+        after = before - {self._zone} if accepts else before | {self._zone}
+        if after != before:
+            self._unconditional.set(after)
 
     async def try_condition(self, contents: ZoneContents) -> None:
         """Send a batch with nothing but the condition on the marker in ``contents``.
@@ -58,7 +67,7 @@ class HostedZone:
                     f"Another writer changed the ownership marker of {self._zone} after dnslb had "
                     "read it, so nothing was written."
                 ) from rejection
-            self.accepts_condition = False
+            self._set_accepts_condition(False)
             log.warning(
                 "%s rejected a test update of %s that depends on the ownership marker. dnslb will "
                 "update the zone without that condition, and still reads the marker before and "
@@ -68,7 +77,7 @@ class HostedZone:
                 rejection,
             )
         else:
-            self.accepts_condition = True
+            self._set_accepts_condition(True)
 
     async def send(self, batch: Batch) -> None:
         """Send ``batch``, without its condition if the service turns out to reject conditions."""
@@ -81,7 +90,7 @@ class HostedZone:
                 if self.accepts_condition:
                     raise
             else:
-                self.accepts_condition = True
+                self._set_accepts_condition(True)
                 return
         await self._api.send(replace(batch, condition=()))
 
@@ -101,11 +110,13 @@ class HostedService:
     def __init__(self, api: HostedApi) -> None:
         self.api = api
         self.name, self.keeps_ttls, self.zones = api.name, api.keeps_ttls, api.zones
+        self.unconditional = Watchable(frozenset[str]())
+        """The zones in which the service rejects batches that depend on the ownership marker."""
         self._known: dict[str, HostedZone] = {}
 
     def zone(self, zone: str) -> HostedZone:
         if zone not in self._known:
-            self._known[zone] = HostedZone(self.api, zone)
+            self._known[zone] = HostedZone(self.api, zone, self.unconditional)
         return self._known[zone]
 
     def session(self, purpose: str = "") -> HostedSession:
