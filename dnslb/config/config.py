@@ -438,6 +438,8 @@ class Config:
             where = (self.cloudflare.url, sorted(self.cloudflare.zones), sorted(self.zones))
         elif self.route53 is not None:
             where = (self.route53.url, self.route53.profile or "", sorted(self.route53.zones))
+            if self.route53.credentials_file is not None:
+                where += (os.path.abspath(self.route53.credentials_file),)
         else:
             return ""
         return digest_of((self.provider, self.owner_id or "", *where), 8).hex()
@@ -891,6 +893,13 @@ class Route53Config:
         TEXT.with_placeholder("NAME"),
         None,
         "the profile in the AWS configuration files whose credentials are used",
+        "the standard AWS credential chain",
+    )
+    credentials_file: Flag[Path | None] = Flag(
+        "route53-credentials-file",
+        PATH,
+        None,
+        "an AWS credentials file to use instead of the environment and ~/.aws",
         "the standard AWS credential chain",
     )
     url: Flag[str] = Flag(

@@ -356,6 +356,7 @@ def _cloudflare(config: Config, cloudflare: CloudflareConfig, clock: Clock) -> P
         provider.fence,
         rehearse=provider.rehearse,
         condition_probe=provider.condition_probe,
+        run=provider.run,
         name_servers=provider.name_servers,
         reload=reload,
         aclose=provider.aclose,
@@ -423,7 +424,7 @@ def _route53(config: Config, route53: Route53Config, clock: Clock) -> ProviderBu
 
     api = Route53Api(
         route53.url,
-        AwsCredentials(route53.url, route53.profile, mask_secret),
+        AwsCredentials(route53.url, route53.profile, mask_secret, route53.credentials_file),
         dict(route53.zones),
         dump=log_exchange if config.dump_http else None,
         clock=clock,
@@ -444,6 +445,7 @@ def _route53(config: Config, route53: Route53Config, clock: Clock) -> ProviderBu
         provider.fence,
         rehearse=provider.rehearse,
         condition_probe=provider.condition_probe,
+        run=provider.run,
         name_servers=name_servers,
         aclose=provider.aclose,
     )

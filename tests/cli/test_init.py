@@ -133,8 +133,6 @@ def test_names_that_need_manual_input_get_an_explanation() -> None:
     assert "old.example.org is a CNAME for www.example.org, so it cannot have address" in text
     assert "new.example.org is not in DNS yet: enter the addresses of its servers" in text
     assert "no server returns a working page for gone.example.org" in text
-    text = text_of(SurveyedName("www.example.org", PLACE, ExistingRecords(proxy="Cloudflare")))
-    assert "is proxied by Cloudflare, so DNS shows only the proxy's addresses: enter" in text
 
 
 def test_non_http_service_gets_the_check_for_its_port() -> None:
@@ -206,14 +204,6 @@ def test_dns_service_is_identified_by_its_name_servers(
 ) -> None:
     found = detect_hosted_service(hosts)
     assert (found and found.title) == title
-
-
-def test_cloudflare_proxy_addresses_are_recognized() -> None:
-    service = detect_hosted_service(["ada.ns.cloudflare.com"])
-    assert service is not None
-    assert service.is_proxy("104.21.0.1")
-    assert service.is_proxy("2606:4700::1")
-    assert not service.is_proxy(A)
 
 
 def test_risky_write_behaviour_is_left_for_the_operator_to_accept() -> None:

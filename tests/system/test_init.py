@@ -8,12 +8,14 @@ import subprocess
 import threading
 import tomllib
 from collections.abc import Iterator
+from contextlib import ExitStack
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from tests.doubles.hosted.cloudflare import Cloudflare
 from tests.patience import PATIENCE_S, looks
 from tests.system.named import KEY, key_statement
 from tests.system.network import MakeNetwork, Place
@@ -200,7 +202,7 @@ def test_init_generates_configuration_for_a_static_zone_file(sites: tuple[Site, 
 def test_init_generates_octodns_configuration_for_a_hosted_zone(sites: tuple[Site, Site]) -> None:
     """Its name servers say which service that is, and what the zone has."""
     here, away = sites
-    away.serve("", "ns.cloudflare.com", ns="ada.ns.cloudflare.com.")
+    away.serve("", "ns.hetzner.com", ns="helium.ns.hetzner.com.")
     (here.directory / "resolv.conf").write_text(f"nameserver {away.place.address}\n")
     here.open_web(80, "192.0.2.1", "192.0.2.2")
     here.close_web("192.0.2.1")
@@ -213,13 +215,39 @@ def test_init_generates_octodns_configuration_for_a_hosted_zone(sites: tuple[Sit
     given = parsed(done)
     # The other one shows the same page to everybody.
     assert "for any host name by 192.0.2.2," in " ".join(done.stdout.replace("# ", "").split())
-    assert given["octodns-class"] == "octodns_cloudflare.CloudflareProvider"
-    assert given["octodns"] == {"token": "env:CLOUDFLARE_TOKEN"}
+    assert given["octodns-class"] == "octodns_hetzner.HetznerProvider"
+    assert given["octodns"] == {"token": "env:HETZNER_TOKEN", "backend": "hcloud"}
     assert given["lb"] == {
         "www.example.org": {"endpoints": ["192.0.2.1", "192.0.2.2"], "options-path": "/"}
     }
-    assert "CLOUDFLARE_TOKEN" in done.stderr
+    assert "HETZNER_TOKEN" in done.stderr
     assert done.returncode == 1
+
+
+@pytest.mark.parametrize("uses_resolver", [True, pytest.param(False, marks=pytest.mark.long)])
+def test_init_recognizes_cloudflare_and_reads_the_origins_from_its_api(
+    sites: tuple[Site, Site], uses_resolver: bool
+) -> None:
+    here, away = sites
+    away.serve("", "ns.cloudflare.com", ns="ada.ns.cloudflare.com.")
+    flags = [f"--verify-servers={away.place.address}"]
+    if uses_resolver:
+        (here.directory / "resolv.conf").write_text(f"nameserver {away.place.address}\n")
+        flags = []
+    here.open_web(80, "192.0.2.3")
+    api = Cloudflare()
+    api.add("www.example.org", "192.0.2.3", proxied=True)
+    (token := here.directory / "token").write_text(api.token)
+    with ExitStack() as stack:
+        with here.place.inside():
+            stack.enter_context(api.serving())
+        flags += [f"--cloudflare-url={api.url}", f"--cloudflare-token=file:{token}"]
+        done = here.init("www.example.org", *flags)
+    given = parsed(done)
+    assert given["provider"] == "cloudflare"
+    assert given["lb"]["www.example.org"]["endpoints"] == ["192.0.2.3"]
+    assert "nothing would change" in done.stderr
+    assert done.returncode == 0
 
 
 def test_init_needs_provider_settings_for_unrecognized_name_servers(

@@ -10,7 +10,7 @@ from ipaddress import ip_address
 
 from dnslb.errors import DnslbError
 from dnslb.model.names import ancestors
-from dnslb.net.dns.wire import CNAME, MX, RTYPES, SOA, DnsResponse, decode_name
+from dnslb.net.dns.wire import CNAME, MX, NS, RTYPES, SOA, DnsResponse, decode_name
 from dnslb.verify.dns_query import (
     DnsQueryClient,
     NameServer,
@@ -34,8 +34,10 @@ class ExistingRecords:
     wildcard: str = ""
     """The wildcard name that appears to answer for this name, if any."""
     ttl: int = 0
-    proxy: str = ""
-    """The service, such as Cloudflare, whose proxy addresses hide the real ones in DNS, if any."""
+    is_proxied: bool = False
+    """Whether Cloudflare proxies the name, so that ``addresses`` are its origin servers."""
+    blocker: str = ""
+    """Why dnslb cannot replace the provider's alias record at the name, and how to fix that."""
     is_plain_cname: bool = True
     """False if ``alias`` is a provider's own record type, such as ALIAS, or a wildcard's CNAME."""
 
@@ -106,6 +108,11 @@ class AuthoritativeLookup:
                 found += (str(ip_address(rdata)) for rdata in addresses.rdatas)
             ttl = max([ttl, *(rrs.ttl for rrs in response.answer)])
         return ExistingRecords(tuple(sorted(found)), ttl=ttl)
+
+    async def find_name_servers(self) -> tuple[str, ...]:
+        """Return the host names in the zone's NS records. Raises `DnslbError`."""
+        found = (await self._query(self._zone, "NS")).find(self._zone, NS)
+        return tuple(decode_name(one).lower() for one in found.rdatas) if found else ()
 
     async def is_mx_target(self, name: str) -> bool:
         """Return whether one of the zone's MX records points to ``name``."""

@@ -6,7 +6,6 @@ The arguments of each octoDNS class come from the README of its package.
 
 from __future__ import annotations
 
-import ipaddress
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
@@ -27,12 +26,11 @@ class HostedDnsService:
     """The arguments of the octoDNS provider class."""
     settings: Mapping[str, str] = field(default_factory=dict)
     """The settings of dnslb's native provider."""
-    proxies: tuple[str, ...] = ()
-    """The networks of its proxies, whose addresses DNS returns instead of the real ones."""
 
-    def is_proxy(self, address: str) -> bool:
-        ip = ipaddress.ip_address(address)
-        return any(ip in ipaddress.ip_network(network) for network in self.proxies)
+    @property
+    def provider(self) -> str:
+        """The value of the ``provider`` setting for this service."""
+        return self.settings.get("provider", "octodns")
 
     @property
     def package(self) -> str:
@@ -52,52 +50,21 @@ class HostedDnsService:
         return known.behaviour
 
 
-_AUTODNS = {"autodns-username": "robot", "autodns-password": "env:AUTODNS_PASSWORD"}
-_CLOUDFLARE = (
-    "103.21.244.0/22",
-    "103.22.200.0/22",
-    "103.31.4.0/22",
-    "104.16.0.0/13",
-    "104.24.0.0/14",
-    "108.162.192.0/18",
-    "131.0.72.0/22",
-    "141.101.64.0/18",
-    "162.158.0.0/15",
-    "172.64.0.0/13",
-    "173.245.48.0/20",
-    "188.114.96.0/20",
-    "190.93.240.0/20",
-    "197.234.240.0/22",
-    "198.41.128.0/17",
-    "2400:cb00::/32",
-    "2405:8100::/32",
-    "2405:b500::/32",
-    "2606:4700::/32",
-    "2803:f800::/32",
-    "2a06:98c0::/29",
-    "2c0f:f248::/32",
-)
-"""Cloudflare's proxy networks, from www.cloudflare.com/ips."""
+_AUTODNS = {
+    "provider": "autodns",
+    "autodns-username": "robot",
+    "autodns-password": "env:AUTODNS_PASSWORD",
+}
 SERVICES = (
     HostedDnsService("AutoDNS", ("ns14.net",), settings=_AUTODNS),
     HostedDnsService(
         "SchlundTech", ("schlundtech.de",), settings={**_AUTODNS, "autodns-context": "10"}
     ),
-    HostedDnsService(
-        "Cloudflare",
-        ("ns.cloudflare.com",),
-        "octodns_cloudflare.CloudflareProvider",
-        {"token": "env:CLOUDFLARE_TOKEN"},
-        proxies=_CLOUDFLARE,
-    ),
+    HostedDnsService("Cloudflare", ("ns.cloudflare.com",), settings={"provider": "cloudflare"}),
     HostedDnsService(
         "Amazon Route 53",
         (r"awsdns-\d+.com", r"awsdns-\d+.net", r"awsdns-\d+.org", r"awsdns-\d+.co.uk"),
-        "octodns_route53.Route53Provider",
-        {
-            "access_key_id": "env:AWS_ACCESS_KEY_ID",
-            "secret_access_key": "env:AWS_SECRET_ACCESS_KEY",
-        },
+        settings={"provider": "route53"},
     ),
     HostedDnsService(
         "Azure",

@@ -11,7 +11,7 @@ import os
 import sys
 import tempfile
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import redirect_stdout
 from dataclasses import replace
 from functools import partial
@@ -22,6 +22,7 @@ from dnslb.cli.async_runner import run_async
 from dnslb.cli.cluster.host_file import SECRETS
 from dnslb.cli.cluster.install_files import has_only_comments
 from dnslb.cli.help_pages import INIT
+from dnslb.cli.init.credentials import look_up_with_prompt, save_credentials, with_credentials_file
 from dnslb.cli.init.debian_package import (
     check_zone_file_writable,
     is_service_config,
@@ -29,6 +30,7 @@ from dnslb.cli.init.debian_package import (
     with_copied_keys,
 )
 from dnslb.cli.init.local_servers import discover_local_servers
+from dnslb.cli.init.native_providers import is_for_native_provider
 from dnslb.cli.init.prompts import (
     confirm_probe_findings,
     confirm_unsafe_writes,
@@ -38,7 +40,13 @@ from dnslb.cli.init.prompts import (
 )
 from dnslb.cli.init.provider_read import PLACEHOLDER_FLAGS
 from dnslb.cli.init.render import describe_findings, other_owner_warning, render_config
-from dnslb.cli.init.survey import RequestedName, choose_service_checks, look_up_names, probe_names
+from dnslb.cli.init.survey import (
+    RequestedName,
+    SurveyedName,
+    choose_service_checks,
+    look_up_names,
+    probe_names,
+)
 from dnslb.cli.init.zone_location import ChosenProvider, is_address
 from dnslb.cli.options import INIT_OWNER_ID, OUTPUT
 from dnslb.config.arguments import scan_arguments
@@ -79,9 +87,7 @@ def run(argv: Sequence[str]) -> int:
         raise DnslbError(f"{path} already exists; refusing to overwrite it")
     if path is not None and not path.absolute().parent.is_dir():
         raise DnslbError(f"{path} cannot be written: there is no such directory")
-    sites = run_async(
-        partial(look_up_names, wanted, discover_local_servers(), _provider_from_flags(given.flags))
-    )
+    sites, entered = _look_up(wanted, given.flags)
     if is_interactive():
         sites = list(map(prompt_for_addresses, sites))
     sites = run_async(partial(probe_names, sites))
@@ -91,18 +97,7 @@ def run(argv: Sequence[str]) -> int:
     if all(site.standing.alias and not site.target for site in sites):
         raise DnslbError("; ".join(map(describe_findings, sites)))
     sites = run_async(partial(choose_service_checks, sites))
-    text = render_config(sites, given[INIT_OWNER_ID])
-    if path is None:
-        print(text, end="", flush=True)
-    else:
-        if is_service_config(path):
-            for file in {site.place.file for site in sites if site.place.file}:
-                check_zone_file_writable(file)
-            keys = {site.place.settings.get("bind-key-file") for site in sites}
-            text = with_copied_keys(text, map(Path, filter(None, keys)), path.parent / SECRETS)
-        _write(path, text)
-        shown = [site for site in sites if site.needs_attention or site.visit or site.service]
-        _print_to_stderr(*map(describe_findings, shown), f"Wrote {path}")
+    text = _emit_config(sites, given[INIT_OWNER_ID], entered, path)
     if missing := sites[0].place.missing:
         raise DnslbError(f"the configuration is incomplete: {missing}")
     if not any(site.has_endpoints for site in sites):
@@ -118,6 +113,49 @@ def run(argv: Sequence[str]) -> int:
         f"Next: {start_command(path)}" if other is None else other_owner_warning(other)
     )
     return code
+
+
+def _look_up(
+    wanted: Sequence[RequestedName], flags: Sequence[str]
+) -> tuple[list[SurveyedName], dict[str, str]]:
+    """Return each name's zone and records, and any credentials that were entered at a prompt."""
+    settings, chosen = _settings_from_flags(flags), None
+    if not is_for_native_provider(settings):
+        if "provider" not in settings:
+            raise DnslbError(f"{flags[0]} needs --provider, such as --provider bind")
+        chosen = ChosenProvider(load_config([*PLACEHOLDER_FLAGS, *flags], os.environ), settings)
+    look_up = partial(look_up_names, wanted, discover_local_servers(), chosen, settings)
+    return look_up_with_prompt(partial(run_async, look_up))
+
+
+def _emit_config(
+    sites: Sequence[SurveyedName],
+    owner_id: str | None,
+    entered: Mapping[str, str],
+    path: Path | None,
+) -> str:
+    """Write the configuration to ``path`` or standard output, and return its text.
+
+    This also saves the secrets that the daemon could not otherwise read.
+    """
+    for_service = path is not None and is_service_config(path)
+    directory = Path() if path is None else path.parent / SECRETS if for_service else path.parent
+    sites, file = with_credentials_file(sites, entered, directory, for_service=for_service)
+    text = render_config(sites, owner_id)
+    if file is not None:
+        save_credentials(file)
+    if path is None:
+        print(text, end="", flush=True)
+        return text
+    if for_service:
+        for zone_file in {site.place.file for site in sites if site.place.file}:
+            check_zone_file_writable(zone_file)
+        keys = {site.place.settings.get("bind-key-file") for site in sites}
+        text = with_copied_keys(text, map(Path, filter(None, keys)), directory)
+    _write(path, text)
+    shown = [site for site in sites if site.needs_attention or site.visit or site.service]
+    _print_to_stderr(*map(describe_findings, shown), f"Wrote {path}")
+    return text
 
 
 def _parse_name_argument(word: str) -> RequestedName:
@@ -155,8 +193,8 @@ def _parse_path(text: str) -> str:
         raise DnslbError(f"{text[:80]!r}: expected {REQUEST_PATH.expected}") from None
 
 
-def _provider_from_flags(flags: Sequence[str]) -> ChosenProvider | None:
-    """Return the provider selected by ``--provider`` and its flags, or None if none were given.
+def _settings_from_flags(flags: Sequence[str]) -> dict[str, str]:
+    """Return ``--provider`` and the provider flags, by their TOML keys.
 
     Raises `DnslbError` for other flags and for literal secrets.
     """
@@ -174,11 +212,7 @@ def _provider_from_flags(flags: Sequence[str]) -> ChosenProvider | None:
             )
         # Make paths absolute, since the daemon may start in another directory.
         settings[flag.key] = str(Path(value).absolute()) if flag.kind is PATH else value
-    if not settings:
-        return None
-    if "provider" not in settings:
-        raise DnslbError(f"{flags[0]} needs --provider, such as --provider bind")
-    return ChosenProvider(load_config([*PLACEHOLDER_FLAGS, *flags], os.environ), settings)
+    return settings
 
 
 def _write(path: Path, text: str) -> None:

@@ -81,7 +81,16 @@ def _existing_records(reading: ZoneReading, name: str, wildcards: Iterable[str])
                 "" if one == name else one,
                 not alias or (one == name and cname is not None),
             )
-            return ExistingRecords(tuple(addresses), alias, wildcard, ttl, is_plain_cname=is_plain)
+            blocker = reading.blockers.get(RRsetKey(name, "A")) if not is_plain else None
+            return ExistingRecords(
+                tuple(addresses),
+                alias,
+                wildcard,
+                0 if one in reading.proxied else ttl,  # Clients do not cache an origin's address.
+                is_proxied=one in reading.proxied,
+                blocker=str(blocker or ""),
+                is_plain_cname=is_plain,
+            )
     return ExistingRecords()
 
 

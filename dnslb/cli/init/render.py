@@ -41,7 +41,9 @@ def render_config(sites: Sequence[SurveyedName], owner_id: str | None = None) ->
     lines = ['election = "singleton"  # for a cluster, see docs/guides/high-availability.md']
     if place.keeper:
         lines += _comment(f"{join_limited(zones, 5)}: hosted by {place.keeper}")
-    if place.service is not None and not place.octodns:
+    for note in dict.fromkeys(site.place.note for site in sites):
+        lines += _comment(note)
+    if place.service is not None and place.service.provider == "autodns":
         lines += _comment(
             "enter your user name below, and put the password in the environment variable:"
         )
@@ -71,7 +73,7 @@ def render_config(sites: Sequence[SurveyedName], owner_id: str | None = None) ->
         )
         lines += _comment(text)
     # In TOML, the plain keys of [lb] must precede its tables.
-    for site in sorted(sites, key=lambda site: bool(_check_keys(site))):
+    for site in sorted(sites, key=lambda site: bool(_keys(site))):
         lines += _loadbalancer_lines(site)
     return "\n".join([*lines, ""])
 
@@ -110,6 +112,12 @@ def _service_check(site: SurveyedName) -> ServiceCheck:
     return site.service or check_for_port(site.port)
 
 
+def _keys(site: SurveyedName) -> dict[str, object]:
+    """Return the TOML keys of a load balancer, other than its endpoints."""
+    # With this key, the name stays proxied even if both its records and dnslb's state are lost.
+    return {**_check_keys(site), **({"proxied": True} if site.standing.is_proxied else {})}
+
+
 def _check_keys(site: SurveyedName) -> dict[str, object]:
     """Return the TOML keys that a load balancer's health check needs, such as ``path``."""
     if site.target is not None:
@@ -131,7 +139,7 @@ def _loadbalancer_lines(site: SurveyedName) -> list[str]:
     comment = list(_comment(describe_findings(site)))
     if site.standing.alias and site.target is None:
         return comment
-    name, keys = json.dumps(site.name), _check_keys(site)
+    name, keys = json.dumps(site.name), _keys(site)
     endpoints = json.dumps(_endpoints(site) or ["ADDRESS", "ADDRESS"])
     lines = [f"{name} = {endpoints}"]
     if keys:
@@ -166,16 +174,13 @@ def describe_findings(site: SurveyedName) -> str:
             f"{name} is a CNAME for {standing.alias}, which is healthy. It cannot fail over until "
             "you add a second target to its endpoints; see docs/guides/cname-targets.md"
         )
+    if standing.alias and standing.blocker:
+        return f"{name} is an alias for {standing.alias} and cannot fail over: {standing.blocker}"
     if standing.alias:
         return (
             f"{name} is a CNAME for {standing.alias}, so it cannot have address records. If "
             f"you own that name, run dnslb init {standing.alias}; otherwise replace the CNAME "
             "with address records"
-        )
-    if standing.proxy:
-        return (
-            f"{name} is proxied by {standing.proxy}, so DNS shows only the proxy's addresses: "
-            f"enter the origin servers' addresses as configured at {standing.proxy}"
         )
     if not standing.addresses:
         return f"{name} is not in DNS yet: enter the addresses of its servers"

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Literal, NamedTuple
 
@@ -10,8 +10,12 @@ import trio
 
 from dnslb.cli.init.cname_probe import TargetCheck, probe_target
 from dnslb.cli.init.dns_queries import AuthoritativeLookup, ExistingRecords
-from dnslb.cli.init.hosted_services import HostedDnsService
 from dnslb.cli.init.local_servers import LocalNameServers
+from dnslb.cli.init.native_providers import (
+    NATIVE_SERVICES,
+    connect_native_provider,
+    find_native_place,
+)
 from dnslb.cli.init.provider_read import read_names
 from dnslb.cli.init.service_catalog import DNS_PORT, ServiceCheck
 from dnslb.cli.init.service_probe import choose_check, responds_to_dns
@@ -84,22 +88,29 @@ class SurveyedName:
 
 
 async def look_up_names(
-    wanted: Sequence[RequestedName], machine: LocalNameServers, chosen: ChosenProvider | None
+    wanted: Sequence[RequestedName],
+    machine: LocalNameServers,
+    chosen: ChosenProvider | None,
+    given: Mapping[str, str] = {},
 ) -> list[SurveyedName]:
     """Find the zone and records of each name, from the provider or the name servers.
 
-    Raises `DnslbError` if that fails, or if the names need different providers.
+    ``given`` are the provider settings from the command line. Raises `DnslbError` if the lookup
+    fails, or if the names need different providers.
     """
     places: dict[str, ZoneLocation] = {}
 
     async def look(name: str) -> None:
-        places[name] = await find_place(name, machine, chosen)
+        native = None if chosen else await find_native_place(name, given)
+        places[name] = native or await find_place(name, machine, chosen)
 
     with trio.move_on_after(FIND_S_MAX):
         async with trio.open_nursery() as nursery:
             for one in wanted:
                 nursery.start_soon(look, one.name)
         _check_single_provider([places[one.name] for one in wanted])
+        if chosen is None:
+            places |= await connect_native_provider(places, given)
         groups: dict[object, list[str]] = {}
         for name, place in places.items():
             groups.setdefault((place.zone, place.file), []).append(name)
@@ -133,26 +144,15 @@ async def _read_zone_records(place: ZoneLocation, names: Sequence[str]) -> dict[
         except DnslbError:
             # A hosted DNS service may reject the credentials found in the environment. Fall back to
             # DNS queries then; `dnslb plan` reports the rejection later.
-            if place.service is None:
+            if place.service is None or place.service.provider in NATIVE_SERVICES:
                 raise
     for name in names:
         questions = AuthoritativeLookup(
             sites[name].place.zone if sites else place.zone, place.servers
         )
-        site = sites.get(name) or SurveyedName(
-            name, place, await _query_records(questions, name, place.service)
-        )
+        site = sites.get(name) or SurveyedName(name, place, await questions.find_records(name))
         sites[name] = replace(site, receives_mail=await questions.is_mx_target(name))
     return sites
-
-
-async def _query_records(
-    questions: AuthoritativeLookup, name: str, service: HostedDnsService | None
-) -> ExistingRecords:
-    standing = await questions.find_records(name)
-    if service is not None and any(map(service.is_proxy, standing.addresses)):
-        return ExistingRecords(proxy=service.title)
-    return standing
 
 
 async def probe_names(sites: Sequence[SurveyedName]) -> list[SurveyedName]:

@@ -8,6 +8,7 @@ import tempfile
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from itertools import starmap
 from pathlib import Path
 from typing import NamedTuple
 
@@ -51,6 +52,10 @@ class ZoneLocation:
     service: HostedDnsService | None = None
     missing: str = ""
     """Instructions for the operator if no provider could be determined."""
+    hosts: tuple[str, ...] = ()
+    """The host names in the zone's NS records, if they were looked up in DNS."""
+    note: str = ""
+    """Explains which zone was chosen, if the provider has several for the name."""
     config: Config | None = field(default=None, compare=False, repr=False)
     """The configuration loaded from these settings; None if it is incomplete, for example without a
     password.
@@ -168,6 +173,11 @@ async def _with_working_key(name: str, place: ZoneLocation, keys: Sequence[Path]
     raise why
 
 
+def load_provider_config(settings: Mapping[str, str]) -> Config:
+    """Load a configuration that has only these provider settings. Raises `DnslbError`."""
+    return _load("\n".join(starmap(_toml_line, settings.items())))
+
+
 def _load(toml: str) -> Config:
     """Load a configuration from TOML text. Raises one `DnslbError` that lists all errors."""
     with tempfile.NamedTemporaryFile("w", suffix=".toml", encoding="utf-8") as file:
@@ -231,7 +241,7 @@ async def _locate_by_dns(name: str, machine: LocalNameServers) -> ZoneLocation:
     except DnslbError as error:
         raise DnslbError(f"{error}{unread}") from error
     if (service := detect_hosted_service(hosts)) is not None:
-        return hosted_service_location(zone, servers, service)
+        return replace(hosted_service_location(zone, servers, service), hosts=hosts)
     if all(is_within(host, zone) for host in hosts):
         missing = (
             f"the name servers of {zone} are {join_limited(hosts, 3)}: run dnslb init on the "
@@ -252,8 +262,7 @@ def hosted_service_location(
     zone: str, servers: tuple[NameServer, ...], service: HostedDnsService
 ) -> ZoneLocation:
     if not service.class_name:
-        settings = {"provider": "autodns", **service.settings}
-        return ZoneLocation(zone, service.title, servers, settings, service=service)
+        return ZoneLocation(zone, service.title, servers, service.settings, service=service)
     settings = {"provider": "octodns", "octodns-class": service.class_name}
     place = ZoneLocation(
         zone, service.title, servers, settings, octodns=service.arguments, service=service
@@ -305,7 +314,7 @@ async def _addresses(host: str) -> tuple[str, ...]:
 def provider_toml_lines(place: Sequence[ZoneLocation]) -> list[str]:
     """Return the TOML lines that configure the provider shared by all of these zones."""
     first = place[0]
-    lines = [f"{key} = {json.dumps(value)}" for key, value in first.settings.items()]
+    lines = list(starmap(_toml_line, first.settings.items()))
     if (file := first.file) is None or "file-dir" in first.settings:
         return lines
     files = {one.zone: one.file for one in place if one.file}
@@ -319,6 +328,15 @@ def provider_toml_lines(place: Sequence[ZoneLocation]) -> list[str]:
         named = ", ".join(f"{json.dumps(k)} = {json.dumps(str(v))}" for k, v in odd.items())
         lines.append(f"file-zones = {{ {named} }}")
     return lines
+
+
+def _toml_line(key: str, value: str) -> str:
+    """Return the TOML line for a setting whose value is given as on the command line."""
+    if key not in ("cloudflare-zones", "route53-zones"):
+        return f"{key} = {json.dumps(value)}"
+    ids = dict(pair.strip().partition("=")[::2] for pair in value.split(","))
+    pairs = ", ".join(f"{json.dumps(zone)} = {json.dumps(id_)}" for zone, id_ in ids.items())
+    return f"{key} = {{ {pairs} }}"
 
 
 def octodns_lines(place: ZoneLocation) -> list[str]:

@@ -7,9 +7,11 @@ in a thread, when the first request is signed.
 from __future__ import annotations
 
 import logging
+import os
 from collections.abc import Callable
 from importlib.util import find_spec
-from typing import Any
+from pathlib import Path
+from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
 import trio
@@ -26,15 +28,37 @@ _REGIONS = {".amazonaws.com.cn": "cn-northwest-1", ".us-gov.amazonaws.com": "us-
 """The signing region by the end of the API's host name; everywhere else it is us-east-1."""
 
 
+class NoCredentials(ProviderTemporary):
+    """The AWS credential chain found nothing.
+
+    This may be temporary, because botocore also finds nothing while the metadata service is down.
+    """
+
+
+class FoundCredentials(NamedTuple):
+    """The result of a search in the AWS credential chain."""
+
+    method: str
+    """botocore's name for the source, such as "env" or "iam-role"."""
+    access_key: str
+    secret_key: str
+    is_temporary: bool
+
+
 class AwsCredentials:
     """Implements `RequestSigner` with the standard AWS credential chain.
 
-    ``profile`` selects a profile of the AWS configuration files. ``mask`` receives each secret, so
-    that it can be hidden in logs. Raises `ConfigError` if botocore is not installed.
+    ``profile`` selects a profile of the AWS configuration files. ``file`` replaces those files
+    and the key in the environment. ``mask`` receives each secret, so that it can be hidden in logs.
+    Raises `ConfigError` if botocore is not installed.
     """
 
     def __init__(
-        self, url: str, profile: str | None = None, mask: Callable[[str], None] = lambda _: None
+        self,
+        url: str,
+        profile: str | None = None,
+        mask: Callable[[str], None] = lambda _: None,
+        file: Path | None = None,
     ) -> None:
         if find_spec("botocore") is None:
             raise ConfigError(
@@ -43,7 +67,9 @@ class AwsCredentials:
             )
         host = urlsplit(url).hostname or ""
         self._region = next((r for end, r in _REGIONS.items() if host.endswith(end)), "us-east-1")
-        self._profile = profile
+        # botocore ignores a key in the environment if it is given a profile.
+        self._profile = profile or ("default" if file else None)
+        self._file = file
         self._mask = mask
         # botocore's credentials object, which refreshes temporary credentials by itself.
         self._source: Any = None
@@ -61,6 +87,13 @@ class AwsCredentials:
         request = AWSRequest(method, url, data=body)
         SigV4Auth(current, "route53", self._region).add_auth(request)
         return Authorization(dict(request.headers), secrets)
+
+    async def find(self) -> FoundCredentials:
+        """Return the current credentials and their source. Raises `ProviderError`."""
+        current = await self._current()
+        return FoundCredentials(
+            self._source.method, current.access_key, current.secret_key, bool(current.token)
+        )
 
     def renew(self) -> None:
         """Search for credentials again, because AWS has rejected the current ones. This blocks."""
@@ -87,14 +120,24 @@ class AwsCredentials:
 
     def _fetch(self, *, anew: bool = False) -> Any:
         """Return the current access key, secret key and session token. This blocks."""
-        from botocore.exceptions import ProfileNotFound  # noqa: PLC0415 - lazy: optional
-        from botocore.session import Session  # noqa: PLC0415
+        from botocore.exceptions import ConfigParseError, ProfileNotFound  # noqa: PLC0415 - lazy
 
         source = None if anew else self._source
         try:
-            source = source or Session(profile=self._profile).get_credentials()
+            source = source or self._session().get_credentials()
             current = source and source.get_frozen_credentials()
+        except ConfigParseError as error:
+            # Hide the cause, which quotes the invalid line and may thus contain the secret key.
+            raise ProviderRefusal(
+                f"Cannot get AWS credentials, because {error.kwargs['path']} is not a valid AWS "
+                "credentials or configuration file. docs/providers/route53.md has an example."
+            ) from None
         except ProfileNotFound as error:
+            if self._file is not None:
+                raise ProviderRefusal(
+                    f"Cannot get AWS credentials: {self._file} is missing, is not readable by this "
+                    f"user, or has no section [{self._profile}]. Check route53-credentials-file."
+                ) from error
             raise ProviderRefusal(
                 f"Cannot get AWS credentials ({error}): check route53-profile, AWS_PROFILE and the "
                 "AWS configuration files of the user that runs dnslb."
@@ -105,11 +148,19 @@ class AwsCredentials:
                 f"Cannot get AWS credentials, so Route 53 was not contacted: {error}"
             ) from error
         if current is None:
-            # Not a refusal: botocore also finds nothing while the metadata service is unreachable.
-            raise ProviderTemporary(
+            raise NoCredentials(
                 "No AWS credentials were found, so Route 53 was not contacted. Set "
-                "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, set route53-profile, or give this "
-                "machine or pod an IAM role."
+                "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, set route53-profile or "
+                "route53-credentials-file, or give this machine or pod an IAM role."
             )
         self._source = source
         return current
+
+    def _session(self) -> Any:
+        from botocore.session import Session  # noqa: PLC0415 - lazy: an optional dependency
+
+        session = Session(profile=self._profile)
+        if self._file is not None:
+            session.set_config_variable("credentials_file", str(self._file))
+            session.set_config_variable("config_file", os.devnull)
+        return session

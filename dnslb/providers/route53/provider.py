@@ -189,10 +189,11 @@ class Route53Api:
         listed = (await self.zones.get(inf)).get(zone, ())
         return max(1, ceil(max(one.size for one in (used, *listed)) / PAGE))
 
-    async def _record_sets(self, zone: str, only: str = "") -> tuple[list[RecordSet], str, int]:
-        zone_id = (await self.hosted_zone(zone)).id
-        path, what = f"/{zone_id}/rrset", f"reading {only or zone}"
-        advice = _needs("ListResourceRecordSets", f"on hostedzone/{zone_id}")
+    async def _record_sets(
+        self, zone: HostedZone, only: str = ""
+    ) -> tuple[list[RecordSet], str, int]:
+        path, what = f"/{zone.id}/rrset", f"reading {only or zone.name}"
+        advice = _needs("ListResourceRecordSets", f"on hostedzone/{zone.id}")
         try:
             return await self._pages(path, what, advice, codec.parse_record_sets, only)
         except ProviderRefusal as refusal:
@@ -201,7 +202,7 @@ class Route53Api:
             raise
 
     async def read_zone(self, zone: str) -> Listing:
-        sets, _, calls = await self._record_sets(zone)
+        sets, _, calls = await self._record_sets(await self.hosted_zone(zone))
         if not any((one.name, one.rtype) == (zone, "SOA") for one in sets):
             raise self._http.invalid_response(f"reading {zone}", "the SOA record is missing")
         self._used[zone] = self._used[zone]._replace(size=len(sets))
@@ -209,17 +210,21 @@ class Route53Api:
 
     async def read_name(self, zone: str, name: str) -> Listing:
         """Read ``name``. Route 53 cannot filter, so the names that follow it are returned too."""
-        sets, next_name, calls = await self._record_sets(zone, name)
+        sets, next_name, calls = await self._record_sets(await self.hosted_zone(zone), name)
         return _listing([one for one in sets if one.name != next_name], calls)
 
     async def name_servers(self, zone: str) -> tuple[str, ...]:
         """Return the hosts in the zone's NS records, which are read once for each hosted zone."""
-        zone_id = (await self.hosted_zone(zone)).id
-        if zone_id not in self._name_servers:
-            records = (await self.read_name(zone, zone)).records
-            hosts = (one.value for one in records if (one.name, one.rtype) == (zone, "NS"))
-            self._name_servers[zone_id] = tuple(map(codec.unescape_name, hosts))
-        return self._name_servers[zone_id]
+        return await self.name_servers_of(await self.hosted_zone(zone))
+
+    async def name_servers_of(self, zone: HostedZone) -> tuple[str, ...]:
+        """Like `name_servers`, but also for one of several hosted zones with the same name."""
+        if zone.id not in self._name_servers:
+            sets, _, _ = await self._record_sets(zone, zone.name)
+            apex = (one for one in sets if (one.name, one.rtype) == (zone.name, "NS"))
+            hosts = (value for one in apex for value in one.values)
+            self._name_servers[zone.id] = tuple(map(codec.unescape_name, hosts))
+        return self._name_servers[zone.id]
 
     def batch_share(self, edit: RRsetEdit) -> float:
         values = [

@@ -27,7 +27,7 @@ MORE = ("/usr/lib/dnslb-kubernetes", "/usr/local/lib/dnslb")
 ROUTE53 = "../route53"
 """The import path of botocore, relative to site-packages.
 
-It comes last, so that the boto3 of an octoDNS provider gets the complete botocore installed with it.
+It comes last, so that an octoDNS provider gets the complete botocore that was installed with it.
 """
 AWS_SERVICES = ("signin", "sso", "sso-oidc", "sts")
 """The services that botocore calls to get credentials. dnslb needs no other API description."""

@@ -1,0 +1,158 @@
+"""Prompts for Cloudflare or AWS credentials, and saves them in a file for the daemon to read."""
+
+from __future__ import annotations
+
+import getpass
+import os
+import sys
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import NamedTuple
+
+from dnslb.cli.async_runner import run_async
+from dnslb.cli.init.native_providers import TOKEN_VARIABLE, CredentialsMissing, aws_credentials
+from dnslb.cli.init.prompts import is_interactive
+from dnslb.cli.init.survey import SurveyedName
+from dnslb.config.config import Config, Route53Config
+from dnslb.errors import DnslbError, LocalError
+
+_KEY_ID, _SECRET_KEY = "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"
+_PROMPTS = {
+    "cloudflare": {TOKEN_VARIABLE: "API token"},
+    "route53": {_KEY_ID: "AWS access key ID", _SECRET_KEY: "AWS secret access key"},
+}
+"""By provider, the environment variables that the replies stand in for, and their prompts."""
+_AWS_FILE_KEY = "route53-credentials-file"
+
+
+class CredentialsFile(NamedTuple):
+    """A secret that the new configuration refers to, and the file to save it in."""
+
+    path: Path
+    content: str
+
+
+def look_up_with_prompt(
+    look_up: Callable[[], list[SurveyedName]],
+) -> tuple[list[SurveyedName], dict[str, str]]:
+    """Call ``look_up``, and again with credentials from a prompt if it finds none.
+
+    Returns its result, and the replies by the name of their environment variable.
+    """
+    try:
+        return look_up(), {}
+    except CredentialsMissing as missing:
+        if not is_interactive():
+            raise
+        print(missing.need, file=sys.stderr)
+        entered = {key: _prompt(text) for key, text in _PROMPTS[missing.provider].items()}
+    os.environ.update(entered)
+    try:
+        return look_up(), entered
+    finally:
+        for variable in entered:
+            del os.environ[variable]
+
+
+def _prompt(what: str) -> str:
+    try:
+        reply = getpass.getpass(f"{what} (not shown): ", sys.stderr).strip()
+    except EOFError:
+        reply = ""
+    if not reply:
+        raise DnslbError("aborted; no configuration was written")
+    if not (reply.isascii() and reply.isprintable()) or " " in reply:
+        raise DnslbError(
+            f"the {what} must not contain spaces or special characters; no configuration was "
+            "written. Run this again, and paste only the value"
+        )
+    return reply
+
+
+def with_credentials_file(
+    sites: Sequence[SurveyedName], entered: Mapping[str, str], directory: Path, *, for_service: bool
+) -> tuple[list[SurveyedName], CredentialsFile | None]:
+    """Point the provider at a file in ``directory``, if the daemon would lack the credentials.
+
+    That is so if they were ``entered`` at the prompt, or if the configuration is for the systemd
+    service, which sees neither the operator's environment nor home directory. Returns the changed
+    ``sites`` and the file, which is not saved yet.
+    """
+    place = sites[0].place
+    if place.config is None or not (entered or for_service):
+        return list(sites), None
+    settings, directory = dict(place.settings), directory.absolute()
+    file = _credentials_file(place.config, entered, directory)
+    if file is None:
+        return list(sites), None
+    if place.config.cloudflare is not None:
+        settings["cloudflare-token"] = f"file:{file.path}"
+    else:
+        settings.pop("route53-profile", None)
+        settings[_AWS_FILE_KEY] = str(file.path)
+    return [replace(one, place=replace(one.place, settings=settings)) for one in sites], file
+
+
+def _credentials_file(
+    config: Config, entered: Mapping[str, str], directory: Path
+) -> CredentialsFile | None:
+    if config.cloudflare is not None:
+        token = entered.get(TOKEN_VARIABLE) or config.cloudflare.token.reveal()
+        return CredentialsFile(directory / "cloudflare-token", f"{token}\n")
+    if config.route53 is None:
+        return None
+    if entered:
+        key: tuple[str, str] | None = entered[_KEY_ID], entered[_SECRET_KEY]
+    else:
+        key = _aws_key_for_service(config.route53, directory)
+    if key is None:
+        return None
+    content = f"[default]\naws_access_key_id = {key[0]}\naws_secret_access_key = {key[1]}\n"
+    return CredentialsFile(directory / "aws-credentials", content)
+
+
+def _aws_key_for_service(route53: Route53Config, secrets: Path) -> tuple[str, str] | None:
+    """Return the access key to copy for the service; None if it finds its credentials itself."""
+    if route53.credentials_file is not None and route53.credentials_file.parent == secrets:
+        return None
+    found = run_async(aws_credentials(route53).find)
+    if found.method == "iam-role" and route53.profile is None:
+        return None
+    if found.is_temporary:
+        raise LocalError(
+            f"the AWS credentials of this shell are temporary (source: {found.method}), so the "
+            "dnslb service could not keep using them; no configuration was written. Run this again "
+            f"with the machine's IAM role, with an access key, or with --{_AWS_FILE_KEY} "
+            f"{secrets}/aws-credentials (docs/providers/route53.md)"
+        )
+    return found.access_key, found.secret_key
+
+
+def save_credentials(file: CredentialsFile) -> None:
+    """Save the file, readable only by its owner. An existing file is never replaced."""
+    try:
+        descriptor = os.open(file.path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+    except FileExistsError:
+        if _has_content(file):
+            return
+        raise LocalError(
+            f"{file.path} already exists with other content, so no configuration was written: "
+            "move it away, and run this again"
+        ) from None
+    except OSError as error:
+        raise LocalError(f"{file.path} cannot be written: {error.strerror}") from error
+    try:
+        with open(descriptor, "w", encoding="utf-8") as stream:
+            stream.write(file.content)
+    except OSError as error:
+        file.path.unlink()
+        raise LocalError(f"{file.path} cannot be written: {error.strerror}") from error
+    print(f"Saved the credentials in {file.path}, readable only by its owner", file=sys.stderr)
+
+
+def _has_content(file: CredentialsFile) -> bool:
+    try:
+        return file.path.read_bytes().strip() == file.content.encode().strip()
+    except OSError:
+        return False

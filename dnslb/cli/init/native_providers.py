@@ -1,0 +1,247 @@
+"""Completes the settings of the Cloudflare and Route 53 providers for ``dnslb init``.
+
+``init`` reads these services only through their APIs, because DNS does not show the origin servers
+of a proxied name, an alias record or a private zone.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+
+from dnslb.cli.init.dns_queries import AuthoritativeLookup, find_zone_on_server
+from dnslb.cli.init.hosted_services import SERVICES, detect_hosted_service
+from dnslb.cli.init.zone_location import (
+    ZoneLocation,
+    hosted_service_location,
+    is_address,
+    load_provider_config,
+)
+from dnslb.config.config import FLAGS, Route53Config
+from dnslb.config.flag_types import PATH, SECRET, VERIFY_SERVER
+from dnslb.daemon.logs import mask_secret
+from dnslb.errors import DnslbError, ProviderRefusal
+from dnslb.model.names import is_within
+from dnslb.providers.http_api import error_code_of
+from dnslb.providers.route53.codec import HostedZone
+from dnslb.providers.route53.credentials import AwsCredentials, NoCredentials
+from dnslb.providers.route53.provider import Route53Api
+from dnslb.verify.dns_query import NameServer
+
+NATIVE_SERVICES = {
+    one.provider: one for one in SERVICES if one.provider in ("cloudflare", "route53")
+}
+TOKEN_VARIABLE = "CLOUDFLARE_API_TOKEN"
+VERIFY_SERVERS = "verify-servers"
+_HOW_TO_AUTHENTICATE = {
+    "cloudflare": (
+        "an API token with Zone:DNS:Edit and Zone:Zone:Read (docs/providers/cloudflare.md)",
+        f"Set {TOKEN_VARIABLE}",
+    ),
+    "route53": (
+        "AWS credentials (docs/providers/route53.md has the IAM policy)",
+        "Set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE,",
+    ),
+}
+
+
+class CredentialsMissing(DnslbError):
+    """No credentials were found for ``provider``, which hosts the zone of ``name``."""
+
+    def __init__(self, provider: str, name: str) -> None:
+        what, how = _HOW_TO_AUTHENTICATE[provider]
+        self.provider = provider
+        self.need = f"To read {name} from {NATIVE_SERVICES[provider].title}, dnslb needs {what}."
+        """The sentence that explains which credentials are needed."""
+        super().__init__(
+            f"{self.need} {how} and run this again, or run it in a terminal to be prompted. No "
+            "configuration was written."
+        )
+
+
+def is_for_native_provider(settings: Mapping[str, str]) -> bool:
+    """Return whether these settings from the command line rule out all other providers."""
+    if "provider" in settings:
+        return settings["provider"] in NATIVE_SERVICES
+    return all(key == VERIFY_SERVERS or key.split("-")[0] in NATIVE_SERVICES for key in settings)
+
+
+async def find_native_place(name: str, given: Mapping[str, str]) -> ZoneLocation | None:
+    """Locate the zone of ``name`` without the system's resolver, if the settings allow that.
+
+    That is so if ``given`` names the provider, or if the NS records at one of the
+    ``verify-servers`` belong to Cloudflare or Route 53. Otherwise, return None.
+    """
+    if "provider" in given:
+        return replace(
+            hosted_service_location("", (), NATIVE_SERVICES[given["provider"]]), keeper=""
+        )
+    for text in (given.get(VERIFY_SERVERS) or os.environ.get("VERIFY_SERVERS", "")).split(","):
+        try:
+            host, port = VERIFY_SERVER.read(text.strip())
+        except ValueError:
+            continue  # Loading the configuration reports the invalid value.
+        server = NameServer(host, port)
+        if is_address(host) and (zone := await find_zone_on_server(server, name)):
+            hosts = await AuthoritativeLookup(zone, [server]).find_name_servers()
+            service = detect_hosted_service(hosts)
+            if service is not None and service.provider in NATIVE_SERVICES:
+                return replace(hosted_service_location(zone, (server,), service), hosts=hosts)
+    return None
+
+
+async def connect_native_provider(
+    places: Mapping[str, ZoneLocation], given: Mapping[str, str]
+) -> dict[str, ZoneLocation]:
+    """Return ``places``, the locations of names at one service, with working provider settings.
+
+    ``given`` are the settings from the command line. Raises `CredentialsMissing`, or another
+    `DnslbError` if the zones cannot be identified.
+    """
+    first_name, first = next(iter(places.items()))
+    provider = first.settings.get("provider", "")
+    for key in given.keys() - {"provider", VERIFY_SERVERS} or given:
+        if provider not in NATIVE_SERVICES or key.split("-")[0] in NATIVE_SERVICES.keys() - {
+            provider
+        }:
+            where = f"{first.zone} is hosted by {first.keeper}" if first.keeper else provider
+            raise DnslbError(
+                f"--{key} does not apply to the provider of {first_name} ({where}): omit it, or "
+                "choose the provider with --provider"
+            )
+    if provider not in NATIVE_SERVICES:
+        return dict(places)
+    settings = {"provider": provider, **_settings_from_environment(provider, given), **given}
+    if provider == "cloudflare" and "cloudflare-token" not in settings:
+        raise CredentialsMissing(provider, first_name)
+    config, notes = load_provider_config(settings), dict[str, str]()
+    if config.route53 is not None:
+        more, notes = await _route53_settings(config.route53, places)
+        settings = {**more, **settings}
+        config = load_provider_config(settings)
+    # The name servers of a private zone do not respond to queries.
+    is_queried = settings.get(VERIFY_SERVERS) != "off"
+    return {
+        name: replace(
+            place,
+            settings=settings,
+            config=config,
+            note=notes.get(name, ""),
+            servers=place.servers if is_queried else (),
+        )
+        for name, place in places.items()
+    }
+
+
+def _settings_from_environment(provider: str, given: Mapping[str, str]) -> dict[str, str]:
+    """Return the provider's settings that are set as variables, since the daemon may lack those."""
+    settings: dict[str, str] = {}
+    if provider == "cloudflare" and os.environ.get(TOKEN_VARIABLE):
+        settings["cloudflare-token"] = f"env:{TOKEN_VARIABLE}"
+    # A key in the environment takes precedence over AWS_PROFILE, but not over route53-profile.
+    uses_profile = os.environ.get("AWS_PROFILE") and not os.environ.get("AWS_ACCESS_KEY_ID")
+    if provider == "route53" and uses_profile and "route53-credentials-file" not in given:
+        settings["route53-profile"] = os.environ["AWS_PROFILE"]
+    for flag in FLAGS:
+        is_own = flag.belongs_to == ("provider", provider) or flag.name == VERIFY_SERVERS
+        if is_own and (value := os.environ.get(flag.variable)):
+            if flag.kind is SECRET and not value.startswith(("env:", "file:")):
+                value = f"env:{flag.variable}"
+            settings[flag.key] = os.path.abspath(value) if flag.kind is PATH else value
+    return settings
+
+
+def aws_credentials(route53: Route53Config) -> AwsCredentials:
+    return AwsCredentials(route53.url, route53.profile, mask_secret, route53.credentials_file)
+
+
+async def _route53_settings(
+    route53: Route53Config, places: Mapping[str, ZoneLocation]
+) -> tuple[dict[str, str], dict[str, str]]:
+    """Choose each name's hosted zone, and return the settings for them and a note for each name.
+
+    The ids are set only if the daemon would not find the same zones by name, because they need
+    another IAM permission and exclude all other zones.
+    """
+    api = Route53Api(route53.url, aws_credentials(route53), dict(route53.zones))
+    try:
+        zones = await api.zones.get(0.0)
+        chosen: dict[str, HostedZone] = {}
+        notes: dict[str, str] = {}
+        needs_ids = False
+        for name, place in places.items():
+            around = sorted((zone for zone in zones if is_within(name, zone)), key=len)
+            if not around:
+                raise DnslbError(
+                    f"Route 53 has no hosted zone for {name} in this AWS account"
+                    f"{' and in route53-zones' if route53.zones else ''}: check that the "
+                    "credentials belong to the account that hosts the zone"
+                )
+            by_name = zones[around[-1]]
+            if place.hosts and not route53.zones:
+                found = next((chosen[n] for n in chosen if chosen[n].name == place.zone), None)
+                found = found or await _delegated_zone(api, place, zones.get(place.zone, ()))
+            elif len(by_name) > 1:
+                raise DnslbError(
+                    f"Route 53 has several hosted zones for {name}: {_describe(by_name)}. Choose "
+                    f"one with --route53-zones {around[-1]}=ID"
+                )
+            else:
+                (found,) = by_name
+            chosen[name] = found
+            if others := [one for one in by_name if one.id != found.id]:
+                needs_ids = True
+                notes[name] = (
+                    f"this file updates the hosted zone {_describe([found])}, whose name servers "
+                    f"this machine's resolver returned, and not {_describe(others)}"
+                )
+    except NoCredentials as error:
+        if route53.profile or route53.credentials_file:
+            raise
+        raise CredentialsMissing("route53", next(iter(places))) from error
+    except ProviderRefusal as refusal:
+        if route53.zones or error_code_of(refusal) != "AccessDenied":
+            raise
+        raise DnslbError(
+            f"{str(refusal).rstrip('.')}. If the credentials may not list the zones, give the "
+            "hosted zone's id with --route53-zones ZONE=ID"
+        ) from refusal
+    finally:
+        await api.aclose()
+    settings = {}
+    if needs_ids:
+        settings["route53-zones"] = ",".join(sorted({f"{z.name}={z.id}" for z in chosen.values()}))
+    if all(one.is_private for one in chosen.values()):
+        settings[VERIFY_SERVERS] = "off"
+    return settings, notes
+
+
+async def _delegated_zone(
+    api: Route53Api, place: ZoneLocation, candidates: Sequence[HostedZone]
+) -> HostedZone:
+    """Return the candidate whose NS records match DNS, since clients would not see any other."""
+    matching = [one for one in candidates if {*place.hosts} & {*await api.name_servers_of(one)}]
+    if len(matching) == 1:
+        return matching[0]
+    if matching:
+        raise DnslbError(
+            f"Route 53 has several hosted zones with the name servers of {place.zone}: "
+            f"{_describe(matching)}. Choose one with --route53-zones {place.zone}=ID"
+        )
+    override = (
+        f". To use {_describe(candidates)} anyway, add --route53-zones {place.zone}=ID"
+        if candidates
+        else ""
+    )
+    raise DnslbError(
+        f"no hosted zone {place.zone} in this AWS account has the name servers that DNS shows, "
+        f"such as {place.hosts[0]}, so clients would not see dnslb's changes. Check that the "
+        f"credentials belong to the account that hosts the zone{override}"
+    )
+
+
+def _describe(zones: Sequence[HostedZone]) -> str:
+    return ", ".join(
+        f"{one.id} ({'private' if one.is_private else 'public'} {one.name})" for one in zones
+    )
