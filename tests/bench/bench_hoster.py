@@ -133,6 +133,9 @@ class Daemon:
     def __init__(self, directory: Path, settings: str, names: str) -> None:
         (directory / "state").mkdir()
         self.directory = directory
+        # Cache bytecode, as an installation does.
+        self.environment = {**os.environ, "PYTHONPYCACHEPREFIX": str(directory / "compiled")}
+        self.environment.pop("PYTHONDONTWRITEBYTECODE", None)
         self.process: subprocess.Popen[bytes] | None = None
         (directory / "dnslb.toml").write_text(
             f'election = "singleton"\ninstance-identifier = "b"\n{settings}port = 0\n'
@@ -145,11 +148,8 @@ class Daemon:
         began = time.perf_counter()
         with (self.directory / "log").open("wb") as log:
             command = [*CLI, "-cfg", str(self.directory / "dnslb.toml")]
-            # As installed: compiled once, at the first start at the latest.
-            environment = {**os.environ, "PYTHONPYCACHEPREFIX": str(self.directory / "compiled")}
-            environment.pop("PYTHONDONTWRITEBYTECODE", None)
-            self.process = subprocess.Popen(command, stderr=log, env=environment)
-        while b" ready: " not in (self.directory / "log").read_bytes():
+            self.process = subprocess.Popen(command, stderr=log, env=self.environment)
+        while b"ready: " not in (self.directory / "log").read_bytes():
             assert self.process.poll() is None, (self.directory / "log").read_text()[-2000:]
             time.sleep(0.01)
         return time.perf_counter() - began

@@ -1,0 +1,232 @@
+"""API calls and time per failover at Cloudflare and Route 53, natively and through octoDNS.
+
+Run: ``python -m tests.bench.bench_hosted_failover cloudflare|route53 [--release WHEEL]``. Results
+are reported, not asserted. Goals: 3 calls, the first within 0.1 s of the decision, and in the large
+zone a fifth of the time that release 0.3.0 takes.
+
+Each row is a daemon with its own double of the API on loopback. An endpoint is closed, and times
+are measured from the logged change of its health state. The rows take turns, so that a change in
+the machine's load affects all of them.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import math
+import os
+import statistics
+import tempfile
+import time
+import zipfile
+from contextlib import ExitStack
+from datetime import datetime
+from pathlib import Path
+from typing import NamedTuple
+
+from tests.bench.bench_hoster import SHARED, Daemon, own, wait_until
+from tests.doubles.hosted.api import SECRET, ZONE, Call, Fault, HostedApi, Reply
+from tests.doubles.hosted.cloudflare import Cloudflare
+from tests.doubles.route53_moto import NAMESPACE, MotoRoute53
+from tests.providers.route53_stage import AWS_ENVIRONMENT
+from tests.system.stage import Endpoint
+
+CALL_S = 0.1
+WORKLOADS = ((20, 1), (2000, 1), (2000, 50))
+"""The number of records in the zone, and the number of names that fail together."""
+SYNC_INTERVAL_S = 300.0
+"""The default of ``zone-sync-interval-download``."""
+REST_S = 3.0
+NO_HEALTH_CHECKS = (
+    f'<ListHealthChecksResponse xmlns="{NAMESPACE}"><HealthChecks/><IsTruncated>false</IsTruncated>'
+    "<MaxItems>100</MaxItems></ListHealthChecksResponse>"
+)
+
+
+class TimedCall(NamedTuple):
+    began: float
+    ended: float
+    is_write: bool
+
+
+class Failover(NamedTuple):
+    """The calls of one failover, and the seconds from the decision to each step."""
+
+    calls: int
+    first_call_s: float
+    written_s: float
+    confirmed_s: float
+
+
+def make_double(service: str, records: int, names: int) -> tuple[HostedApi, list[str]]:
+    """Return a double with ``records`` RRsets, and the managed names, spread over the zone."""
+    api: Cloudflare | MotoRoute53
+    if service == "cloudflare":
+        api = Cloudflare(page_rules=[])
+    else:
+        api = MotoRoute53()
+        api.add_zone(ZONE)
+        # Release 0.3.0 lists the account's health checks before each change.
+        api.faults.append(Fault("GET", "/healthcheck", Reply(200, NO_HEALTH_CHECKS), math.inf))
+    hosts = [f"host{number:04}.{ZONE}" for number in range(records)]
+    managed = hosts[records // names - 1 :: records // names]
+    for host in hosts:
+        addresses = [own(managed.index(host)), SHARED] if host in managed else ["198.51.100.1"]
+        if isinstance(api, MotoRoute53):
+            api.add(host, "A", 60, addresses)
+            continue
+        for address in addresses:
+            api.add(host, address, ttl=120)
+    return api, managed
+
+
+def provider_settings(service: str, url: str, *, is_native: bool) -> str:
+    if is_native:
+        token = f'cloudflare-token = "{SECRET}"\n' if service == "cloudflare" else ""
+        return f'provider = "{service}"\n{service}-url = "{url}"\n{token}'
+    table = f'token = "{SECRET}", api_url = "{url}"' if service == "cloudflare" else ""
+    name = f"octodns_{service}.{service.title()}Provider"
+    return f'provider = "octodns"\noctodns-class = "{name}"\noctodns = {{ {table} }}\n'
+
+
+class Row:
+    """One daemon, its double of the API, and the endpoint that all of its names share.
+
+    ``environment`` has more variables for the daemon, which can select another release.
+    """
+
+    def __init__(
+        self,
+        stack: ExitStack,
+        service: str,
+        path: str,
+        size: tuple[int, int],
+        environment: dict[str, str],
+    ) -> None:
+        self.label = f"{size[0]:7} {size[1]:5}  {path:15}"
+        self.results: list[Failover] = []
+        self.calls: list[TimedCall] = []
+        self.api, self.names = make_double(service, *size)
+        self._time_calls()
+        stack.enter_context(self.api.serving())
+        self.endpoint = Endpoint()
+        stack.callback(self.endpoint.down)
+        shared = f'{{ monitor = "tcp://127.0.0.1:{self.endpoint.port}", address = "{SHARED}" }}'
+        self.daemon = Daemon(
+            Path(stack.enter_context(tempfile.TemporaryDirectory())),
+            'owner-id = "bench"\njson-logging = true\nverify-servers = "off"\n'
+            + provider_settings(service, self.api.url, is_native=path == "native"),
+            "\n".join(
+                f'"{name}" = {{ up-after = "0s", endpoints = ["none://{own(i)}:80", {shared}] }}'
+                for i, name in enumerate(self.names)
+            ),
+        )
+        self.daemon.environment |= {"AWS_ENDPOINT_URL": self.api.url, **environment}
+        stack.callback(self.daemon.stop)
+        self.daemon.start()
+
+    def _time_calls(self) -> None:
+        """Record each call, and make it take `CALL_S`, including the double's own work."""
+        reply_to = self.api.reply_to
+
+        def timed(call: Call) -> Reply:
+            began = time.time()
+            reply = reply_to(call)
+            time.sleep(max(0.0, began + CALL_S - time.time()))
+            self.calls.append(TimedCall(began, time.time(), call.method != "GET"))
+            return reply
+
+        self.api.reply_to = timed  # type: ignore[method-assign]
+
+    def _logged(self, event: str, since: float) -> list[float]:
+        """Return the times at which the daemon has logged ``event`` since that time."""
+        lines = (self.daemon.directory / "log").read_text().split("\n")[:-1]
+        entries = (json.loads(line) for line in lines if f'"event": "{event}"' in line)
+        times = (datetime.fromisoformat(entry["time"]).timestamp() for entry in entries)
+        return [one for one in times if one >= since]
+
+    def _publishes_shared(self) -> set[bool]:
+        zone = self.api.history[-1]
+        return {SHARED in zone.get((name, "A"), (0, []))[1] for name in self.names}
+
+    def is_idle(self) -> bool:
+        """Return whether all names have both addresses, and the last call was a while ago."""
+        is_restored = bool(self.api.history) and self._publishes_shared() == {True}
+        return is_restored and bool(self.calls) and time.time() > self.calls[-1].ended + REST_S
+
+    def fail_over(self) -> Failover:
+        since = time.time()
+        self.endpoint.down()
+        wait_until(lambda: self._publishes_shared() == {False})
+        wait_until(lambda: len(self.calls) == len(self.api.calls))
+        written = max(one.ended for one in self.calls if one.is_write)
+        wait_until(lambda: bool(self._logged("applied", written - CALL_S)))
+        decided = self._logged("verdict", since)[0]
+        confirmed = self._logged("applied", written - CALL_S)[0]
+        calls = [one for one in self.calls if decided <= one.began <= confirmed]
+        steps = (calls[0].began, written, confirmed)
+        return Failover(len(calls), *(step - decided for step in steps))
+
+
+def report(rows: list[Row], idle_since: float | None) -> None:
+    print(
+        "records names  path            calls  first call  written  confirmed (range)  idle calls"
+    )
+    for row in rows:
+        calls, first, written, confirmed = map(statistics.median, zip(*row.results, strict=True))
+        spread = sorted(one.confirmed_s for one in row.results)
+        idle = "-"
+        if idle_since is not None:
+            idle = str(sum(0 <= one.began - idle_since < SYNC_INTERVAL_S for one in row.calls))
+        print(
+            f"{row.label} {calls:5g} {first:9.3f} s {written:6.2f} s {confirmed:6.2f} s "
+            f"({spread[0]:.2f}-{spread[-1]:.2f}) {idle:>6}",
+            flush=True,
+        )
+    print(f"medians of {len(rows[0].results)}; load average {os.getloadavg()[1]:.1f}", flush=True)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description="Measure failovers at a hosted DNS service.")
+    parser.add_argument("service", choices=("cloudflare", "route53"))
+    parser.add_argument("--release", type=Path, help="the wheel of an older release to compare")
+    parser.add_argument("--runs", type=int, default=5)
+    parser.add_argument("--idle", action="store_true", help="count idle calls for five minutes")
+    options = parser.parse_args()
+    for name in [name for name in os.environ if name.startswith("AWS_")]:
+        del os.environ[name]
+    os.environ |= {**AWS_ENVIRONMENT, "AWS_DEFAULT_REGION": "us-east-1"}
+    with ExitStack() as stack:
+        scratch = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        common = {"PYTHONPYCACHEPREFIX": str(scratch / "compiled")}
+        paths = {"native": common, "octoDNS": common}
+        if options.release is not None:
+            with zipfile.ZipFile(options.release) as wheel:
+                wheel.extractall(scratch / "release")
+            older = {"PYTHONSAFEPATH": "1", "PYTHONPATH": str(scratch / "release")}
+            paths[f"octoDNS, {options.release.name.split('-')[1]}"] = common | older
+        rows = [
+            Row(stack, options.service, path, size, environment)
+            for size in WORKLOADS
+            for path, environment in paths.items()
+        ]
+        for row in rows:
+            wait_until(row.is_idle)
+        time.sleep(30)  # A new leader waits up to 20 s before its first write.
+        for _ in range(options.runs):
+            for row in rows:
+                row.results.append(row.fail_over())
+            for row in rows:
+                row.endpoint.up()
+            for row in rows:
+                wait_until(row.is_idle)
+        report(rows, None)
+        if options.idle:
+            time.sleep(30)
+            idle_since = time.time()
+            time.sleep(SYNC_INTERVAL_S)
+            report(rows, idle_since)
+
+
+if __name__ == "__main__":
+    main()
