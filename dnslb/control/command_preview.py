@@ -192,9 +192,11 @@ class PreviewBuilder:
                 self._told["forbids"] = forbids
             self._warn_below_minimum(one)
         if self._told["forbids"] is None and any(row.published for row in one.endpoints):
-            self._add_effect(
-                f"withdrawn from DNS immediately; clients follow within the TTL ({one.view.ttl} s)"
-            )
+            zone = self._status.zones.get(one.view.zone or "")
+            follow = f"clients follow within the TTL ({one.view.ttl} s)"
+            if zone is not None and one.view.name in zone.proxied:
+                follow = "the name is proxied, so clients do not wait for a TTL"
+            self._add_effect(f"withdrawn from DNS immediately; {follow}")
             self._warn_priority_failover(one)
 
     def _warn_below_minimum(self, one: TargetedEndpoints) -> None:

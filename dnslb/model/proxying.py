@@ -14,6 +14,11 @@ from dnslb.model.loadbalancer import LoadBalancer, rtype_of
 from dnslb.model.readiness import Blocker
 from dnslb.model.records import RRsetKey
 
+PROXY_SETTLE_S = 10
+"""The time allowed for a confirmed change to reach all of the proxy's servers.
+
+Cloudflare publishes no upper limit.
+"""
 _PRIVATE = tuple(
     ipaddress.ip_network(network)
     for network in ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "127.0.0.0/8", "fc00::/7")

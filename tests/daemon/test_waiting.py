@@ -7,7 +7,12 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.daemon.commands.propagation_wait import effective_wall, why_blocked, why_too_late
+from dnslb.daemon.commands.propagation_wait import (
+    describe_propagation,
+    effective_wall,
+    why_blocked,
+    why_too_late,
+)
 from dnslb.decide.change_history import DONE_MAX
 from dnslb.decide.events import RespondToCommand
 from dnslb.model.operator_commands import Command, OperatorState, Override, Pause
@@ -47,6 +52,13 @@ def test_drain_wait_ends_when_cached_responses_have_expired() -> None:
     assert until(drained(SEEN)) == WALL + 50, "the TTL that DNS had, not the configured one"
     later = change(state="applied", before=(B,), after=(B, "192.0.2.3"), applied_wall=WALL)
     assert until(drained(later, SEEN)) == WALL + 50, "another change says nothing of it"
+
+
+def test_drain_of_a_proxied_name_waits_for_the_proxy_and_not_for_the_ttl() -> None:
+    status = drained(SEEN, zones={"example.org": replace(ANSWERED, proxied=frozenset({WWW}))})
+    assert until(status) == WALL
+    (line,) = describe_propagation(status, DRAIN, ANSWER)
+    assert line.endswith("a proxied name does not wait for a TTL")
 
 
 def test_older_answers_may_have_a_longer_ttl() -> None:

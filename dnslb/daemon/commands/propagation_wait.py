@@ -17,6 +17,7 @@ from dnslb.decide.change_history import DONE_MAX
 from dnslb.decide.events import RespondToCommand
 from dnslb.model.loadbalancer import rtype_of
 from dnslb.model.operator_commands import Command, Cordon, Override
+from dnslb.model.proxying import PROXY_SETTLE_S
 from dnslb.model.records import RRsetKey
 from dnslb.model.status import ChangeView, LoadBalancerView, Status
 
@@ -104,7 +105,9 @@ def effective_wall(
         if answered is None:
             return None
         found.append(answered)
-        if not is_wanted:
+        if view.name in status.zones[view.zone or ""].proxied:
+            found.append(answered + (0 if is_wanted else PROXY_SETTLE_S))
+        elif not is_wanted:
             found += _cache_expiries(view, address, mine, answered)
     return max(found)
 
@@ -176,7 +179,8 @@ def why_too_late(
     if unseen is not None:
         gone = f"{unseen}; the address was removed from the zone"
     until = explanations.format_time(done_wall)
-    late = f"{gone}, but resolvers may cache it until {until}"
+    user = "the proxy may use" if _all_proxied(status, answer) else "resolvers may cache"
+    late = f"{gone}, but {user} it until {until}"
     if is_over:
         return (
             f"{late}. The drain expires before then, so the address may return to DNS: "
@@ -192,7 +196,7 @@ def describe_propagation(
     be.
     """
     unseen = [*_verification_gaps(status, answer)]
-    if command.kind == "drain":
+    if command.kind == "drain" and not _all_proxied(status, answer):
         end = "cached responses have expired"
         return (
             *unseen,
@@ -216,9 +220,14 @@ def _verification_gaps(status: Status, answer: RespondToCommand) -> Iterator[str
             )
         if proxied := sorted(zone.proxied.intersection(answer.lbs)):
             yield (
-                f"the change was not verified for {explanations.join_limited(proxied)}: DNS "
-                "returns the proxy's addresses for proxied names"
+                f"the change of {explanations.join_limited(proxied)} was verified through the "
+                "provider's API; a proxied name does not wait for a TTL"
             )
+
+
+def _all_proxied(status: Status, answer: RespondToCommand) -> bool:
+    zones = (status.zones[name] for name in _zones(status, answer) if name in status.zones)
+    return {name for zone in zones for name in zone.proxied}.issuperset(answer.lbs)
 
 
 def lagging(status: Status, answer: RespondToCommand) -> Iterator[str]:

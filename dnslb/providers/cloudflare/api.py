@@ -166,7 +166,8 @@ class CloudflareApi:
             page = await self.http.read(url, what, response, advice=advice)
             if not page.success:
                 raise self.http.invalid_response(what, "it reports a failure")
-            items |= {one.id: one for one in page.result}
+            listed: list[Item] = page.result
+            items |= {one.id: one for one in listed}
             totals.add(page.result_info.total_count)
             if len(items) == before or len(items) >= page.result_info.total_count:
                 break

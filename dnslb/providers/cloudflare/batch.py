@@ -83,7 +83,7 @@ class NameEdit:
     def __init__(self, edits: Sequence[RRsetEdit], records: Iterable[Record]) -> None:
         self._edits = edits
         self._records = list(records)
-        self._proxied = any(one.proxied for one in (*edits, *self._records))
+        self._proxied = any(e.proxied for e in edits) or any(r.proxied for r in self._records)
 
     def add_to(self, early: Operations, batch: Operations, *, may_touch: bool) -> None:
         """Add the operations to ``batch``, and those that must take effect before it to ``early``.
