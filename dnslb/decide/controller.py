@@ -8,14 +8,14 @@ balancer is evaluated freezes that load balancer; any other exception ends the p
 
 from __future__ import annotations
 
-from collections.abc import Collection, Generator, Iterable, Iterator
+from collections.abc import Collection, Generator, Iterator
 from dataclasses import replace
 from itertools import islice
 from typing import TypeVar
 
 from dnslb.api.legacy_text import change_event
 from dnslb.decide import explanations
-from dnslb.decide.balancer import Balancer
+from dnslb.decide.balancer_set import BalancerSet
 from dnslb.decide.event_log import EventLogBuffer
 from dnslb.decide.events import (
     Action,
@@ -48,49 +48,37 @@ from dnslb.decide.events import (
     ZonesPossiblyChanged,
 )
 from dnslb.decide.peer_changes import changes_between
+from dnslb.decide.provider_results import ProviderResults
 from dnslb.decide.rejections import lapsed_rejections
+from dnslb.decide.stalls import StallTracker
 from dnslb.decide.state.check_detection import CheckDetector
 from dnslb.decide.state.discovered import DiscoveredEndpoints
 from dnslb.decide.state.operator_commands import CommandContext, validate_command
 from dnslb.decide.state.relocation import RelocatedOwnership
 from dnslb.decide.state.store import CommandResult, StoreClient
 from dnslb.decide.status_builder import FencedOutLease, StatusBuilder
-from dnslb.decide.votes import AgentTracker, VoteCount
+from dnslb.decide.votes import AgentTracker
 from dnslb.decide.withdrawal_guard import StartupGate
 from dnslb.decide.write_dispatch import PassContext, WriteDispatcher
 from dnslb.decide.zones.registry import ZoneRegistry
-from dnslb.decide.zones.schedule import DueTimes, WorkQueue
 from dnslb.errors import CommandRefused
 from dnslb.model.auto_checks import AutoChecks
 from dnslb.model.decision_settings import Settings
 from dnslb.model.discovery import DiscoveredTargets
-from dnslb.model.health import LONG_STALL_S, STALL_S
+from dnslb.model.health import LONG_STALL_S
 from dnslb.model.instant import Now
-from dnslb.model.lease import FencingToken, Lease
-from dnslb.model.loadbalancer import Endpoint
+from dnslb.model.lease import Lease
 from dnslb.model.operator_commands import ANY_SCOPE
 from dnslb.model.records import Failure
-from dnslb.model.status import ChangeView, Status
+from dnslb.model.status import Status
 from dnslb.model.stored_state import Checkpoint
 
-_HEALTH_CHANGES_LOGGED_MAX = 20
-"""The maximum number of endpoint health changes that one controller pass logs.
-
-The failure of one shared server can change a thousand endpoints at once.
-"""
+_DETECTIONS_LOGGED_MAX = 20
+"""The most auto-detected checks that are logged per pass."""
 _CHANGES_LOGGED_MAX = 100
 """The most DNS changes by another instance that are logged per pass."""
 _RELEASED_NAMES_MAX = 1000
 """The number of released names that are remembered, so that a repeated release succeeds."""
-_LOADBALANCER_WEIGHT = 4
-"""The fixed overhead of evaluating one load balancer, expressed as a number of endpoints."""
-_STALLS_LOGGED_APART_S = 60.0
-"""The minimum time between log entries for short stalls, which can occur every second.
-
-Long stalls are always logged.
-"""
-_ENDPOINTS_PER_PASS = 300
-"""The most endpoints evaluated per pass, which bounds the delay for other events."""
 
 
 T = TypeVar("T")
@@ -114,7 +102,7 @@ class Controller:
 
     1. Apply the event to the known state: reports, zones, stored state, lease or settings.
     2. Count the agents' votes, and queue the load balancers whose votes changed.
-    3. Evaluate the queued load balancers (`Balancer`).
+    3. Evaluate the queued load balancers (`BalancerSet`).
     4. With the lease, or in a dry run: request zone reads, and plan commits and writes
        (`WriteDispatcher`).
     5. Request the verification of applied changes, emit log entries, and publish the status.
@@ -135,38 +123,34 @@ class Controller:
         self._found = DiscoveredEndpoints()
         self._learning = CheckDetector()
         self._agents = AgentTracker()
-        self._vote_count = VoteCount()
-        self._votes: list[bytes] | None = None
-        self._balancers: dict[str, Balancer] = {}
-        self._flapped: dict[str, None] = {}
-        # The names of the load balancers that use each monitor, by monitor index.
-        self._by_monitor: list[list[str]] = []
         self._zones = ZoneRegistry()
         self._store = StoreClient()
         self._gate = StartupGate()
-        self._journal = EventLogBuffer()
-        self._writer = WriteDispatcher(self._zones, self._store, self._journal, self._failing_for_s)
-        self._relocation = RelocatedOwnership(self._zones, self._store, self._journal)
+        self._log = EventLogBuffer()
+        self._stalls = StallTracker(self._log)
+        self._balancers = BalancerSet(self._agents, self._zones, self._store, self._log)
+        self._writer = WriteDispatcher(
+            self._zones, self._store, self._log, self._balancers.failing_for_s
+        )
+        self._relocation = RelocatedOwnership(self._zones, self._store, self._log)
+        self._results = ProviderResults(
+            self._zones,
+            self._store,
+            self._writer,
+            self._relocation,
+            self._balancers,
+            self._log,
+            self._stop_writing_if_fenced,
+        )
         self._status = StatusBuilder(
             self._agents, self._zones, self._store, self._writer, self._learning
         )
         self._lease: Lease | None = None
         self._resigned: FencedOutLease | None = None
-        self._to_evaluate = WorkQueue(self._zones.has_addresses, self._zones.of_owner)
-        # When each load balancer must be evaluated again.
-        self._due = DueTimes()
         self._actions: list[Action] = []
-        # The zones whose ownership markers were claimed in this pass.
-        self._marked: list[str] = []
         # The zones for which the verifier reported in this pass.
         self._sighted: set[str] = set()
         self._last_deadline: float | None = None
-        # Time spent in an event loop stall does not count toward `down-after`. This many seconds
-        # were already deducted before the `LoopStalled` event arrived, and must not be deducted
-        # again.
-        self._late_s = 0.0
-        self._stalls_unlogged: list[float] = []
-        self._stall_logged_mono = float("-inf")
         # The most recently released names.
         self._given_up: tuple[str, ...] = ()
 
@@ -187,17 +171,18 @@ class Controller:
         """
         self._actions = []
         self._log_clock_step(now)
-        self._detect_stall(now)
+        if stalled_s := self._stalls.check_deadline(self._last_deadline, now):
+            self._balancers.discount_stall(stalled_s, now)
         if isinstance(event, SettingsChanged):
             yield from self._configure(event.settings, now)
         else:
             self._handle(event, now)
-        self._log_claimed_markers(now)
+        self._results.log_claimed_markers(self._lease, now)
         yield
-        self._count_votes(now)
+        self._balancers.count_votes(now)
         yield
         self._zones.begin_pass(now.mono)
-        evaluated = yield from self._evaluate(now)
+        evaluated = yield from self._balancers.evaluate(now, reads_zones=self._reads_zones)
         self._detect_checks(evaluated, now)
         self._gate.refresh(self._agents, self._settings, now)
         is_behind = yield from self._plan(evaluated, now)
@@ -209,7 +194,7 @@ class Controller:
         if not (leads or self._settings.dry_run or self._resigned is not None):
             self._zones.on_lease_lost()
         self._actions += yield from self._writer.verify(leads, now)
-        self._actions += self._journal.drain()
+        self._actions += self._log.drain()
         yield from self._publish_status(evaluated, now)
         self._zones.end_pass(now.mono)
         self._last_deadline = now.mono if is_behind else self._next_deadline(now)
@@ -228,25 +213,22 @@ class Controller:
             case DeadlineReached():
                 pass
             case ReportArrived(report):
-                self._journal.count("reports")
+                self._log.count("reports")
                 if not self._agents.add_report(report):
-                    self._journal.count("reports_ignored")
+                    self._log.count("reports_ignored")
             case ZoneResultBatch(answers):
                 for answer in answers:
                     self._handle(answer, now)
             case ZoneLookupEnded():
-                self._on_zone_found(event, now)
+                self._results.on_zone_lookup_ended(event, now)
             case MarkerClaimEnded():
-                self._on_marker_claim_ended(event, now)
-            case MarkerRead(zone, token, failure):
-                self._zones.news.add(zone)
-                if failure is None:
-                    self._compare_marker(zone, token)
-                self._evaluate_soon(self._relocation.record_marker(event, now))
+                self._results.on_marker_claim_ended(event, now)
+            case MarkerRead():
+                self._results.on_marker_read(event, now)
             case ZoneRead():
-                self._on_zone_read(event, now)
+                self._results.on_zone_read(event, now)
             case WriteEnded():
-                self._on_write_ended(event, now)
+                self._results.on_write_ended(event, now)
             case PublicationChecked(sighting):
                 self._sighted.add(sighting.zone)
                 self._writer.record_verification(sighting, now)
@@ -256,8 +238,8 @@ class Controller:
             case Committed():
                 self._on_committed(event, now)
             case CommitFailed(ticket, sentence, uncertain):
-                self._journal.count("commit_failures")
-                self._journal.log("state-store", f"cannot save state: {sentence}", now)
+                self._log.count("commit_failures")
+                self._log.log("state-store", f"cannot save state: {sentence}", now)
                 if not (
                     self._found.on_commit_ended(ticket, now)
                     or self._learning.on_commit_failed(ticket, sentence, now)
@@ -296,12 +278,12 @@ class Controller:
         after = self._store.operator.overrides
         changed = {k for k in {*before, *after} if before.get(k) != after.get(k)}
         names = {lb for lb, _ in changed}
-        self._evaluate_soon(self._balancers if ANY_SCOPE in names else names)
+        self._balancers.evaluate_soon(self._balancers.by_name if ANY_SCOPE in names else names)
         self._on_commit_ended(result, now)
         self._found.on_commit_ended(ticket)
         learned = self._learning.on_committed(ticket)
-        for name, sentence in islice(learned.items(), _HEALTH_CHANGES_LOGGED_MAX):
-            self._journal.log("learned", sentence, now, lb=name)
+        for name, sentence in islice(learned.items(), _DETECTIONS_LOGGED_MAX):
+            self._log.log("learned", sentence, now, lb=name)
         self._apply_stored_discovery(state.checkpoint.found, state.checkpoint.ways, now)
 
     def _log_peer_changes(self, stored: Checkpoint, now: Now) -> None:
@@ -309,28 +291,17 @@ class Controller:
         why = "applied by the leader"
         changes = list(changes_between(self._store.checkpoint, stored, now.wall, why))
         for change in changes[:_CHANGES_LOGGED_MAX]:
-            self._journal.log("elsewhere", change_event(change.key, change.reason), now)
+            self._log.log("elsewhere", change_event(change.key, change.reason), now)
         if (more := len(changes) - _CHANGES_LOGGED_MAX) > 0:
             text = f"{explanations.plural(more, 'more change')} applied by the leader"
-            self._journal.log("elsewhere", text, now)
+            self._log.log("elsewhere", text, now)
 
     def _log_clock_step(self, now: Now) -> None:
         """Log a step of the wall clock, if there was one."""
         if jump_s := self._store.ends.detect_clock_step(now):
             where = "forward" if jump_s > 0 else "back"
             text = f"the system clock jumped {abs(jump_s):.0f} s {where}"
-            self._journal.log("clock", text, now)
-
-    def _detect_stall(self, now: Now) -> None:
-        """Detect an event loop stall from a missed deadline, and exclude it from `down-after`.
-
-        The `LoopStalled` event may be queued behind other events, which must not trigger
-        withdrawals that only came due during the stall.
-        """
-        late_s = 0.0 if self._last_deadline is None else now.mono - self._last_deadline
-        if late_s > STALL_S:
-            self._late_s = late_s + STALL_S
-            self._discount_stall(self._late_s, now)
+            self._log.log("clock", text, now)
 
     def _on_stall(self, event: LoopStalled, now: Now) -> None:
         """Handle a stall of the event loop, by excluding its duration from the `down-after` timers.
@@ -338,85 +309,10 @@ class Controller:
         After a long stall, withdrawals are also blocked until the agents have checked all endpoints
         again.
         """
-        self._journal.count("loop_stalls")
-        self._log_stall(event.stalled_s, now)
-        # Deduct slightly less than the whole stall from the `down-after` timers. Otherwise they
-        # would never run out on a host that stalls constantly, and it could not fail over.
-        self._discount_stall(event.stalled_s - STALL_S - self._late_s, now)
-        self._late_s = 0.0
+        self._balancers.discount_stall(self._stalls.record_stall(event.stalled_s, now), now)
         if event.stalled_s >= LONG_STALL_S and not self._gate.is_waiting:
             self._agents.discard_rounds()
             self._gate.on_stall(min(event.ended_mono, now.mono))
-
-    def _log_stall(self, seconds: float, now: Now) -> None:
-        is_soon = now.mono < self._stall_logged_mono + _STALLS_LOGGED_APART_S
-        if is_soon and seconds < LONG_STALL_S:
-            self._stalls_unlogged.append(seconds)
-            return
-        text = f"dnslb was unresponsive for {seconds:.2f} s (the event loop stalled)"
-        if unlogged := self._stalls_unlogged:
-            text += (
-                "; since the last such message, it also stalled "
-                f"{explanations.plural(len(unlogged), 'time')} for up to {max(unlogged):.2f} s"
-            )
-        self._journal.log("stall", text, now)
-        self._stalls_unlogged, self._stall_logged_mono = [], now.mono
-
-    def _discount_stall(self, seconds: float, now: Now) -> None:
-        for balancer in self._balancers.values():
-            if balancer.is_dying:
-                balancer.discount_stall(seconds, now)
-
-    def _evaluate_soon(self, names: Iterable[str]) -> None:
-        self._to_evaluate.add(name for name in names if name in self._balancers)
-
-    # ---------------------------------------------------------------- answers of the provider
-
-    def _on_zone_found(self, event: ZoneLookupEnded, now: Now) -> None:
-        name, result = event.name, self._zones.check_zone_provider(event.name, event.result)
-        is_news = self._zones.record_lookup_result(name, result, now)
-        if isinstance(result, Failure):
-            self._journal.count("read_failures")
-            if is_news:
-                self._journal.log("zone-error", f"{name}: {result.sentence}", now)
-        if (balancer := self._balancers.get(name)) is not None:
-            is_confirmed = result == balancer.zone and result is not None and not balancer.unserved
-            balancer.zone = self._zones.of_owner.get(name)
-            if not is_confirmed:
-                self._to_evaluate.add([name])
-        if result is None and (zone := self._zones.of_owner.get(name)) is not None:
-            self._evaluate_soon(self._zones.names_in(zone))
-
-    def _on_marker_claim_ended(self, event: MarkerClaimEnded, now: Now) -> None:
-        self._zones.news.add(event.zone)
-        zone, failure = self._zones.by_name.get(event.zone), event.failure
-        if zone is None or zone.taking != event.token:
-            return
-        zone.record_marker_claim(event.token, failure, now)
-        self._zones.record_provider_result(zone.name, failure, zone.fence_trouble)
-        if failure is None:
-            self._relocation.record_listed_names(zone, event.names)
-            self._marked.append(zone.name)
-        elif failure.kind != "gated":
-            self._zones.recheck_zone_after_refusal(zone.name, failure)
-            self._journal.count("fence_failures")
-            text = f"zone {zone.name}: {failure.sentence}"
-            self._journal.log_failure("zone-error", text, failure, now)
-            self._stop_writing_if_fenced(failure, now)
-
-    def _log_claimed_markers(self, now: Now) -> None:
-        """Log one entry for all zones whose ownership markers were claimed in this pass."""
-        zones, self._marked = self._marked, []
-        if zones and self._lease is not None:
-            epoch, term = self._lease.token.epoch, self._lease.token.term
-            what = (
-                f"zone {zones[0]}"
-                if len(zones) == 1
-                else f"zones {explanations.join_limited(zones)}"
-            )
-            self._journal.log(
-                "fence", f"{what}: claimed the ownership marker (epoch {epoch}, term {term})", now
-            )
 
     def _request_markers(self, zones: Collection[str]) -> None:
         """Read the ownership markers of zones that someone else has changed.
@@ -433,76 +329,6 @@ class Controller:
                 continue
             if zone.fence == self._lease.token:
                 self._actions.append(ReadMarker(name))
-
-    def _compare_marker(self, name: str, token: FencingToken | None) -> None:
-        """If ``token``, read from the zone's ownership marker, is not ours, schedule a new claim of
-        the marker.
-
-        That claim then determines which instance owns the zone (`safety.md` 2.2).
-        """
-        zone = self._zones.by_name.get(name)
-        if zone is not None and zone.fence not in (None, token):
-            zone.fence = None
-
-    def _on_zone_read(self, event: ZoneRead, now: Now) -> None:
-        result = event.outcome.result
-        self._zones.news.add(event.outcome.zone)
-        zone = self._zones.by_name.get(event.outcome.zone)
-        if zone is None:
-            return
-        if isinstance(result, Failure):
-            zone.record_read_failure(result, now)
-            self._zones.record_provider_result(zone.name, result, zone.read_trouble)
-            self._zones.recheck_zone_after_refusal(zone.name, result)
-            self._journal.count("read_failures")
-            text = f"zone {zone.name}: {result.sentence}"
-            self._journal.log_failure("zone-error", text, result, now)
-            self._stop_writing_if_fenced(result, now)
-            return
-        self._zones.record_provider_result(zone.name, None, None)
-        self._zones.pacing.record_read(zone.name, result.calls, now.mono)
-        names: Iterable[str] = self._zones.names_in(zone.name)
-        if zone.is_confirmed_by(result):
-            names = [n for n in names if n in self._balancers and not self._balancers[n].is_idle]
-        if zone.record_reading(result, now):
-            if result.shows_marker:
-                self._compare_marker(zone.name, result.marker)
-            self._relocation.record_reading(zone, now)
-            self._store.decisions.remember(zone.rrsets.values(), zone.proxied, result.attributes)
-            for change, plan_id, _ in self._writer.confirm_unanswered_writes(zone, now):
-                self._journal.log(
-                    "applied", change_event(change.key, change.reason), now, plan=plan_id
-                )
-        self._evaluate_soon(names)
-
-    def _on_write_ended(self, event: WriteEnded, now: Now) -> None:
-        plan, result = event.outcome.plan, event.outcome.result
-        self._zones.news.add(plan.zone)
-        names = {change.key.name for change in plan.changes}
-        if not isinstance(result, Failure):
-            # Queue the written names for evaluation before recording their new addresses.
-            # Otherwise, a name that was just published for the first time would be queued as urgent
-            # without need.
-            self._evaluate_soon(names)
-        self._writer.record_outcome(event.outcome, now)
-        if isinstance(result, Failure):
-            if result.kind == "gated":
-                return
-            self._journal.count("write_failures", plan.zone)
-            text = f"zone {plan.zone}: {result.sentence}"
-            self._journal.log_failure("write-failed", text, result, now, plan=plan.id)
-            if result.kind == "refused" and len(names) == 1:
-                self._zones.repeat_lookups(names)
-            self._stop_writing_if_fenced(result, now)
-            return
-        self._journal.count("writes", plan.zone)
-        for change in plan.changes:
-            self._journal.log("applied", change_event(change.key, change.reason), now, plan=plan.id)
-        if result.proxied and (zone := self._zones.by_name.get(plan.zone)) is not None:
-            self._writer.confirm_proxied(zone, {c.key: plan.id for c in plan.changes}, now)
-        for notice in result.notices:
-            self._journal.count("write_notices", plan.zone)
-            self._journal.log("notice", f"zone {plan.zone}: {notice}", now, plan=plan.id)
 
     # ------------------------------------------------------------------- operators' commands
 
@@ -527,11 +353,11 @@ class Controller:
                 )
             accepted = validate_command(command, self._command_context(), now)
         except CommandRefused as e:
-            self._journal.log("refused", f"{command.kind} by {command.by}: {e}", now)
+            self._log.log("refused", f"{command.kind} by {command.by}: {e}", now)
             self._actions.append(RespondToCommand(event.ticket, False, str(e)))
             return
         if accepted.changes or accepted.forget:
-            flapped = (self._balancers[name] for name in self._flapped)
+            flapped = (self._balancers.by_name[name] for name in self._balancers.flapped)
             commit = self._store.propose_command(event.ticket, command, accepted, flapped, now)
             self._actions.append(commit)
         else:
@@ -544,10 +370,10 @@ class Controller:
         if not answer.ok:
             kind = "unconfirmed" if result.uncertain else "refused"
             words = " ".join((command.kind, *command.subjects))
-            self._journal.log(kind, f"{words} by {command.by}: {answer.sentence}", now)
+            self._log.log(kind, f"{words} by {command.by}: {answer.sentence}", now)
             return
         text = f"{command.by}: {accepted.sentence}"
-        self._journal.log("command", text, now, reason=command.reason, by=command.by)
+        self._log.log("command", text, now, reason=command.reason, by=command.by)
         if accepted.reread:
             self._zones.reread(accepted.reread)
             self._writer.reset_repair_backoff(accepted.reread)
@@ -560,24 +386,9 @@ class Controller:
                 decisions.set_owned(key, None)
             self._update_tracked_names()
 
-    def _failing_for_s(self, change: ChangeView, now: Now) -> float | None:
-        """Return the time since the first failed check of the addresses that a change withdraws."""
-        balancer = self._balancers.get(change.key.name)
-        if change.cause != "health" or balancer is None or balancer.view is None:
-            return None
-        down_since = balancer.view.down_since
-        gone = (down_since.keys() & change.before).difference(change.after)
-        if not gone:
-            return None
-        monitors = (one.monitor for one in balancer.lb.endpoints if one.address in gone)
-        reported = (at for at in map(self._agents.first_failure_mono, monitors) if at is not None)
-        # If no agent reported when its check first failed, use the time of the down vote.
-        by_votes_s = now.wall - min(down_since[address] for address in gone)
-        return max(now.mono - min(reported, default=now.mono - by_votes_s), 0.0)
-
     def _command_context(self) -> CommandContext:
         return CommandContext(
-            balancers=self._balancers,
+            balancers=self._balancers.by_name,
             zones=frozenset(self._zones.by_name),
             operator=self._store.operator,
             held=self._writer.history.held,
@@ -596,7 +407,7 @@ class Controller:
         if self._store.finish_takeover(now):
             self._on_state_replaced(now)
         if result is not None:
-            self._evaluate_soon(result.accepted.lbs)
+            self._balancers.evaluate_soon(result.accepted.lbs)
             self._finish_command(result, now)
 
     # ---------------------------------------------------------- configuration, state and lease
@@ -612,7 +423,7 @@ class Controller:
 
     def _detect_checks(self, evaluated: Collection[str], now: Now) -> None:
         """Update the auto-detected checks from the agents' reports."""
-        self._learning.detect(self._balancers, evaluated, self._agents.details(), now)
+        self._learning.detect(self._balancers.by_name, evaluated, self._agents.details(), now)
         if self._settings.dry_run:
             self._apply_stored_discovery(
                 self._found.in_force, self._learning.take_for_dry_run(), now
@@ -634,11 +445,10 @@ class Controller:
         self._learning.configure(settings)
         if not (is_alike := _without_load_balancers(settings) == _without_load_balancers(before)):
             self._zones.news.update(self._zones.by_name)
-        yield from self._rebuild_balancers(is_alike=is_alike)
-        self._votes = None
+        yield from self._balancers.rebuild(settings, is_alike=is_alike)
         self._writer.configure(settings, leads=self._lease is not None)
-        self._evaluate_soon(self._store.use_settings(settings))
-        self._restore_flaps(now)
+        self._balancers.evaluate_soon(self._store.use_settings(settings))
+        self._balancers.restore_flaps(now)
         yield
         self._update_tracked_names()
         yield
@@ -648,41 +458,6 @@ class Controller:
             self._publish_monitor_list()
             if moved:
                 self._zones.invalidate(moved, self._lease.clean_start, now.mono)
-
-    def _rebuild_balancers(self, *, is_alike: bool) -> Iterator[None]:
-        """Create, update and remove `Balancer` objects to match the current settings.
-
-        ``is_alike`` is true if no setting changed apart from the load balancers. In that case, a
-        load balancer that is unchanged and idle is not evaluated again.
-        """
-        old, self._balancers = self._balancers, {}
-        monitors = self._settings.monitors
-        self._by_monitor = [[] for _ in monitors.monitors]
-        changed: list[str] = []
-        for lb, indexes in zip(self._settings.loadbalancers, self._settings.indexes, strict=True):
-            balancer = old.get(lb.name)
-            if balancer is None:
-                balancer = Balancer(lb, indexes)
-                changed.append(lb.name)
-            elif (
-                balancer.reconfigure(lb, indexes)
-                or not (is_alike and balancer.is_idle)
-                or lb.name in self._to_evaluate
-                # Always evaluate load balancers that use auto-detected checks or discovery, because
-                # changes to other names can affect them.
-                or lb.visits.servers
-                or lb.sources
-            ):
-                changed.append(lb.name)
-            balancer.zone = self._zones.of_owner.get(lb.name)
-            self._balancers[lb.name] = balancer
-            for index in set(indexes):
-                self._by_monitor[index].append(lb.name)
-            yield
-        self._flapped = {name: None for name in self._flapped if name in self._balancers}
-        self._due.clear()
-        self._to_evaluate.clear()
-        self._to_evaluate.add(changed)
 
     def _publish_monitor_list(self) -> None:
         """Ask the daemon to keep the monitor list published; call when it or the lease changes."""
@@ -702,8 +477,8 @@ class Controller:
                     self._zones.assign_name(key.name, owned.zone)
         left = self._relocation.left_behind.items()
         left_here = {name for name, zone in left if self._zones.may_be_in(name, zone)}
-        self._zones.track_names(self._balancers.keys() | ours | left_here)
-        for name, balancer in self._balancers.items():
+        self._zones.track_names(self._balancers.by_name.keys() | ours | left_here)
+        for name, balancer in self._balancers.by_name.items():
             balancer.zone = self._zones.of_owner.get(name)
 
     def _on_state_replaced(self, now: Now) -> None:
@@ -711,17 +486,9 @@ class Controller:
         if self._store.decisions.settings.naming != self._settings.naming:
             run_to_completion(self._configure(self._configured, now))
         self._store.use_settings(self._settings)
-        self._restore_flaps(now)
+        self._balancers.restore_flaps(now)
         self._update_tracked_names()
-        self._to_evaluate.add(self._balancers)
-
-    def _restore_flaps(self, now: Now) -> None:
-        if not self._balancers:
-            return
-        for (lb, address), flaps in self._store.pop_flaps().items():
-            balancer = self._balancers.get(lb)
-            if balancer is not None and address in balancer.dampers:
-                balancer.dampers[address].restore(flaps, self._store.guard_age_s(now), now.mono)
+        self._balancers.queue.add(self._balancers.by_name)
 
     def _set_lease(self, lease: Lease | None, now: Now) -> None:
         """Handle gaining or losing the lease.
@@ -741,7 +508,7 @@ class Controller:
                 self._found.on_lease_lost()
                 self._zones.news.update(self._zones.by_name)
                 self._publish_monitor_list()
-                self._journal.log(
+                self._log.log(
                     "lease", "this instance lost the lease and has stopped writing to DNS", now
                 )
             return
@@ -751,7 +518,7 @@ class Controller:
         self._zones.invalidate(self._zones.by_name, lease.clean_start, now.mono)
         self._store.on_lease_acquired(now)
         self._on_state_replaced(now)
-        self._journal.log(
+        self._log.log(
             "lease",
             f"{lease.holder} acquired the lease and may write to DNS (term {lease.term})",
             now,
@@ -768,85 +535,11 @@ class Controller:
             self._actions.append(GiveUpLease(why))
             self._set_lease(None, now)
 
-    # ------------------------------------------------------------------- evaluate and plan
-
-    def _count_votes(self, now: Now) -> None:
-        """Count the votes of the fresh reports, and queue the load balancers that they affect.
-
-        A changed failure reason also queues a load balancer, because the status shows the reason.
-        """
-        votes, turned = self._agents.refresh(now)
-        for sentence in turned:
-            self._journal.log("agent", sentence, now)
-        reworded = self._agents.pop_changed_reasons()
-        if votes == self._votes and not reworded:
-            return
-        self._votes = votes
-        before, self._vote_count = self._vote_count, self._agents.count(votes)
-        changed = {*self._vote_count.changed_since(before), *reworded}
-        self._to_evaluate.add({name for index in changed for name in self._by_monitor[index]})
-
-    def _evaluate(self, now: Now) -> Generator[None, None, list[str]]:
-        """Evaluate as many queued load balancers as fit into one pass, and return their names."""
-        self._to_evaluate.add(self._due.pop_due(now.mono))
-        names: list[str] = []
-        turned: list[tuple[str, Endpoint, str]] = []
-        has_other_living = False
-        room = _ENDPOINTS_PER_PASS
-        while self._to_evaluate and room > 0:
-            name = self._to_evaluate.take()
-            names.append(name)
-            balancer = self._balancers[name]
-            room -= len(balancer.indexes) + _LOADBALANCER_WEIGHT
-            living = balancer.living
-            turned += [(name, *turn) for turn in self._evaluate_one(balancer, now)]
-            has_other_living |= balancer.living != living
-            yield
-        turned.sort(key=lambda turn: turn[0])
-        for name, endpoint, sentence in turned[:_HEALTH_CHANGES_LOGGED_MAX]:
-            self._journal.log("verdict", f"{endpoint.display_name}: {sentence}", now, lb=name)
-        if (more := len(turned) - _HEALTH_CHANGES_LOGGED_MAX) > 0:
-            self._journal.log(
-                "verdict", f"{explanations.plural(more, 'more endpoint')} changed state", now
-            )
-        if has_other_living:
-            self._journal.count("living_changes")
-        return names
-
-    def _evaluate_one(self, balancer: Balancer, now: Now) -> list[tuple[Endpoint, str]]:
-        """Evaluate one load balancer, and describe each endpoint whose health changed."""
-        name = balancer.lb.name
-        self._due.put(name, float("inf"))
-        ours = self._store.owned_addresses(name)
-        published = self._published_addresses(name, ours)
-        balancer.unserved = self._zones.not_served_reason(name) if self._reads_zones else ""
-        stored_ttl, was_raised = self._store.owned_ttl(name)
-        balancer.ttl = (self._zones.ttl(name) if self._reads_zones else None) or stored_ttl
-        balancer.ttl_is_minimum = was_raised and balancer.ttl == stored_ttl
-        if balancer.frozen is not None:
-            balancer.freeze(balancer.frozen, published)
-            return []
-        try:
-            operator, outages = self._store.operator, self._store.decisions.guard.outages
-            balancer.evaluate(self._vote_count, operator, published, ours or (), outages, now)
-        except Exception as e:  # noqa: BLE001  the boundary of safety.md 4.8
-            sentence = f"evaluation failed: {type(e).__name__}: {e}"
-            balancer.freeze(sentence, published)
-            self._journal.count("frozen")
-            self._journal.log("frozen", f"{name} is frozen and cannot fail over: {sentence}", now)
-            return []
-        if balancer.due_mono is not None:
-            self._due.put(name, balancer.due_mono)
-        if balancer.flaps:
-            self._flapped[name] = None
-        else:
-            self._flapped.pop(name, None)
-        turned, balancer.turned = balancer.turned, []
-        return turned
+    # ------------------------------------------------------------------- plan and publish
 
     def _plan(self, evaluated: list[str], now: Now) -> Generator[None, None, bool]:
         """Request the reads, commits and writes that are due, and return whether work is left."""
-        leads, is_behind = self._lease is not None, bool(self._to_evaluate)
+        leads, is_behind = self._lease is not None, bool(self._balancers.queue)
         if not self._store.is_ready or not (leads or self._settings.dry_run):
             return is_behind
         if self._settings.providers:
@@ -855,46 +548,39 @@ class Controller:
             self._actions += self._zones.due_requests(token, now, self._store.operator.pauses)
             yield
             context = self._context(now)
-            self._actions += yield from self._writer.plan(evaluated, self._to_evaluate, context)
+            self._actions += yield from self._writer.plan(evaluated, self._balancers.queue, context)
             is_behind |= self._writer.has_pending_work or bool(self._zones.to_ask)
         if leads:
             self._actions += self._found.propose(self._configured, self._store, now)
             self._actions += self._learning.propose(self._store, now)
             operator, guard = self._store.operator, self._store.decisions.guard
             lapsed = lapsed_rejections(
-                operator, self._writer, guard, self._to_evaluate, self._context(now)
+                operator, self._writer, guard, self._balancers.queue, self._context(now)
             )
             self._actions += self._store.propose_cleanup(lapsed, now)
         return is_behind
 
     def _context(self, now: Now) -> PassContext:
         return PassContext(
-            self._settings, self._balancers, self._flapped, self._lease, self._gate, now
+            self._settings,
+            self._balancers.by_name,
+            self._balancers.flapped,
+            self._lease,
+            self._gate,
+            now,
         )
 
     def _publish_status(self, evaluated: list[str], now: Now) -> Iterator[None]:
         status = yield from self._status.build(
             self._context(now),
             evaluated,
-            self._vote_count,
+            self._balancers.vote_count,
             self._resigned,
-            self._journal.counters,
+            self._log.counters,
             self._actions,
         )
         if status is not None:
             self._actions.append(PublishStatus(status))
-
-    def _published_addresses(
-        self, name: str, ours: tuple[str, ...] | None
-    ) -> tuple[str, ...] | None:
-        """Return the addresses in DNS at ``name``, as last read or written; None if unknown.
-
-        A follower does not read zones, so it uses ``ours``: the addresses that the leader stored.
-        """
-        read = self._zones.published(name)
-        if self._reads_zones and self._zones.are_records_gone(name):
-            return None
-        return read if read is not None and (self._reads_zones or ours is None) else ours
 
     @property
     def _reads_zones(self) -> bool:
@@ -904,7 +590,7 @@ class Controller:
     def _next_deadline(self, now: Now) -> float | None:
         due = [
             self._agents.next_expiry(),
-            self._due.soonest,
+            self._balancers.due.soonest,
             self._zones.next_due(now.mono),
             self._learning.next_due(now),
             self._status.next_due(now),

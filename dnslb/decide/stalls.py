@@ -1,0 +1,61 @@
+"""Logs stalls of the event loop, and computes how much of each must not count as downtime."""
+
+from __future__ import annotations
+
+from dnslb.decide import explanations
+from dnslb.decide.event_log import EventLogBuffer
+from dnslb.model.health import LONG_STALL_S, STALL_S
+from dnslb.model.instant import Now
+
+_STALLS_LOGGED_APART_S = 60.0
+"""The minimum time between log entries for short stalls, which can occur every second.
+
+Long stalls are always logged.
+"""
+
+
+class StallTracker:
+    """Keeps the time in which dnslb itself was unresponsive out of the `down-after` timers.
+
+    A stall shows twice: first as a missed deadline, and then as a `LoopStalled` event. That event
+    may be queued behind others, which must not trigger withdrawals that only came due during the
+    stall, so the missed deadline is deducted at once.
+    """
+
+    def __init__(self, log: EventLogBuffer) -> None:
+        self._log = log
+        # The seconds already deducted for a missed deadline, which must not be deducted again.
+        self._deducted_s = 0.0
+        # The durations of the short stalls since the last log entry.
+        self._unlogged: list[float] = []
+        self._logged_mono = float("-inf")
+
+    def check_deadline(self, deadline: float | None, now: Now) -> float:
+        """Return the seconds to deduct if a stall made the controller miss ``deadline``, or 0."""
+        if deadline is None or now.mono - deadline <= STALL_S:
+            return 0.0
+        self._deducted_s = now.mono - deadline + STALL_S
+        return self._deducted_s
+
+    def record_stall(self, stalled_s: float, now: Now) -> float:
+        """Log a stall, and return the seconds that remain to be deducted, which may be negative."""
+        self._log.count("loop_stalls")
+        self._log_stall(stalled_s, now)
+        # Deduct slightly less than the whole stall. Otherwise the timers would never run out on a
+        # host that stalls constantly, and that host could not fail over.
+        remaining_s, self._deducted_s = stalled_s - STALL_S - self._deducted_s, 0.0
+        return remaining_s
+
+    def _log_stall(self, seconds: float, now: Now) -> None:
+        is_soon = now.mono < self._logged_mono + _STALLS_LOGGED_APART_S
+        if is_soon and seconds < LONG_STALL_S:
+            self._unlogged.append(seconds)
+            return
+        text = f"dnslb was unresponsive for {seconds:.2f} s (the event loop stalled)"
+        if unlogged := self._unlogged:
+            text += (
+                "; since the last such message, it also stalled "
+                f"{explanations.plural(len(unlogged), 'time')} for up to {max(unlogged):.2f} s"
+            )
+        self._log.log("stall", text, now)
+        self._unlogged, self._logged_mono = [], now.mono
