@@ -9,10 +9,12 @@ import json
 import socket
 from collections.abc import Iterator, Sequence
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
 from dnslb.cli.check import endpoints as endpoint_trial, main
+from dnslb.sources.prober.checks.http import TrustStore
 from tests.system.web_servers import WebServers
 
 Captured = pytest.CaptureFixture[str]
@@ -156,11 +158,16 @@ def test_probe_of_an_unresponsive_endpoint_times_out(
 ) -> None:
     """It takes the connection, and says nothing."""
     monkeypatch.setattr(endpoint_trial, "TRY_S_MAX", 0.2)
+    # Loading the CA certificates could use up the time limit before the check starts.
+    monkeypatch.setattr(TrustStore, "prepare", AsyncMock())
     with socket.create_server(("127.0.0.1", 0)) as server:
         port = server.getsockname()[1]
         argv = configure(file, f"http://127.0.0.1:{port}")
         assert main.run(argv, {}) == 0
-    assert "0 of 0 endpoints healthy from this machine; 1 more" in capsys.readouterr().out
+    shown = capsys.readouterr()
+    assert "0 of 0 endpoints healthy from this machine; 1 more" in shown.out
+    assert f"127.0.0.1:{port}" in shown.err
+    assert "had not responded" in shown.err
 
 
 def test_plain_address_counts_once_at_its_site(tmp_path: Path, capsys: Captured) -> None:

@@ -13,6 +13,7 @@ import trio
 from dnslb.cli.check.responses import accepted_response, passing_check, with_cause
 from dnslb.cli.check.services import service_notices
 from dnslb.model.auto_checks import (
+    PAGE_S,
     DetectionResult,
     describe_detection_failure,
     detect_check,
@@ -38,7 +39,8 @@ from dnslb.sources.prober.result import CheckResult
 
 ENDPOINTS_MAX = 2_000
 AT_ONCE_MAX = 100
-TRY_S_MAX = 10.0
+TRY_S_MAX = PAGE_S + 2.0
+"""The time limit for all checks. It allows an auto-detected check of a hung server to time out."""
 
 
 class EndpointFailure(NamedTuple):
@@ -140,6 +142,7 @@ async def check_endpoints_once(loadbalancers: Sequence[LoadBalancer]) -> Endpoin
     results: dict[Monitor, CheckResult] = {}
     responses: dict[Monitor, http.HttpSuccess | None] = {}
     advice: dict[Monitor, str] = {}
+    started: set[Monitor] = set()
     trust = http.TrustStore()
     limit = trio.CapacityLimiter(AT_ONCE_MAX)
 
@@ -148,6 +151,7 @@ async def check_endpoints_once(loadbalancers: Sequence[LoadBalancer]) -> Endpoin
         # no names, because they only matter for redirects, which it never follows.
         names = () if is_options_check(monitor) else listed.names_of(listed.index_of[monitor])
         async with limit:
+            started.add(monitor)
             context = CheckContext(trust, names, keeper)
             # Store the result now, because the time limit may cancel the diagnosis below.
             result = results[monitor] = await check_once(monitor, context)
@@ -169,7 +173,7 @@ async def check_endpoints_once(loadbalancers: Sequence[LoadBalancer]) -> Endpoin
                 searcher.close()
     tried = [one for one in chosen if all(check.monitor in results for check in one.checks)]
     dead = list(_collect_failures(tried, results, advice))
-    failed = [failure for failure, _ in dead]
+    failed = [*(failure for failure, _ in dead), *_unfinished(chosen, started - results.keys())]
     explicit = {one.checks[0].monitor: one for one in tried if not one.is_visit}
     notices = await service_notices({monitor: results[monitor] for monitor in explicit})
     connect_only = sum(results[monitor].reason.kind == "connect-only" for monitor in explicit)
@@ -182,6 +186,14 @@ async def check_endpoints_once(loadbalancers: Sequence[LoadBalancer]) -> Endpoin
         tuple(EndpointFailure(explicit[m].name, explicit[m].endpoint, text) for m, text in notices),
         connect_only,
     )
+
+
+def _unfinished(attempts: Iterable[_Attempt], waiting: set[Monitor]) -> Iterator[EndpointFailure]:
+    """Yield a warning for each endpoint with a check that was still waiting at the time limit."""
+    sentence = f"had not responded when dnslb check stopped waiting after {TRY_S_MAX:g} s"
+    for one in attempts:
+        if any(check.monitor in waiting for check in one.checks):
+            yield EndpointFailure(one.name, one.endpoint, sentence)
 
 
 def _origins(
