@@ -1,63 +1,80 @@
-"""Raises warnings for HTTP checks that pass although the application may be down."""
+"""Raises alerts for HTTP checks that pass without reaching the application."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
 from dnslb.decide.explanations import join_limited
-from dnslb.model.auto_checks import is_page_check
 from dnslb.model.health import UP, Report
 from dnslb.model.monitor import HTTP_PROTOCOLS, Monitor
 from dnslb.model.origin_advice import checked_url, describe_origin, origin_advice
 from dnslb.model.response_origin import OriginNote
 from dnslb.ports import Alerts
 
-_KINDS: Mapping[OriginNote, str] = {"stale": "response-stale", "became-file": "response-static"}
+_WARNINGS: Mapping[OriginNote, str] = {"stale": "response-stale", "became-file": "response-static"}
+"""The alert kinds for responses that suggest that the application is already down."""
+_NOTICES: Mapping[OriginNote, str] = {
+    "cache": "check-cached",
+    "file": "check-static",
+    "proxy": "check-proxy",
+}
+"""The alert kinds for checks that would miss a failure. A static site is fine, so they are info."""
 _SUBJECT = "health checks"
+_Findings = frozenset[tuple[OriginNote, Monitor]]
 
 
 class ResponseOriginAlerts:
-    """Raises warnings when agents report that checks are answered by something other than the
-    application, such as a cache. There is one warning per kind of finding.
+    """Raises alerts when agents report that checks are answered by something other than the
+    application, such as a cache. There is one alert per kind of finding.
     """
 
     def __init__(self, alerts: Alerts) -> None:
         self._alerts = alerts
-        self._suspects: dict[str, tuple[Report, list[int]]] = {}
-        """Each agent's latest report with the indexes of its suspicious responses."""
-        self._shown: frozenset[tuple[OriginNote, Monitor]] = frozenset()
+        # Each agent's latest report, and its checks that pass without reaching the application.
+        self._latest: dict[str, tuple[Report, _Findings]] = {}
 
     def add_report(self, report: Report, agents: Collection[str]) -> None:
-        """Update the warnings from a report, and forget agents that are not in ``agents``."""
+        """Update the alerts from a report, and forget agents that are not in ``agents``."""
         if not report.complete:
             return  # A newly started agent has not seen all responses yet.
-        last = self._suspects.get(report.agent)
-        if last is not None and last[0].origins is report.origins:
-            indexes = last[1]
-        else:
-            indexes = [i for i, note in report.origins.items() if note in _KINDS]
-        self._suspects[report.agent] = report, indexes
-        self._suspects = {name: one for name, one in self._suspects.items() if name in agents}
-        found = frozenset(
-            (one.origins[i], one.monitors.monitors[i])
-            for one, suspects in self._suspects.values()
-            for i in suspects
-            if one.votes[i] == UP and not _is_reached_by_another_check(one, i)
-        )
-        if found != self._shown:
-            self._shown = found
-            self._show()
+        last, before = self._latest.get(report.agent, (None, frozenset()))
+        found = before if last is not None and _has_same_results(last, report) else _find(report)
+        self._latest[report.agent] = report, found
+        removed = [name for name in self._latest if name not in agents]
+        for name in removed:
+            del self._latest[name]
+        if removed or (found is not before and found != before):
+            self._show(frozenset(one for _, some in self._latest.values() for one in some))
 
-    def _show(self) -> None:
-        for note, kind in _KINDS.items():
-            monitors = [monitor for one, monitor in self._shown if one == note]
+    def _show(self, findings: _Findings) -> None:
+        for note, kind in {**_WARNINGS, **_NOTICES}.items():
+            monitors = sorted(
+                (monitor for one, monitor in findings if one == note), key=checked_url
+            )
             if not monitors:
                 self._alerts.clear(kind)
                 continue
-            urls = join_limited(sorted(set(map(checked_url, monitors))), 3)
-            advice = origin_advice(note, is_auto_detected=all(map(is_page_check, monitors)))
-            step = f"check the application, and drain the server if it is down; {advice}"
-            self._alerts.put("warning", kind, _SUBJECT, describe_origin(note, urls), step)
+            urls = join_limited(list(dict.fromkeys(map(checked_url, monitors))), 3)
+            text, advice = describe_origin(note, urls), origin_advice(note, monitors)
+            if note in _WARNINGS:
+                step = f"check the application, and drain the server if it is down; {advice}"
+                self._alerts.put("warning", kind, _SUBJECT, text, step)
+            else:
+                self._alerts.put("info", kind, _SUBJECT, text, advice)
+
+
+def _has_same_results(last: Report, report: Report) -> bool:
+    is_same_list = last.monitors is report.monitors and last.origins is report.origins
+    return is_same_list and last.votes == report.votes
+
+
+def _find(report: Report) -> _Findings:
+    """Return the checks in a report that pass without reaching the application."""
+    return frozenset(
+        (note, report.monitors.monitors[i])
+        for i, note in report.origins.items()
+        if report.votes[i] == UP and not _is_reached_by_another_check(report, i)
+    )
 
 
 def _is_reached_by_another_check(report: Report, index: int) -> bool:

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
-from dnslb.model.auto_checks import is_page_check
+from dnslb.model.auto_checks import is_options_check, is_page_check
 from dnslb.model.monitor import Monitor
 from dnslb.model.response_origin import OriginNote
+from dnslb.model.unique_query import has_unique_query, with_unique_query
 
 _ORIGIN_TEXTS: Mapping[OriginNote, str] = {
     "cache": "comes from a cache, which can hide a failed application",
@@ -25,16 +26,18 @@ def describe_origin(note: OriginNote, endpoints: str, status: int = 0) -> str:
     return f"the {f'{status} ' if status else ''}response of {endpoints} {_ORIGIN_TEXTS[note]}"
 
 
-def origin_advice(note: OriginNote, *, is_auto_detected: bool) -> str:
-    """Return how to make a check reach the application."""
+def origin_advice(note: OriginNote, monitors: Collection[Monitor]) -> str:
+    """Return how to make ``monitors`` reach the application, beyond what they already do."""
+    is_auto_detected = all(map(is_page_check, monitors))
+    paths = [one.path or "/" for one in monitors if not is_options_check(one)]
     if note in ("cache", "stale"):
-        if is_auto_detected:
-            return (
-                'set options-path = "/" to also check with an OPTIONS request, which bypasses '
-                "caches"
-            )
-        return "exclude the checked path from caching, or check a path that is not cached"
-    if is_auto_detected:
+        if not is_auto_detected or not paths or any(map(has_unique_query, paths)):
+            return "exclude the checked path from caching, or check a path that is not cached"
+        unique = f'set path = "{with_unique_query(paths[0])}" to send a new query each time'
+        if any(map(is_options_check, monitors)):
+            return f"the cache answers OPTIONS too, so {unique}"
+        return f'set options-path = "/", since most caches forward OPTIONS, or else {unique}'
+    if is_auto_detected and set(paths) <= {"/"}:
         return 'unless the site is static, set path to a page of the application, such as "/health"'
     return "unless the site is static, check a path that the application answers"
 
@@ -72,12 +75,14 @@ def summarize_origins(checks: Iterable[PassingCheck]) -> Iterator[tuple[OriginNo
 
     Each message names the checks and says how to make them reach the application.
     """
-    groups: dict[tuple[OriginNote, int, bool], dict[str, None]] = {}
+    groups: dict[tuple[OriginNote, int, bool], dict[Monitor, None]] = {}
     for one in checks:
         if one.note is not None:
             key = one.note, one.status, is_page_check(one.monitor)
-            groups.setdefault(key, {})[checked_url(one.monitor)] = None
-    for (note, status, is_auto_detected), (first, *rest) in groups.items():
+            groups.setdefault(key, {})[one.monitor] = None
+    for (note, status, _), monitors in groups.items():
+        first, *rest = dict.fromkeys(map(checked_url, monitors))
         urls = f"{first} (and {len(rest)} more)" if rest else first
-        advice = origin_advice(note, is_auto_detected=is_auto_detected)
-        yield note, f"{describe_origin(note, urls, status)}; {advice}"
+        related = [one for key, some in groups.items() if key[0] == note for one in some]
+        related = [one for one in related if one in monitors or is_options_check(one)]
+        yield note, f"{describe_origin(note, urls, status)}; {origin_advice(note, related)}"

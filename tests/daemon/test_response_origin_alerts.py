@@ -15,7 +15,7 @@ MONITORS = MonitorList((Monitor("http", "192.0.2.1", 80, "/", host_header="examp
 
 class Warnings(dict[str, str]):
     def put(self, severity: str, kind: str, subject: str, sentence: str, next_step: str) -> None:
-        assert severity == "warning"
+        assert severity == ("warning" if kind.startswith("response-") else "info")
         self[kind] = sentence
 
     def clear(self, kind: str) -> None:
@@ -31,12 +31,12 @@ def report(agent: str, note: OriginNote | None, vote: int = UP) -> Report:
     [
         ("stale", ["response-stale"]),
         ("became-file", ["response-static"]),
-        ("file", []),
-        ("cache", []),
-        ("proxy", []),
+        ("file", ["check-static"]),
+        ("cache", ["check-cached"]),
+        ("proxy", ["check-proxy"]),
     ],
 )
-def test_only_signs_of_a_failed_application_raise_a_warning(
+def test_signs_of_a_failed_application_are_warnings_and_other_signs_are_info(
     note: OriginNote, kinds: list[str]
 ) -> None:
     warnings = Warnings()

@@ -28,6 +28,7 @@ from dnslb.model.monitor import DEFAULT_PATH, Monitor, to_address
 from dnslb.model.names import to_name
 from dnslb.model.reason import Reason
 from dnslb.model.response_origin import OriginSign
+from dnslb.model.unique_query import request_target
 from dnslb.net.clock import OLDEST_WALL, wall_s
 from dnslb.net.tls import (
     ReloadingContext,
@@ -98,7 +99,7 @@ class RequestTarget(NamedTuple):
 
 def first_target(monitor: Monitor) -> RequestTarget:
     """Return the target of a check's first request, as configured in the monitor."""
-    secure, target = monitor.protocol == "https", monitor.path or DEFAULT_PATH
+    secure, target = monitor.protocol == "https", request_target(monitor.path or DEFAULT_PATH)
     authority = monitor.host_header or _authority(monitor.protocol, monitor.host, monitor.port)
     return RequestTarget(secure, server_name(monitor), monitor.port, authority, target)
 

@@ -1,0 +1,28 @@
+"""The query parameter that makes each request of an HTTP check miss every cache.
+
+The parameter is part of the check's path, so it needs no field in any wire format. An agent before
+0.4.0 sends the parameter without a value. That is still a valid URL, so the agent gets a cached
+page at worst, and never votes a healthy server down.
+"""
+
+from __future__ import annotations
+
+import secrets
+
+PARAMETER = "dnslb-unique"
+_ENDINGS = (f"?{PARAMETER}", f"&{PARAMETER}")
+
+
+def has_unique_query(path: str) -> bool:
+    """Return whether ``path`` ends with the parameter that gets a new value in each request."""
+    return path.endswith(_ENDINGS)
+
+
+def with_unique_query(path: str) -> str:
+    """Return ``path`` with the parameter that gets a new value in each request."""
+    return path if has_unique_query(path) else f"{path}{'&' if '?' in path else '?'}{PARAMETER}"
+
+
+def request_target(path: str) -> str:
+    """Return the target of one request for ``path``, with a random value for the parameter."""
+    return f"{path}={secrets.token_hex(8)}" if path.endswith(_ENDINGS) else path

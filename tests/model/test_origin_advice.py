@@ -1,0 +1,39 @@
+"""The advice for checks that miss the application, and the unique query that it recommends."""
+
+from __future__ import annotations
+
+import pytest
+
+from dnslb.model.auto_checks import AutoCheck, endpoints_of, template_endpoint
+from dnslb.model.origin_advice import PassingCheck, summarize_origins
+from dnslb.model.response_origin import OriginNote
+from dnslb.model.unique_query import request_target
+
+
+@pytest.mark.parametrize(
+    ("note", "path", "options_path", "advised", "not_advised"),
+    [
+        ("cache", "/", "", 'set options-path = "/"', "exclude"),
+        ("cache", "/up", "/", 'set path = "/up?dnslb-unique"', "options-path"),
+        ("cache", "/?dnslb-unique", "", "exclude the checked path", "set "),
+        ("file", "/", "", "set path", "options-path"),
+        ("file", "/health", "", "check a path that the application answers", "set path"),
+    ],
+)
+def test_advice_never_names_a_setting_that_is_already_there(
+    note: OriginNote, path: str, options_path: str, advised: str, not_advised: str
+) -> None:
+    server = template_endpoint("www.example.org", "192.0.2.1", path)
+    checks = [
+        PassingCheck(one.address, one.monitor, note)
+        for one in endpoints_of(server, AutoCheck("http", 80), options_path)
+        if one.monitor.protocol == "http"
+    ]
+    ((_, text),) = summarize_origins(checks)
+    assert advised in text
+    assert not_advised not in text
+
+
+def test_only_a_path_with_the_unique_parameter_changes_between_requests() -> None:
+    assert request_target("/?a&dnslb-unique") != request_target("/?a&dnslb-unique")
+    assert request_target("/dnslb-unique") == "/dnslb-unique"
