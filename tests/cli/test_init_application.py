@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import replace
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
 from typing import NamedTuple
 
 import pytest
@@ -24,6 +25,7 @@ from dnslb.cli.init.application_report import describe_application_check
 from dnslb.cli.init.web_probe import WebProber
 from dnslb.model.auto_checks import AutoCheck, endpoints_of, template_endpoint
 from dnslb.model.http_options import Method
+from dnslb.model.monitor import HTTP_PORTS
 from dnslb.net.http.client import ClientResponse
 from dnslb.sources.prober.checks import http
 from tests.doubles.nginx import free_ports, nginx
@@ -47,7 +49,21 @@ LAYOUTS = {
     "static": ("", ""),
     "static-with-error-page": ("error_page 404 405 /index.html;", ""),
     "fixed-response": ("return 200 hello;", ""),
-    "cors": (f"if ($request_method = OPTIONS) {{ return 204; }} location / {{ {CACHE} }}", ""),
+    "fixed-404": ("location = /index.html {} location = / {} location / { return 404 no; }", ""),
+    "prefix-in-page": (f"index blog.html; location /comments {{ {PROXY} }}", ""),
+    "prefix-in-script": (f"index app.html; location /shop/v3/ {{ {PROXY} }}", "/shop/v3/health"),
+    "well-known": (
+        f"location = /.well-known/caldav {{ return 301 /dav/; }} location /dav/ {{ {PROXY} }}",
+        "",
+    ),
+    "cors-with-query-cache": (
+        (
+            "if ($request_method = OPTIONS) { return 204; }"
+            f"location / {{ {CACHE.replace('$uri', '$request_uri')}"
+            " add_header X-Cache $upstream_cache_status; }"
+        ),
+        "",
+    ),
     "login": ("auth_basic x; auth_basic_user_file /dev/null;", ""),
 }
 
@@ -62,6 +78,7 @@ class Application(BaseHTTPRequestHandler):
         if host in self.stopped:
             return
         status = 404
+        self.path = self.path.partition("?")[0]
         if self.path in ("/", LAYOUTS[host][1]):
             status = 200 if self.command == "GET" else 405
         # The front page is larger than what the search reads.
@@ -84,12 +101,15 @@ def way(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AutoCheck]:
     directory = tmp_path_factory.mktemp("nginx")
     (directory / "html").mkdir()
     (directory / "html/index.html").write_text("<title>Shop</title>")
+    (directory / "html/blog.html").write_text('<script src="/comments/js/embed.js"></script>')
+    (directory / "html/app.html").write_text('<script src="app.3f2a.js"></script>')
+    (directory / "html/app.3f2a.js").write_text(" " * 100_000 + "fetch(`/shop/v3/items/${id}`)")
     (port,) = free_ports(1)
     with ThreadingHTTPServer((A, 0), Application) as application:
         threading.Thread(target=application.serve_forever, args=(0.01,)).start()
         config = (
             f"upstream app {{ server {A}:{application.server_port} max_fails=0; }}"
-            "proxy_cache_path cache keys_zone=pages:1m; root html;"
+            "proxy_cache_path cache keys_zone=pages:1m; root html; absolute_redirect off;"
         ) + "".join(
             f"server {{ listen {A}:{port}; listen {B}:{port}; server_name {name}; {locations} }}"
             for name, (locations, _) in LAYOUTS.items()
@@ -132,6 +152,10 @@ def is_healthy(way: AutoCheck, layout: str, keys: Keys) -> bool:
         ("single-page", Keys("/api/health")),
         ("single-page-without-health", Keys("", "/api/dnslb-check")),
         ("fixed-health", Keys("", "/")),
+        ("prefix-in-page", Keys("", "/comments/")),
+        ("prefix-in-script", Keys("/shop/v3/health", "/shop/v3/health")),
+        ("well-known", Keys("", "/dav/")),
+        ("cors-with-query-cache", Keys("/?dnslb-unique")),
     ],
 )
 def test_chosen_check_passes_until_the_application_stops(
@@ -145,7 +169,7 @@ def test_chosen_check_passes_until_the_application_stops(
 
 
 @pytest.mark.parametrize(
-    "layout", ["static", "static-with-error-page", "fixed-response", "cors", "login"]
+    "layout", ["static", "static-with-error-page", "fixed-response", "fixed-404", "login"]
 )
 def test_without_such_a_check_init_says_that_only_the_web_server_is_checked(
     way: AutoCheck, layout: str
@@ -153,7 +177,8 @@ def test_without_such_a_check_init_says_that_only_the_web_server_is_checked(
     found = search(way, layout)
     assert keys_of(found) == Keys()
     text = describe_application_check(found)
-    assert text.startswith("Only the web server is checked")
+    is_evident = layout != "fixed-response"
+    assert text.startswith("Only the web server is checked" if is_evident else "dnslb could not")
     assert ("set user and password" in text) == (layout == "login")
 
 
@@ -259,3 +284,55 @@ def test_search_ends_in_time_when_every_response_is_slow() -> None:
         return respond(404)
 
     assert simulate(send, A) == ApplicationCheck(obstacle="unfinished")
+
+
+def test_cache_that_answers_options_is_bypassed_with_a_unique_query() -> None:
+    stored: set[str] = set()
+
+    async def send(server: str, method: Method, path: str) -> ClientResponse:
+        page = application("GET", path.partition("?")[0])
+        ids = "2 1" if server + path in stored else "1"
+        stored.add(server + path)
+        return replace(page, headers={"x-varnish": ids})
+
+    assert simulate(send, A, B).keys == {"path": "/?dnslb-unique"}
+
+
+def test_response_that_may_be_fixed_is_checked_but_reported_as_uncertain() -> None:
+    async def send(server: str, method: Method, path: str) -> ClientResponse:
+        return respond(404, "no" if path.startswith("/api/") else "<hr><center>nginx</center>")
+
+    found = simulate(send, A)
+    assert keys_of(found) == Keys("", "/api/dnslb-check")
+    assert "cannot tell whether the application" in describe_application_check(found)
+
+
+def test_given_path_is_never_followed_by_advice_to_set_it() -> None:
+    async def send(server: str, method: Method, path: str) -> ClientResponse:
+        if (method, path) == ("GET", "/dav/"):
+            return ClientResponse(302, {"location": ".web"}, b"")
+        return respond(204 if method == "OPTIONS" else 200, path * (method == "GET"))
+
+    found = trio.run(find_application_check, send, [A], "/dav/", "example.org")
+    text = describe_application_check(found)
+    assert text.startswith("GET /dav/ returns 302")
+    assert "set path" not in text
+
+
+def test_search_sends_the_proxy_header_if_the_server_expects_it(
+    tmp_path: Path, way: AutoCheck, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    port, closed = free_ports(2)
+    monkeypatch.setitem(HTTP_PORTS, "http", port)
+    monkeypatch.setitem(HTTP_PORTS, "https", closed)
+    forward = f"proxy_pass http://{A}:{way.port}; proxy_set_header Host proxy;"
+    config = f"server {{ listen {A}:{port} proxy_protocol; location / {{ {forward} }} }}"
+
+    async def probe() -> dict[str, object]:
+        prober = WebProber({A: ["example.org"]})
+        await prober.load_ca_certificates()
+        return (await prober.probe("example.org", [A])).keys
+
+    with nginx(tmp_path, config):
+        keys = trio.run(probe)
+    assert keys == {"path": "/healthz", "options-path": "/healthz", "proxy-protocol": True}

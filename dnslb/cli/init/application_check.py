@@ -2,13 +2,13 @@
 
 ``GET /`` is often answered by a file, a cache or the proxy, and then succeeds while the application
 is down. The search looks for a well-known health path, and for a path at which the application
-responds to OPTIONS, which no cache stores. It keeps a request only after trying it on every server.
-The caller does the I/O.
+responds to OPTIONS, which most caches forward. It looks at the top level first, and then under each
+prefix where an application may run. The last resort is a GET request that no cache can answer.
+A request is kept only after trying it on every server. The caller does the I/O.
 """
 
 from __future__ import annotations
 
-import re
 import secrets
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
@@ -17,8 +17,28 @@ from typing import Literal, NamedTuple
 
 import trio
 
+from dnslb.cli.init.response_signs import (
+    forbids_caching,
+    has_application_headers,
+    is_cache_hit,
+    is_cacheable,
+    is_catch_all,
+    is_from_application,
+    is_same,
+    is_web_server,
+)
+from dnslb.cli.init.web_references import (
+    is_read_only,
+    is_safe_prefix,
+    prefixes_of,
+    ranked_prefixes,
+    referenced_paths,
+    same_origin_path,
+    source_files,
+)
 from dnslb.model.http_options import Method
-from dnslb.model.response_origin import origin_of, passed_through_cache
+from dnslb.model.response_origin import passed_through_cache
+from dnslb.model.unique_query import has_unique_query, request_target, with_unique_query
 from dnslb.net.http.client import ClientResponse
 
 HEALTH_PATHS = (
@@ -35,8 +55,32 @@ HEALTH_PATHS = (
     "/_matrix/client/versions",
     "/minio/health/live",
 )
-OPTIONS_PATHS = ("/", "/dnslb-check", "/api/dnslb-check")
-REQUESTS_MAX = 40
+PREFIXED_HEALTH_PATHS = ("health", "healthz", "api/health", "actuator/health", "-/ready", "ping")
+UNKNOWN_PAGE = "dnslb-check"
+OPTIONS_PATHS = ("/", f"/{UNKNOWN_PAGE}", f"/api/{UNKNOWN_PAGE}")
+CONVENTIONAL_PREFIXES = (
+    "/api/",
+    "/api/v1/",
+    "/v1/",
+    "/v2/",
+    "/graphql",
+    "/rest/",
+    "/app/",
+    "/backend/",
+    "/auth/",
+    "/admin/",
+    "/index.php",
+    "/api.php",
+    "/.well-known/openid-configuration",
+    "/.well-known/caldav",
+    "/.well-known/carddav",
+    "/.well-known/nodeinfo",
+)
+PREFIXES_MAX = 16
+"""The maximum number of prefixes taken from local configurations, and from the site's pages."""
+SOURCE_FILES_MAX = 5
+REDIRECTS_MAX = 3
+REQUESTS_MAX = 120
 """The maximum number of requests per name and server, including retries."""
 SEARCHED_SERVERS_MAX = 3
 TIMEOUTS_MAX = 2
@@ -44,19 +88,14 @@ TIMEOUTS_MAX = 2
 SEARCH_S_MAX = 60.0
 RATE_LIMIT_PAUSE_S = 1.1
 PAUSES_MAX = 8
+_LAST_RESORT_REQUESTS = 25
 _GATEWAY_ERRORS = frozenset({502, 503, 504})
-# HTTP statuses that do not prove that the application responded: proxies also generate them, often
-# with a page that does not identify the proxy.
-_INCONCLUSIVE = frozenset({204, 301, 308, 400, 403, 421, 429})
-_ORIGIN_HEADERS = ("etag", "last-modified", "server", "content-length", "content-type", "via")
-_NGINX_ETAG = re.compile(r'(W/)?"[0-9a-f]{8}-[0-9a-f]+"')
-_MAX_AGE = re.compile(r"max-?age=0*[1-9]", re.IGNORECASE)
 
 Failure = Literal["timeout", "error"]
 Send = Callable[[str, Method, str], Awaitable[ClientResponse | Failure]]
 """Sends one request, given the address, the method and the path. It follows no redirect."""
 Obstacle = Literal[
-    "login", "rate-limit", "servers-differ", "unfinished", "not-application", "constant"
+    "login", "rate-limit", "servers-differ", "unfinished", "not-application", "constant", "cache"
 ]
 
 
@@ -66,6 +105,8 @@ class Evidence(NamedTuple):
     method: Method
     path: str
     response: ClientResponse
+    may_be_fixed: bool = False
+    """Whether nothing distinguishes the response from a fixed response of the web server."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,6 +133,27 @@ class ApplicationCheck:
     """The servers whose web server responds while their application does not."""
     limits_rate: bool = False
     """Whether a server returns 503 if requests follow each other too closely."""
+    given_path: str = ""
+    """The path that the operator chose, if any."""
+    is_static: bool = False
+    """Whether the front page, or the given path, evidently comes from the web server itself."""
+
+    @property
+    def keys(self) -> dict[str, object]:
+        """The TOML keys that make the load balancer send the chosen requests."""
+        keys: dict[str, object] = {}
+        if self.health and self.health.path != "/":
+            keys["path"] = self.health.path
+            if self.health.response.status == 404:
+                keys["expect"] = [200, 299, 401, 401, 404, 404, 429, 429]
+        if self.options:
+            keys["options-path"] = self.options.path
+        if self.limits_rate:
+            # A server that limits its request rate would respond to extra requests with 503, so
+            # turn them off. By default, dnslb sends a second check at once to confirm a recovery,
+            # and to test whether the server can spare an idle connection.
+            keys |= {"rise": 1, "hold": False}
+        return keys
 
 
 class _BudgetSpent(Exception):
@@ -99,14 +161,15 @@ class _BudgetSpent(Exception):
 
 
 async def find_application_check(
-    send: Send, servers: Sequence[str], path: str = ""
+    send: Send, servers: Sequence[str], path: str = "", host: str = "", proxied: Sequence[str] = ()
 ) -> ApplicationCheck:
     """Search ``servers`` for requests that reach the application rather than only its web server.
 
-    All of ``servers`` must already pass the auto-detected check. ``path`` is the health path that
-    the operator has chosen, if any.
+    All of ``servers`` must already pass the auto-detected check of the site ``host``. ``path`` is
+    the health path that the operator has chosen, if any. ``proxied`` are the paths that a web
+    server on this machine forwards to an application.
     """
-    search = _Search(send, servers, path)
+    search = _Search(send, servers, path, host, proxied)
     with trio.move_on_after(SEARCH_S_MAX):
         for server in servers[:SEARCHED_SERVERS_MAX]:
             found = await search.search_on(server)
@@ -114,95 +177,277 @@ async def find_application_check(
             # be down. Otherwise the next server would respond in the same way.
             if found.health or found.options or server not in search.failing:
                 break
-        return replace(found, limits_rate=search.limits_rate)
-    return ApplicationCheck(obstacle="unfinished", limits_rate=search.limits_rate)
+        return found
+    return search.result(None, search.doubtful, "unfinished")
 
 
 class _Search:
     """The state of the search for one name. Each request is sent once, and then remembered."""
 
-    def __init__(self, send: Send, servers: Sequence[str], given_path: str) -> None:
+    def __init__(
+        self, send: Send, servers: Sequence[str], given_path: str, host: str, proxied: Sequence[str]
+    ) -> None:
         self._send = send
         self._servers = servers
         self._given_path = given_path
+        self._host = host
+        self._proxied = list(filter(is_safe_prefix, proxied))[:PREFIXES_MAX]
         self._control_path = f"/dnslb-{secrets.token_hex(6)}"
         self._responses: dict[tuple[str, Method, str], ClientResponse | Failure] = {}
         self._requests: Counter[str] = Counter()
         self._timeouts: Counter[str] = Counter()
         self._pauses: Counter[str] = Counter()
         self._obstacle: Obstacle | None = None
+        self._is_static = False
+        # The prefixes at which an application responded to GET, but not to OPTIONS.
+        self._reached: dict[str, None] = {}
         # Whether a server has returned 503 only because requests came too fast.
         self.limits_rate = False
         self._down: set[str] = set()
         # The servers that have returned a gateway error or timed out.
         self.failing: set[str] = set()
+        # The best OPTIONS request so far whose response may be a fixed one of the web server.
+        self.doubtful: Evidence | None = None
 
     async def search_on(self, server: str) -> ApplicationCheck:
         """Search ``server`` for requests that reach the application, and verify them on the other
         servers.
         """
         front = await self._probe(server, "GET", "/")
-        if front and front.status == 401 and _is_web_server(front) and not self._given_path:
-            return ApplicationCheck(obstacle="login")
-        health = await self._find_health_path(server, front)
-        is_bare = front is not None and _is_web_server(front)
-        if health is not None and is_bare and not _is_cacheable(health.response):
-            return ApplicationCheck(health, down=tuple(sorted(self._down)))
-        options = await self._find_options_path(server, health)
-        if self.limits_rate and options is not None:
+        is_bare = front is not None and is_web_server(front)
+        needs_login = front is not None and front.status == 401 and is_bare
+        self._is_static = is_bare
+        if needs_login and not self._given_path and not self._proxied:
+            return self.result(None, None, "login")
+        pages = await self._follow(server, self._given_path or "/")
+        self._is_static = bool(pages) and all(is_web_server(page) for _, page in pages)
+        if self._given_path:
+            health = await self._judge_given_path(server, pages)
+        else:
+            health = await self._find_health_path(server, HEALTH_PATHS)
+        if health is not None and is_bare and not is_cacheable(health.response):
+            return self.result(health, None)
+        paths = (health.path, *OPTIONS_PATHS) if health else OPTIONS_PATHS
+        options = await self._find_options_path(server, paths, health)
+        if health is None and options is None and not self._given_path:
+            health, options = await self._search_prefixes(server, pages)
+        if options is not None and self.limits_rate:
             # Drop the OPTIONS check on a rate-limited server: the daemon may send both checks at
             # once, and would count the resulting 503 as a failure.
             options, self._obstacle = None, "rate-limit"
-        if health is None and options is None:
-            return ApplicationCheck(obstacle=self._obstacle)
+        if options is None and health is not None and is_cacheable(health.response):
+            health = await self._find_uncached_get(server, health.path) or health
+        if options is None and health is None and not self._given_path:
+            health = await self._find_last_resort(server)
+        is_reached = health is not None and not _may_be_cached(health)
+        options = options or (None if is_reached or self.limits_rate else self.doubtful)
+        found = self.result(health, options, "login" if needs_login else None)
+        return replace(found, may_be_cached=health is not None and not (options or is_reached))
+
+    def result(
+        self, health: Evidence | None, options: Evidence | None, obstacle: Obstacle | None = None
+    ) -> ApplicationCheck:
+        """Return the chosen requests together with what the search has learned about the site."""
+        options = None if self.limits_rate else options
         return ApplicationCheck(
             health,
             options,
-            may_be_cached=options is None,
-            obstacle=self._obstacle if options is None or self._given_path else None,
+            obstacle=obstacle or (self._obstacle if options is None or self._given_path else None),
             down=tuple(sorted(self._down)),
+            limits_rate=self.limits_rate,
+            given_path=self._given_path,
+            is_static=self._is_static,
         )
 
-    async def _find_health_path(self, server: str, front: ClientResponse | None) -> Evidence | None:
-        control = await self._probe(server, "GET", self._control_path)
-        for path in (self._given_path,) if self._given_path else HEALTH_PATHS:
+    async def _follow(self, server: str, path: str) -> list[tuple[str, ClientResponse]]:
+        """Request ``path``, follow redirects within the site, and return each path and response."""
+        pages: list[tuple[str, ClientResponse]] = []
+        while len(pages) <= REDIRECTS_MAX and (page := await self._probe(server, "GET", path)):
+            pages.append((path, page))
+            location = page.headers.get("location") if 300 <= page.status < 400 else None
+            target = location and same_origin_path(location, self._host, path)
+            if not target or not is_read_only(target):
+                break
+            path = target
+        return pages
+
+    async def _judge_given_path(
+        self, server: str, pages: Sequence[tuple[str, ClientResponse]]
+    ) -> Evidence | None:
+        """Return the first response to the operator's path, or to a redirect from that path, that
+        does not come from the web server.
+        """
+        for path, page in pages:
+            if not is_web_server(page):
+                if await self._is_constant(server, path, page) and not is_cache_hit(page):
+                    self._obstacle = "constant"
+                    return None
+                return Evidence("GET", self._given_path, page)
+        self._obstacle = "not-application" if pages else self._obstacle
+        return None
+
+    async def _find_health_path(
+        self, server: str, paths: Sequence[str], prefix: str = "/"
+    ) -> Evidence | None:
+        front = await self._probe(server, "GET", prefix)
+        control_path = self._control_path if prefix == "/" else prefix + UNKNOWN_PAGE
+        control = await self._probe(server, "GET", control_path)
+        for path in paths:
             response = await self._probe(server, "GET", path)
-            if response is None or not 200 <= response.status < 300:
+            if response is None or not 200 <= response.status < 300 or is_web_server(response):
                 continue
-            if not self._given_path and _is_catch_all(response, front, control):
-                continue
-            if _is_web_server(response):
-                self._obstacle = "not-application" if self._given_path else self._obstacle
-                continue
-            # Detect a fixed response by sending OPTIONS: nginx's `return 200` and HAProxy's
-            # `monitor-uri` respond the same to every method. However, so do PHP scripts.
-            options = await self._probe(server, "OPTIONS", path)
-            is_constant = options and (options.status, options.body) == (
-                response.status,
-                response.body,
-            )
-            if is_constant and not path.partition("?")[0].endswith(".php"):
-                self._obstacle = "constant" if self._given_path else self._obstacle
+            if is_catch_all(response, front, control):
                 continue
             evidence = Evidence("GET", path, response)
-            if self._given_path or await self._works_everywhere(evidence):
+            is_constant = await self._is_constant(server, path, response)
+            if not is_constant and await self._works_everywhere(evidence):
                 return evidence
         return None
 
-    async def _find_options_path(self, server: str, health: Evidence | None) -> Evidence | None:
-        for path in (health.path, *OPTIONS_PATHS) if health else OPTIONS_PATHS:
+    async def _is_constant(self, server: str, path: str, page: ClientResponse) -> bool:
+        """Return whether a page may be a fixed response, as from nginx's ``return 200`` or
+        HAProxy's ``monitor-uri``, which respond the same to every method.
+        """
+        # PHP scripts ignore the method too.
+        if path.partition("?")[0].endswith(".php") or has_application_headers(page):
+            return False
+        return is_same(page, await self._probe(server, "OPTIONS", path))
+
+    async def _find_options_path(
+        self, server: str, paths: Sequence[str], health: Evidence | None
+    ) -> Evidence | None:
+        for path in paths:
             # Send GET first, to skip static files: Apache's response to GET identifies it as the
-            # web server, but its response to OPTIONS does not.
+            # web server, but its response to OPTIONS does not. GET also fills the cache, so that a
+            # cache that ignores the method reveals itself.
             page = await self._probe(server, "GET", path)
-            if page is None or _is_web_server(page):
+            if page is None or is_web_server(page):
                 continue
             response = await self._probe(server, "OPTIONS", path)
-            if response is None or not _is_from_application(response):
+            if response is None or not is_from_application(response):
                 continue
-            is_health = health is not None and path == health.path
-            if response.status == 200 and response.body == page.body and not is_health:
+            if await self._is_stored(server, "OPTIONS", path, response):
                 continue
             evidence = Evidence("OPTIONS", path, response)
+            is_health = health is not None and path == health.path
+            if not is_health and await self._is_constant(server, path, page):
+                if self.doubtful is None and not await self._is_fixed(server, path, page):
+                    evidence = evidence._replace(may_be_fixed=True)
+                    self.doubtful = evidence if await self._works_everywhere(evidence) else None
+            elif await self._works_everywhere(evidence):
+                return evidence
+        return None
+
+    async def _is_fixed(self, server: str, path: str, page: ClientResponse) -> bool:
+        """Return whether a page that ignores the method is too likely to be the web server's."""
+        if page.status == 200:
+            return True
+        # nginx derives the Content-Type of a fixed response from the extension in the URL.
+        other = await self._probe(server, "GET", f"{path}.gif")
+        return other is not None and is_same(page, other) and _is_gif(other)
+
+    async def _is_stored(
+        self, server: str, method: Method, path: str, response: ClientResponse
+    ) -> bool:
+        """Return whether a cache answers a request, repeating the request if it was a miss."""
+        if passed_through_cache(response.headers) and not is_cache_hit(response):
+            # Age counts whole seconds, so an immediate hit would look like a miss.
+            await trio.sleep(0 if "x-varnish" in response.headers else RATE_LIMIT_PAUSE_S)
+            del self._responses[server, method, path]
+            if (again := await self._probe(server, method, path)) is None:
+                return True
+            response = again
+        self._obstacle = "cache" if is_cache_hit(response) else self._obstacle
+        return is_cache_hit(response)
+
+    async def _search_prefixes(
+        self, server: str, pages: Sequence[tuple[str, ClientResponse]]
+    ) -> tuple[Evidence | None, Evidence | None]:
+        """Return the GET and OPTIONS requests for the first prefix with an application."""
+        if self._obstacle == "cache" and not self._is_static:
+            return None, None  # The application is at the top level, and only the cache hides it.
+        referenced = await self._referenced_prefixes(server, pages) if self._is_static else []
+        landing = [prefix for path, _ in pages for prefix in prefixes_of(path)][:1]
+        prefixes = [*landing, *self._proxied, *referenced, *CONVENTIONAL_PREFIXES]
+        control = await self._probe(server, "GET", self._control_path)
+        if is_top_level := control is not None and not is_web_server(control):
+            self._reached["/"] = None
+        for prefix in dict.fromkeys(prefixes):
+            if self._requests[server] > REQUESTS_MAX - _LAST_RESORT_REQUESTS:
+                break
+            # A web server redirects /api to /api/, and a well-known URI to the application.
+            followed = await self._follow(server, prefix)
+            reached = [(path, page) for path, page in followed if not is_web_server(page)]
+            # Skip what the application at the top level returns for any unknown path.
+            if not reached or (is_top_level and control and reached[0][1].status == control.status):
+                continue
+            path = reached[0][0]
+            root = path if path == prefix else next(prefixes_of(path), prefix)
+            directory = f"{root.rstrip('/')}/"
+            health, paths = None, [root]
+            if not _is_page(root):
+                below = [directory + one for one in PREFIXED_HEALTH_PATHS]
+                health = await self._find_health_path(server, below, directory)
+                paths = [*([health.path] if health else []), root, directory + UNKNOWN_PAGE]
+            options = await self._find_options_path(server, paths, health)
+            if health or options:
+                return health, options
+            self._reached[root] = None
+            if self.doubtful is not None and self.doubtful.path.startswith(root):
+                break
+        return None, None
+
+    async def _referenced_prefixes(
+        self, server: str, pages: Sequence[tuple[str, ClientResponse]]
+    ) -> list[str]:
+        """Return the prefixes that the front page, its scripts and robots.txt refer to."""
+        base, page = pages[-1]
+        paths = referenced_paths(page.body, self._host, base)
+        for file in (*source_files(paths)[:SOURCE_FILES_MAX], "/robots.txt"):
+            source = await self._probe(server, "GET", file)
+            if source is not None and source.status == 200 and not is_same(source, page):
+                paths += referenced_paths(source.body, self._host, base)
+        return ranked_prefixes(paths)[:PREFIXES_MAX]
+
+    async def _find_last_resort(self, server: str) -> Evidence | None:
+        """Return a GET request that reaches the application although no OPTIONS request does."""
+        paths = ["/"]
+        # Under a prefix, request a page that never exists, since any real page may be removed.
+        paths += (
+            root if _is_page(root) else f"{root.rstrip('/')}/{UNKNOWN_PAGE}"
+            for root in self._reached
+        )
+        for path in paths:
+            if path != "/" and self.doubtful is not None:
+                break
+            if found := await self._find_uncached_get(server, path):
+                return found
+        return None
+
+    async def _find_uncached_get(self, server: str, path: str) -> Evidence | None:
+        """Return a GET request for ``path`` that the application answers and no cache does, with a
+        unique query if the page may be stored.
+        """
+        page = await self._probe(server, "GET", path)
+        if page is None or is_web_server(page):
+            return None
+        is_dynamic = is_cacheable(page) or forbids_caching(page)
+        if not is_dynamic and await self._is_constant(server, path, page):
+            return None
+        if page.status == 404 and await self._is_fixed(server, path, page):
+            return None
+        for target in (path, with_unique_query(path))[not forbids_caching(page) :]:
+            pages = await self._follow(server, target)
+            if not pages or is_web_server(first := pages[0][1]):
+                continue
+            status = pages[-1][1].status
+            is_missing = status == first.status == 404 and UNKNOWN_PAGE in path
+            if not (200 <= status < 300 or status == 401 or is_missing):
+                continue
+            if await self._is_stored(server, "GET", target, first):
+                continue
+            may_be_fixed = is_missing and not has_application_headers(first)
+            evidence = Evidence("GET", target, first, may_be_fixed)
             if await self._works_everywhere(evidence):
                 return evidence
         return None
@@ -245,7 +490,7 @@ class _Search:
         try:
             response = await self._request(server, method, path)
         except _BudgetSpent:
-            self._obstacle = "unfinished"
+            self._obstacle = self._obstacle or "unfinished"
             return None
         return response if isinstance(response, ClientResponse) else None
 
@@ -273,7 +518,7 @@ class _Search:
         if self._requests[server] >= REQUESTS_MAX:
             raise _BudgetSpent
         self._requests[server] += 1
-        return await self._send(server, method, path)
+        return await self._send(server, method, request_target(path))
 
 
 def _status(response: ClientResponse | Failure) -> int:
@@ -284,6 +529,20 @@ def _is_outage(response: ClientResponse | Failure) -> bool:
     return response == "timeout" or _status(response) in _GATEWAY_ERRORS
 
 
+def _may_be_cached(health: Evidence) -> bool:
+    is_safe = has_unique_query(health.path) or forbids_caching(health.response)
+    return is_cache_hit(health.response) or not is_safe
+
+
+def _is_page(prefix: str) -> bool:
+    """Return whether a prefix is one script or well-known URI, with no other paths below it."""
+    return "." in prefix and not prefix.endswith("/")
+
+
+def _is_gif(response: ClientResponse) -> bool:
+    return response.headers.get("content-type") == "image/gif"
+
+
 def _matches(response: ClientResponse | Failure, evidence: Evidence) -> bool:
     """Return whether the request in ``evidence``, when sent to another server, got a ``response``
     that also comes from the application.
@@ -291,56 +550,6 @@ def _matches(response: ClientResponse | Failure, evidence: Evidence) -> bool:
     if not isinstance(response, ClientResponse):
         return False
     if evidence.method == "OPTIONS":
-        return _is_from_application(response)
-    return 200 <= response.status < 300 and not _is_web_server(response)
-
-
-def _is_web_server(response: ClientResponse) -> bool:
-    """Return whether a response came from the web server or a proxy rather than from the
-    application, such as a static file or an error page. A cache in between makes no difference.
-    """
-    headers = {name: value for name, value in response.headers.items() if name in _ORIGIN_HEADERS}
-    # A response counts as a static file even if it has an error status, because an error page can
-    # be a file too. nginx sends such a page without Last-Modified, so it is recognized by its ETag.
-    is_error_file = response.status >= 400 and _NGINX_ETAG.fullmatch(headers.get("etag", ""))
-    is_varnish_page = b"<h3>Guru Meditation:</h3>" in response.body
-    return bool(origin_of(200, headers, response.body) or is_error_file or is_varnish_page)
-
-
-def _is_cacheable(response: ClientResponse) -> bool:
-    headers = response.headers
-    return passed_through_cache(headers) or bool(_MAX_AGE.search(headers.get("cache-control", "")))
-
-
-def _is_catch_all(
-    response: ClientResponse, front: ClientResponse | None, control: ClientResponse | None
-) -> bool:
-    """Return whether a response may be a generic page rather than a real health endpoint.
-
-    ``front`` is the server's front page, and ``control`` is its response for a path that does not
-    exist.
-    """
-    pages = [one for one in (front, control) if one is not None and one.status == response.status]
-    if any(one.body == response.body for one in pages):
-        return True
-    # Different bodies do not prove different pages: an application's HTML often contains a token
-    # that changes with each request.
-    is_generated = control is not None and control in pages and not _is_web_server(control)
-    return is_generated and "html" in response.headers.get("content-type", "")
-
-
-def _is_from_application(response: ClientResponse) -> bool:
-    """Return whether a response to OPTIONS shows no sign of coming from the web server."""
-    status, headers = response.status, response.headers
-    return not (
-        _is_web_server(response)
-        or status in _INCONCLUSIVE
-        or (status >= 500 and status != 501)
-        or headers.get("www-authenticate", "").lower().startswith("basic")
-        # A redirect to an absolute URL proves nothing: web servers send those too, for example to a
-        # login service or to another host name.
-        or "//" in headers.get("location", "")
-        # An empty response with CORS headers comes from a proxy. An application sends those headers
-        # only in response to an Origin header, which this request did not have.
-        or (status == 200 and not response.body and "access-control-allow-methods" in headers)
-    )
+        return is_from_application(response)
+    is_expected = 200 <= response.status < 300 or response.status == evidence.response.status
+    return is_expected and not is_web_server(response)

@@ -5,7 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from dnslb.cli.init.application_check import ApplicationCheck, Evidence, Obstacle
+from dnslb.cli.init.response_signs import is_cache_hit
 from dnslb.decide.explanations import join_limited
+from dnslb.model.response_origin import passed_through_cache
+from dnslb.model.unique_query import PARAMETER, has_unique_query
 
 _SET_PATH = "set path to a health endpoint of the application"
 _ADVICE: Mapping[Obstacle | None, str] = {
@@ -17,11 +20,17 @@ _ADVICE: Mapping[Obstacle | None, str] = {
     "servers-differ": f"The servers respond differently to the same request: {_SET_PATH} that "
     "all of them have",
     "unfinished": f"dnslb gave up searching for a URL that reaches the application: {_SET_PATH}",
+    "cache": "A cache answers every request that dnslb tried: exclude a page of the application "
+    "from caching, and check that page with the key path",
     "not-application": "The given path is answered by a static file or by the web server itself: "
-    f"{_SET_PATH}",
+    "change path to a health endpoint of the application",
     "constant": "The given path returns the same response to every HTTP method, so the web server "
     "may be answering it alone. Make sure that it reaches the application",
 }
+_UNCERTAIN = (
+    "dnslb cannot tell whether the application or the web server sends this response. To find out "
+    "whether the check detects a failure, stop the application on one server and run dnslb check"
+)
 _ABOUT_GIVEN_PATH = ("not-application", "constant")
 
 
@@ -39,39 +48,76 @@ def describe_application_check(found: ApplicationCheck) -> str:
 def _describe_requests(found: ApplicationCheck) -> str:
     health, options = found.health, found.options
     if health is None and options is None:
-        return (
-            "Only the web server is checked, because dnslb found no request that "
-            "clearly reaches an application. A server whose application has failed "
-            f"may therefore stay in DNS. {_ADVICE[found.obstacle]}."
-        )
+        return _describe_failed_search(found)
     sentences = []
     if health is not None:
-        sentences.append(
-            f"{_exchange(health)}. This response appears to come from the application, "
-            "so the check should fail when the application stops, hangs or reports an "
-            "error"
-        )
-    if options is not None and health is not None:
-        sentences.append(
-            f"{_exchange(options)}. This request is also checked, because it bypasses caches"
-        )
-    elif options is not None:
-        sentences.append(
-            f"{_exchange(options)}. This response appears to come from the application "
-            "and is not cached, so the check should fail when the application stops "
-            "or hangs"
-        )
-        if found.obstacle not in _ABOUT_GIVEN_PATH:
-            sentences.append(f"To detect other failures, such as a lost database, {_SET_PATH}")
-    if found.may_be_cached:
-        sentences.append(
-            "Make sure that no cache stores this path, since that would hide a failure"
-        )
+        sentences += _describe_get(found, health)
+    if options is not None:
+        sentences.append(_describe_options(options, is_alone=health is None))
+    if not found.given_path and (health is None or health.path.partition("?")[0] == "/"):
+        sentences.append(f"To detect other failures, such as a lost database, {_SET_PATH}")
     if found.obstacle in ("rate-limit", *_ABOUT_GIVEN_PATH):
         sentences.append(_ADVICE[found.obstacle])
     if found.down:
         sentences.append(f"The application is not responding on {join_limited(found.down, 3)}")
     return " ".join(f"{sentence}." for sentence in sentences)
+
+
+def _describe_failed_search(found: ApplicationCheck) -> str:
+    if found.is_static:
+        text = (
+            f"Only the web server is checked: it answers {found.given_path or '/'} itself, and "
+            "dnslb found no request that reaches an application."
+        )
+    else:
+        text = "dnslb could not confirm that the check reaches an application."
+    text += " A server whose application has failed may therefore stay in DNS."
+    if found.given_path and found.obstacle not in ("rate-limit", *_ABOUT_GIVEN_PATH):
+        return f"{text} To find out, stop the application on one server and run dnslb check."
+    return f"{text} {_ADVICE[found.obstacle]}."
+
+
+def _describe_get(found: ApplicationCheck, health: Evidence) -> list[str]:
+    if health.may_be_fixed:
+        return [f"{_exchange(health)}. {_UNCERTAIN}"]
+    sentences = [
+        (
+            f"{_exchange(health)}. This response appears to come from the application, "
+            "so the check should fail when the application stops, hangs or reports an "
+            "error"
+        )
+    ]
+    if has_unique_query(health.path):
+        sentences.append(
+            f"The parameter {PARAMETER} gets a new value in each request, to bypass caches"
+        )
+        if not passed_through_cache(health.response.headers):
+            sentences.append(
+                "Make sure that no cache ignores the query, which would hide a failure"
+            )
+    if found.may_be_cached and is_cache_hit(health.response):
+        return [
+            (
+                f"{_exchange(health)} from a cache, so a server whose application has failed may "
+                "stay in DNS. Exclude this path from caching"
+            )
+        ]
+    if found.may_be_cached:
+        sentences.append(
+            "Make sure that no cache stores this path, since that would hide a failure"
+        )
+    return sentences
+
+
+def _describe_options(options: Evidence, *, is_alone: bool) -> str:
+    if options.may_be_fixed:
+        return f"{_exchange(options)}. {_UNCERTAIN}"
+    if is_alone:
+        return (
+            f"{_exchange(options)}. This response appears to come from the application "
+            "and not from a cache, so the check should fail when the application stops or hangs"
+        )
+    return f"{_exchange(options)}. This request is also checked, because most caches forward it"
 
 
 def _exchange(evidence: Evidence) -> str:

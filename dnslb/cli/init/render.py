@@ -125,14 +125,7 @@ def _check_keys(site: SurveyedName) -> dict[str, object]:
     if site.port:
         return _service_check(site).keys
     keys: dict[str, object] = {"path": site.path} if site.path else {}
-    if found := site.visit and site.visit.application:
-        keys |= {"path": found.health.path} if found.health else {}
-        keys |= {"options-path": found.options.path} if found.options else {}
-        # A server that limits its request rate would respond to extra requests with 503, so turn
-        # them off. By default, dnslb sends a second check at once to confirm a recovery, and to
-        # test whether the server can spare an idle connection.
-        keys |= {"rise": 1, "hold": False} if found.limits_rate else {}
-    return keys
+    return keys | (site.visit.keys if site.visit else {})
 
 
 def _loadbalancer_lines(site: SurveyedName) -> list[str]:

@@ -11,6 +11,7 @@ from functools import partial
 import trio
 
 from dnslb.cli.init.application_check import ApplicationCheck, Failure, find_application_check
+from dnslb.cli.init.proxied_paths import find_proxied_paths
 from dnslb.model.auto_checks import (
     FIRST_PAGE,
     NO_SITE,
@@ -26,7 +27,7 @@ from dnslb.model.auto_checks import (
 )
 from dnslb.model.http_options import HttpOptions, Method
 from dnslb.model.loadbalancer import Endpoint
-from dnslb.model.monitor import Monitor
+from dnslb.model.monitor import Monitor, ProxyVersion
 from dnslb.model.reason import Reason
 from dnslb.net.http.client import (
     ClientResponse,
@@ -36,6 +37,8 @@ from dnslb.net.http.client import (
     ResponseTooLarge,
 )
 from dnslb.sources.prober.checks.http import TrustStore, first_target, send_request, server_name
+from dnslb.sources.prober.checks.http_codec import HUNG_UP
+from dnslb.sources.prober.checks.proxy_detection import expects_proxy_protocol
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
 from dnslb.sources.prober.checks.tcp import check_tcp
 from dnslb.sources.prober.result import CheckFailed
@@ -47,6 +50,8 @@ REQUEST_S_MAX = 5.0
 It is half of the timeout that the resulting check will have.
 """
 BODY_BYTES_MAX = 64 * 1024
+SCRIPT_BYTES_MAX = 4 * 1024 * 1024
+"""How much of a script is searched for the paths of an API."""
 PORT_S_MAX = 3.0
 USUAL_PORTS = (5432, 3306, 6379, 5672, 1883, 8883, 389, 636, 993, 25, 143, 587)
 """Well-known ports of non-web services: databases, message brokers, LDAP and mail."""
@@ -69,6 +74,14 @@ class WebProbeResult:
     """
     application: ApplicationCheck | None = None
     """The requests that reach the application; None if no server returns a page."""
+    proxy_protocol: ProxyVersion = ""
+    """The version of the PROXY protocol that the servers expect, if any."""
+
+    @property
+    def keys(self) -> dict[str, object]:
+        """The TOML keys that the load balancer's check needs."""
+        keys = self.application.keys if self.application else {}
+        return keys | ({"proxy-protocol": True} if self.proxy_protocol else {})
 
     def without(self, servers: Collection[str]) -> WebProbeResult:
         seen = tuple(one for one in self.seen if one.host not in servers)
@@ -95,6 +108,31 @@ class WebProber:
     async def probe(self, name: str, addresses: Sequence[str], path: str = "") -> WebProbeResult:
         """Detect the check of a name. ``path`` is the operator's choice, if any."""
         servers = [template_endpoint(name, address, path or "/") for address in addresses]
+        result = await self._probe_servers(servers, path)
+        # Without the header, nginx and HAProxy close the connection, and Caddy may return 400.
+        rejected = [
+            one for one in result.seen if one.problem == HUNG_UP.reason or one.status == 400
+        ]
+        if result.way is None and rejected and await self._expect_proxy(servers):
+            proxied = [replace(s, monitor=replace(s.monitor, proxy_protocol="v2")) for s in servers]
+            if (retried := await self._probe_servers(proxied, path)).way is not None:
+                return replace(retried, proxy_protocol="v2")
+        return result
+
+    async def _expect_proxy(self, servers: Sequence[Endpoint]) -> bool:
+        """Return whether any server responds to a request that has a PROXY protocol header."""
+        results = []
+
+        async def look(monitor: Monitor) -> None:
+            async with self._limit:
+                results.append(await expects_proxy_protocol(replace(monitor, timeout_s=PORT_S_MAX)))
+
+        async with trio.open_nursery() as nursery:
+            for one in detection_checks(servers):
+                nursery.start_soon(look, one.monitor)
+        return any(results)
+
+    async def _probe_servers(self, servers: Sequence[Endpoint], path: str) -> WebProbeResult:
         asked = detection_checks(servers)
         seen: dict[Endpoint, DetectionResult] = {}
 
@@ -112,16 +150,48 @@ class WebProber:
         healthy = [one.host for one in healthy_results(way.protocol, found) if one.host not in lost]
         if not healthy:
             return WebProbeResult(found, way, lost)
-        host = servers[0].monitor.host_header or name
-        return WebProbeResult(
-            found, way, lost, await self.find_application(host, way, healthy, path)
+        page = servers[0].monitor
+        application = await self.find_application(
+            page.host_header or page.host, way, healthy, path, page.proxy_protocol
         )
+        return WebProbeResult(found, way, lost, application)
 
     async def find_application(
-        self, host: str, way: AutoCheck, addresses: Sequence[str], path: str = ""
+        self,
+        host: str,
+        way: AutoCheck,
+        addresses: Sequence[str],
+        path: str = "",
+        proxy_protocol: ProxyVersion = "",
     ) -> ApplicationCheck:
         """Search the healthy servers of ``host`` for requests that reach the application."""
-        return await find_application_check(partial(self._send, way, host), addresses, path)
+        send = partial(self._send_with_proxy_header if proxy_protocol else self._send, way, host)
+        proxied = await trio.to_thread.run_sync(find_proxied_paths, host)
+        return await find_application_check(send, addresses, path, host, proxied)
+
+    async def _send_with_proxy_header(
+        self, way: AutoCheck, host: str, address: str, method: Method, path: str
+    ) -> ClientResponse | Failure:
+        """Send one request with the prober's own client, which supports the PROXY protocol."""
+        # The prober reads the body only if the status is expected and the check has a body text.
+        monitor = Monitor(
+            way.protocol,
+            address,
+            way.port,
+            path,
+            host_header=host,
+            expect=(200, 599),
+            http=HttpOptions(method, body="x"),
+            proxy_protocol="v2",
+        )
+        async with self._turns[address], self._limit:
+            with trio.move_on_after(REQUEST_S_MAX):
+                try:
+                    answer = await send_request(monitor, first_target(monitor), self._trust, None)
+                except CheckFailed:
+                    return "error"
+                return ClientResponse(answer.status, answer.headers, answer.body)
+        return "timeout"
 
     async def _send(
         self, way: AutoCheck, host: str, address: str, method: Method, path: str
@@ -130,10 +200,11 @@ class WebProber:
         client = HttpClient(self._trust.context() if way.protocol == "https" else None)
         url = f"{way.protocol}://{Monitor('tcp', address, way.port).host_port}{path}"
         headers = {"Host": host, "Accept": "*/*", "Connection": "close"}
+        bytes_max = SCRIPT_BYTES_MAX if path.endswith((".js", ".mjs")) else BODY_BYTES_MAX
         try:
             request = client.build_request(method, url, headers=headers, server_name=host)
             async with self._turns[address], self._limit:
-                return await client.send(request, s_max=REQUEST_S_MAX, bytes_max=BODY_BYTES_MAX)
+                return await client.send(request, s_max=REQUEST_S_MAX, bytes_max=bytes_max)
         except ResponseTooLarge as failure:
             return failure.partial or "error"
         except HttpFailure as failure:

@@ -1,0 +1,120 @@
+"""Derives the paths under which an application may run from what a website refers to. No I/O.
+
+A referenced URL is never requested as it stands, because it may change state or disappear with the
+next deployment. Only its leading path segments are used, and only if they are plain words.
+"""
+
+from __future__ import annotations
+
+import html
+import re
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from urllib.parse import urljoin, urlsplit
+
+REFERENCES_MAX = 2000
+_DEPTH_MAX = 3
+_ATTRIBUTE = re.compile(
+    r"""\s(?:href|src|action|data-[\w-]{1,40})\s{0,9}=\s{0,9}["']?([^\s"'<>]{1,200})""",
+    re.IGNORECASE,
+)
+_REFRESH = re.compile(r"""\d;\s{0,9}url=['"]?([^\s"'<>]{1,200})""", re.IGNORECASE)
+# A string literal that starts like a URL, perhaps after a variable such as `${base}`.
+_LITERAL = re.compile(
+    r"""["'`](?:\$\{[^}]{0,60}\})?"""
+    r"""((?:https?://[\w.:-]{1,260})?/[\w.~/-]{1,200}|(?:\./)?api/[\w./-]{0,200})["'`?$]"""
+)
+_ROBOTS_RULE = re.compile(r"^(?:dis)?allow:[ \t]*(/[\w./-]{1,200})", re.IGNORECASE | re.MULTILINE)
+_SOURCE_FILE = re.compile(r".*(\.m?js|\.webmanifest|(manifest|config|env|settings)\.json)")
+_PLAIN_SEGMENT = re.compile(r"(?=.{1,24}\Z)(-|[_.]?[A-Za-z][A-Za-z_-]*[0-9]{0,2})")
+# Requesting a script runs it, whatever the method, so only scripts with these names are requested.
+_READ_ONLY_SCRIPT = re.compile(r"(index|api|search|status|health|ping|version)\.(php|cgi)")
+_ACTION = re.compile(
+    r"(log|sign)[_-]?(out|off)|delet|remov|destroy|purge|flush|clear|reset|revoke|subscribe|cancel"
+    r"|restart|reboot|reload|shutdown|install|upgrade|update|migrat|cron|trigger|hook|token|confirm"
+    r"|activat|approve|toggle|enable|disable|create|submit|deploy"
+    r"|(?<![a-z])(stop|start|quit|kill|run|send|add|new|set|vote|like|sync|drop|exec)(?![a-z])",
+    re.IGNORECASE,
+)
+_API_SEGMENT = re.compile(
+    r"/_?(api|v[0-9]+|rest|graphql|rpc|backend|server|apps?|auth)\b",
+    re.IGNORECASE,
+)
+_ASSET_DIRECTORY = re.compile(
+    r"/_?(assets|static|css|js|img|images|fonts|icons|media|dist)/",
+    re.IGNORECASE,
+)
+
+
+def same_origin_path(reference: str, host: str, base: str = "/") -> str | None:
+    """Return the path of a reference on the page ``base``; None if it leads away from ``host``."""
+    try:
+        url = urlsplit(urljoin(f"http://{host}{base}", reference))
+        is_here = url.hostname == host.lower() and url.port in (None, 80, 443)
+    except ValueError:
+        return None
+    path = url.path or "/"
+    is_valid = url.scheme in ("http", "https") and re.fullmatch(r"/[\x21-\x7e]{0,200}", path)
+    return path if is_here and is_valid else None
+
+
+def referenced_paths(body: bytes, host: str, base: str) -> list[str]:
+    """Return the paths on ``host`` that a page, script, manifest or robots.txt refers to."""
+    text = body.decode(errors="replace").replace("\\/", "/")
+    references = [*_REFRESH.findall(text), *_LITERAL.findall(text), *_ROBOTS_RULE.findall(text)]
+    if text.lstrip("\ufeff \t\r\n").startswith("<"):
+        references = [*map(html.unescape, _ATTRIBUTE.findall(text)), *references]
+    unique = list(dict.fromkeys(references))[:REFERENCES_MAX]
+    return list(filter(None, (same_origin_path(one, host, base) for one in unique)))
+
+
+def source_files(paths: Iterable[str]) -> list[str]:
+    """Return the scripts and manifests among ``paths``, with third-party libraries last."""
+    files = [one for one in dict.fromkeys(paths) if _SOURCE_FILE.fullmatch(one)]
+    return sorted(
+        filter(is_read_only, files),
+        key=lambda one: bool(re.search("vendor|polyfill|runtime|jquery|bootstrap", one)),
+    )
+
+
+def is_read_only(path: str) -> bool:
+    """Return whether ``path`` has no word that suggests an action, such as logout or delete."""
+    return _ACTION.search(path) is None
+
+
+def is_safe_prefix(path: str) -> bool:
+    """Return whether a path from a web server's configuration may be requested as it stands."""
+    name = path.rpartition("/")[2]
+    return is_read_only(path) and ("." not in name or bool(_READ_ONLY_SCRIPT.fullmatch(name)))
+
+
+def prefixes_of(path: str) -> Iterator[str]:
+    """Yield the stable, read-only prefixes of ``path``, the shortest first."""
+    segments = path.split("/")[1:]
+    prefix = "/"
+    for depth, segment in enumerate(segments[:_DEPTH_MAX], 1):
+        if _READ_ONLY_SCRIPT.fullmatch(segment):
+            yield prefix + segment
+            return
+        if not _PLAIN_SEGMENT.fullmatch(segment) or not is_read_only(segment):
+            return
+        is_last = depth == len(segments)
+        # The end of a longer path names one resource or operation, unless it is an API's root.
+        if is_last and depth > 1 and not _API_SEGMENT.fullmatch(f"/{segment}"):
+            return
+        prefix += segment if is_last else f"{segment}/"
+        yield prefix
+
+
+def ranked_prefixes(paths: Iterable[str]) -> list[str]:
+    """Return the prefixes of ``paths``, those most likely to belong to an application first."""
+    counts = Counter(prefix for path in paths for prefix in prefixes_of(path))
+    return sorted(
+        counts,
+        key=lambda one: (
+            not _API_SEGMENT.search(one),
+            bool(_ASSET_DIRECTORY.search(one)),
+            one.rstrip("/").count("/"),
+            -counts[one],
+        ),
+    )

@@ -1,0 +1,91 @@
+"""Where ``dnslb init`` looks for an application: a site's references and local configurations."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from dnslb.cli.init.proxied_paths import find_proxied_paths
+from dnslb.cli.init.web_references import (
+    is_safe_prefix,
+    ranked_prefixes,
+    referenced_paths,
+    source_files,
+)
+
+HOST = "www.example.org"
+
+
+def prefixes(page: str) -> list[str]:
+    return ranked_prefixes(referenced_paths(page.encode(), HOST, "/"))
+
+
+def test_prefixes_of_an_api_come_before_pages_and_assets() -> None:
+    page = """<img src=/img/a.png><a href="forum/">x</a><form action="/search.php">
+    <script>fetch("https://www.example.org/api/v1/items?all")</script>"""
+    assert prefixes(page) == ["/api/", "/api/v1/", "/forum/", "/search.php", "/img/"]
+
+
+@pytest.mark.parametrize(
+    "link",
+    [
+        "/logout",
+        "/Sign-Out/",
+        "/delete/7",
+        "/sendmail.php",
+        "/?token=abc",
+        "/3f2a9c1b7d/",
+        "/main.3f2a.js",
+        "//example.net/api/",
+        "https://www.example.org:8443/api/",
+        "http://[broken/",
+        "mailto:a@example.org",
+    ],
+)
+def test_link_that_acts_may_change_or_leaves_the_site_gives_no_prefix(link: str) -> None:
+    assert prefixes(f'<a href="{link}">') == []
+
+
+def test_single_article_or_operation_is_not_a_prefix() -> None:
+    assert prefixes('<a href="/blog/hello"><a href="/user/leave">') == ["/blog/", "/user/"]
+
+
+def test_own_scripts_are_read_before_libraries() -> None:
+    paths = ["/vendor.js", "/a.css", "/main.js", "/manifest.json"]
+    assert source_files(paths) == ["/main.js", "/manifest.json", "/vendor.js"]
+
+
+def test_proxied_script_or_action_is_not_requested() -> None:
+    paths = ["/shop/", "/index.php", "/contact.php", "/hooks/"]
+    assert list(filter(is_safe_prefix, paths)) == ["/shop/", "/index.php"]
+
+
+NGINX = """server { server_name other.example.org; location /other/ { proxy_pass http://a; } }
+server { server_name www.example.org; location / { root /srv; }
+  # location /old/ { proxy_pass http://a; }
+  location /files/ { root /srv; }
+  location ~ ^/(one|two)/ { if ($a) { return 204; } uwsgi_pass a; } }"""
+CADDY = "www.example.org {\n  handle_path /one/* {\n  }\n  reverse_proxy /two/* a:80\n}"
+APACHE = 'ProxyPass /files/ !\nProxyPass "/one/" http://a/\n<Location /two/>'
+
+
+@pytest.mark.parametrize(
+    ("command", "include", "text"),
+    [
+        ("nginx: master process nginx -c ", "http { include sites/*; }", NGINX),
+        ("/usr/bin/caddy\0run\0--config\0", "import sites/*", CADDY),
+        ("/usr/sbin/apache2\0-f\0", "IncludeOptional sites/*", APACHE),
+        ("haproxy\0-f\0", "acl a path_beg -i /one/ /two/", ""),
+    ],
+    ids=["nginx", "caddy", "apache", "haproxy"],
+)
+def test_proxied_paths_come_from_the_configuration_of_the_running_server(
+    tmp_path: Path, command: str, include: str, text: str
+) -> None:
+    for directory in ("proc/7", "sites"):
+        (tmp_path / directory).mkdir(parents=True)
+    (tmp_path / "proc/7/cmdline").write_text(f"{command}{tmp_path}/main\0")
+    (tmp_path / "main").write_text(f"{include}\ninclude main\ninclude missing")
+    (tmp_path / "sites/www").write_text(text)
+    assert find_proxied_paths(HOST, tmp_path / "proc") == ["/one/", "/two/"]
