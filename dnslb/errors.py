@@ -67,7 +67,9 @@ class NotLeader(CommandRefused):
     """The command requires the leader, which is another member; nothing was changed."""
 
     def __init__(self, leader_id: str, leader_address: str) -> None:
-        super().__init__(f"this is not the leader: it is {leader_id} at {leader_address}")
+        super().__init__(
+            f"this member is not the leader; the leader is {leader_id} at {leader_address}"
+        )
         self.leader_id = leader_id
         self.leader_address = leader_address
 

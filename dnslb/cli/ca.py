@@ -110,7 +110,10 @@ class CertificateAuthority:
             raise DnslbError(f"{cert} is not a CA certificate")
         self._ends = self._certificate.not_valid_after_utc
         if self._ends.timestamp() <= wall_s:
-            raise DnslbError(f"{cert} expired on {self._ends:%Y-%m-%d}: create a new CA")
+            raise DnslbError(
+                f"the CA certificate {cert} expired on {self._ends:%Y-%m-%d}, so it cannot issue "
+                "certificates: create a new CA"
+            )
 
     @property
     def certificate(self) -> bytes:

@@ -97,7 +97,9 @@ SCRIPTS = {"bash": _BASH, "zsh": _ZSH, "fish": _FISH}
 def run(argv: Sequence[str]) -> int:
     """Print the completion script for a shell. Raises `DnslbError` for an unknown shell."""
     if len(argv) != 1 or argv[0] not in SCRIPTS:
-        raise DnslbError(f"expected the name of one shell; usage: {COMPLETION.usage}")
+        raise DnslbError(
+            f"specify which shell to print the completion script for; usage: {COMPLETION.usage}"
+        )
     print(SCRIPTS[argv[0]].strip("\n"))
     return 0
 

@@ -13,7 +13,7 @@ from pathlib import Path
 from dnslb.cli.arguments import parse_arguments
 from dnslb.cli.help_pages import CONFIG_CONVERT
 from dnslb.cli.options import CONVERT_OWNER_ID, OUTPUT
-from dnslb.config.errors import ConfigProblems, Problem, describe_found
+from dnslb.config.errors import ConfigProblems, Problem
 from dnslb.config.legacy.convert import convert
 from dnslb.config.legacy.yaml_nodes import read_yaml
 from dnslb.errors import DnslbError
@@ -25,7 +25,10 @@ def run(argv: Sequence[str]) -> int:
     """Run ``dnslb config convert``, and return 0. Raises `DnslbError` on failure."""
     verb, *rest = argv or [""]
     if verb != "convert":
-        raise DnslbError(f"expected config convert, {describe_found(verb)}; usage: {USAGE}")
+        raise DnslbError(
+            "the only subcommand of 'dnslb config' is "
+            f"convert{f', not {verb[:80]!r}' if verb else ''}; usage: {USAGE}"
+        )
     given = parse_arguments(rest, (OUTPUT, CONVERT_OWNER_ID), USAGE, of_daemon=False)
     given.reject_repeated_options()
     file = read_yaml(given.single_positional("file", USAGE))

@@ -53,7 +53,9 @@ async def call_control_api(socket: Path, path: str, body: object = None) -> Cont
             f"permission denied for {socket}: use sudo, or join the group set by --control-group"
         ) from error
     except (FileNotFoundError, ConnectionRefusedError) as error:
-        raise DaemonNotRunning(f"dnslb is not running at {socket}") from error
+        raise DaemonNotRunning(
+            f"dnslb is not running (nothing listens on the control socket {socket})"
+        ) from error
     except trio.TooSlowError as error:
         raise LocalError(
             f"dnslb at {socket} did not respond within {REQUEST_TIMEOUT_S:g} s"

@@ -32,9 +32,9 @@ from dnslb.model.names import to_qualified_name
 USAGE = FENCE_RESET.usage
 AFTER_RESET = (
     "Without a marker, {} claimed by the next instance that writes there, whatever its owner "
-    "id. Make sure that only the intended installation is running: if two instances with the "
-    "same owner id write there, the older writer is fenced out and stops updating DNS. A "
-    "single (non-clustered) instance then stays fenced out until it is restarted."
+    "id. Make sure that only the intended installation is running. If two instances with the "
+    "same owner id write there, the older one is fenced out and stops updating DNS. If it is "
+    "not part of a cluster, it stays fenced out until it is restarted."
 )
 
 
@@ -59,7 +59,9 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
     if not wanted[YES]:
         typed = prompt_operator("To remove the marker, type the name of the zone", "--yes")
         if not _names_zone(typed, zone):
-            raise DnslbError(f"{typed!r} is not {zone}; nothing was changed")
+            raise DnslbError(
+                f"not confirmed: you typed {typed!r} instead of {zone}; nothing was changed"
+            )
     with_provider(config, lambda at, _: remove_marker(config, zone, held, at), limit_s=WORK_S_MAX)
     print(f"Removed the ownership marker of {zone}.")
     return 0
@@ -92,7 +94,9 @@ def _reset_all(wanted: Arguments, environ: Mapping[str, str] | None) -> int:
             f"To remove the markers, type the number of zones ({len(ours)})", "--yes"
         )
         if typed != str(len(ours)):
-            raise DnslbError(f"{typed!r} is not {len(ours)}; nothing was changed")
+            raise DnslbError(
+                f"not confirmed: you typed {typed!r} instead of {len(ours)}; nothing was changed"
+            )
     done = apply_to_zones(config, ours, remove_marker)
     print(f"Removed the ownership marker from {done} of {format_zone_count(ours)}.")
     return int(bool(survey.troubles) or done < len(ours))

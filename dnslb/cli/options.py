@@ -79,7 +79,7 @@ JOURNAL: Flag[Path | None] = Flag(
     "journal",
     _DIRECTORY,
     None,
-    "replay a copied journal; without --config, with the configuration recorded in it",
+    "replay a copied journal; without --config, use the configuration recorded in it",
 )
 EXACT: Flag[bool] = Flag("exact", SWITCH, False, "compare every decision, not only DNS changes")
 
@@ -91,7 +91,9 @@ DURATION_S: Flag[float] = Flag(
     "how long to run, in seconds (default: 60)",
 )
 PLAIN: Flag[bool] = Flag("plain", SWITCH, False, "no colours or line wrapping")
-CLUSTER: Flag[bool] = Flag("cluster", SWITCH, False, "show failures of the cluster's leader")
+CLUSTER: Flag[bool] = Flag(
+    "cluster", SWITCH, False, "demonstrate what happens when the cluster's leader fails"
+)
 
 # Options of `adopt`, `fence reset` and `raft recover`.
 ALL: Flag[bool] = Flag("all", SWITCH, False, "act on all configured zones instead of ZONE")

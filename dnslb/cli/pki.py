@@ -40,7 +40,8 @@ def run(argv: Sequence[str]) -> int:
     verb = argv[0] if argv else ""
     if verb not in verbs:
         raise DnslbError(
-            f"expected pki init or pki issue, {describe_found(verb)}{typo_hint(verb, verbs)}"
+            "'dnslb pki' needs the subcommand init or "
+            f"issue{f', not {verb[:80]!r}' if verb else ''}{typo_hint(verb, verbs)}"
         )
     given = parse_arguments(argv[1:], OPTIONS, USAGE[verb], of_daemon=False, takes_empty=True)
     given.reject_repeated_options()

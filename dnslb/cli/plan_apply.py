@@ -234,8 +234,8 @@ def _check_rejected(held: Iterable[Change], orders: Iterable[StandingOrder]) -> 
     for change in held:
         if by := rejected.get(change["id"]):
             raise CommandRefused(
-                f"{by} rejected the change to {change['name']} {change['type']}, so nothing "
-                f"was changed; to apply it anyway: dnslbctl approve {change['id']}"
+                f"nothing was changed, because {by} rejected the change to {change['name']} "
+                f"{change['type']} earlier; to apply it anyway: dnslbctl approve {change['id']}"
             )
 
 
@@ -258,8 +258,8 @@ async def _wait_until_applied(socket: Path, changes: Sequence[NetChange]) -> lis
     if left:
         why = left[0]["error"] or left[0]["reason"]
         raise CommandRefused(
-            f"the plan is not fully applied yet: {left[0]['name']} {left[0]['type']}: {why}; "
-            "see dnslbctl changes"
+            f"the plan is not fully applied yet: the change to {left[0]['name']} "
+            f"{left[0]['type']} is outstanding ({why}); see dnslbctl changes"
         )
     return rows
 

@@ -44,8 +44,9 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
         return 0
     if argv[0] != "recover":
         raise DnslbError(
-            f"expected raft recover, found {argv[0][:80]!r}; usage: {USAGE}. To manage a "
-            "running cluster, use dnslbctl raft."
+            f"'dnslb raft' has no subcommand {argv[0][:80]!r}. To inspect or manage a running "
+            "cluster, use 'dnslbctl raft'. To rebuild a cluster that has lost its quorum, "
+            f"use: {USAGE}"
         )
     wanted = parse_arguments(argv[1:], (DEAD, FROM_SNAPSHOT), USAGE)
     if wanted.words:
@@ -128,7 +129,8 @@ def _highest_marker_epoch(config: Config) -> int:
         except DnslbError as e:
             print(f"Some ownership markers cannot be read: {str(e).rstrip('.')}.")
             print(
-                "If such a marker's epoch is at or above the new cluster's, DNS updates will fail."
+                "If one of them has an epoch at or above the new cluster's, updates of that "
+                "zone will fail."
             )
             print("In that case, restart dnslb with --raft-new-epoch.")
     return max(seen)
@@ -161,8 +163,8 @@ def _validate_dead_ids(remains: LostCluster, dead: Collection[str]) -> None:
             )
         if one not in names:
             raise DnslbError(
-                f"--dead {one[:80]!r}: no such member; besides {remains.us.id}, the cluster "
-                f"has {', '.join(names)}; nothing was changed"
+                f"--dead {one[:80]!r}: no such member. The members other than {remains.us.id} "
+                f"are {', '.join(names)}; nothing was changed"
             )
 
 
@@ -178,7 +180,9 @@ def _confirm_members_lost(remains: LostCluster, dead: Collection[str]) -> None:
             f"If {one.id} at {one.address} is permanently lost, type its id", instead
         )
         if typed != one.id:
-            raise DnslbError(f"{typed!r} is not {one.id}; nothing was changed")
+            raise DnslbError(
+                f"not confirmed: you typed {typed!r} instead of {one.id}; nothing was changed"
+            )
 
 
 # ----------------------------------------------------------------------------- sentences
@@ -241,8 +245,9 @@ def _describe_fencing(config: Config) -> Iterator[str]:
 def _describe_provider_fencing(config: Config) -> str:
     if _is_fenced(config):
         return (
-            f"Provider {config.provider_text} rejects an old member's writes to a zone only "
-            "once the new cluster has claimed the zone's ownership marker."
+            "An old member can still write to a zone until the new cluster has claimed its "
+            f"ownership marker. After that, provider {config.provider_text} rejects such "
+            "writes."
         )
     return (
         f"Provider {config.provider_text} has no fencing, so an old member could write to DNS "

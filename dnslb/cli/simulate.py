@@ -88,8 +88,8 @@ def _print_time_breakdown(outage: SimulatedOutage, written: DnsUpdateTime | None
     print(f"  decision   {DurationRange(min(outage.decided_s), max(outage.decided_s))}")
     if written is None:
         print(
-            "  DNS write  not included: no DNS change by this instance in the last 24 hours to "
-            "measure"
+            "  DNS write  not included: this instance has made no DNS change in the last 24 "
+            "hours, so the duration is unknown"
         )
     else:
         measured = plural(written.measured, "change")

@@ -14,15 +14,22 @@ from dnslb.model.names import plain_name
 
 TARGET = "target"
 _LAST_RESORT = (
-    "the record stays when all targets are down; for a last resort, add an endpoint with the "
-    'worst priority, such as { monitor = "https://sorry.example.net/", priority = 9 }'
+    "when all targets are down, the CNAME stays as it is. To fall back to another host, add "
+    "it as an endpoint with the highest priority number, such as { monitor = "
+    '"https://sorry.example.net/", priority = 9 }'
 )
 _PATH_IN_URL = "checks are not auto-detected; put the path in each endpoint's URL"
 _UNSUPPORTED: Mapping[str, tuple[object, str]] = {
-    "min-published": (1, "exactly one target is published; remove this key"),
+    "min-published": (1, "a CNAME always has exactly one target; remove this key"),
     "when-all-down": ("keep", _LAST_RESORT),
     "fallback": ([], _LAST_RESORT),
-    "hold": (False, "no connection is kept open, as a target's addresses change; remove this key"),
+    "hold": (
+        False,
+        (
+            "dnslb keeps no idle connection to a CNAME target, whose addresses can change; remove "
+            "this key"
+        ),
+    ),
     "path": (None, _PATH_IN_URL),
     "options-path": (None, _PATH_IN_URL),
 }
@@ -46,7 +53,10 @@ def find_errors(
     sources = raw if isinstance(raw := table.get("endpoints-from"), list) else [raw]
     if any(str(one).partition("?")[0].rstrip("/") == f"{K8S}nodes" for one in sources):
         advice = 'remove record = "CNAME", or use a Service, Ingress or Gateway'
-        yield "endpoints-from", f"{K8S}nodes yields addresses, but no CNAME target; {advice}"
+        yield (
+            "endpoints-from",
+            f"{K8S}nodes provides only IP addresses, but a CNAME needs a host name; {advice}",
+        )
 
 
 def read_endpoint(
@@ -64,7 +74,9 @@ def read_endpoint(
         )
     if isinstance(item, dict):
         if "address" in item:
-            raise InvalidValue('record = "CNAME" publishes no address; set target to a host name')
+            raise InvalidValue(
+                'address cannot be used with record = "CNAME"; set target to a host name instead'
+            )
         item = dict(item)
         if (given := item.pop(TARGET, None)) is not None:
             if not isinstance(given, str):

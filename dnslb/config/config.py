@@ -133,8 +133,8 @@ class Config:
         None,
         "minimum interval between two updates of the same zone; the first change is written "
         "immediately",
-        "1s; for autodns, derived from its rate limit; for bind, and file without a reload "
-        "command, 50ms, rising to 1s during a burst of changes",
+        "1s, except: autodns derives it from its rate limit; bind, and file without a reload "
+        "command, use 50ms, rising to 1s during a burst of changes",
         live=True,
     )
     download_interval_s: Flag[float] = Flag(
@@ -203,8 +203,9 @@ class Config:
         "warn-below",
         count_or_percentage(0, 1000),
         0,
-        "raise a warning for an unhealthy endpoint if its load balancer has fewer healthy "
-        "endpoints than this number or percentage; 100% always warns, 0 never does",
+        "raise a warning when an endpoint is unhealthy and its load balancer is left with "
+        "fewer healthy endpoints than this number or percentage; 100% always warns, 0 never "
+        "does",
         live=True,
     )
     adopt_existing: Flag[bool] = Flag(
@@ -230,7 +231,8 @@ class Config:
         (),
         "the name servers to query to verify that a DNS update has propagated; off disables "
         "verification",
-        "the zone's NS records; with --provider file also a name server on this machine",
+        "the servers in the zone's NS records; with --provider file, also a name server on "
+        "this machine",
         for_provider=True,
     )
     verify_timeout_s: Flag[float] = Flag(
@@ -865,7 +867,7 @@ class CloudflareConfig:
         "cloudflare-zones",
         CLOUDFLARE_ZONES,
         (),
-        "the id of each zone to use, for a token without Zone:Zone:Read",
+        "the id of each zone to use; needed if the token lacks the permission Zone:Zone:Read",
         "all zones that the token can list",
     )
     url: Flag[str] = Flag(

@@ -141,7 +141,7 @@ def _relative_path_warnings(paths: Mapping[str, Path]) -> Iterator[str]:
     if paths:
         told = ", ".join(f"{name} is {path.absolute()}" for name, path in paths.items())
         yield (
-            f"relative paths are resolved against the working directory, so {told}. Use "
+            f"relative paths are resolved against the working directory (here, {told}). Use "
             "absolute paths if dnslb runs as a service or cron job"
         )
 

@@ -575,7 +575,7 @@ class ValueReader:
 
     def _read_one(self, raw: object, below: tuple[int, ...] = ()) -> object:
         shown = (
-            "found another value (not shown)"
+            "found an invalid value (not shown, because it is a secret)"
             if self._kind.is_secret and raw
             else describe_found(raw)
         )

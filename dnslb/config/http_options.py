@@ -80,14 +80,19 @@ def read_login(
     """
     if token is not None:
         if user is not None or password is not None:
-            raise InvalidValue("expected either a token or user and password, found both")
+            raise InvalidValue(
+                "token cannot be combined with user and password; use only one way to log in"
+            )
         text = token.reveal()
         # RFC 6750 allows no space in a token, so a value with one already includes its scheme.
         return text if " " in text else f"Bearer {text}"
     if user is None and password is None:
         return None
     if user is None or password is None:
-        raise InvalidValue(f"expected user and password, found no {'password' if user else 'user'}")
+        raise InvalidValue(
+            f"user and password must be set together, but {'password' if user else 'user'} is "
+            "missing"
+        )
     name = read_secret(user, environ).reveal()
     if ":" in name:
         raise InvalidValue("user must not contain a colon (HTTP Basic authentication, RFC 7617)")

@@ -67,9 +67,9 @@ def load_config(
     if POD_MARKER_VARIABLE in environ and not values.is_given(Config.election):
         findings.warn(
             "",
-            "this command cannot see the flags of the daemon in this pod, because kubectl "
-            "exec inherits only environment variables, such as ELECTION. If the daemon is "
-            "configured with flags, repeat them here",
+            "this command sees the environment variables of the daemon in this pod, such as "
+            "ELECTION, but not its flags. If the daemon is configured with flags, repeat them "
+            "here",
         )
     provider = read_provider(values, octodns, findings)
     findings.raise_if_fatal()
@@ -101,7 +101,8 @@ def _set_default_instance_id(values: SettingValues, findings: ProblemCollector) 
         name = flag.kind.read(socket.gethostname())
     except ValueError:
         findings.error(
-            f"--{flag.name}", "required, because the host name is not a valid instance ID"
+            f"--{flag.name}",
+            "required, because the default (this machine's host name) is not a valid instance ID",
         )
         return
     values.typed[flag.name] = _previous_member_id(values, name, findings) or name

@@ -75,13 +75,15 @@ def find_errors(
             yield (
                 place,
                 (
-                    f"{what} require named providers, but none manages this name; add a table such "
-                    "as [provider.inside] whose zones contain it"
+                    f"{what} require a [provider.NAME] table that manages this name; add one, "
+                    "such as [provider.inside], and list this name's zone in its zones key"
                 ),
             )
         elif not addresses:
             yield place, f"expected {what} ({', '.join(providers)}), found none"
         for one in addresses:
             if any(providers) and one not in providers:
-                known = f"expected a provider of this name's zone ({', '.join(providers)})"
+                known = (
+                    f"expected one of the providers that manage this name ({', '.join(providers)})"
+                )
                 yield place, f"{known}, {describe_found(one)}{typo_hint(one, providers)}"

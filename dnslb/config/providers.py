@@ -85,7 +85,8 @@ def read_providers(
     if values.is_given(Config.provider):
         findings.warn(
             values.place(Config.provider),
-            f"overrides all of {origin.place()}, so the providers in the file are ignored",
+            f"overrides all of {origin.place()}, so the [provider.NAME] tables in the file are "
+            "ignored",
         )
         return []
     _warn_of_top_level_settings(values, findings)

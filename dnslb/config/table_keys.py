@@ -341,7 +341,7 @@ class PolicyKeys:
         None,
         'how long a majority of agents must vote "up" before an address is published; the '
         "delay doubles each time the endpoint flaps",
-        "`3`; no delay when a previously stable endpoint recovers",
+        "`3`, but a previously stable endpoint that recovers is published at once",
     )
     down_after_s = Flag[Any](
         "down-after",
@@ -381,8 +381,8 @@ class PolicyKeys:
         "enough",
         integer(0, ADDRESSES_MAX),
         None,
-        "how many healthy addresses the load balancer needs in order not to count as "
-        "degraded, such as 1 if only a database primary passes the check; 0 means all",
+        "the number of healthy addresses at which the load balancer counts as healthy instead "
+        "of degraded; 0 means all. Use 1 if only a database's primary passes the check",
     )
     max_withdraw = Flag[Any](
         "max-withdraw",
@@ -468,7 +468,9 @@ class OctodnsKeys:
         "dnslb-accept-writes",
         choice("rrset", "gap", "zone"),
         None,
-        "the least safe write mode that you accept from the octoDNS provider",
+        "the riskiest way of writing that you allow the octoDNS provider: `rrset` changes "
+        "only the affected records, `gap` deletes the old records before it adds the new "
+        "ones, and `zone` rewrites the whole zone",
     )
     ownership = Flag[Any](
         "dnslb-ownership", ON_OFF, None, "keep the ownership marker (a TXT record) in each zone"

@@ -116,10 +116,10 @@ def _check_agents(values: SettingValues, findings: ProblemCollector) -> None:
     if elsewhere and not receivers and values.is_valid(HealthdConfig.listen):
         findings.warn(
             values.place(Config.agents),
-            "cannot receive votes from "
+            "dnslb cannot receive votes from "
             f"{', '.join(elsewhere[:3])}{' and others' if elsewhere[3:] else ''}: neither "
-            "--healthd-listen nor --etcd is set. Set one of them for remote agents. If you "
-            f"meant this instance, its name is {values[Config.instance_id]}",
+            "--healthd-listen nor --etcd is set. For remote agents, set one of these flags. "
+            f"To let this instance vote, list it by its name, {values[Config.instance_id]}",
         )
 
 

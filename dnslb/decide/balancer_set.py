@@ -170,7 +170,11 @@ class BalancerSet:
             sentence = f"evaluation failed: {type(e).__name__}: {e}"
             balancer.freeze(sentence, published)
             self._log.count("frozen")
-            self._log.log("frozen", f"{name} is frozen and cannot fail over: {sentence}", now)
+            self._log.log(
+                "frozen",
+                f"{name} cannot fail over, because dnslb has stopped updating it: {sentence}",
+                now,
+            )
             return []
         if balancer.due_mono is not None:
             self.due.put(name, balancer.due_mono)

@@ -35,7 +35,7 @@ def choose_target(
     if any(c is not best and c.priority == best.priority for c in healthy):
         why = "stays while it is healthy" if best.published else "is listed first"
     elif len(healthy) > 1:
-        why = f"has the best priority ({best.priority}) among them"
+        why = f"has the best priority ({best.priority}) of the healthy targets"
     elif best.spare:
         why = "serves as a last resort, because no other target is healthy"
     return DesiredAddresses((best.address,), "verdict", f"{head}; {best.address} {why}")

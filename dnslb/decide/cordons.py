@@ -80,6 +80,6 @@ def _describe_needed(nodes: Sequence[str]) -> str:
         return ""
     subject = "node {} is" if len(nodes) == 1 else "nodes {} are"
     return (
-        f"{subject.format(explanations.join_limited(nodes, 3))} cordoned but not drained, because "
-        "no uncordoned endpoint is available"
+        f"{subject.format(explanations.join_limited(nodes, 3))} cordoned in Kubernetes but not "
+        "drained from DNS, because no uncordoned endpoint is available"
     )

@@ -133,7 +133,7 @@ STORE_NEXT_STEP = "fix the storage error; dnslb resumes automatically within a m
 """The next step for any failure to write the state store."""
 
 
-UNANSWERED = "applied, although the provider's response was lost"
+UNANSWERED = "the provider's response was lost, but the change was applied"
 
 
 def describe_external_edit(
@@ -172,8 +172,8 @@ def describe_lag(lag: ServerLag) -> str:
             f"server {since}"
         )
     why = (
-        ", as does the primary when queried without the TSIG key, so it may be serving a "
-        "different view"
+        ". The primary returns the same to a query without the TSIG key, so this server may "
+        "be serving a different view"
         if lag.other_view
         else ""
     )

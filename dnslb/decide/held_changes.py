@@ -188,7 +188,7 @@ def held_for_configuration(
         shown.append(f"ttl {ttl}")
         would.append(f"set the TTL to {ttl}")
     sentence = (
-        f"the leader's new configuration would {', '.join(would)} at {key.name}; the change is "
+        f"{key.name}: the leader's new configuration would {', '.join(would)}. The change is "
         "held because not all Raft voters have that configuration yet"
     )
     id_ = held_change_id("configuration", zone, RRsetKey(key.name, ""), shown, 0)

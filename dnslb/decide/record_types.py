@@ -61,8 +61,8 @@ def upgrade_wait(
         return None
     members = join_limited(older_members)
     sentence = (
-        f"dnslb does not update {lb.name} until all members support CNAME targets; the version "
-        f"on {members} is older than 0.4.0, or is unknown because the member is unreachable"
+        f"dnslb does not update {lb.name} until all members support CNAME targets (dnslb 0.4.0 "
+        f"or newer). These members are older or unreachable: {members}"
     )
     step = f"upgrade or start dnslb on {members}; dnslbctl members shows each version"
     return [StatusAlert.new("warning", ALERT, lb.name, sentence, step)]

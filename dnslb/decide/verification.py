@@ -260,7 +260,7 @@ class PropagationTracker:
                 self._journal.log("not-published", text, now, server=server)
         for server in sorted(before - behind):
             text = (
-                f"zone {zone.name}: name server {server} has caught up, or dnslb no longer checks "
-                "it"
+                f"zone {zone.name}: name server {server} is no longer reported as out of date "
+                "(it has caught up, or dnslb no longer queries it)"
             )
             self._journal.log("caught-up", text, now, server=server)

@@ -661,7 +661,7 @@ class StartupGate:
                 self._stalled_mono = None
                 self.no_withdrawals = None
             else:
-                what = "after an event loop stall (dnslb was briefly unresponsive), withdrawals"
+                what = "dnslb was briefly unresponsive (event loop stall), so withdrawals"
                 self.no_withdrawals = _describe_wait(what, settings)
         if not self._opened:
             heard = agents.count_full_rounds_since(self._started_mono)

@@ -62,7 +62,7 @@ _TOLD_MAX = 3
 _CERTIFICATE_KINDS: frozenset[ReasonKind] = frozenset(
     {"certificate", "certificate-name", "certificate-expired"}
 )
-_DISPUTED = Reason("other", "responds to only some of the agents")
+_DISPUTED = Reason("other", "works for some agents but fails for others")
 
 
 class DetectionResult(NamedTuple):
@@ -107,7 +107,7 @@ class DetectionResult(NamedTuple):
         if self.cause is not None:
             return f"{text} ({CAUSE_TEXTS[self.cause]})"
         if self.status in UNKNOWN_HERE:
-            return f"{text} (unknown host name)"
+            return f"{text} (the server may not be configured for this host name)"
         return f"{text} (redirect to {self.leads_to})" if self.leads_to else text
 
 
@@ -327,8 +327,8 @@ def describe_check(name: str, way: AutoCheck, path: str = "/") -> str:
     """Return the event log message that describes the auto-detected check of ``name``."""
     if way.protocol == "tcp":
         return (
-            f"{name} uses a TCP check on port {way.port} only, because dnslb cannot tell from "
-            "its HTTP responses whether it is healthy"
+            f"{name} is checked only with a TCP connection to port {way.port}, because its "
+            "HTTP responses do not show whether a server is healthy"
         )
     also = f"; status {way.status} counts as healthy" if way.status != 200 else ""
     also += f"; a redirect to {way.leads_to} counts as healthy" if way.leads_to else ""
@@ -521,6 +521,6 @@ def detection_failure_advice(seen: Iterable[DetectionResult]) -> str:
     host = f"[{host}]" if ":" in host else host
     wall = "make sure that no firewall blocks the agents; " if "timeout" in kinds else ""
     return (
-        f"{wall}if this is not a website, specify the check: smtp://{host}, ssh://{host} or "
-        f"tcp://{host}:PORT"
+        f"{wall}if this is not a website, replace the bare address with an endpoint URL such "
+        f"as smtp://{host}, ssh://{host} or tcp://{host}:PORT"
     )

@@ -45,8 +45,8 @@ def find_config_warnings(
         if place in names and published:
             yield ConfigWarning(
                 "circular-check",
-                f"the health check of {published[0]} for {lb.name} connects to {place}. dnslb "
-                "itself changes the addresses of that name, so the check may reach a "
+                f"the health check of {published[0]} for {lb.name} connects to {place}, a name "
+                "whose addresses dnslb itself changes. The check may therefore reach a "
                 "different server",
                 f"set monitor to the server's own address instead of {place}",
             )

@@ -196,7 +196,8 @@ class Monitor:
                 raise InvalidValue(f"{self.kind} checks do not support send or expect-text")
             if self.send == END_OF_INPUT and self.kind != "tcp":
                 raise InvalidValue(
-                    'send = "\\u0004" closes the sending side, which only tcp checks support'
+                    'send = "\\u0004" (close the connection for writing instead of sending '
+                    "text) works only with tcp checks"
                 )
             if max(len(self.send), len(self.expect_text)) > TEXT_LENGTH_MAX:
                 raise InvalidValue(f"send or expect-text exceeds {TEXT_LENGTH_MAX} characters")

@@ -51,7 +51,7 @@ def _is_private(address: str) -> bool:
 def last_proxied_record(name: str) -> Blocker:
     """Return the blocker for deleting a proxied name's last record and its proxy setting."""
     return Blocker(
-        f"removing the last record of {name} would lose its proxy setting, so the record could "
-        "later be recreated unproxied and expose the origin server",
+        f"dnslb does not remove the last record of {name}, because its proxy setting would be "
+        "lost. A record created later could then be unproxied and expose the origin server",
         'set when-all-down to a value other than "none" for this name',
     )

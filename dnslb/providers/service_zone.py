@@ -136,7 +136,7 @@ class ZoneSnapshot:
         elif rtype in _ALIASES or "/" in rtype:  # A slash marks a vendor type, as in Route53/ALIAS.
             self.cnames[name] = record.value
             self.refused[name] = Blocker(
-                f"{name} has the {self._who} record {rtype}, which cannot coexist "
+                f"{name} has a record of type {rtype} at {self._who}, which cannot coexist "
                 "with dnslb's address records",
                 "delete that record, or remove the name from the configuration",
             )

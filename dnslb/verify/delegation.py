@@ -139,7 +139,8 @@ class DelegationChecker:
         self._set_alert(
             SIGNATURES,
             zone,
-            ended and f"{ended}, so validating resolvers cannot resolve {zone}",
+            ended
+            and f"{ended}, so resolvers that validate DNSSEC cannot resolve any name in {zone}",
             f"re-sign {zone} on that server, or remove the DS record at the registrar",
         )
 

@@ -95,7 +95,9 @@ def _endpoint_state(status: messages.Status) -> Headline | None:
         return Headline("UNVERIFIED", "warn", detail)
     if names["healthy"] < names["total"]:
         affected = f"{names['total'] - names['healthy']:,} of {count(names['total'], 'name')}"
-        return Headline("DEGRADED", "warn", f"Not all endpoints are up for {affected}.")
+        return Headline(
+            "DEGRADED", "warn", f"Some endpoints are not healthy; this affects {affected}."
+        )
     # A failing address can be in DNS while all names count as healthy, for example if it was forced
     # up.
     if failed and failed["addresses"]:

@@ -172,13 +172,13 @@ async def test_pause_of_another_zone_does_not_block_apply(tmp_path: Path) -> Non
 async def test_failing_change_is_reported(tmp_path: Path) -> None:
     failing = change(error="the server refused it")
     async with running(tmp_path, picture(WWW, changes=(failing,))):
-        with pytest.raises(CommandRefused, match=r"www\.example\.org A: the server refused it"):
+        with pytest.raises(CommandRefused, match=r"www\.example\.org A .*\(the server refused it"):
             await apply_plan(configured(tmp_path / "s"), id_of(failing))
 
 
 async def test_apply_without_a_running_daemon_is_an_error(tmp_path: Path) -> None:
     config = configured(tmp_path / "s")
-    with pytest.raises(LocalError, match=r"dnslb is not running at .*; start it"):
+    with pytest.raises(LocalError, match=r"dnslb is not running \(.* socket .*\); start it"):
         await apply_plan(config, id_of(HELD))
     assert await apply_advice(config, net_changes([change_message(HELD)])) is None
 

@@ -40,5 +40,5 @@ async def test_init_names_the_flags_for_the_enabled_interface(
         "www.example.org", LocalNameServers(databases=[read_powerdns(path)]), None
     )
     assert place.missing.endswith(ending)
-    assert ("set api=yes" in place.missing) is (settings == "")
+    assert ("Set api=yes" in place.missing) is (settings == "")
     assert "hunter2" not in place.missing

@@ -264,7 +264,7 @@ def test_certificate_lifetime_has_a_default_and_is_capped_by_the_ca(tmp_path: Pa
 @pytest.mark.parametrize(
     ("words", "told"),
     [
-        ("", "expected pki init or pki issue, found nothing"),
+        ("", "'dnslb pki' needs the subcommand init or issue"),
         ("isue", "did you mean issue?"),
         ("init there", "pki init takes no name, found 'there'"),
         ("init -role member", "pki init does not take --role"),

@@ -180,7 +180,7 @@ def test_unfenced_provider_gets_advice_to_shut_down_other_members(verb: Verb) ->
     bind = ["-provider", "bind", "-owner-id", "o", "-bind-key-file", str(key)]
     bind += ["-bind-server", "127.0.0.1"]
     assert verb.run("-dry-run", *bind) == 0
-    assert "Provider bind rejects an old member's writes" in verb.out
+    assert "After that, provider bind rejects such writes" in verb.out
     assert verb.run("-dry-run", *bind, "-bind-ownership=false") == 0
     assert "Provider bind has no fencing" in verb.out
 
@@ -229,7 +229,7 @@ def test_running_member_is_refused(verb: Verb) -> None:
     [
         (
             ("--dead", "b", "--dead", "x"),
-            "--dead 'x': no such member; besides a, the cluster has b, c",
+            "--dead 'x': no such member. The members other than a are b, c",
         ),
         (("--dead", "a", *BOTH), "--dead a: this is the member being recovered"),
         (("--dead",), "--dead needs a value"),
@@ -249,7 +249,7 @@ def test_other_elections_and_subcommands_are_refused(capsys: Captured) -> None:
     assert run(["raft", "recover", "-election", "singleton", "-instance-id", "a"]) == 1
     assert "raft recover requires --election raft, not singleton" in capsys.readouterr().err
     assert run(["raft", "add_voter", "b"]) == 1
-    assert "expected raft recover, found 'add_voter'" in capsys.readouterr().err
+    assert "'dnslb raft' has no subcommand 'add_voter'" in capsys.readouterr().err
     assert run(["raft"]) == 0
     assert "usage: dnslb raft recover" in capsys.readouterr().out
 

@@ -149,7 +149,10 @@ def test_instance_id_defaults_to_the_host_name(
     assert loader.load(argv=["-election", "singleton"]).instance_id == "fra-1.example.org"
     monkeypatch.setattr(socket, "gethostname", lambda: "my host")
     assert loader.problems(argv=["-election", "singleton"]) == [
-        "--instance-id: required, because the host name is not a valid instance ID"
+        (
+            "--instance-id: required, because the default (this machine's host name) is not a "
+            "valid instance ID"
+        )
     ]
 
 

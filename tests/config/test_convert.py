@@ -389,8 +389,8 @@ def test_nothing_is_written_if_the_input_has_an_error(tmp_path: Path, capsys: Ca
 @pytest.mark.parametrize(
     ("words", "told"),
     [
-        ((), "expected config convert, found nothing"),
-        (("show",), "expected config convert, found 'show'"),
+        ((), "of 'dnslb config' is convert; usage"),
+        (("show",), "of 'dnslb config' is convert, not 'show'"),
         (("convert",), "expected one file, found nothing"),
         (("convert", "a", "b"), "expected one file, found 'b'"),
         (("convert", "-x", "a"), "unknown flag '-x'"),

@@ -45,7 +45,7 @@ def mistakes(text: str) -> list[str]:
         ("lb: {a.example.org: [x]}", "dnslb.yaml:1: a.example.org: invalid endpoint 'x'"),
         ("lb: {a.example.org: {b: c}}", "dnslb.yaml:1: a.example.org: expected a list of strings"),
         ("lb: {a..b: ['tcp://192.0.2.1:1']}", "dnslb.yaml:1: lb: 'a..b' is not a valid DNS name"),
-        ("lb: {_dnslb.a.org: [x]}", "dnslb.yaml:1: lb: _dnslb is reserved"),
+        ("lb: {_dnslb.a.org: [x]}", "dnslb.yaml:1: lb: a load balancer's name cannot start"),
         ("lb: hello", "dnslb.yaml:1: lb: expected a name and its list of endpoints"),
         ("lb: [[a]]", "dnslb.yaml:1: lb: expected a name and its list of endpoints"),
         (

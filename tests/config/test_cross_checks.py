@@ -67,7 +67,7 @@ class TestAgents:
         assert [warning.removesuffix(" to tolerate one faulty agent") for warning in few] == told
 
     def test_remote_agents_without_a_vote_transport_give_a_warning(self, loader: Loader) -> None:
-        told = "--agent: cannot receive votes from b, c, d and others: neither "
+        told = "--agent: dnslb cannot receive votes from b, c, d and others: neither "
         warnings = loader.warnings(argv=[*MINIMAL, "-agent=one,b,c,d,e"])
         assert [w for w in warnings if w.startswith(told)]
 

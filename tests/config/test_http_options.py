@@ -125,11 +125,11 @@ def test_credentials_become_a_secret_authorization_header(
 @pytest.mark.parametrize(
     ("written", "sentence"),
     [
-        ('user = "kim"', "expected user and password, found no password"),
-        ('password = "s3cret"', "expected user and password, found no user"),
+        ('user = "kim"', "user and password must be set together, but password is missing"),
+        ('password = "s3cret"', "user and password must be set together, but user is missing"),
         (
             'user = "kim"\ntoken = "s3cret"',
-            "expected either a token or user and password, found both",
+            "token cannot be combined with user and password; use only one way to log in",
         ),
         (
             'user = "a:b"\npassword = "s3cret"',

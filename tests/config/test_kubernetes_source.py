@@ -93,4 +93,4 @@ def test_cname_accepts_objects_with_host_names_but_not_nodes() -> None:
 
     assert errors("k8s://nodes/services/front?check=tcp:80") == []
     (error,) = errors("k8s://nodes?check=tcp:80")
-    assert "yields addresses, but no CNAME target" in error
+    assert "provides only IP addresses, but a CNAME needs a host name" in error

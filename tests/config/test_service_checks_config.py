@@ -99,7 +99,7 @@ def test_http_password_is_never_sent_to_redis(loader: Loader) -> None:
     both = 'endpoints = ["redis://192.0.2.1", "http://192.0.2.1"]\npassword = "hunter2"\n'
     assert wire(loader, f'{both}user = "a"').monitors.monitors[0].password is None
     (problem,) = loader.problems(f'{LB}{both}role = "primary"')
-    assert problem.endswith("cannot be shared by role and HTTP checks")
+    assert problem.endswith("both a Redis role check and an HTTP check in the same load balancer")
 
 
 def test_send_and_expect_text_apply_to_tls_checks(loader: Loader) -> None:

@@ -89,7 +89,7 @@ def test_checks_use_the_public_name_without_the_view_suffix(loader: Loader, tabl
         (
             '{ insid = "10.0.0.1" }',
             (
-                "expected a provider of this name's zone (inside, "
+                "expected one of the providers that manage this name (inside, "
                 "outside), found 'insid'; did you mean inside?"
             ),
         ),
@@ -109,7 +109,7 @@ def test_per_provider_addresses_require_provider_tables(loader: Loader) -> None:
     (problem,) = loader.problems(
         '[lb]\n"www.example.org" = [{ monitor = "tcp://10.0.0.1:80", address = { a = "::1" } }]\n'
     )
-    assert "per-provider addresses require named providers" in problem
+    assert "per-provider addresses require a [provider.NAME] table" in problem
 
 
 def test_error_at_startup_freezes_the_name_in_every_view(loader: Loader, tables: str) -> None:

@@ -73,7 +73,8 @@ def test_last_node_stays_without_bringing_back_those_drained_earlier() -> None:
     report(world, A, B, cordoned=(A, B))
     world.wait(10)
     assert world.dns(WWW) == (B,)
-    assert "node node-2 is cordoned but not drained" in world.status.loadbalancers[WWW].sentence
+    sentence = world.status.loadbalancers[WWW].sentence
+    assert "node node-2 is cordoned in Kubernetes but not drained" in sentence
     assert (row(world, B).override, row(world, B).counts_as) == (None, "living")
 
 

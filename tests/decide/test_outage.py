@@ -313,8 +313,8 @@ def test_replacement_with_unknown_health_raises_a_warning_after_a_minute() -> No
     world.wait(20)
     ((severity, sentence),) = attention(world, "awaited")
     assert severity == "warning"
-    assert sentence.startswith(f"{WWW}: the addresses removed from the configuration stay in DNS")
-    assert sentence.endswith(f"the health of their replacement ({C}) is still unknown")
+    assert sentence.startswith(f"{WWW}: addresses that were removed from the configuration stay")
+    assert sentence.endswith(f"in DNS until the health of their replacement ({C}) is known")
     assert published(world) == (A, B)
     world.vote_all({C: "up"})
     world.wait(5)

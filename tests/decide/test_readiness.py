@@ -84,7 +84,10 @@ def test_names_with_one_cause_share_one_alert() -> None:
 def test_number_of_alerts_for_a_zone_is_limited() -> None:
     alerts = started({name: Blocker(f"{name} is odd") for name in NAMES}).alerts()
     assert len(alerts) == 11
-    assert any("and 7 more in zone example.org" in sentence for _, sentence, _ in alerts)
+    assert any(
+        sentence.startswith("more names in zone example.org") and sentence.endswith("and 7 more")
+        for _, sentence, _ in alerts
+    )
 
 
 def test_alert_resolves_with_the_next_reading() -> None:

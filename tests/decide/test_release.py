@@ -119,7 +119,7 @@ def test_externally_changed_record_is_not_deleted() -> None:
     assert world.command("release", OLD, delete=True).ok
     world.command("sync")
     assert world.dns(OLD) == ("203.0.113.9",)
-    assert "did not delete" in " ".join(row.sentence for row in world.status.attention)
+    assert "was not deleted" in " ".join(row.sentence for row in world.status.attention)
 
 
 def test_a_released_name_can_be_forgotten() -> None:

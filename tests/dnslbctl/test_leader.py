@@ -118,7 +118,10 @@ def test_follower_queried_by_socket_names_the_leader(three: list[Member], tried:
     a, _, c = three
     a.shown.cluster_answer = NotLeader("c", c.address)
     code, err = tried.refused("--socket", str(a.socket), "raft", "verify_leader")
-    assert (code, err) == (1, f"dnslbctl: this is not the leader: it is c at {c.address}\n")
+    assert (code, err) == (
+        1,
+        f"dnslbctl: this member is not the leader; the leader is c at {c.address}\n",
+    )
 
 
 def test_leader_errors_are_printed_with_their_exit_codes(three: list[Member], tried: Tried) -> None:

@@ -175,7 +175,8 @@ def test_detection_failure_lists_each_response_and_next_step() -> None:
     assert describe_detection_failure(NAME, refused) == (
         "no server returns a working page for www.example.org "
         "(192.0.2.1: https connection refused, "
-        "http connection refused; 192.0.2.2: https 421 (unknown host name), "
+        "http connection refused; 192.0.2.2: https 421 "
+        "(the server may not be configured for this host name), "
         "http connection refused)"
     )
     assert "host-header" in detection_failure_advice(refused)

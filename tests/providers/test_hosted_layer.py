@@ -179,7 +179,7 @@ async def test_rejected_condition_is_reported_and_left_out(
     bench = Bench()
     bench.api.condition_error = error
     await fence_of(bench).take(ZONE, TOKEN)
-    assert "will update the zone without that condition" in caplog.text
+    assert "will send unconditional updates" in caplog.text
     assert await bench.fail_over(WITHDRAWN) == [MARKER, "batch", WWW, MARKER]
 
 

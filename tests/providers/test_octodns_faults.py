@@ -138,7 +138,7 @@ async def test_zone_that_suddenly_reads_as_empty_is_a_temporary_error(tmp_path: 
     provider = stage.provider()
     await provider.read(ZONE, NAMES)
     stage.path.write_text("{}")
-    with pytest.raises(ProviderTemporary, match="ignoring this response"):
+    with pytest.raises(ProviderTemporary, match="does not trust this response"):
         await provider.read(ZONE, NAMES)
 
 

@@ -231,7 +231,7 @@ async def test_journal_with_newer_changes_means_that_named_owns_the_file(file: P
     provider = provider_of(file)
     prepared = await provider.prepare(TO_2, TOKEN)
     put_journal(file, 8)
-    with pytest.raises(ProviderRefusal, match=r"up to serial 8.* serial 7.* a serial above 8"):
+    with pytest.raises(ProviderRefusal, match=r"up to serial 8.* serial 7.* serial above 8"):
         await provider.read(ZONE, NAMES)
     with pytest.raises(ProviderRefusal, match="has a BIND journal"):
         await prepared.send()

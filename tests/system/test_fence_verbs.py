@@ -105,8 +105,7 @@ def test_fence_reset_removes_the_marker_only_after_confirmation(
     assert verbs.run("fence", "reset", ZONE) == 1
     assert "has owner id 'tests'" in verbs.out
     assert (
-        "stops updating DNS. A single (non-clustered) instance then stays fenced out until"
-        in verbs.out
+        "stops updating DNS. If it is not part of a cluster, it stays fenced out until" in verbs.out
     )
     assert "use --yes; nothing was changed" in verbs.err
     typed("example.com\n", monkeypatch)
@@ -227,7 +226,7 @@ def test_fence_reset_all_removes_only_our_markers(
     before = marked(many, org=OURS, net=THEIRS, com=OURS)
     typed("3\n", monkeypatch)
     assert many.run("fence", "reset", "--all") == 1
-    assert "'3' is not 2; nothing was changed" in many.err
+    assert "you typed '3' instead of 2; nothing was changed" in many.err
     assert marked(many) == before
     typed("2\n", monkeypatch)
     assert many.run("fence", "reset", "--all") == 0

@@ -214,7 +214,7 @@ def test_init_generates_octodns_configuration_for_a_hosted_zone(sites: tuple[Sit
     choosy.server_close()
     given = parsed(done)
     # The other one shows the same page to everybody.
-    assert "for any host name by 192.0.2.2," in " ".join(done.stdout.replace("# ", "").split())
+    assert "; 192.0.2.2 served the same page" in " ".join(done.stdout.replace("# ", "").split())
     assert given["octodns-class"] == "octodns_hetzner.HetznerProvider"
     assert given["octodns"] == {"token": "env:HETZNER_TOKEN", "backend": "hcloud"}
     assert given["lb"] == {

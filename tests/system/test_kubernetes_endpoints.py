@@ -58,7 +58,7 @@ def test_rolling_replacement_of_all_nodes_needs_no_approval(stage: NodeStage) ->
     assert f"to undo: kubectl uncordon {nodes.name(1)}" in shown
     nodes.delete(1)
     nodes.cordon(2)
-    stage.wait(lambda: "cordoned but not drained" in stage.json(f"why/{WWW}")["sentence"])
+    stage.wait(lambda: "but not drained from DNS" in stage.json(f"why/{WWW}")["sentence"])
     assert stage.answer() == {"2"}
     nodes.add(3)
     stage.wait_answer("3")

@@ -20,7 +20,7 @@ from tests.system.stage import Stage
 
 WWW = f"www.{ZONE}"
 OURS = marker.format_marker(FencingToken("tests", 1_700_000_000, 0, "n1"))
-STALLED = "after an event loop stall"
+STALLED = "(event loop stall)"
 """A busy machine does that, and a plan then says that it cannot know."""
 THEIRS = marker.format_marker(FencingToken("them", 1_700_000_000, 3, "n0"))
 
@@ -85,7 +85,7 @@ def test_plan_with_unreachable_provider_fails_instead_of_showing_no_changes(
         ground.named.stop()
         done = run(stage, "plan")
         assert done.returncode == 1, done.stdout + done.stderr
-        assert f"cannot determine what would change at {WWW}" in done.stderr
+        assert f"cannot determine what would change for {WWW}" in done.stderr
         assert "nothing would change" not in done.stdout
         assert "cannot be reached" in done.stdout
     finally:

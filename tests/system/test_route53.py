@@ -141,6 +141,6 @@ def test_switch_from_octodns_changes_no_record_and_holds_no_change(
         stage.wait(lambda: len(served()) == 3)
         stage.endpoints[0].down()
         stage.wait(lambda: served() == ["192.0.2.2", "192.0.2.3"])
-        assert "treated as unmanaged" not in stage.log
+        assert "as unmanaged" not in stage.log
     finally:
         stage.close()

@@ -275,7 +275,10 @@ async def _server_name_advice(
     if monitor.port != HTTP_PORTS["https"]:
         return f"; {advice}"
     path = json.dumps(monitor.path or DEFAULT_PATH)
-    return f'; write the endpoint as "{monitor.host}" and set path = {path}, or {advice}'
+    return (
+        f'; to send the right host name, either write the endpoint as "{monitor.host}" and set '
+        f"path = {path}, or {advice}"
+    )
 
 
 def _auto_detection_failures(

@@ -38,8 +38,8 @@ async def read_sources_once(
     problems = (watch.problem or watch.warning for watch in watches.values())
     warnings = [f"{one.sentence}; {one.step}" for one in problems if one is not None]
     warnings += [
-        f"{place} lists {count} endpoints, above the limit of {ADDRESSES_MAX}, so none would be "
-        "used; select fewer nodes"
+        f"{place} lists {count} endpoints, above the limit of {ADDRESSES_MAX}, so dnslb would "
+        "use none of them; select fewer nodes"
         for place, count in counts.items()
         if count > ADDRESSES_MAX
     ]

@@ -263,8 +263,8 @@ def _describe_check_results(trial: EndpointCheckSummary, endpoints_total: int) -
         more = f"; {trial.connect_only} accepted a connection but gave no valid response{more}"
     if trial.total < endpoints_total:
         return (
-            f"{trial.living} of {trial.tried} passed from this machine{more} (a check shared "
-            "by several endpoints counts once; only network checks are run)"
+            f"{trial.living} of {trial.tried} checks passed from this machine{more} (a check "
+            "shared by several endpoints counts once; only network checks are run)"
         )
     return f"{trial.living} of {_count(trial.tried, 'endpoint')} healthy from this machine{more}"
 

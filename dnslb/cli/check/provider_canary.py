@@ -246,8 +246,8 @@ class CanaryTest:
                 when = " by dnslb's own check before writing"
             else:
                 when = (
-                    " (dnslb checks before writing, so one write by a former leader could still "
-                    "succeed)"
+                    " by dnslb's own check before writing (a former leader that stalls after "
+                    "that check could still write once)"
                 )
             self._record_result(
                 "fence",

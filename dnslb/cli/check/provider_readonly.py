@@ -238,8 +238,9 @@ def _existing_records_finding(reading: ZoneReading, name: str, is_cname: bool) -
         sentence = (
             f"is currently answered by the wildcard {wildcard.owner} "
             f"({', '.join(wildcard.rtypes)}). Creating a record would stop the wildcard from "
-            "answering for this name, so dnslb waits for approval and cannot fail over until "
-            "then. Run 'dnslb plan' to see what would be lost, then 'dnslbctl approve'"
+            "answering for this name, so dnslb needs your approval first, and cannot fail "
+            "over without it. Run 'dnslb plan' to see what would be lost, then 'dnslbctl "
+            "approve'"
         )
         return ProviderFinding("warning", name, sentence)
     found = [reading.rrsets.get(RRsetKey(name, rtype)) for rtype in MANAGED_RTYPES]

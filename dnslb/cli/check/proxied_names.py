@@ -16,8 +16,8 @@ def proxy_finding(
     exists = any(RRsetKey(name, rtype) in reading.rrsets for rtype in MANAGED_RTYPES)
     if name in reading.proxied:
         return "ok", (
-            "is proxied and stays so; dnslb verifies changes through the API, and a failover does "
-            "not wait for a TTL"
+            "is behind Cloudflare's proxy, and dnslb keeps it there. Changes are verified "
+            "through the API, and a failover does not wait for a TTL"
         )
     if exists and policy.proxied:
         return "warning", (
@@ -26,7 +26,7 @@ def proxy_finding(
         )
     if not exists and policy.proxied is None:
         return "warning", (
-            "has no record that shows whether the name should be proxied, so dnslb may refuse to "
-            "create it; set proxied = true or proxied = false for this name"
+            "has no record yet, so dnslb cannot tell whether it should be proxied, and may "
+            "refuse to create it; set proxied = true or proxied = false for this name"
         )
     return None

@@ -49,15 +49,17 @@ async def service_notices(results: Mapping[Monitor, CheckResult]) -> list[tuple[
                     notices[monitor] = (
                         f"accepts connections, but the {monitor.service} exchange failed "
                         f"({result.reason.detail}). The service may be hung or down behind a "
-                        "proxy, or the port may expect TLS or the PROXY protocol. An agent votes "
-                        "down only if it has completed the exchange with this server before"
+                        "proxy, or the port may expect TLS or the PROXY protocol. This "
+                        "failure causes no failover unless the agents have completed the "
+                        "exchange with this server before"
                     )
                 elif result.reason.kind == "login-refused":
                     notices[monitor] = (
-                        f"{result.message}; to detect a hung server sooner, create an account "
-                        "without password or privileges: CREATE USER dnslb@'AGENT_ADDRESS'. If "
-                        "this is a pooler such as ProxySQL, a failed server behind it stays in "
-                        "DNS even then; use an exec check that logs in and runs a query"
+                        f"{result.message}. To detect a hung server sooner, create an account "
+                        "without password or privileges: CREATE USER dnslb@'AGENT_ADDRESS'. "
+                        "That does not detect a failed server behind a pooler such as "
+                        "ProxySQL; for a pooler, use an exec check that logs in and runs a "
+                        "query"
                     )
                 elif result.healthy and monitor.kind == "tcp" and monitor.cname is None:
                     nursery.start_soon(look_for_mysql, monitor)

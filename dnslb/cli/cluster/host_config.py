@@ -100,8 +100,9 @@ def validate_shared_config(path: Path, ours: Settings, members: Iterable[str]) -
     silent = set(config.agents).difference(members)
     if silent and not ours.get("agents") and config.healthd is None:
         raise DnslbError(
-            f"{path}: agents: {min(silent)} is not a member of this cluster, so it has no way "
-            "to send its votes. Remove the agents key to let all members vote"
+            f"{path}: the agents key lists {min(silent)}, which is not a member of this "
+            "cluster and has no way to send its votes. Remove the agents key to let all "
+            "members vote"
         )
 
 
@@ -122,8 +123,8 @@ def _read_referenced_file(settings: Path, value: str) -> bytes:
     """
     if not Path(value).exists() and (settings.parent / value).exists():
         raise DnslbError(
-            f"{value} was found next to {settings}, not in the current directory: run the "
-            "command from the configuration file's directory"
+            f"the relative path {value} does not exist in the current directory, but does next "
+            f"to {settings}: run the command from the configuration file's directory"
         )
     return _read(Path(value))
 

@@ -368,8 +368,8 @@ def _print_installed_files(changed: list[Path], update: InstallPlan, etc: Path) 
         print(f"All files in {etc} are already up to date.")
     if update.kept:
         print(
-            "These files differ from the host file's versions and were kept: "
-            f"{', '.join(update.kept)}."
+            "These existing files differ from the versions in the host file, and were not "
+            f"replaced: {', '.join(update.kept)}."
         )
         print("To install the host file's version, move the existing file away and run join again.")
 

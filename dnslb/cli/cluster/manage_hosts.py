@@ -152,7 +152,7 @@ def move(words: Sequence[str], settings: Path | None, directory: Path) -> None:
     moves = [f"{old[one]}={new}" for one, new in members.items() if old[one] != new]
     if len(before.members) > 1 and 2 * len(moves) >= len(before.members):
         print(
-            "Moving these members at the same time loses the quorum. To restore it, add this line"
+            "Moving these members at the same time breaks the quorum. To restore it, add this line"
         )
         print("to the top of dnslb.toml on every member, and restart all members:")
         print(f"  raft-moved = {json.dumps(moves)}")

@@ -162,7 +162,9 @@ async def freeze_leader(demo: DemoState) -> None:
     leader.send_signal(signal.SIGCONT)
     await trio.sleep(1)
     wrote = "nothing" if demo.zone.read_bytes() == before else "to the zone, which is a bug"
-    demo.screen.print_result(f"it is a {await leader.wait_ready()} now, and has written {wrote}")
+    demo.screen.print_result(
+        f"{leader.name} is a {await leader.wait_ready()} now, and has written {wrote}"
+    )
     await demo.start_endpoints(f"{victim.address} is restarted", victim)
 
 

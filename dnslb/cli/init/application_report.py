@@ -14,11 +14,12 @@ _SET_PATH = "set path to a health endpoint of the application"
 _ADVICE: Mapping[Obstacle | None, str] = {
     None: f"If there is an application, {_SET_PATH}",
     "login": f"The web server requires a login: set user and password, and {_SET_PATH}",
-    "rate-limit": "The web server rate-limits requests with status 503, which counts as unhealthy, "
-    "so a second check request could get a healthy server withdrawn. Make the rate "
-    "limit return 429 instead, and run dnslb init again",
+    "rate-limit": "The web server answers rate-limited requests with status 503, which "
+    "counts as unhealthy. Adding a second check request could therefore get a "
+    "healthy server withdrawn. Make the rate limit return 429 instead, and "
+    "run dnslb init again",
     "servers-differ": f"The servers respond differently to the same request: {_SET_PATH} that "
-    "all of them have",
+    "exists on all servers",
     "unfinished": f"dnslb gave up searching for a URL that reaches the application: {_SET_PATH}",
     "cache": "A cache answers every request that dnslb tried: exclude a page of the application "
     "from caching, and check that page with the key path",

@@ -62,8 +62,8 @@ def render_config(sites: Sequence[SurveyedName], owner_id: str | None = None) ->
         lines += ["", *_comment(f"{install}, and set these variables:"), *octodns_lines(place)]
         if (kind := place.service.unsafe_write_behaviour) and ACCEPTS not in place.octodns:
             lines += _comment(
-                f"this provider requires the next line; read {HOW_CLASSES_WRITE} before you "
-                "uncomment it:"
+                "this provider works only if you accept the risk of how it writes, by "
+                f"uncommenting the next line; first read {HOW_CLASSES_WRITE}:"
             )
             lines.append(f'# {ACCEPTS} = "{kind}"')
     lines += ["", "[lb]"]
@@ -195,8 +195,8 @@ def describe_findings(site: SurveyedName) -> str:
     if visit.lost:
         lost = join_limited(visit.lost, 3)
         text += (
-            f"; the same page is served for any host name by {lost}, so this site may no longer be "
-            "hosted there"
+            f"; {lost} served the same page for an unrelated host name, so this site may no "
+            "longer be hosted there"
         )
     if standing.wildcard:
         text += (

@@ -120,9 +120,10 @@ POOLED_POSTGRES = replace(
 _MYSQL = ServiceCheck("mysql", "with a MySQL login")
 _REFUSED_MYSQL = replace(
     _MYSQL,
-    coverage="This detects a stopped server at once. Unless the server accepts the login, a hung "
-    "server, or a failed one behind a proxy, stays in DNS for up to 5 minutes. To detect those at "
-    "once, create an account without password or privileges: CREATE USER dnslb@'AGENT_ADDRESS'",
+    coverage="This detects a stopped server at once. If the server rejects the check's login, "
+    "a hung server (or a failed one behind a proxy) stays in DNS for up to 5 minutes. To "
+    "detect those at once, create an account without password or privileges: CREATE USER "
+    "dnslb@'AGENT_ADDRESS'",
 )
 _POOLED_MYSQL = replace(
     _MYSQL,
@@ -132,8 +133,9 @@ _POOLED_MYSQL = replace(
 )
 _TUNNELED_MYSQL = replace(
     CONNECT,
-    coverage="this is MySQL behind a TLS tunnel, where dnslb cannot log in, and checks without a "
-    f"login would make the server block the tunnel's host: {EXEC_ADVICE}",
+    coverage="this is MySQL behind a TLS tunnel. dnslb cannot log in through the tunnel, and "
+    "checks without a login would make MySQL block the tunnel's host. Instead, "
+    f"{EXEC_ADVICE}",
     is_usable=False,
 )
 _IMAP = ServiceCheck("imap", "by its IMAP greeting", LOGGED)

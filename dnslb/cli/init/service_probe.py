@@ -50,7 +50,10 @@ async def choose_check(name: str, addresses: Sequence[str], port: int) -> Servic
     if not greetings:
         if usual is not CONNECT or port in catalog.TLS_PORTS:
             # Guess from the port: the servers may only be down for now.
-            guess = f"{usual.method}, a guess from the port since no server accepts connections"
+            guess = (
+                f"{usual.method} (guessed from the port number, because no server accepts "
+                "connections)"
+            )
             return replace(usual, method=guess)
         coverage = (
             f"no server accepts TCP connections on port {port}: start the service and run "

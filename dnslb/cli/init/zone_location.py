@@ -198,23 +198,28 @@ def _powerdns_database_location(
     """
     if database.takes_updates and not database.has_api:
         missing = (
-            f"PowerDNS stores {zone} in a database, which dnslb changes by signed DNS updates: "
-            "create a TSIG key (docs/providers/bind.md), and run dnslb init again with "
+            f"dnslb needs a TSIG key to update {zone}, which PowerDNS stores in a database. "
+            "Create the key (docs/providers/bind.md). Then run dnslb init again with "
             f"--provider bind --bind-server {server} --bind-key-file FILE"
         )
     else:
-        steps = "" if database.has_api else "set api=yes and api-key in pdns.conf, restart it, "
+        steps = (
+            ""
+            if database.has_api
+            else "Set api=yes and api-key in pdns.conf, and restart PowerDNS. "
+        )
         url = ""
         if database.api_address is None:
-            steps += "put an HTTPS proxy in front of the API, which does not listen on loopback, "
+            steps += "The API does not listen on loopback, so put an HTTPS proxy in front of it. "
             url = " --powerdns-url https://HOST"
         elif database.api_address != DEFAULT_API:
             host, port = database.api_address
             url = f" --powerdns-url http://{f'[{host}]' if ':' in host else host}:{port}"
         missing = (
-            f"PowerDNS stores {zone} in a database, which dnslb changes through its API "
-            f"(docs/providers/powerdns.md): {steps}write the API key to a file, and run dnslb "
-            f"init again with --provider powerdns --powerdns-key file:FILE{url}"
+            f"dnslb needs access to the PowerDNS HTTP API to update {zone} "
+            f"(docs/providers/powerdns.md). {steps}Save the api-key value from pdns.conf in a "
+            "file. Then run dnslb init again with --provider powerdns --powerdns-key "
+            f"file:FILE{url}"
         )
     return ZoneLocation(zone, "PowerDNS on this machine", (server,), missing=missing)
 

@@ -338,7 +338,10 @@ class _Converter:
     def _read(self, kind: ValueKind[Any], key: Node, node: Node, text: str) -> object:
         """Parse a value as the daemon would, or record the error and return None."""
         if kind.is_secret and text.startswith(("env:", "file:")):
-            sentence = "starts with env: or file:, which dnslb reads as a reference to a secret"
+            sentence = (
+                "the value starts with env: or file:, so dnslb would read it as a reference "
+                "instead of the secret itself"
+            )
             self._error(node, key.text, f"{sentence}; store the value in a file and use file:PATH")
             return None
         is_text = kind.toml_types == (str,)
@@ -418,7 +421,10 @@ class _Converter:
         try:
             name = to_name(key.text or "")
             if name.partition(".")[0] == MARKER_LABEL:
-                raise InvalidValue(f"{MARKER_LABEL} is reserved for the ownership marker")
+                raise InvalidValue(
+                    f"a load balancer's name cannot start with {MARKER_LABEL}, which is reserved "
+                    "for the ownership marker"
+                )
         except InvalidValue as error:
             self._error(key, "lb", str(error))
             return None

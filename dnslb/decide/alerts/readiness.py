@@ -68,7 +68,7 @@ def _alerts(
             "critical", NOT_READY, subject, text, blocker.fix or _RECHECK
         )
     if rest := sorted({name for _, names in groups[CAUSES_MAX:] for name in names}):
-        text = f"{join_limited(rest, 3)} in zone {zone} also cannot fail over"
+        text = f"more names in zone {zone} cannot fail over: {join_limited(rest, 3)}"
         step = "run 'dnslb check provider --config FILE' to list every cause"
         subject = f"{zone} (more)"
         rows[subject] = StatusAlert.new("critical", NOT_READY, subject, text, step)

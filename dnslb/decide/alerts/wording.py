@@ -73,7 +73,7 @@ def load_balancer_alerts(view: LoadBalancerView, settings: Settings) -> list[Sta
         step = "run dnslbctl reload to retry, and report this as a bug in dnslb"
         if lb is not None and lb.fault:
             step = "fix the configuration, then run dnslbctl reload"
-        text = f"{view.name} is frozen and cannot fail over: {view.frozen}"
+        text = f"{view.name} cannot fail over, because dnslb has stopped updating it: {view.frozen}"
         return [StatusAlert.new("critical", "frozen", view.name, text, step)]
     rows = []
     if lb is not None and settings.providers:
@@ -107,14 +107,17 @@ def load_balancer_alerts(view: LoadBalancerView, settings: Settings) -> list[Sta
     if view.awaited:
         shown = explanations.join_limited(view.awaited, 3)
         text = (
-            f"{view.name}: the addresses removed from the configuration stay in DNS, because "
-            f"the health of their replacement ({shown}) is still unknown"
+            f"{view.name}: addresses that were removed from the configuration stay in DNS "
+            f"until the health of their replacement ({shown}) is known"
         )
         step = "check that the agents have the same configuration and can reach the new address"
         rows.append(StatusAlert.new("warning", "awaited", view.name, text, step))
     if view.disputed and view.state != "unknown":
         names = explanations.join_limited(view.disputed, 3)
-        text = f"{view.name}: the agents disagree on {names} (no majority), so DNS is unchanged"
+        text = (
+            f"{view.name}: the agents disagree on the health of {names} (no majority), so DNS is "
+            "unchanged"
+        )
         rows.append(StatusAlert.new("info", "disagreement", view.name, text, next_step))
     return rows
 
@@ -149,8 +152,9 @@ def agent_alerts(
         )
         if name := settings.unlisted:
             text = (
-                f"`agents` does not list this instance ({name}), and no other agent can "
-                "report. As a result, health is unknown and failover is not possible"
+                "no agent can vote: the `agents` setting does not list this instance "
+                f"({name}), and no other agent can report to it. As a result, health is "
+                "unknown and failover is not possible"
             )
             step = (
                 "remove `agents` from the configuration so that this instance votes alone, or "
@@ -349,8 +353,8 @@ def zone_failure_alerts(zone: ZoneState, provider: str, now: Now) -> list[Status
     if zone.came_from:
         name, before = min(zone.came_from.items())
         text = (
-            f"{name} now belongs to zone {zone.name}, which dnslb cannot update, and its old "
-            f"records in {before} are no longer served. {trouble.error}"
+            f"{name} has moved from zone {before} to zone {zone.name}, which dnslb cannot "
+            f"update. Its records in the old zone are no longer served. {trouble.error}"
         )
     if trouble.failures > 1:
         text += f" (failed {trouble.failures} times)"
@@ -581,9 +585,9 @@ def fenced_out_alert(why: str) -> StatusAlert:
         "dnslb",
         f"this instance was fenced out and has stopped writing to DNS: {why}",
         "stop either this instance or the other writer. If the other writer is permanently "
-        "gone, run dnslb fence reset ZONE --config FILE, then restart this instance. To run "
-        "both for different names, give each its own zone, or turn off the ownership marker "
-        "in both with bind-ownership (octoDNS: dnslb-ownership)",
+        "gone, run dnslb fence reset ZONE --config FILE, then restart this instance. If both "
+        "must run, for different names, give each its own zone. Alternatively, turn off the "
+        "ownership marker in both: set bind-ownership (octoDNS: dnslb-ownership) to off",
     )
 
 
@@ -617,7 +621,10 @@ def drift_alert(key: RRsetKey, there: Sequence[str], wanted: Sequence[str]) -> S
 def competing_writer_alert(key: RRsetKey, pause: Pause | None, *, dry_run: bool) -> StatusAlert:
     """Return the alert for an RRset that another writer keeps changing."""
     how, then = (
-        "restores it each time, but waits up to 5 minutes, which can delay failover",
+        (
+            "restores it each time, but waits up to 5 minutes between attempts, which can delay "
+            "failover"
+        ),
         "run dnslbctl sync",
     )
     if dry_run:
@@ -665,7 +672,7 @@ def not_deleted_alert(key: RRsetKey, existing: RRset) -> StatusAlert:
         "warning",
         "drift",
         str(key),
-        f"dnslb did not delete {key} as requested, because it was changed outside dnslb to "
-        f"{explanations.join_limited(existing.values)}",
+        f"{key} was not deleted despite your request, because it was changed outside dnslb and "
+        f"now contains {explanations.join_limited(existing.values)}",
         f"delete it manually, or run dnslbctl release {key.name} to keep it",
     )

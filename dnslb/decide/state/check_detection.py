@@ -156,7 +156,8 @@ class CheckDetector:
             is_brief = way is not None and way.protocol == "http" and is_new
             if not self._is_stable(lb.name, way if is_brief else None, now) and is_brief:
                 text = (
-                    f"the servers of {lb.name} started to respond over HTTP; DNS is unchanged until"
+                    f"the servers of {lb.name} have started to respond over HTTP. DNS is "
+                    "unchanged for now; dnslb will choose a health check when"
                 )
                 return DetectionProblem(
                     f"{text} they have kept responding for {RELEARN_S:g} s", "no action needed"
@@ -325,7 +326,8 @@ def _never_passed_problem(balancer: Balancer, details: VoteDetails) -> Detection
     return DetectionProblem(
         f"{address}{others} never passed the health check of {lb.name} ({why}), so its health "
         "is unknown and its record is unchanged",
-        f"fix the server, or run dnslbctl drain {address} --lb {lb.name} --reason down",
+        f"fix the server, or take it out of DNS with dnslbctl drain {address} --lb {lb.name} "
+        "--reason down",
     )
 
 
@@ -347,7 +349,7 @@ def _changed_response_problem(
         return None
     answers = ", ".join(dict.fromkeys(str(one) for one in seen))
     return DetectionProblem(
-        f"all servers of {lb.name} respond ({answers}), but the response no longer matches the "
-        "auto-detected health check",
+        f"all servers of {lb.name} respond ({answers}), but fail the auto-detected health "
+        "check, which expects the response that they gave earlier",
         f"if the new response is correct, run dnslbctl learn {lb.name}",
     )

@@ -316,13 +316,13 @@ def _check_drains(found: list[Target], insist: bool, live: CommandContext) -> No
     why = refusals[0]
     if len(possible) == 1:
         why += (
-            "; to drain it only where it is safe, use --lb "
+            "; to drain it only from the load balancer where that is safe, use --lb "
             f"{live.settings.unambiguous_name(possible[0])}"
         )
     elif possible:
         names = [*map(live.settings.unambiguous_name, possible[:3]), *possible[3:]]
         why += (
-            "; to drain it only where it is safe, use --lb with one of "
+            "; to drain it only from a load balancer where that is safe, use --lb with one of "
             f"{explanations.join_limited(names, 3)}"
         )
     raise CommandRefused(why)
@@ -408,9 +408,9 @@ def _already_clear(command: Command, live: CommandContext) -> AcceptedCommand:
         if order is not None and order.site is not None:
             only = f" --lb {live.settings.unambiguous_name(order.lb)}" if order.lb else ""
             raise CommandRefused(
-                f"the override on {labels}{where} is site-wide: {order.endpoint} is "
-                f"{explanations.describe_override(order)}; to clear the whole site, run "
-                f"dnslbctl{only} clear {order.endpoint}"
+                f"cannot clear {labels}{where} alone, because its override is site-wide: "
+                f"{order.endpoint} is {explanations.describe_override(order)}; to clear the "
+                f"whole site, run dnslbctl{only} clear {order.endpoint}"
             )
         if not is_site and isinstance(cordon := balancer.override_of(endpoint.address), Cordon):
             raise CommandRefused(cordon.advice)

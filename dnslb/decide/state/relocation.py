@@ -174,7 +174,7 @@ class RelocatedOwnership:
             "was last written using different provider settings (server, directory, account or key)"
         )
         text = (
-            f"zone {zone.name} {before}, so {rest} are treated as unmanaged: changing them needs "
-            "approval"
+            f"zone {zone.name} {before}. dnslb therefore treats {rest} as unmanaged, and does "
+            "not change them without approval"
         )
         self._journal.log("place", text, now)

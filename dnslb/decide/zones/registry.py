@@ -294,10 +294,14 @@ class ZoneRegistry:
             return result
         whose = f"provider {owner.name}" if owner.name else "no provider"
         name, result = plain_name(name), plain_name(result)
-        step = f"add {result} to the zones of {asked.name} if that provider should manage it"
+        step = (
+            f"add {result} to the zones key of provider {asked.name} if that provider should "
+            "manage it"
+        )
         if owner.name:
             step = (
-                f"remove {name} from the zones of {asked.name}, or assign {result} to {asked.name}"
+                f"remove {name} from the zones key of provider {asked.name}, or move {result} "
+                "to that key"
             )
         return Failure(
             "refused",

@@ -314,9 +314,9 @@ class Rfc2136Provider:
         what = "the records of " + ("1 name" if len(names) == 1 else f"{len(names)} names")
         what += " and the ownership marker" if marked else ""
         return (
-            f"the server lets {self._link.server.key_description} change {what} (BIND before "
-            "9.18.11 and PowerDNS may still deny individual names; only a real change tests "
-            "that)"
+            f"the server lets {self._link.server.key_description} change {what}. With "
+            "PowerDNS, or BIND before 9.18.11, this test cannot detect that individual names "
+            "are denied; only a real change can"
         )
 
     async def caveat(self, zone: str) -> Caveat | None:

@@ -175,8 +175,8 @@ def moved_name_message(name: str, zone: str, actual: str | None) -> str:
     """
     where = f"in the zone {actual}" if actual else "elsewhere"
     sentence = (
-        f"{name} is no longer in {zone} but {where}, so nothing was written; dnslb will look "
-        "up which zone to update."
+        f"{name} is no longer in {zone}; it is now {where}. Nothing was written, and dnslb "
+        "will look up which zone to update."
     )
     if actual is None or not is_within(actual, zone):
         raise ProviderRefusal(sentence)

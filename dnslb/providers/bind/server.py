@@ -310,7 +310,7 @@ def unsigned_notauth(server: PrimaryServer) -> KeyRefused:
     origin = f" from {server.key.origin}" if server.key and server.key.origin else ""
     return KeyRefused(
         f"The server {server} responded to {server.key_description}{origin} with an unsigned "
-        "NOTAUTH, as PowerDNS does for an unknown key or a wrong secret: compare the key's "
+        "NOTAUTH. PowerDNS does this for an unknown key or a wrong secret. Compare the key's "
         "name, algorithm and secret with the server's ('pdnsutil list-tsig-keys'), and check "
         "that it serves the zone."
     )

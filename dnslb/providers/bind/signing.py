@@ -41,11 +41,11 @@ async def signing_caveat(link: DnsServerClient, zone: str, *, marked: bool) -> C
     later = (
         "tests signing when it writes the ownership marker"
         if marked
-        else "detects missing keys only at its first change"
+        else "notices missing keys only when it first changes a record"
     )
     return Caveat(
         "the zone uses DNSSEC, and this check did not test whether the server has the private "
-        "keys to sign changes. To test that, run 'dnslb check provider --canary NAME'; a "
+        "keys to sign changes. To test that, run 'dnslb check provider --canary NAME'. A "
         f"running dnslb {later}",
         is_warning=True,
     )

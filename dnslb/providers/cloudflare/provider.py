@@ -193,8 +193,9 @@ class CloudflareService:
 
 def _unknown_proxy_setting(name: str) -> Blocker:
     return Blocker(
-        f"{name} has no record that shows whether the name should be proxied, and the zone uses "
-        "Cloudflare's proxy, so an unproxied record could expose an origin server",
+        f"dnslb does not create {name}, because it cannot tell whether the name should be "
+        "proxied. The zone uses Cloudflare's proxy, so an unproxied record could expose an "
+        "origin server",
         "set proxied = true or proxied = false for this name",
     )
 

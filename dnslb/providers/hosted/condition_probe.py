@@ -38,8 +38,9 @@ class BatchConditionProbe:
         except (ProviderConflict, ProviderRefusal) as error:
             return ConditionResult(
                 "unsupported",
-                f"{who} rejected a valid update that depended on a test marker, so dnslb writes "
-                f"without that condition. {_FALLBACK}. The response: {error}",
+                f"{who} rejected a valid conditional update (one that applies only if a test "
+                f"marker is unchanged), so dnslb sends unconditional updates. {_FALLBACK}. The "
+                f"response: {error}",
             )
         current = await self._set_text(zone, name, await self._read(zone, name), TEXTS[1])
         try:
@@ -48,13 +49,13 @@ class BatchConditionProbe:
             if _address_edit(name, await self._read(zone, name)) == _address_edit(name, current):
                 return ConditionResult(
                     "holds",
-                    f"{who} itself refused an update that depended on an outdated test marker, so "
-                    "it also refuses the write of a stalled former leader",
+                    f"{who} itself refused a conditional update after its test marker had "
+                    "changed, so it also refuses the write of a stalled former leader",
                 )
         return ConditionResult(
             "ignored",
-            f"{who} applied an update that depended on an outdated test marker, so it does not "
-            f"stop a former leader. {_FALLBACK}",
+            f"{who} applied a conditional update although its test marker had changed, so it "
+            f"does not stop a former leader. {_FALLBACK}",
         )
 
     async def clean(self, zone: str, name: str) -> None:

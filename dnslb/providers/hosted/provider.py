@@ -135,8 +135,8 @@ class HostedProvider(ServiceProvider):
 
 def _log_untested(zone: str, error: ProviderError) -> None:
     log.info(
-        "could not test whether updates of %s can depend on the ownership marker; the next update "
-        "will show it: %s",
+        "could not test whether the provider accepts updates of %s that are conditional on "
+        "the ownership marker; dnslb will find out at the next update: %s",
         zone,
         error,
     )

@@ -69,9 +69,10 @@ class HostedZone:
                 ) from rejection
             self._set_accepts_condition(False)
             log.warning(
-                "%s rejected a test update of %s that depends on the ownership marker. dnslb will "
-                "update the zone without that condition, and still reads the marker before and "
-                "after each update; a stalled former leader could write once. The response: %s",
+                "%s rejected a test update of %s that was conditional on the ownership "
+                "marker, so dnslb will send unconditional updates. It still reads the marker "
+                "before and after each update, but a stalled former leader could write once. "
+                "The response: %s",
                 self._api.name,
                 self._zone,
                 rejection,

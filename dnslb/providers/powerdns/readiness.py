@@ -106,7 +106,8 @@ async def find_in_variants(
             "this name also has records in a zone variant "
             f"({', '.join(holders[key])}). dnslb does not update variants, so clients in those "
             "PowerDNS views would get no failover",
-            "let dnslb manage a name in a zone without variants, and make this name a CNAME to it",
+            "make this name a CNAME to a name in a zone without variants, and let dnslb "
+            "manage that name instead",
         )
         for key in keys
         if key in holders

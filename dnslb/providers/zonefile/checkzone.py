@@ -493,7 +493,8 @@ class BrokenFileMonitor:
                 "restart, if not sooner"
             )
             step += (
-                "; if your server is configured to accept this, add the server to verify-servers"
+                "; if your server is configured to load such a file, list it in "
+                "verify-servers so that dnslb can confirm that"
             )
         if self._check.command and not first.cure:
             command = ["named-checkzone", "-k", "fail", "-i", "local", zone, str(path)]
@@ -506,7 +507,7 @@ class BrokenFileMonitor:
         rows = {zone: self._rows[zone] for zone in zones[:ROWS_MAX]}
         if more := zones[ROWS_MAX:]:
             sentence = (
-                f"Name servers cannot load {len(more)} more zone files, including that of {more[0]}"
+                f"Name servers cannot load the files of {len(more)} more zones, including {more[0]}"
             )
             rows["more"] = _AlertText(
                 "critical",

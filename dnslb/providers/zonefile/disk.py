@@ -310,7 +310,10 @@ def _replaceable_status(snapshot: FileSnapshot) -> os.stat_result:
         )
         raise WriteBlocked(Blocker(cause, fix))
     if (links := status.st_nlink) > 1:
-        cause = f"the zone file {path} has {links} hard links, which replacing it would break"
+        cause = (
+            f"the zone file {path} has {links} hard links. dnslb updates a file by replacing it, "
+            "so the other links would keep the old content"
+        )
         raise WriteBlocked(Blocker(cause, "use a symbolic link instead"))
     return status
 
@@ -489,7 +492,7 @@ def reject_dynamic_zone(path: Path, journal: Path, head: str, serial: int | None
         raise ProviderRefusal(
             f"{found} with changes up to serial {last}, but the file has serial {serial}. The "
             f"zone appears to be dynamic, so dnslb will not edit the file. {advice} If the "
-            f"zone was always static, give the file a serial above {last}."
+            f"zone has never been dynamic, set the file's serial above {last}."
         )
 
 

@@ -591,9 +591,9 @@ def reject_unloadable_rrset(
     if is_long and _MAX_RECORDS not in unenforced_bind_limits(text):
         raise ProviderRefusal(
             f"{after.key} would have {count} records, and by default named refuses to load a "
-            f"zone with more than {RECORDS_MAX} in one RRset. Use fewer addresses. If your "
-            f"server accepts more (max-records-per-type), add the first {RECORDS_MAX + 1} to "
-            f"{place} yourself; dnslb will then allow more too."
+            f"zone with more than {RECORDS_MAX} in one RRset. Use fewer addresses. If you have "
+            f"raised max-records-per-type, add {RECORDS_MAX + 1} of the records to {place} by "
+            "hand: dnslb takes that as proof that the server accepts more."
         )
 
 

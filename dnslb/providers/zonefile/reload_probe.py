@@ -313,7 +313,7 @@ def _serves_file(server: ServedText, file: ProbedFile) -> bool:
 
 
 def _caveat(command: ReloadCommand | None, *, is_tested: bool) -> Caveat:
-    test = "'dnslb run' does, at startup"
+    test = "'dnslb run' tests it at startup"
     if not is_tested:
         test = "with verify-servers off, 'dnslb run' does not test it either"
     unknown = f"This command does not test reloading; {test}"
@@ -324,4 +324,4 @@ def _caveat(command: ReloadCommand | None, *, is_tested: bool) -> Caveat:
         where = "" if os.sep in command.program else " in the PATH of this shell"
         text = f"file-reload-command: {command.program!r} is not an executable program{where}"
         return Caveat(f"{text}. {unknown}", is_warning=True)
-    return Caveat(f"file-reload-command was not run. {unknown}")
+    return Caveat(f"file-reload-command is set, but was not run. {unknown}")

@@ -11,8 +11,8 @@ from dnslb.providers.octodns.adapters.adapter import Adapter
 from dnslb.providers.service_zone import ZoneContents
 
 _DELETES_FIRST = Blocker(
-    "octodns_bind.Rfc2136Provider replaces a CNAME by deleting it and adding the new one, which "
-    "leaves the name without any record in a zone that Knot signs",
+    "octodns_bind.Rfc2136Provider replaces a CNAME by deleting it and adding the new one. If "
+    "Knot signs the zone, that leaves the name without any record",
     'use provider = "bind" for this zone',
 )
 
