@@ -233,7 +233,7 @@ def test_command_that_would_overwrite_existing_files_is_refused(
         (COMMON.replace("keys/tsig.key", "keys/none.key"), "keys/none.key cannot be read"),
         (COMMON.replace("keys/tsig.key", "raft.key"), "that file name is reserved"),
         ("instance-identifier = '''\na'''\n", "cannot rewrite the per-host settings"),
-        ('agents = ["alone"]\n' + COMMON, "alone is not a member of this cluster"),
+        ('agents = ["alone"]\n' + COMMON, "lists alone, which is not a member of this cluster"),
     ],
 )
 def test_invalid_configuration_is_rejected_before_host_files_are_written(

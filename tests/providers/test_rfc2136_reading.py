@@ -114,7 +114,9 @@ async def test_name_is_writable_again_after_its_delegation_is_removed(named: Sta
 async def test_zone_that_is_gone_is_an_error_and_not_empty(named: StartNamed) -> None:
     provider = provider_of(named(NamedZone("org", "")))
     for names in ({WWW}, {WWW, f"x.{ZONE}"}):
-        with pytest.raises(ProviderRefusal, match=f"no longer in {ZONE} but in the zone org"):
+        with pytest.raises(
+            ProviderRefusal, match=f"no longer in {ZONE}; it is now in the zone org"
+        ):
             await provider.read(ZONE, frozenset(names))
     await provider.aclose()
 
