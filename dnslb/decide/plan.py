@@ -160,7 +160,7 @@ class Planner:
             _attach_failback_approvals(d, inputs, out)
         exempt = {d.key: self._exempt_from_limit(zone, d, inputs, out) for d in different}
         withdrawals = [
-            _to_withdrawal(zone, d, exempt[d.key])
+            _to_withdrawal(zone, d, exempt[d.key], inputs.settings)
             for d in different
             if d.withdrawn and inputs.find_pause(zone.name, d.balancer.lb.name) is None
         ]
@@ -622,7 +622,7 @@ def _exempt_failed_site(
         w._replace(
             unlimited=frozenset(a for a in w.addresses if settings.site_of((w.lb, a)) == failed)
         )
-        if w.share > 0
+        if w.share > 0 and not w.unlimited
         else w
         for w in withdrawals
     ]
@@ -702,8 +702,13 @@ def _withdrawal_share(d: RRsetDifference) -> float:
     return min(lb.policy.max_withdraw, 0.5) if shrank else lb.policy.max_withdraw
 
 
-def _to_withdrawal(zone: ZoneState, d: RRsetDifference, exempt: frozenset[str]) -> Withdrawal:
-    lb = d.balancer.lb
+def _to_withdrawal(
+    zone: ZoneState, d: RRsetDifference, exempt: frozenset[str], settings: Settings
+) -> Withdrawal:
+    lb, share = d.balancer.lb, _withdrawal_share(d)
+    # A CNAME only switches to a healthy target, so DNS loses nothing, whereas holding the switch
+    # would leave all clients on the failed target. A limit of 0% still requires approval.
+    is_unlimited = lb.policy.is_cname and share > 0 and settings.guard.max_withdraw_total > 0
     standing = (zone.rrsets.get(RRsetKey(lb.name, rtype)) for rtype in lb.rtypes)
     return Withdrawal(
         lb=lb.name,
@@ -712,7 +717,8 @@ def _to_withdrawal(zone: ZoneState, d: RRsetDifference, exempt: frozenset[str]) 
         exempt=exempt,
         dead=d.balancer.unhealthy_addresses,
         keeps_living=bool(d.balancer.living),
-        share=_withdrawal_share(d),
+        share=share,
+        unlimited=d.withdrawn if is_unlimited else frozenset(),
         for_good=lb.policy.failback == "manual",
         published=sum(len(rrset.values) for rrset in standing if rrset),
     )

@@ -112,16 +112,26 @@ def test_held_switch_keeps_the_old_target_alone_until_it_is_approved():
     assert world.dns(WWW, "CNAME") == (B,)
 
 
-@pytest.mark.parametrize(("has_sites", "held"), [(False, 6), (True, 0)])
-def test_outage_of_a_shared_target_is_limited_unless_it_is_a_site(has_sites: bool, held: int):
+@pytest.mark.parametrize("has_sites", [False, True])
+def test_all_names_leave_a_failed_shared_target_and_return_without_approval(has_sites: bool):
     lbs = [cname({A: 0, B: 1}, f"n{i}.example.org") for i in range(12)]
-    for i, lb in enumerate(lbs if has_sites else ()):
+    for i, lb in enumerate(lbs[:6] if has_sites else ()):
         endpoints = tuple(replace(one, site=one.address[0]) for one in lb.endpoints)
         lbs[i] = replace(lb, endpoints=endpoints)
     world = running(*lbs)
+    for state, target in (("down", B), ("up", A)):
+        vote(world, {A: state})
+        assert {world.dns(lb.name, "CNAME") for lb in lbs} == {(target,)}
+        assert not world.held()
+
+
+def test_total_limit_of_zero_holds_every_switch():
+    lbs = [cname({A: 0, B: 1}, f"n{i}.example.org") for i in range(12)]
+    made = settings(*lbs)
+    world = World(replace(made, guard=replace(made.guard, max_withdraw_total=0.0))).start()
+    vote(world, "up")
     vote(world, {A: "down"})
-    assert len(world.held()) == held
-    assert sum(world.dns(lb.name, "CNAME") == (B,) for lb in lbs) == 12 - held
+    assert len(world.held()) == 12
 
 
 def test_manual_failback_is_held_only_for_a_better_priority():
