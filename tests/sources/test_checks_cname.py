@@ -12,7 +12,7 @@ from dnslb.model.loadbalancer import Endpoint, cname_endpoint
 from dnslb.model.monitor import Monitor
 from dnslb.model.monitor_list import MonitorList
 from dnslb.net.dns import resolver as resolver_module
-from dnslb.net.dns.lookup import TTL_S_MIN, LookupResult
+from dnslb.net.dns.lookup import TTL_S_MIN, LookupFailed, LookupResult
 from dnslb.net.dns.resolv_conf import ResolvConf
 from dnslb.net.dns.resolver import SystemResolver
 from dnslb.sources.prober.check_runner import CheckRunner
@@ -33,6 +33,10 @@ www CNAME up
 back CNAME www
 ring CNAME ring2
 ring2 CNAME ring
+*.any CNAME up
+alias.any CNAME up
+*.own.any CNAME closed
+via CNAME typo.any
 """
 V4, OTHER_V4, V6 = "192.0.2.1", "192.0.2.2", "2001:db8::1"
 DOWN, UNCHECKED = failed("refused"), not_checked("no route")
@@ -79,6 +83,13 @@ async def test_target_is_checked_at_its_addresses_and_must_resolve(
         assert await check("back.example.org.") == (False, "unresolved")
         assert await check("ring2.example.org.", name="ring.example.org") == (False, "unresolved")
         assert await check("refused.example.net.") == (None, "not-checked")
+        assert await check("up.example.org.", host="none.example.org.") == (False, "other")
+
+        wildcard = "*.any.example.org"
+        assert await check("typo.any.example.org.", name=wildcard) == (False, "unresolved")
+        assert await check("via.example.org.", name=wildcard) == (False, "unresolved")
+        assert (await check("alias.any.example.org.", name=wildcard))[0] is True
+        assert await check("x.own.any.example.org.", name=wildcard) == (False, "refused")
 
 
 @pytest.mark.parametrize(
@@ -133,6 +144,72 @@ async def test_slow_lookup_is_inconclusive_at_first_and_later_leaves_the_last_re
     await trio.sleep(4 + TTL_S_MIN)
     with trio.fail_after(2):
         assert await targets.find(monitor) == HostAddresses((V4,))
+
+
+class FailingResolver(SystemResolver):
+    """Resolves every name, except that lookups of the names in ``failing`` fail."""
+
+    def __init__(self, failure_takes_s: float = 0.0) -> None:
+        super().__init__()
+        self.failing: set[str] = set()
+        self._failure_takes_s = failure_takes_s
+
+    async def find_public_addresses(self, name: str) -> LookupResult[str]:
+        if name in self.failing:
+            await trio.sleep(self._failure_takes_s)
+            raise LookupFailed("cannot be looked up (A): SERVFAIL")
+        return LookupResult((V4,), 300 if name == "b.example." else 1)
+
+    async def find_aliases(self, name: str) -> tuple[str, ...]:
+        return ()
+
+
+async def votes_on_first_target(targets: TargetResolver, seconds: int) -> list[bool | None]:
+    """Look up two targets of one name every second, and return the results for the first."""
+    votes: list[bool | None] = []
+    for _ in range(seconds):
+        found = await targets.find(monitor_of("a.example."))
+        votes.append(found.healthy if isinstance(found, CheckResult) else True)
+        await targets.find(monitor_of("b.example."))
+        await trio.sleep(1)
+    return votes
+
+
+@pytest.mark.parametrize("failure_takes_s", [0, 10])
+async def test_target_whose_lookups_keep_failing_is_down_while_another_target_resolves(
+    autojump_clock, nursery: trio.Nursery, failure_takes_s: float
+):
+    resolver = FailingResolver(failure_takes_s)
+    targets = TargetResolver(nursery, resolver)
+    await votes_on_first_target(targets, 1)
+    resolver.failing = {"a.example."}
+    votes = await votes_on_first_target(targets, 40)
+    assert set(votes[votes.index(False) :]) == {False}
+    assert votes.index(False) <= 2 * (TTL_S_MIN + failure_takes_s) + 1
+    resolver.failing = set()
+    assert (await votes_on_first_target(targets, 20))[-1] is True
+
+
+async def test_single_failed_lookup_is_inconclusive(autojump_clock, nursery: trio.Nursery):
+    resolver = FailingResolver()
+    targets = TargetResolver(nursery, resolver)
+    resolver.failing = {"a.example."}
+    votes = await votes_on_first_target(targets, 2)
+    resolver.failing = set()
+    assert {*votes, *await votes_on_first_target(targets, 10)} == {None, True}
+
+
+@pytest.mark.parametrize("failure_takes_s", [0, 10])
+async def test_resolver_outage_is_inconclusive_although_another_target_is_still_cached(
+    autojump_clock, nursery: trio.Nursery, failure_takes_s: float
+):
+    resolver = FailingResolver(failure_takes_s)
+    targets = TargetResolver(nursery, resolver)
+    await votes_on_first_target(targets, 1)
+    resolver.failing = {"a.example.", "b.example."}
+    assert set(await votes_on_first_target(targets, 60)) == {True, None}
+    resolver.failing = set()
+    assert False not in await votes_on_first_target(targets, 30)
 
 
 def test_older_agents_get_no_url_for_the_check_of_a_target():

@@ -5,7 +5,8 @@ would not be what this agent's clients reach. A check has two steps: `TargetReso
 the addresses, outside the check's timeout, and `check_any_address` checks them.
 
 A target that does not exist, or that leads back to the published name, is down. A failed lookup is
-inconclusive, because the fault may lie with this agent's resolver.
+inconclusive, because the fault may lie with this agent's resolver, unless it keeps failing while
+another target of the same name resolves.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ from dnslb.net.clock import mono_s
 from dnslb.net.dns.lookup import TTL_S_MAX, TTL_S_MIN, LookupFailed
 from dnslb.net.dns.resolver import SystemResolver
 from dnslb.sources.prober.checks.http import CheckServices
-from dnslb.sources.prober.result import CheckResult, not_checked
+from dnslb.sources.prober.result import CheckResult, failed, not_checked
 
 WAIT_S = 1.0
 """How long checks wait for a lookup. After that they use the previous result, if there is one."""
@@ -35,6 +36,8 @@ LOOKUPS_MAX = 20
 """The maximum number of concurrent lookups."""
 ADDRESSES_MAX = 16
 """The maximum number of addresses that are checked per address family."""
+
+_Waiting = Callable[[], AbstractContextManager[None]]
 
 
 class _Resolution(NamedTuple):
@@ -57,6 +60,12 @@ class _Host:
     refreshed: trio.Event | None = None
     """Set when the lookup in flight ends; None if there is no such lookup."""
     waits_until: float = -math.inf
+    queried_at: float = -math.inf
+    """When the lookup that produced ``resolution`` started."""
+    failing_since: float | None = None
+    """When the first of the consecutive failed lookups ended; None after a successful lookup."""
+    others_resolved_at: dict[str, float] = field(default_factory=dict)
+    """For each published name, since when another of its targets resolves while this one fails."""
 
 
 @dataclass(slots=True)
@@ -83,16 +92,23 @@ class TargetResolver:
         self._limiter = trio.CapacityLimiter(LOOKUPS_MAX)
         self._hosts: dict[str, _Host] = {}
         self._checked: dict[tuple[str, int], HostAddresses] = {}
+        # For each published name, its targets and the host and port at which each is checked.
+        self._targets: dict[str, dict[str, tuple[str, int]]] = {}
 
     def retain(self, places: Container[tuple[str, int]]) -> set[tuple[str, int]]:
         """Forget the hosts and ports not in ``places``; return the others' addresses and ports."""
         self._checked = {place: one for place, one in self._checked.items() if place in places}
+        self._targets = {
+            name: kept
+            for name, targets in self._targets.items()
+            if (kept := {target: place for target, place in targets.items() if place in places})
+        }
         oldest = mono_s() - TTL_S_MAX
         self._hosts = {n: h for n, h in self._hosts.items() if h.refreshed or h.expires_at > oldest}
         return {(a, port) for (_, port), one in self._checked.items() for a in one.addresses}
 
     async def find(
-        self, monitor: Monitor, waiting: Callable[[], AbstractContextManager[None]] = nullcontext
+        self, monitor: Monitor, waiting: _Waiting = nullcontext
     ) -> HostAddresses | CheckResult:
         """Return the addresses to check, or the check's result if the lookups already decide it.
 
@@ -100,24 +116,83 @@ class TargetResolver:
         """
         assert monitor.cname is not None
         name, target = monitor.cname.name, monitor.cname.target
+        self._targets.setdefault(name, {})[target] = monitor.host, monitor.port
         found = await self._resolve(target, waiting)
         if name in found.aliases:
             return _unresolved(f"{target} leads back to {name}, which would be a CNAME loop")
-        result = _result_without_addresses(target, found)
-        if result is None and monitor.host != target:
+        if result := await self._find_wildcard_loop(name, target, found, waiting):
+            return result
+        if result := await self._result_without_addresses(name, target, found, waiting):
+            return result
+        if monitor.host != target:
             if rtype_of(monitor.host) != "CNAME":
                 return HostAddresses((monitor.host,))
             found = await self._resolve(monitor.host, waiting)
-            result = _result_without_addresses(monitor.host, found)
-        if result is not None:
-            return result
+            if result := await self._result_without_addresses(name, monitor.host, found, waiting):
+                # The target itself resolves, so `force-up` may still publish it.
+                return failed(result.reason.detail) if result.healthy is False else result
         checked = self._checked.setdefault((monitor.host, monitor.port), HostAddresses())
         checked.addresses = found.addresses
         return checked
 
-    async def _resolve(
-        self, name: str, waiting: Callable[[], AbstractContextManager[None]]
-    ) -> _Resolution:
+    async def _result_without_addresses(
+        self, name: str, host: str, found: _Resolution, waiting: _Waiting
+    ) -> CheckResult | None:
+        """Return the result of a check for the published ``name`` if ``host`` has no address."""
+        if not found.error:
+            return None if found.addresses else _unresolved(f"{host} has no address")
+        cached = self._hosts.get(host, _Host())
+        since = cached.failing_since
+        if since is None or not await self._resolves_any(name, since, waiting):
+            cached.others_resolved_at.pop(name, None)
+        # Require another failure after that success: the resolver may have just recovered.
+        elif cached.queried_at > cached.others_resolved_at.setdefault(name, mono_s()):
+            return _unresolved(f"{host} {found.error}")
+        return not_checked(f"{host} {found.error}")
+
+    async def _resolves_any(self, name: str, since: float, waiting: _Waiting) -> bool:
+        """Return whether a target of ``name`` resolved in a lookup that started after ``since``.
+
+        An older result does not show that the resolver still works, so that lookup is repeated.
+        """
+        resolved = {
+            target: host
+            for target in self._targets.get(name, ())
+            if (host := self._hosts.get(target)) and host.resolution and host.resolution.addresses
+        }
+        if not resolved:
+            return False
+        target, host = max(resolved.items(), key=lambda item: item[1].queried_at)
+        if host.queried_at >= since:
+            return True
+        host.expires_at = min(host.expires_at, since)
+        return bool((await self._resolve(target, waiting)).addresses) and host.queried_at >= since
+
+    async def _find_wildcard_loop(
+        self, name: str, target: str, found: _Resolution, waiting: _Waiting
+    ) -> CheckResult | None:
+        """Return the check's result if ``target`` may resolve only through the wildcard ``name``.
+
+        Such a target passes its check at the published target, and loops once it is published. A
+        wildcard matches nothing below a name that exists (RFC 4592), so a lookup of a subdomain
+        shows whether a name has a record of its own.
+        """
+        chain = (target.removesuffix("."), *found.aliases) if name.startswith("*.") else ()
+        for link in (one for one in chain[:-1] if one.endswith(name[1:])):
+            below = await self._resolve(f"dnslb-probe.{link}.", waiting)
+            if below.aliases:
+                published = (await self._resolve(f"{name}.", waiting)).aliases[:1]
+                leads_to = below.aliases[0]
+                if leads_to in published or f"{leads_to}." in self._targets.get(name, ()):
+                    return _unresolved(
+                        f"{link} has no record of its own and matches {name}, which would be a "
+                        "CNAME loop"
+                    )
+            elif below.error and not found.error:
+                return not_checked(f"dnslb-probe.{link}, the test for a CNAME loop, {below.error}")
+        return None
+
+    async def _resolve(self, name: str, waiting: _Waiting) -> _Resolution:
         if self._nursery is None:
             return await self._look_up(name)
         host, now = self._hosts.setdefault(name, _Host()), mono_s()
@@ -131,7 +206,13 @@ class TargetResolver:
 
     async def _refresh(self, name: str, host: _Host, refreshed: trio.Event) -> None:
         async with self._limiter:
-            host.resolution = found = await self._look_up(name)
+            started_at = mono_s()
+            found = await self._look_up(name)
+        host.resolution, host.queried_at = found, started_at
+        if not found.error:
+            host.failing_since, host.others_resolved_at = None, {}
+        elif host.failing_since is None:
+            host.failing_since = mono_s()
         host.expires_at = mono_s() + min(max(found.ttl_s, TTL_S_MIN), TTL_S_MAX)
         host.refreshed = None
         refreshed.set()
@@ -157,12 +238,6 @@ class TargetResolver:
 
 def _unresolved(text: str) -> CheckResult:
     return CheckResult(False, Reason("unresolved", bounded_message(text)))
-
-
-def _result_without_addresses(name: str, found: _Resolution) -> CheckResult | None:
-    if found.error:
-        return not_checked(f"{name} {found.error}")
-    return None if found.addresses else _unresolved(f"{name} has no address")
 
 
 class ConcurrentServices:
@@ -222,7 +297,7 @@ def _combine_failures(addresses: Sequence[str], results: dict[str, CheckResult])
     An address family of which nothing could be checked is ignored. Otherwise an agent without IPv6
     could never vote a dual-stack target down.
     """
-    failed = [one for one in addresses if results[one].healthy is False]
-    families = {rtype_of(one) for one in failed}
-    unchecked = [one for one in addresses if one not in failed and rtype_of(one) in families]
-    return results[(unchecked or failed or addresses)[0]]
+    down = [one for one in addresses if results[one].healthy is False]
+    families = {rtype_of(one) for one in down}
+    unchecked = [one for one in addresses if one not in down and rtype_of(one) in families]
+    return results[(unchecked or down or addresses)[0]]
