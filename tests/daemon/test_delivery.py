@@ -40,8 +40,13 @@ EXAMPLES = dict(
         re.DOTALL,
     )
 ) | {
-    name: (ROOT / "docs/deploy/notify" / name.lower()).read_text()
-    for name in ("PagerDuty", "Teams", "Alertmanager", "Mail")
+    name: (ROOT / "docs/deploy/notify" / script).read_text()
+    for name, script in (
+        ("PagerDuty", "pagerduty"),
+        ("Teams", "teams"),
+        ("Alertmanager", "prometheus-alerts"),
+        ("Mail", "mail"),
+    )
 }
 
 
