@@ -248,3 +248,19 @@ def test_two_aws_accounts_use_their_own_credentials_files(aws: MotoRoute53) -> N
             with pytest.raises(DnslbError, match=error) as raised:
                 trio.run(published, "dnslb.toml")
             assert SECRET not in str(raised.value)
+
+
+def test_two_cloudflare_accounts_at_one_url_use_their_own_tokens(cloudflare: Cloudflare) -> None:
+    text = 'election = "singleton"\nowner-id = "tests"\n'
+    for name, zone in (("first", ZONE), ("second", "example.net")):
+        Path(name).write_text(f"token-of-{name}")
+        text += (
+            f'[provider.{name}]\ntype = "cloudflare"\ncloudflare-url = "{cloudflare.url}"\n'
+            f'zones = ["{zone}"]\ncloudflare-token = "file:{name}"\n'
+        )
+    Path("dnslb.toml").write_text(f'{text}[lb]\n"{WWW}" = ["tcp://192.0.2.1:80"]\n')
+    cloudflare.token = "token-of-first"
+    with pytest.raises(DnslbError, match="Invalid access token"):
+        trio.run(published, "dnslb.toml")
+    tokens = dict.fromkeys(call.headers["Authorization"] for call in cloudflare.calls)
+    assert list(tokens) == ["Bearer token-of-first", "Bearer token-of-second"]

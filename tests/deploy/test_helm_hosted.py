@@ -1,0 +1,39 @@
+"""The chart passes credentials for Cloudflare and Route 53 as its guide describes."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+
+from tests.deploy.manifests import CHART, one, rendered, workload
+
+GUIDE = (CHART.parent / "README.md").read_text().partition("## Cloudflare and Route 53")[2]
+
+
+def test_secret_is_mounted_where_the_guide_expects_it_and_follows_rotation() -> None:
+    pod = workload(rendered())["spec"]["template"]["spec"]
+    (volume,) = (
+        v for v in pod["volumes"] if v.get("secret", {}).get("secretName") == "dnslb-provider"
+    )
+    (mount,) = (m for m in pod["containers"][0]["volumeMounts"] if m["name"] == volume["name"])
+    paths = re.findall(r'(?:cloudflare-token|credentials-file) = "(?:file:)?(.*?)"', GUIDE)
+    assert [str(Path(path).parent) for path in paths] == [mount["mountPath"]] * 2
+    assert "subPath" not in mount  # The kubelet does not update such a mount.
+
+
+@pytest.mark.parametrize("election", ["raft", "k8s"])
+def test_irsa_values_annotate_the_pods_account_and_need_no_secret(
+    election: str, tmp_path: Path
+) -> None:
+    (values := tmp_path / "values.yaml").write_text(re.findall("(?s)```yaml\n(.*?)```", GUIDE)[0])
+    objects = rendered("--values", str(values), "--set", f"election={election}")
+    account = one(objects, "ServiceAccount")["metadata"]
+    pod = workload(objects)["spec"]["template"]["spec"]
+    assert "eks.amazonaws.com/role-arn" in account["annotations"]
+    assert f"system:serviceaccount:dns:{account['name']}`" in GUIDE
+    assert pod["serviceAccountName"] == account["name"]
+    assert "provider" not in {volume["name"] for volume in pod["volumes"]}
+    # Without a group for its volumes, a non-root pod may be unable to read the projected token.
+    assert "fsGroup" in pod["securityContext"]
