@@ -63,7 +63,7 @@ def test_renewal_keeps_a_rotated_key_a_ca_bundle_and_an_edited_configuration(
     path.write_bytes(codecs.BOM_UTF8 + path.read_bytes().replace(b"\n", b"\r\n"))
     assert renew(member) == {"raft.crt", "raft.key"}
     printed = capsys.readouterr().out
-    assert "were kept: dnslb.toml, secrets/tsig.key.\n" in printed
+    assert "were not replaced: dnslb.toml, secrets/tsig.key.\n" in printed
     assert "Delete a.dnslb from this host" in printed
     (member / "secrets/tsig.key").unlink()
     assert renew(member) == {"raft.crt", "raft.key", "tsig.key"}
