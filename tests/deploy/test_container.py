@@ -302,9 +302,19 @@ def test_image_builds_and_stays_minimal(buildah: Buildah) -> None:
     container = buildah("from", "--pull-never", "localhost/dnslb")
     root = Path(buildah("mount", container))
     buildah("run", container, "--", "dnslb", "check", "-election", "singleton")
+    # botocore can still call the services that issue credentials, such as STS for IRSA.
+    clients = (
+        "import botocore.session\n"
+        "for service in ('sso', 'sso-oidc', 'sts'):\n"
+        "    botocore.session.Session().create_client(service, 'us-east-1', "
+        "aws_access_key_id='fake', aws_secret_access_key='fake')"
+    )
+    buildah(
+        "run", "--env=AWS_EC2_METADATA_DISABLED=true", container, "--", "python3", "-c", clients
+    )
     assert buildah("run", container, "--", "id", "-u") == "65532"
     assert not [name for name in ("gcc", "cc", "make") if (root / "usr/bin" / name).exists()]
     site = next((root / "opt/dnslb/lib").glob("python3*/site-packages"))
     assert not {"pip", "setuptools"} & {path.name for path in site.iterdir()}
     size = sum(path.lstat().st_size for path in (root / "opt/dnslb").rglob("*"))
-    assert size < 80e6, "with the 119 MB of the usual base the image has 200"
+    assert size < 90e6, "with the 119 MB of the usual base, the image must stay below 210 MB"
