@@ -219,7 +219,8 @@ class PreviewBuilder:
         row = one.endpoints[0]
         if is_target(row.endpoint.address):
             self._add_effect(
-                "it counts as healthy while it resolves; the CNAME points to one endpoint only"
+                "it counts as healthy if the agents have seen it resolve; the CNAME points to one "
+                "endpoint only"
             )
         else:
             self._add_effect("it is published regardless of its health checks")

@@ -13,7 +13,7 @@ from functools import lru_cache
 from typing import Literal, NamedTuple
 
 from dnslb.decide import explanations
-from dnslb.decide.cname_choice import choose_target, is_unresolved
+from dnslb.decide.cname_choice import choose_target, target_resolves
 from dnslb.decide.cordons import apply_cordons
 from dnslb.decide.damping import FlapDamper
 from dnslb.decide.desired import (
@@ -228,10 +228,11 @@ class Balancer:
     # Slots save memory: an instance dictionary with this many attributes takes 1.6 kB.
     __slots__ = (
         "_addresses", "_awaited_mono", "_ended", "_evaluated_mono", "_history", "_is_mixed",
-        "_known_since", "_left_dead", "_new", "_new_until_mono", "_orders", "_returning",
-        "_returning_until_mono", "_rows", "_since_wall", "_states", "awaiting", "dampers",
-        "decided", "desired", "due_mono", "flaps", "frozen", "indexes", "is_dying", "lb", "living",
-        "operator_out", "ttl", "ttl_is_minimum", "turned", "unserved", "unsure", "view", "zone",
+        "_known_since", "_left_dead", "_new", "_new_until_mono", "_orders", "_resolving",
+        "_returning", "_returning_until_mono", "_rows", "_since_wall", "_states", "awaiting",
+        "dampers", "decided", "desired", "due_mono", "flaps", "frozen", "indexes", "is_dying", "lb",
+        "living", "operator_out", "ttl", "ttl_is_minimum", "turned", "unserved", "unsure", "view",
+        "zone",
     )  # fmt: skip
 
     def __init__(self, lb: LoadBalancer, indexes: tuple[int, ...]) -> None:
@@ -272,6 +273,8 @@ class Balancer:
         # Addresses that were unhealthy, drained or forced down when they were removed from the
         # configuration.
         self._left_dead: frozenset[str] = _NONE
+        # The CNAME targets that resolved when their health was last known.
+        self._resolving: frozenset[str] = _NONE
         # The addresses that stay published while the load balancer recovers from a total outage.
         self._returning: frozenset[str] = _NONE
         self._returning_until_mono: float | None = None
@@ -435,10 +438,10 @@ class Balancer:
         damper = one.damper
         word: EffectiveOverride | None = None
         spare: Literal["", "site", "return"] = ""
+        may_force_up = not self.lb.policy.is_cname or self._track_resolution(one, votes, standing)
         if overrides:
             said = [overrides[p] for p in one.positions]
-            if self.lb.policy.is_cname and is_unresolved(votes, one.indexes):
-                # Not even an operator may publish a target that leads nowhere.
+            if not may_force_up:
                 said = [o if o and o.kind != "force-up" else None for o in said]
             word = _combined_override_kind(said)
             if word == "drain" and all(o is None or o.site is not None for o in said):
@@ -478,6 +481,19 @@ class Balancer:
             damper.lived_mono,
             spare if settled == "living" else "",
         )
+
+    def _track_resolution(self, one: _Address, votes: VoteCount, standing: frozenset[str]) -> bool:
+        """Record whether a CNAME target resolves, and return whether `force-up` applies to it.
+
+        Not even an operator may publish a target that leads nowhere. While its health is unknown,
+        as after a restart, a target must already be in DNS or have resolved earlier.
+        """
+        resolves = target_resolves(votes, one.indexes)
+        if resolves is None:
+            return one.address in standing or one.address in self._resolving
+        if resolves != (one.address in self._resolving):
+            self._resolving = (self._resolving ^ {one.address}).intersection(self.dampers)
+        return resolves
 
     def _needing_manual_failback(
         self, operator: OperatorState, outages: OutageTracker, now: Now

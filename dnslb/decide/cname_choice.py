@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dnslb.decide.desired import AddressCandidate, AddressHistory, DesiredAddresses
 from dnslb.decide.explanations import join_limited
 from dnslb.decide.votes import VoteCount
-from dnslb.model.health import DOWN
+from dnslb.model.health import DOWN, UNKNOWN
 
 
 def choose_target(
@@ -41,10 +41,15 @@ def choose_target(
     return DesiredAddresses((best.address,), "verdict", f"{head}; {best.address} {why}")
 
 
-def is_unresolved(votes: VoteCount, indexes: Sequence[int]) -> bool:
-    """Return whether one of these monitors is down because its target does not resolve."""
+def target_resolves(votes: VoteCount, indexes: Sequence[int]) -> bool | None:
+    """Return whether the votes on these monitors show that their target resolves.
+
+    Returns None if the health of all of them is unknown.
+    """
     reasons = (votes.details.why_down(i) for i in indexes if votes.states[i] == DOWN)
-    return any(reason is not None and reason.kind == "unresolved" for reason in reasons)
+    if any(reason is not None and reason.kind == "unresolved" for reason in reasons):
+        return False
+    return None if all(votes.states[i] == UNKNOWN for i in indexes) else True
 
 
 def _keep_record(

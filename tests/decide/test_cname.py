@@ -103,6 +103,32 @@ def test_force_up_publishes_a_target_only_if_it_resolves(kind, published):
     assert world.dns(WWW, "CNAME") == (published,)
 
 
+def test_force_up_does_not_publish_a_target_that_no_agent_has_resolved_since_the_restart():
+    before = running(cname({A: 0, B: 1}))
+    for agent in before.settings.agents:
+        before.vote(agent, {A: "down"}, reasons={0: Reason("unresolved")})
+    assert before.command("force-up", A).ok
+    world = World(before.settings, records=before.records, state=before.state, now=before.now)
+    assert vote(world.start(), {A: "unknown", B: "up"}) == (B,)
+    assert vote(world, {A: "down"}) == (A,)
+
+
+def test_forced_target_stays_published_during_a_restart():
+    before = running(cname({A: 0, B: 1}))
+    vote(before, {A: "down"})
+    assert before.command("force-up", A).ok
+    world = World(before.settings, records=before.records, state=before.state, now=before.now)
+    assert vote(world.start(), {A: "unknown", B: "up"}) == (A,)
+
+
+def test_operator_can_switch_targets_while_the_agents_do_not_vote():
+    world = running(cname({A: 0, B: 1}))
+    vote(world, "unknown")
+    assert world.command("force-up", B).ok
+    assert world.command("force-down", A).ok
+    assert vote(world, {}) == (B,)
+
+
 def test_held_switch_keeps_the_old_target_alone_until_it_is_approved():
     world = running(cname({A: 0, B: 1}, max_withdraw=0.0))
     assert vote(world, {A: "down"}) == (A,)
