@@ -97,9 +97,20 @@ def why_page(
     return lines
 
 
-def _rule_label(why: messages.Why) -> str:
+def _wants_cname(why: messages.Why) -> bool:
     # Of all record values, only a CNAME target ends with a dot.
-    if why["rule"] == "verdict" and any(value.endswith(".") for value in why["desired"]):
+    return any(value.endswith(".") for value in why["desired"])
+
+
+def _no_records_label(why: messages.Why) -> str:
+    """Name the record type that is absent, because the name may have records of another type."""
+    if _wants_cname(why):
+        return "no CNAME record"
+    return "no address records" if why["desired"] else "no records of the configured type"
+
+
+def _rule_label(why: messages.Why) -> str:
+    if why["rule"] == "verdict" and _wants_cname(why):
         return "publish one healthy target"
     return RULE_LABELS.get(why["rule"], why["rule"])
 
@@ -113,7 +124,7 @@ def _summary_rows(why: messages.Why, now: str, *, in_past: bool) -> list[Sequenc
     rows: list[Sequence[Cell]] = [
         (
             "in DNS" if answered is None else "written",
-            "no records" if published == [] else addresses(published),
+            _no_records_label(why) if published == [] else addresses(published),
         ),
         ("desired", _desired_cell(published, desired)),
         ("rule", _rule_label(why)),

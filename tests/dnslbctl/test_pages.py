@@ -126,6 +126,15 @@ def test_headline_word_summarizes_the_state(
     assert headline(status(of, cluster)).word == word
 
 
+@pytest.mark.parametrize(
+    ("desired", "label"),
+    [("a.cdn.example.", "no CNAME record"), ("192.0.2.1", "no address records")],
+)
+def test_why_names_the_record_type_that_is_absent(desired: str, label: str) -> None:
+    why = why_message(TROUBLE, TROUBLE.loadbalancers["www.example.org"], NOW)
+    assert label in str(why_page({**why, "published": [], "desired": [desired]}, AT, WIDE))
+
+
 def test_why_shows_each_vote_where_agents_differ() -> None:
     why: Any = why_message(TROUBLE, TROUBLE.loadbalancers["www.example.org"], NOW)
     vote = why["endpoints"][1]["votes"]["a2"]
