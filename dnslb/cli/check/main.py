@@ -29,6 +29,7 @@ from dnslb.decide.explanations import join_limited
 from dnslb.errors import InvalidValue
 from dnslb.model.discovery import discovery_sources
 from dnslb.model.loadbalancer import UP_AFTER_S
+from dnslb.model.names import plain_name
 
 if TYPE_CHECKING:
     from dnslb.cli.check.endpoints import EndpointCheckSummary
@@ -66,6 +67,7 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
         if not given[OFFLINE]:
             listed, of_sources = _read_kubernetes_sources(config)
             warnings += tuple(str(Problem("endpoints-from", one)) for one in of_sources)
+            warnings += _apex_warnings(config)
         problems = ConfigProblems(found, warnings)
     except ConfigProblems as raised:
         config, problems = None, raised
@@ -81,6 +83,21 @@ def _check_endpoints(config: Config) -> EndpointCheckSummary:
     from dnslb.cli.check.endpoints import check_endpoints_once  # noqa: PLC0415
 
     return run_async(partial(check_endpoints_once, config.loadbalancers))
+
+
+def _apex_warnings(config: Config) -> tuple[str, ...]:
+    """Return a warning for each CNAME load balancer whose name DNS shows to be a zone's apex.
+
+    These are not errors, since the resolver may see another view of the zone than the provider.
+    """
+    names = sorted({plain_name(lb.name) for lb in config.loadbalancers if lb.policy.is_cname})
+    if not names:
+        return ()
+    from dnslb.cli.async_runner import run_async  # noqa: PLC0415 - importing trio is slow
+    from dnslb.cli.check.apex import APEX_WARNING, find_apexes  # noqa: PLC0415
+
+    apexes = run_async(partial(find_apexes, names))
+    return tuple(str(Problem(format_key_path(("lb", name)), APEX_WARNING)) for name in apexes)
 
 
 def _read_kubernetes_sources(config: Config) -> tuple[dict[str, int], list[str]]:

@@ -1,0 +1,36 @@
+"""The warning of ``dnslb check`` about a CNAME load balancer at the apex of a zone."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+
+import trio
+
+from dnslb.net.dns.lookup import LookupFailed
+from dnslb.net.dns.resolver import SystemResolver
+
+LOOK_S_MAX = 3.0
+AT_ONCE_MAX = 20
+APEX_WARNING = (
+    "this machine's resolver reports that the name is the apex of a zone, which cannot be a CNAME, "
+    'so dnslb would leave it unchanged; remove record = "CNAME" to publish addresses instead'
+)
+
+
+async def find_apexes(names: Sequence[str], resolver: SystemResolver | None = None) -> list[str]:
+    """Return the names that are the apex of a zone, according to the resolver."""
+    lookups, limit, apexes = resolver or SystemResolver(), trio.Semaphore(AT_ONCE_MAX), set[str]()
+
+    async def look_up(name: str) -> None:
+        # A failed lookup is no finding: the provider's readiness check refuses an apex anyway.
+        with suppress(LookupFailed):
+            async with limit:
+                if (await lookups.find_zone(name))[0] == name:
+                    apexes.add(name)
+
+    with trio.move_on_after(LOOK_S_MAX):
+        async with trio.open_nursery() as nursery:
+            for name in names:
+                nursery.start_soon(look_up, name)
+    return [name for name in names if name in apexes]

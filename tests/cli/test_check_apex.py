@@ -1,0 +1,23 @@
+"""``dnslb check`` finds CNAME load balancers at a zone's apex by querying a real `named`."""
+
+from __future__ import annotations
+
+import pytest
+
+from dnslb.cli.check import apex
+from dnslb.net.dns.resolv_conf import ResolvConf
+from dnslb.net.dns.resolver import SystemResolver
+from tests.patience import PATIENCE_S
+from tests.system.named import NamedZone, StartNamed, named
+
+__all__ = ["named"]
+
+
+async def test_only_a_name_with_its_own_ns_records_is_an_apex(
+    named: StartNamed, monkeypatch: pytest.MonkeyPatch
+):
+    monkeypatch.setattr(apex, "LOOK_S_MAX", PATIENCE_S)
+    server = named(NamedZone("example.org", "www CNAME example.org.\n"))
+    resolver = SystemResolver(ResolvConf((server.address[0],), timeout_s=PATIENCE_S), server.port)
+    names = ["www.example.org", "example.org", "new.example.org", "refused.example.net"]
+    assert await apex.find_apexes(names, resolver) == ["example.org"]
