@@ -87,8 +87,8 @@ async def test_plan_is_applied_atomically(pdns: Pdns) -> None:
     [
         ("a.b.example.org", rrset("b.example.org", "NS", "ns.example.net."), "below the NS"),
         ("a.d.example.org", rrset("d.example.org", "DNAME", "example.net."), "below the DNAME"),
-        (WWW, rrset(WWW, "ALIAS", "example.net."), "the PowerDNS record ALIAS"),
-        (WWW, rrset(WWW, "LUA", "A \"ifportup(443, {'192.0.2.1'})\""), "the PowerDNS record LUA"),
+        (WWW, rrset(WWW, "ALIAS", "example.net."), "type ALIAS at PowerDNS"),
+        (WWW, rrset(WWW, "LUA", "A \"ifportup(443, {'192.0.2.1'})\""), "type LUA at PowerDNS"),
     ],
 )
 async def test_names_with_conflicting_record_types_are_refused(

@@ -316,7 +316,11 @@ async def test_alerts_for_many_broken_files_are_capped(stage: Stage) -> None:
     for zone in stage.news.kept:
         await stage.put(BROKEN, zone)
     await until(
-        lambda: stage.rows().get("more", ("", ""))[1].startswith("Name servers cannot load 3 more")
+        lambda: (
+            stage.rows()
+            .get("more", ("", ""))[1]
+            .startswith("Name servers cannot load the files of 3 more")
+        )
     )
     assert len(stage.rows()) == ROWS_MAX + 1
 

@@ -185,7 +185,7 @@ def test_steering_name_in_the_configuration_is_refused(tmp_path: Path, powerdns:
     finally:
         stage.close()
     assert done.returncode == 1
-    assert f"{WWW} has the PowerDNS record LUA" in " ".join(done.stdout.split())
+    assert f"{WWW} has a record of type LUA at PowerDNS" in " ".join(done.stdout.split())
 
 
 # ---------------------------------------------------------------------------------------- BIND
