@@ -1,9 +1,9 @@
-"""A blocking connection to the API server, built on the `kubernetes` package, for worker threads.
+"""A blocking connection to the API server, for worker threads.
 
-Importing that package takes 0.2 s, so only this module imports it, and this module is imported in a
-thread. It uses the package's configuration loading (in-cluster, kubeconfig, credential plugins) and
-connection pool. It does not use the generated models: they drop unknown keys, and turn a MicroTime
-into a `datetime`, which they serialize differently than client-go does.
+The `kubernetes` package is slow to import and large, so it is imported only here, and only for a
+kubeconfig that `static_config.py` cannot load, such as one with a credential plugin. Its generated
+models are not used: they drop unknown keys, and turn a MicroTime into a `datetime`, which they
+serialize differently than client-go does.
 
 Each request is sent once, and redirects are not followed. No error contains a credential. Every
 response is limited in size and time.
@@ -18,14 +18,10 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any, NoReturn
+from typing import Any, NamedTuple, NoReturn
 from urllib.parse import urlencode
 
 import urllib3
-from kubernetes.client import Configuration
-from kubernetes.client.rest import RESTClientObject
-from kubernetes.config import ConfigException, load_kube_config
-from kubernetes.config.incluster_config import InClusterConfigLoader
 from urllib3.connection import HTTPConnection, HTTPSConnection
 from urllib3.exceptions import (
     ConnectTimeoutError,
@@ -54,14 +50,12 @@ from dnslb.net.kubernetes.credentials import (
     describe_plugin_failure,
     is_about_plugin,
 )
+from dnslb.net.kubernetes.static_config import StaticConfig, read_kubeconfig, read_service_account
 from dnslb.net.kubernetes.threads import CancellableCall
 from dnslb.net.tls import trust_as_curl_does
 
 # Keep this logger name, although it differs from the module path: JSON logs show it.
 log = logging.getLogger("dnslb.election.kubernetes.api_server")
-# The kubernetes package is only partly typed.
-_load_in_cluster: Callable[..., Any] = InClusterConfigLoader
-_load_kubeconfig: Callable[..., None] = load_kube_config
 
 SERVICE_ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 _POD = "The service account of this pod"
@@ -69,6 +63,8 @@ CONNECT_S_MAX = 5.0
 WATCH_S = 60
 """The server-side timeout of a watch. The next watch resumes where this one ended."""
 _SILENCE_S_MAX = WATCH_S + 15.0
+_POOL_SIZE = 12
+"""The number of idle connections to keep: one for each thread of an `ApiSession`."""
 _CHUNK_BYTES = 64 * 1024
 _METHODS = {"create": "POST", "update": "PUT", "get": "GET", "list": "GET", "watch": "GET"}
 _HEADERS = {"Accept": "application/json", "User-Agent": f"dnslb/{__version__}"}
@@ -80,6 +76,72 @@ _SOCKET_OPTIONS = [
     (socket.IPPROTO_TCP, getattr(socket, "TCP_KEEPINTVL", 5), 5),
     (socket.IPPROTO_TCP, getattr(socket, "TCP_KEEPCNT", 6), 4),
 ]
+
+
+class _Client(NamedTuple):
+    """A loaded client configuration."""
+
+    server: str
+    pool: urllib3.PoolManager
+    has_certificate: bool
+    authorization: Callable[[], str]
+    """Returns the current Authorization header, or "". May run a credential plugin."""
+
+
+def _static_client(config: StaticConfig) -> _Client:
+    options: dict[str, Any] = {
+        "cert_reqs": ssl.CERT_REQUIRED,
+        "socket_options": _SOCKET_OPTIONS,
+        "maxsize": _POOL_SIZE,
+        **config.tls_files,
+    }
+    if config.server_name:
+        options["server_hostname"] = config.server_name
+    if (proxy := proxy_for(config.server)) is None:
+        pool = urllib3.PoolManager(**options)
+    elif proxy.lower().startswith("socks"):
+        from urllib3.contrib.socks import SOCKSProxyManager  # noqa: PLC0415 - needs PySocks
+
+        pool = SOCKSProxyManager(proxy, **options)
+    else:
+        pool = urllib3.ProxyManager(proxy, **options)
+    return _Client(config.server, pool, "cert_file" in config.tls_files, config.authorization)
+
+
+def _package_client(kubeconfig: Path) -> _Client:
+    """Load a kubeconfig with the `kubernetes` package."""
+    from kubernetes.client import Configuration  # noqa: PLC0415 - lazy
+    from kubernetes.client.rest import RESTClientObject  # noqa: PLC0415 - lazy
+    from kubernetes.config import ConfigException, load_kube_config  # noqa: PLC0415 - lazy
+
+    @contextmanager
+    def config_errors() -> Iterator[None]:
+        try:
+            yield
+        except ConfigException as e:
+            raise ConfigError(str(e)) from e
+
+    def authorization() -> str:
+        # The package reruns a credential plugin when its token has expired.
+        with config_errors():
+            settings: dict[str, Any] = dict(configuration.auth_settings())
+        values = (str(one["value"] or "") for one in settings.values() if one["in"] == "header")
+        # If a plugin returned an empty token, the value is just the scheme ("Bearer"); skip it.
+        return next((value.strip() for value in values if len(value.split()) > 1), "")
+
+    configuration = Configuration()
+    configuration.socket_options = _SOCKET_OPTIONS
+    # Ignore the kubernetes package's proxy detection; dnslb's own `proxy_for` is applied below.
+    configuration.proxy, configuration.no_proxy = None, ""
+    load: Callable[..., None] = load_kube_config  # The package is only partly typed.
+    with config_errors():
+        load(config_file=str(kubeconfig), client_configuration=configuration, persist_config=False)
+    server = str(configuration.host)
+    # A URL without a scheme means http, as in urllib3.
+    url = server if "://" in server else f"http://{server}"
+    configuration.proxy = configuration.proxy or proxy_for(url)
+    pool = RESTClientObject(configuration).pool_manager
+    return _Client(server, pool, bool(configuration.cert_file), authorization)
 
 
 class ApiServerConnection:
@@ -96,10 +158,6 @@ class ApiServerConnection:
         service_account: Path = SERVICE_ACCOUNT,
         outside_pod: str = "Outside a pod, set --k8s-kubeconfig.",
     ) -> None:
-        self._configuration = configuration = Configuration()
-        configuration.socket_options = _SOCKET_OPTIONS
-        # Ignore the kubernetes package's proxy detection; dnslb's own `proxy_for` is applied below.
-        configuration.proxy, configuration.no_proxy = None, ""
         self._kubeconfig = kubeconfig
         self._where = f"The kubeconfig {kubeconfig}" if kubeconfig else _POD
         self._outside_pod = outside_pod
@@ -108,27 +166,19 @@ class ApiServerConnection:
         try:
             with captured_root_log() as words:
                 if kubeconfig is None:
-                    _load_in_cluster(
-                        token_filename=str(service_account / "token"),
-                        cert_filename=str(service_account / "ca.crt"),
-                    ).load_and_set(configuration)
+                    self._client = _static_client(read_service_account(service_account))
+                elif (static := read_kubeconfig(kubeconfig)) is not None:
+                    self._client = _static_client(static)
                 else:
-                    _load_kubeconfig(
-                        config_file=str(kubeconfig),
-                        client_configuration=configuration,
-                        persist_config=False,
-                    )
-            # A URL without a scheme means http, as in urllib3.
-            url = self.server if "://" in self.server else f"http://{self.server}"
-            configuration.proxy = configuration.proxy or proxy_for(url)
-            self._pool = _install_connection_classes(RESTClientObject(configuration).pool_manager)
+                    self._client = _package_client(kubeconfig)
+            self._pool = _install_connection_classes(self._client.pool)
             headers = self._headers()
         except Exception as e:
             # The kubernetes package can raise any exception from YAML, base64, TLS or its own
             # lookups.
             raise ConfigError(self._config_error_message(e)) from e
         is_plain = self.server.startswith("http://")
-        gave_some = "authorization" in headers or configuration.cert_file
+        gave_some = "authorization" in headers or self._client.has_certificate
         if kubeconfig and not gave_some and not is_plain:
             # Reject a configuration without credentials: the server would treat us as anonymous,
             # and its 403 would misleadingly blame the Role. Plain http is exempt, because it is
@@ -141,7 +191,7 @@ class ApiServerConnection:
     @property
     def server(self) -> str:
         """The URL of the API server."""
-        return str(self._configuration.host)
+        return self._client.server
 
     def close(self) -> None:
         self._pool.clear()
@@ -208,19 +258,11 @@ class ApiServerConnection:
         )
 
     def _headers(self) -> dict[str, str]:
-        """Return the request headers with current credentials.
-
-        The package rereads a token that is a minute old, and reruns a credential plugin when its
-        token has expired.
-        """
+        """Return the request headers with current credentials."""
         headers = dict(_HEADERS)
         with self._lock, captured_root_log() as words:
-            settings: dict[str, Any] = dict(self._configuration.auth_settings())
-            for setting in settings.values():
-                # If a plugin returned an empty token, the value is just the scheme ("Bearer"); skip
-                # it.
-                if setting["in"] == "header" and len(str(setting["value"] or "").split()) > 1:
-                    headers[setting["key"]] = str(setting["value"]).strip()
+            if authorization := self._client.authorization():
+                headers["authorization"] = authorization
         self._warn_plugin_failure(words)
         if not all(value.isprintable() for value in headers.values()):
             # The error with which `http.client` rejects such a header would quote the token.
@@ -368,7 +410,7 @@ def _describe_config_error(error: Exception) -> str:
     mark = getattr(error, "problem_mark", None)
     if mark is not None:
         return f"invalid YAML at line {mark.line + 1}, column {mark.column + 1}."
-    if isinstance(error, ConfigException | ConfigError | OSError):
+    if isinstance(error, ConfigError | OSError):
         return one_line(str(error))
     return f"its content is invalid ({type(error).__name__})."
 
