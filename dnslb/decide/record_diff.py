@@ -199,8 +199,9 @@ def to_change(
     if after is not None and d.asked_ttl is not None:
         # Request the configured TTL again, since the provider may accept it by now.
         after = RRset(d.key, d.asked_ttl, values)
-    added = [v for v in values if v not in d.before]
-    withdrawn = [v for v in d.before if v not in values]
+    changed = frozenset(values).symmetric_difference(d.before)
+    added = [v for v in values if v in changed]
+    withdrawn = [v for v in d.before if v in changed]
     text = legacy_text.change_reason(added, withdrawn, _explain_change(d, added, withdrawn))
     return Change(d.key, d.existing, after, text, d.cause, empties_because)
 
