@@ -26,7 +26,7 @@ from dnslb.decide.explanations import plural
 from dnslb.errors import DnslbError, InvalidValue
 from dnslb.model.decision_settings import Settings
 from dnslb.model.discovery import DiscoveredTargets, Target, discovery_sources
-from dnslb.model.loadbalancer import ADDRESSES_MAX, PRIORITY_MAX
+from dnslb.model.loadbalancer import PRIORITY_MAX, address_limit
 from dnslb.model.status import Severity
 from dnslb.net.clock import Clock
 from dnslb.net.dns.lookup import RecordTracker, Resolver, SrvRecord
@@ -132,21 +132,30 @@ class Discovery:
             self._watched.set(places)
 
     async def run(self) -> None:
-        """Poll the configured discovery sources until cancelled."""
-        while True:
-            revision = self._watched.revision
-            async with trio.open_nursery() as nursery:
-                self._watches = {
-                    place: SourceWatch(read_place(place), self._kubeconfig)
-                    for place in self._watched.value
-                    if place.startswith(K8S)
-                }
-                for watch in self._watches.values():
-                    nursery.start_soon(watch.run)
-                for place in self._watched.value:
-                    nursery.start_soon(self._follow, place)
+        """Poll the configured discovery sources until cancelled.
+
+        A reload starts and stops only the sources that it adds and removes.
+        """
+        running: dict[str, trio.CancelScope] = {}
+        async with trio.open_nursery() as nursery:
+            while True:
+                revision, places = self._watched.revision, self._watched.value
+                for place in running.keys() - places:
+                    running.pop(place).cancel()
+                    self._watches.pop(place, None)
+                for place in places - running.keys():
+                    if place.startswith(K8S):
+                        self._watches[place] = SourceWatch(read_place(place), self._kubeconfig)
+                    running[place] = trio.CancelScope()
+                    nursery.start_soon(self._run_source, place, running[place])
                 await self._watched.wait_changed(revision)
-                nursery.cancel_scope.cancel()
+
+    async def _run_source(self, place: str, scope: trio.CancelScope) -> None:
+        with scope:
+            async with trio.open_nursery() as nursery:
+                if (watch := self._watches.get(place)) is not None:
+                    nursery.start_soon(watch.run)
+                await self._follow(place)
 
     async def _follow(self, place: str) -> None:
         watch = self._watches.get(place)
@@ -216,9 +225,9 @@ class Discovery:
         # built.
         here = sum(map(len, hosts.values()))
         others = self._index().count - len(self.in_force.get(place, ()))
-        for count, most in ((here, ADDRESSES_MAX), (here + others, ENDPOINTS_MAX)):
+        for count, most in ((here, address_limit([place])), (here + others, ENDPOINTS_MAX)):
             if count > most:
-                return (), [
+                return self._with_current_cordons(place, rows), [
                     (
                         f"the endpoint list from {place} is ignored: it would bring the total to "
                         f"{count} endpoints, above the limit of {most}"
@@ -226,6 +235,14 @@ class Discovery:
                 ]
         targets = (row.target._replace(host=host) for row, some in hosts.items() for host in some)
         return tuple(dict.fromkeys(targets)), problems
+
+    def _with_current_cordons(self, place: str, rows: Sequence[ListedTarget]) -> tuple[Target, ...]:
+        """Return a Kubernetes source's stored targets with the cordons in ``rows``; else ()."""
+        if place not in self._watches:
+            return ()
+        current = {row.target._replace(path=""): row.target for row in rows}
+        stored = self.in_force.get(place, ())
+        return tuple(current.get(one._replace(path=""), one) for one in stored)
 
     async def _list_entries(self, place: str) -> tuple[Sequence[ListedTarget], list[str]]:
         """Return a source's entries, with host names still unresolved, and any errors.

@@ -14,11 +14,11 @@ from typing import NamedTuple
 from dnslb.model.cname import CNAME
 from dnslb.model.exec_check import EXEC
 from dnslb.model.loadbalancer import (
-    ADDRESSES_MAX,
     ANY_ADDRESS,
     Endpoint,
     EndpointSource,
     LoadBalancer,
+    address_limit,
     address_of,
     cname_endpoint,
 )
@@ -103,6 +103,7 @@ def _add_discovered(
         first.setdefault(listed.address, listed)
     checked = {(endpoint.monitor, endpoint.address) for endpoint in lb.endpoints}
     cordoned: dict[str, str] = {}
+    limit = address_limit(lb.places)
     for index, source in enumerate(lb.sources):
         build = partial(_to_cname_endpoint, lb.name) if lb.policy.is_cname else _to_endpoint
         known = cache.get((lb.name, index), {})
@@ -113,7 +114,7 @@ def _add_discovered(
                 cordoned[target.address or target.host] = node
             if endpoint is None or (endpoint.monitor, endpoint.address) in checked:
                 continue
-            if endpoint.address not in first and len(first) >= ADDRESSES_MAX:
+            if endpoint.address not in first and len(first) >= limit:
                 continue
             checked.add((endpoint.monitor, endpoint.address))
             same = first.setdefault(endpoint.address, endpoint)

@@ -7,6 +7,7 @@ import re
 import shlex
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, closing
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -19,9 +20,10 @@ from dnslb.daemon.discovery import Discovery
 from dnslb.daemon.kubernetes_discovery import requests, watch
 from dnslb.daemon.kubernetes_discovery.requests import SourceRequest
 from dnslb.daemon.kubernetes_discovery.watch import SourceWatch
+from dnslb.model import loadbalancer
 from dnslb.model.decision_settings import Settings
 from dnslb.model.discovery import DiscoveredTargets, Target
-from dnslb.model.loadbalancer import LoadBalancer
+from dnslb.model.loadbalancer import EndpointSource, LoadBalancer
 from dnslb.net.clock import Backoff, Clock
 from dnslb.net.dns.lookup import LookupResult
 from dnslb.net.kubernetes import connection
@@ -196,6 +198,38 @@ async def test_empty_result_keeps_the_last_nodes(kube: Namespace) -> None:
         assert leader.addresses == [A]
 
 
+async def test_cordons_of_known_nodes_apply_while_the_list_is_too_long(
+    kube: Namespace, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(loadbalancer, "KUBERNETES_ADDRESSES_MAX", 2)
+    nodes, kubeconfig = readable_nodes(kube, 2)
+    async with leading(nodes.url, kubeconfig) as leader:
+        await leader.until(lambda: leader.targets)
+        nodes.add(3)
+        await leader.until(lambda: "above the limit of 2" in leader.alert)
+        nodes.cordon(1)
+        await leader.until(lambda: leader.targets[0].cordoned_node)
+        assert leader.addresses == [A, B]
+        assert "select fewer nodes" in leader.alert
+
+
+async def test_reload_that_adds_a_source_keeps_the_watch_and_the_alert_of_another(
+    kube: Namespace, verbs: list[str]
+) -> None:
+    nodes, kubeconfig = readable_nodes(kube, 0)
+    async with leading(nodes.url, kubeconfig) as leader:
+        await leader.until(lambda: "no node matches" in leader.alert and "watch" in verbs)
+        before = verbs.copy()
+        sources = read_sources(f"{nodes.url}&check=tcp:80", {}, {})
+        sources += (EndpointSource(f"{CLOUD_NAME}.", sources[0].patterns),)
+        leader.discovery.configure(Settings((LoadBalancer("www.example", (), sources=sources),)))
+        await leader.until(lambda: leader.addresses == [C])
+        assert "no node matches" in leader.alert
+        nodes.add(1)
+        await leader.until(lambda: leader.addresses == [A])
+    assert verbs == before
+
+
 async def test_missing_permission_is_named_and_the_advised_role_fixes_it(kube: Namespace) -> None:
     create_object(kube, "ingresses", "front")
     set_addresses(kube, "ingresses", "front", A)
@@ -304,6 +338,23 @@ async def test_watch_resumes_with_a_rotated_token_and_without_a_new_list(
         nodes.add(2)
         await leader.until(lambda: leader.addresses == [A, B])
         assert (verbs.count("list"), leader.alert) == (lists, "")
+
+
+async def test_source_in_a_pod_uses_the_service_account_once_it_is_mounted(
+    kube: Namespace, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    nodes, _ = readable_nodes(kube, 1)
+    monkeypatch.setenv("KUBERNETES_SERVICE_HOST", HOST)
+    monkeypatch.setenv("KUBERNETES_SERVICE_PORT", str(kube.server.port))
+    in_pod = partial(connection.ApiServerConnection, service_account=tmp_path)
+    monkeypatch.setattr(connection, "ApiServerConnection", in_pod)
+    async with leading(nodes.url, None) as leader:
+        await leader.until(lambda: "in a pod, mount the service account token" in leader.alert)
+        (tmp_path / "ca.crt").write_bytes(kube.server.ca_file.read_bytes())
+        (tmp_path / "token").write_text(kube.token())
+        await leader.until(lambda: leader.addresses == [A] and not leader.alert)
+        nodes.cordon(1)
+        await leader.until(lambda: leader.targets[0].cordoned_node)
 
 
 async def test_source_without_a_cluster_advises_a_kubeconfig(

@@ -9,7 +9,7 @@ import trio
 
 from dnslb.config.kubernetes_source import read_place
 from dnslb.daemon.kubernetes_discovery.watch import SourceWatch
-from dnslb.model.loadbalancer import ADDRESSES_MAX
+from dnslb.model.loadbalancer import KUBERNETES_ADDRESSES_MAX
 from dnslb.net.kubernetes.session import is_installed
 
 AT_ONCE_MAX = 10
@@ -38,9 +38,9 @@ async def read_sources_once(
     problems = (watch.problem or watch.warning for watch in watches.values())
     warnings = [f"{one.sentence}; {one.step}" for one in problems if one is not None]
     warnings += [
-        f"{place} lists {count} endpoints, above the limit of {ADDRESSES_MAX}, so dnslb would "
-        "use none of them; select fewer nodes"
+        f"{place} lists {count} endpoints, above the limit of {KUBERNETES_ADDRESSES_MAX}, so dnslb "
+        "would use none of them; select fewer nodes"
         for place, count in counts.items()
-        if count > ADDRESSES_MAX
+        if count > KUBERNETES_ADDRESSES_MAX
     ]
     return counts, warnings
