@@ -11,7 +11,7 @@ from sys import intern
 
 from dnslb.decide.votes import VoteDetails
 from dnslb.model.health import Verdict
-from dnslb.model.operator_commands import Override, Pause
+from dnslb.model.operator_commands import Cordon, Override, Pause
 from dnslb.model.records import ServerLag, serial_distance
 
 _OVERRIDE_LENGTH_MAX = 120
@@ -96,6 +96,9 @@ def describe_override_briefly(override: Override, *, ended: bool = False) -> str
 
     If ``ended`` is true, the text says that the override no longer applies.
     """
+    if ended and isinstance(override, Cordon):
+        # Its reason says that the node is cordoned, which may have ended too.
+        return f"no longer drained by Kubernetes (node {override.node})"
     text = f"{OVERRIDE_PARTICIPLES[override.kind]} by {override.by}: {override.reason}"
     text = text if len(text) <= _OVERRIDE_LENGTH_MAX else f"{text[: _OVERRIDE_LENGTH_MAX - 1]}…"
     return f"no longer {text}" if ended else text
@@ -144,8 +147,9 @@ def describe_external_edit(
     For a large RRset, only the addresses that differ from ``wanted`` are listed.
     """
     verb = "had" if is_past else "has"
-    more = [address for address in there if address not in wanted]
-    less = [address for address in wanted if address not in there]
+    different = frozenset(there).symmetric_difference(wanted)
+    more = [address for address in there if address in different]
+    less = [address for address in wanted if address in different]
     if not more and not less:
         return f": it {verb} a different TTL"
     if not there:
