@@ -100,6 +100,8 @@ CONNECTIONS_MAX = 8
 ERROR_LENGTH_MAX = 200
 DETAIL_LENGTH_MAX = 400
 RETRY_AFTER_S_MAX = 300.0
+RENEW_S_MAX = 5.0
+"""The longest wait for credentials to be reloaded after they were rejected."""
 THROTTLE_PAUSES_S = (0.25, 0.5, 1.0)
 """The longest pause before each repetition of a throttled request, unless Retry-After is given."""
 DENIED = (401, 403)
@@ -110,6 +112,20 @@ class Authorization(NamedTuple):
 
     headers: Mapping[str, str]
     secrets: tuple[str, ...]
+    signature: str = ""
+    """The request's signature. It is redacted like the secrets, but differs for each request."""
+
+    @property
+    def hidden(self) -> tuple[str, ...]:
+        """All texts that must be redacted."""
+        return (*self.secrets, self.signature)
+
+    @property
+    def is_sendable(self) -> bool:
+        """Whether HTTP allows the values of the headers."""
+        return all(
+            v.isascii() and v.isprintable() and v == v.strip() for v in self.headers.values()
+        )
 
 
 @runtime_checkable
@@ -139,10 +155,10 @@ class Diagnosis(NamedTuple):
 class ErrorStatus(Exception):
     """The HTTP status of a failed `HttpApi` request, attached as the `ProviderError`'s cause."""
 
-    def __init__(self, status: int, code: str = "") -> None:
+    def __init__(self, status: int, found: Diagnosis) -> None:
         super().__init__(f"HTTP {status}")
         self.status = status
-        self.code = code
+        self.found = found
 
 
 def http_status_of(error: ProviderError) -> int | None:
@@ -152,7 +168,15 @@ def http_status_of(error: ProviderError) -> int | None:
 
 def error_code_of(error: ProviderError) -> str:
     """Return the `Diagnosis.code` for which `HttpApi` raised ``error``; empty for other errors."""
-    return error.__cause__.code if isinstance(error.__cause__, ErrorStatus) else ""
+    return error.__cause__.found.code if isinstance(error.__cause__, ErrorStatus) else ""
+
+
+def is_denied(error: ProviderError) -> bool:
+    """Return whether `HttpApi` raised ``error`` for invalid credentials or a missing permission.
+
+    Such an error shows nothing about the content of the request.
+    """
+    return isinstance(error.__cause__, ErrorStatus) and error.__cause__.found.kind == "denied"
 
 
 class HttpApi:
@@ -191,6 +215,8 @@ class HttpApi:
         self._credentials = credentials
         self._media_type = media_type
         self._renew = renew
+        # A reload that hangs keeps its thread, and must not use up those of the whole process.
+        self._renewals = trio.CapacityLimiter(2)
         self._diagnose = diagnose
         self._budget = budget
         self._advice = advice
@@ -221,6 +247,14 @@ class HttpApi:
             if self._budget is not None:
                 await self._budget.spend()
             used = await self._authorize(method, url, body or b"")
+            if not used.is_sendable:
+                if may_renew and await self._renew_secrets(method, url, body, used):
+                    may_renew = False
+                    continue
+                raise ProviderRefusal(
+                    f"No request was sent to {self._who}, because the credentials contain a line "
+                    "break or another character that HTTP does not allow. Remove that character."
+                )
             if body is not None:
                 check_not_suspended(began, self._clock.now())
             answer = await self._send(method, url, what, body, used)
@@ -229,9 +263,7 @@ class HttpApi:
             found = self._diagnosis(answer, {**self._advice, **advice})
             if found.kind == "denied" and may_renew:
                 may_renew = False
-                await trio.to_thread.run_sync(self._renew, abandon_on_cancel=True)
-                # Compare the secrets, because a concurrent request may have reloaded them first.
-                if (await self._authorize(method, url, body or b"")).secrets != used.secrets:
+                if await self._renew_secrets(method, url, body, used):
                     continue
             elif found.kind == "throttled" and self._budget is not None:
                 pause_s = next(pauses_s, 0.0) * random.uniform(0.5, 1.0)
@@ -239,7 +271,7 @@ class HttpApi:
                 if pause_s:
                     continue
             error = self._status_error(answer, found, what, used, writes=body is not None)
-            raise error from ErrorStatus(answer.status, found.code)
+            raise error from ErrorStatus(answer.status, found)
 
     def invalid_response(self, what: str, why: object, *, writes: bool = False) -> ProviderError:
         """Return the error to raise for a 2xx response whose body cannot be used."""
@@ -260,6 +292,17 @@ class HttpApi:
         headers = self._credentials()
         return Authorization(headers, tuple(v.removeprefix("Bearer ") for v in headers.values()))
 
+    async def _renew_secrets(
+        self, method: str, url: str, body: bytes | None, used: Authorization
+    ) -> bool:
+        """Reload the credentials, and return whether they now differ from ``used``."""
+        with trio.move_on_after(RENEW_S_MAX):
+            await trio.to_thread.run_sync(
+                self._renew, abandon_on_cancel=True, limiter=self._renewals
+            )
+        # Compare the secrets, because a concurrent request may have reloaded them first.
+        return (await self._authorize(method, url, body or b"")).secrets != used.secrets
+
     async def _send(
         self, method: str, url: str, what: str, body: bytes | None, used: Authorization
     ) -> ClientResponse:
@@ -271,7 +314,7 @@ class HttpApi:
             return await send_request(
                 client,
                 client.build_request(method, url, headers=headers, content=body),
-                HttpDumpFormatter(used.secrets),
+                HttpDumpFormatter(used.hidden),
                 self._dump,
                 s_max=READ_S_MAX if body is None else WRITE_S_MAX,
                 bytes_max=BODY_BYTES_MAX,
@@ -328,7 +371,7 @@ class HttpApi:
         said = f"{self._who} returned HTTP {answer.status} while {what}"
         length_max = DETAIL_LENGTH_MAX if found.detail else ERROR_LENGTH_MAX
         # Redact before truncating: a secret that is cut in half would no longer be recognized.
-        words = Scrubber(used.secrets)(found.detail or answer.body.decode(errors="replace"))
+        words = Scrubber(used.hidden)(found.detail or answer.body.decode(errors="replace"))
         if shown := " ".join(escape_unprintable(words[: 4 * length_max]).split())[:length_max]:
             said += f" ({shown})"
         if found.advice:

@@ -1,7 +1,8 @@
 """Finds AWS credentials and signs Route 53 requests, both with botocore.
 
 botocore is slow to import, and may read files or call AWS to get credentials. Both therefore happen
-in a thread, when the first request is signed.
+in a thread, when the first request is signed. botocore also refreshes temporary credentials only
+when they are used, so a source that fails or hangs must not stop requests before they expire.
 """
 
 from __future__ import annotations
@@ -22,6 +23,10 @@ from dnslb.providers.http_api import Authorization
 log = logging.getLogger(__name__)
 
 FETCH_S_MAX = 15.0
+REFRESH_S_MAX = 1.0
+"""The longest wait for new credentials while the current ones are still valid."""
+VALID_S_MIN = 10
+"""Credentials that expire sooner than this count as expired."""
 THREADS_MAX = 4
 """The most threads that may wait for credentials, so that a hanging source cannot use up all."""
 _REGIONS = {".amazonaws.com.cn": "cn-northwest-1", ".us-gov.amazonaws.com": "us-gov-west-1"}
@@ -43,6 +48,44 @@ class FoundCredentials(NamedTuple):
     access_key: str
     secret_key: str
     is_temporary: bool
+
+
+class _Issued(NamedTuple):
+    """botocore's objects for a source of credentials, and for what that source last returned."""
+
+    source: Any
+    """Refreshes temporary credentials by itself."""
+    keys: Any
+    """The access key, the secret key and the session token."""
+
+    @property
+    def is_valid(self) -> bool:
+        """Whether the credentials have not expired. Static credentials never do."""
+        return not (
+            hasattr(self.source, "refresh_needed") and self.source.refresh_needed(VALID_S_MIN)
+        )
+
+
+def _describe(error: BaseException) -> str:
+    """Return why a credential source failed, without a command's output, which may hold secrets."""
+    if getattr(error, "kwargs", {}).get("provider") == "custom-process":
+        return (
+            "the credential_process command of the AWS profile failed; to see why, run the command "
+            "as the user that runs dnslb"
+        )
+    return str(error)
+
+
+def _reword_refresh_warning(record: logging.LogRecord) -> bool:
+    """Replace botocore's warning about a failed refresh, which quotes the error, with our own."""
+    details = (*(record.exc_info or ()), *(record.args or ()))
+    if error := next((one for one in details if isinstance(one, BaseException)), None):
+        record.msg = "could not refresh the AWS credentials; DNS updates stop if they expire: %s"
+        record.args, record.exc_info = (_describe(error),), None
+    return True
+
+
+logging.getLogger("botocore.credentials").addFilter(_reword_refresh_warning)
 
 
 class AwsCredentials:
@@ -71,14 +114,13 @@ class AwsCredentials:
         self._profile = profile or ("default" if file else None)
         self._file = file
         self._mask = mask
-        # botocore's credentials object, which refreshes temporary credentials by itself.
-        self._source: Any = None
+        self._issued: _Issued | None = None
         self._first = trio.Lock()
         self._threads = trio.CapacityLimiter(THREADS_MAX)
 
     async def sign(self, method: str, url: str, body: bytes) -> Authorization:
-        current = await self._current()
-        secrets = tuple(one for one in (current.secret_key, current.token) if one)
+        current = (await self._current()).keys
+        secrets = tuple(filter(None, (current.access_key, current.secret_key, current.token)))
         for secret in secrets:
             self._mask(secret)
         from botocore.auth import SigV4Auth  # noqa: PLC0415 - lazy: an optional dependency
@@ -86,14 +128,13 @@ class AwsCredentials:
 
         request = AWSRequest(method, url, data=body)
         SigV4Auth(current, "route53", self._region).add_auth(request)
-        return Authorization(dict(request.headers), secrets)
+        signature = request.headers["Authorization"].rpartition("Signature=")[2]
+        return Authorization(dict(request.headers), secrets, signature)
 
     async def find(self) -> FoundCredentials:
         """Return the current credentials and their source. Raises `ProviderError`."""
-        current = await self._current()
-        return FoundCredentials(
-            self._source.method, current.access_key, current.secret_key, bool(current.token)
-        )
+        source, keys = await self._current()
+        return FoundCredentials(source.method, keys.access_key, keys.secret_key, bool(keys.token))
 
     def renew(self) -> None:
         """Search for credentials again, because AWS has rejected the current ones. This blocks."""
@@ -102,9 +143,12 @@ class AwsCredentials:
         except ProviderError as error:
             log.warning("could not reload the AWS credentials; keeping the old ones: %s", error)
 
-    async def _current(self) -> Any:
+    async def _current(self) -> _Issued:
+        if self._issued is not None and self._issued.is_valid:
+            await self._refresh()
+            return self._issued
         with trio.move_on_after(FETCH_S_MAX):
-            if self._source is not None:
+            if self._issued is not None:
                 return await self._fetch_in_thread()
             async with self._first:  # Concurrent first requests share one search.
                 return await self._fetch_in_thread()
@@ -113,16 +157,26 @@ class AwsCredentials:
             "contacted: check this machine's access to AWS STS or the metadata service."
         )
 
-    async def _fetch_in_thread(self) -> Any:
+    async def _refresh(self) -> None:
+        """Let botocore refresh the valid credentials if that is due, but wait only briefly."""
+        if self._threads.borrowed_tokens:
+            return  # An earlier request has started a refresh.
+        try:
+            with trio.move_on_after(REFRESH_S_MAX):
+                await self._fetch_in_thread()
+        except ProviderError as error:
+            log.warning("using the current AWS credentials until they expire: %s", error)
+
+    async def _fetch_in_thread(self) -> _Issued:
         return await trio.to_thread.run_sync(
             self._fetch, abandon_on_cancel=True, limiter=self._threads
         )
 
-    def _fetch(self, *, anew: bool = False) -> Any:
-        """Return the current access key, secret key and session token. This blocks."""
+    def _fetch(self, *, anew: bool = False) -> _Issued:
+        """Get the current credentials, with ``anew`` from a new search. This blocks."""
         from botocore.exceptions import ConfigParseError, ProfileNotFound  # noqa: PLC0415 - lazy
 
-        source = None if anew else self._source
+        source = None if anew or self._issued is None else self._issued.source
         try:
             source = source or self._session().get_credentials()
             current = source and source.get_frozen_credentials()
@@ -142,19 +196,19 @@ class AwsCredentials:
                 f"Cannot get AWS credentials ({error}): check route53-profile, AWS_PROFILE and the "
                 "AWS configuration files of the user that runs dnslb."
             ) from error
-        except Exception as error:
+        except Exception as error:  # noqa: BLE001 - the cause is hidden, as it may hold secrets
             # Credential sources also raise OSError, RuntimeError and errors of JSON parsing.
             raise ProviderTemporary(
-                f"Cannot get AWS credentials, so Route 53 was not contacted: {error}"
-            ) from error
+                f"Cannot get AWS credentials for Route 53: {_describe(error)}"
+            ) from None
         if current is None:
             raise NoCredentials(
                 "No AWS credentials were found, so Route 53 was not contacted. Set "
                 "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, set route53-profile or "
                 "route53-credentials-file, or give this machine or pod an IAM role."
             )
-        self._source = source
-        return current
+        self._issued = issued = _Issued(source, current)
+        return issued
 
     def _session(self) -> Any:
         from botocore.session import Session  # noqa: PLC0415 - lazy: an optional dependency
