@@ -13,7 +13,7 @@ from dnslb.model.records import Change, Plan, RRset, RRsetKey
 from tests.conformance.cname import FIRST, SECOND, cname
 from tests.conformance.provider import API, NEW, TOKEN, WWW, ZONE, carry_out, plan_for, rrset
 from tests.doubles.hosted.api import SECRET, Fault, Reply
-from tests.doubles.hosted.cloudflare import THROTTLED, ZONE_ID, Cloudflare
+from tests.doubles.hosted.cloudflare import THROTTLED, ZONE_ID, Cloudflare, error
 from tests.providers.cloudflare_stage import CloudflareBench, bench
 from tests.providers.hosted_stage import MARKER
 
@@ -113,18 +113,29 @@ async def test_name_always_has_an_address_while_it_moves_to_ipv6(
     assert (list(api.at(API)), api.responses(API)) == ([SIX], {"origin"})
 
 
+@pytest.mark.parametrize("proxied", [True, False])
 async def test_remaining_record_deleted_between_read_and_write_stops_the_withdrawal(
-    bench: CloudflareBench, api: Cloudflare
+    bench: CloudflareBench, api: Cloudflare, proxied: bool
 ) -> None:
-    api.add(WWW, ONE, proxied=True)
-    api.add(WWW, TWO, proxied=True)
+    api.add(WWW, ONE, proxied=proxied)
+    api.add(WWW, TWO, proxied=proxied)
     remaining = list(api.records)[-1]
     await bench.fence.take(ZONE, NEXT_TERM)
     api.before_write = lambda: api.records.pop(remaining)
     plan = plan_for(await bench.read(), {KEY: rrset(WWW, TWO, ttl=300)})
     with pytest.raises(ProviderConflict):
         await carry_out(bench.provider, plan, NEXT_TERM)
-    assert api.at(WWW, "proxied") == {ONE: (True,)}
+    assert api.at(WWW, "proxied") == {ONE: (proxied,)}
+
+
+async def test_proxy_moves_to_a_record_of_the_edited_type(
+    bench: CloudflareBench, api: Cloudflare
+) -> None:
+    api.add(WWW, SIX)
+    api.add(WWW, ONE, proxied=True)
+    api.add(WWW, TWO)
+    await change(bench, rrset(WWW, TWO, ttl=300))
+    assert api.at(WWW, "proxied") == {SIX: (False,), TWO: (True,)}
 
 
 @pytest.mark.parametrize(
@@ -267,6 +278,44 @@ async def test_id_of_another_zone_is_refused(
     bench.restart(zone_ids={"example.net": ZONE_ID})
     with pytest.raises(ProviderRefusal, match=r"belongs to a zone other than example\.net"):
         await bench.provider.find_zone("www.example.net")
+
+
+@pytest.mark.parametrize("zone_ids", [{}, {"xn--bcher-kva.example": ZONE_ID}])
+async def test_internationalized_names_are_found_in_their_unicode_form(
+    bench: CloudflareBench, api: Cloudflare, zone_ids: dict[str, str]
+) -> None:
+    zone, name = "xn--bcher-kva.example", "xn--strae-oqa.xn--bcher-kva.example"
+    api.zones, api.records = [{"id": ZONE_ID, "name": "bücher.example"}], {}
+    api.add("straße.bücher.example", ONE)
+    bench.restart(zone_ids=zone_ids)
+    assert await bench.provider.find_zone(name) == zone
+    assert list((await bench.provider.read(zone, frozenset({name}))).rrsets) == [(name, "A")]
+
+
+@pytest.mark.parametrize("code", [6003, 9106, 10001])
+async def test_token_that_is_rejected_with_status_400_is_not_taken_for_authorized(
+    bench: CloudflareBench, api: Cloudflare, code: int
+) -> None:
+    api.faults.append(Fault("POST", "", error(400, code, "Unable to authenticate request")))
+    with pytest.raises(ProviderRefusal, match="cloudflare-token"):
+        await bench.provider.rehearse(ZONE, [WWW])
+
+
+async def test_rejected_token_is_not_taken_for_a_rejected_condition(
+    bench: CloudflareBench, api: Cloudflare
+) -> None:
+    api.before_write = lambda: setattr(api, "is_read_only", True)
+    await bench.fence.take(ZONE, NEXT_TERM)
+    assert bench.provider.hosted.unconditional.value == set()
+
+
+@pytest.mark.parametrize("allowed_writes", [1, 3], ids=["valid batch", "outdated batch"])
+async def test_condition_probe_draws_no_conclusion_from_a_rejected_token(
+    bench: CloudflareBench, api: Cloudflare, allowed_writes: int
+) -> None:
+    api.before_write = lambda: setattr(api, "is_read_only", len(api.writes) >= allowed_writes)
+    with pytest.raises(ProviderRefusal, match="HTTP 403"):
+        await bench.provider.condition_probe.run(ZONE, API)
 
 
 async def test_only_one_active_primary_zone_of_a_name_is_usable(

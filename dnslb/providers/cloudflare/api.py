@@ -8,16 +8,26 @@ from typing import Generic, TypeVar
 from urllib.parse import urlencode
 
 import msgspec
+from msgspec.structs import force_setattr
 
 from dnslb.errors import ProviderRefusal, ProviderTemporary
 from dnslb.model.names import is_within
 from dnslb.net.http.client import ClientResponse
-from dnslb.providers.http_api import DENIED, Diagnosis, JsonApi, http_status_of
+from dnslb.providers.http_api import DENIED, Diagnosis, JsonApi, is_denied
 
 RECORDS_PER_PAGE, ZONES_PER_PAGE = 5000, 50
 _CONFLICTS = frozenset({81044, 81053, 81054, 81057, 81058})
 """The error codes for a record that no longer exists, or that collides with an existing one."""
-_MALFORMED_TOKEN = 6003
+_MALFORMED_TOKEN = frozenset({6003, 9106, 10001})
+"""The error codes with which HTTP status 400 reports that the token is not recognized."""
+
+
+def _ascii_name(name: str) -> str:
+    """Return ``name`` in lower case and Punycode; Cloudflare returns some names in Unicode."""
+    return ".".join(
+        label if label.isascii() else f"xn--{label.encode('punycode').decode()}"
+        for label in name.lower().split(".")
+    )
 
 
 class Record(msgspec.Struct, frozen=True):
@@ -33,6 +43,9 @@ class Record(msgspec.Struct, frozen=True):
     private_routing: bool | None = None
     meta: dict[str, object] | None = None
 
+    def __post_init__(self) -> None:
+        force_setattr(self, "name", _ascii_name(self.name))
+
 
 class Zone(msgspec.Struct, frozen=True):
     """A zone. The defaults apply if the token may not read the zone's settings."""
@@ -43,6 +56,9 @@ class Zone(msgspec.Struct, frozen=True):
     type: str = "full"
     paused: bool = False
     name_servers: tuple[str, ...] | None = None
+
+    def __post_init__(self) -> None:
+        force_setattr(self, "name", _ascii_name(self.name))
 
 
 Item = TypeVar("Item", Record, Zone)
@@ -78,7 +94,7 @@ def diagnose(response: ClientResponse) -> Diagnosis:
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError, IndexError):
         return Diagnosis()
     found = Diagnosis(code=str(first.code), detail=f"error {first.code}: {first.message}")
-    if first.code == _MALFORMED_TOKEN:
+    if first.code in _MALFORMED_TOKEN:
         advice = "set cloudflare-token to an API token; the Global API Key does not work"
         return found._replace(kind="denied", advice=advice)
     return found._replace(kind="conflict") if first.code in _CONFLICTS else found
@@ -115,7 +131,7 @@ class CloudflareApi:
             zone = await self._get(f"/zones/{zone_id}", f"reading the zone {name}", Zone, {})
             is_same = zone.name == name
         except ProviderRefusal as refusal:
-            if http_status_of(refusal) not in DENIED:
+            if not is_denied(refusal):
                 raise
             zone = Zone(zone_id, name)
             is_same = all(is_within(one.name, name) for one in await self.sample(zone, {}))

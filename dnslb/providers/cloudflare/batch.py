@@ -39,7 +39,7 @@ class Operations:
 
 def to_service_record(record: Record, *, is_proxied: bool) -> ServiceRecord:
     """Convert ``record``; ``is_proxied`` says whether any record of its name is proxied."""
-    name, is_managed = record.name.lower(), record.type in MANAGED_RTYPES
+    name, is_managed = record.name, record.type in MANAGED_RTYPES
     ttl = AUTO_TTL_S if record.ttl == AUTO_TTL or (is_proxied and is_managed) else record.ttl
     # Cloudflare splits a long text into several quoted strings.
     value = record.content.replace('" "', "") if record.type == "TXT" else record.content
@@ -98,16 +98,18 @@ class NameEdit:
         if deleted and not staying:
             early.posts += own.posts
             own.posts = []
-        elif deleted and self._proxied:
-            keeper = max(staying, key=lambda one: one.proxied)
-            if not keeper.proxied:
+        elif deleted:
+            # Records of a type that is not edited may belong to someone else.
+            edited = {edit.key.rtype for edit in self._edits}
+            keeper = max(staying, key=lambda one: (one.proxied, one.type in edited))
+            if self._proxied and not keeper.proxied:
                 # A separate batch also keeps this record from being patched twice in one.
                 planned = [one for one in own.patches if one["id"] == keeper.id]
                 own.patches = [one for one in own.patches if one["id"] != keeper.id]
                 early.patches += planned or [patch_of(keeper, proxied=True, ttl=AUTO_TTL)]
             elif may_touch and not own.patches:
                 # Someone may delete this record or turn its proxy off after it has been read.
-                own.patches.append(patch_of(keeper, proxied=True))
+                own.patches.append(patch_of(keeper) | ({"proxied": True} if keeper.proxied else {}))
         batch.deletes += own.deletes
         batch.patches += own.patches
         batch.posts += own.posts

@@ -123,7 +123,7 @@ class CloudflareService:
         if name != marker:
             either = {"match": "any", "name.exact": name, "name.startswith": marker}
             records, calls = await self.api.records(found, either)
-            by_name = {one: [r for r in records if r.name.lower() == one] for one in by_name}
+            by_name = {one: [r for r in records if r.name == one] for one in by_name}
         # Cloudflare does not document that "match" combines two name filters, so only a query with
         # a single filter proves that a name has no records.
         for missing in [one for one, records in by_name.items() if not records]:
@@ -202,15 +202,15 @@ def _unknown_proxy_setting(name: str) -> Blocker:
 
 def _listing(records: Sequence[Record], calls: int) -> Listing:
     # One proxied record makes Cloudflare proxy all addresses of the name.
-    proxied = frozenset(one.name.lower() for one in records if one.proxied)
+    proxied = frozenset(one.name for one in records if one.proxied)
     read_only = Blocker(
         "the record belongs to another Cloudflare product, such as a Worker, and is read-only",
         "remove the name from that product, or from dnslb's configuration",
     )
     return Listing(
-        [batches.to_service_record(one, is_proxied=one.name.lower() in proxied) for one in records],
+        [batches.to_service_record(one, is_proxied=one.name in proxied) for one in records],
         refused={
-            one.name.lower(): read_only
+            one.name: read_only
             for one in records
             if one.type in MANAGED_RTYPES and (one.meta or {}).get("read_only")
         },
@@ -264,7 +264,7 @@ class CloudflareProvider(HostedProvider):
         try:
             await self._cloudflare.api.batch(found, {"deletes": [{"id": "0" * 32}]})
         except (ProviderConflict, ProviderRefusal) as error:
-            if http_api.http_status_of(error) not in (400, 404):
+            if http_api.is_denied(error) or http_api.http_status_of(error) not in (400, 404):
                 raise
         return (
             "Cloudflare authorized a test request that changes nothing (add --canary NAME to test "

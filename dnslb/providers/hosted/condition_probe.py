@@ -11,6 +11,7 @@ from dnslb.model.readiness import ConditionResult
 from dnslb.model.records import RRsetKey
 from dnslb.providers.hosted.api import Batch, HostedApi
 from dnslb.providers.hosted.session import text_records
+from dnslb.providers.http_api import is_denied
 from dnslb.providers.service_zone import RRsetEdit, ZoneContents
 
 TEXTS = ("dnslb canary: former leader", "dnslb canary: new leader")
@@ -36,6 +37,8 @@ class BatchConditionProbe:
         try:
             await self._api.send(_raise_ttl(zone, name, former, former))
         except (ProviderConflict, ProviderRefusal) as error:
+            if is_denied(error):
+                raise
             return ConditionResult(
                 "unsupported",
                 f"{who} rejected a valid conditional update (one that applies only if a test "
@@ -45,7 +48,9 @@ class BatchConditionProbe:
         current = await self._set_text(zone, name, await self._read(zone, name), TEXTS[1])
         try:
             await self._api.send(_raise_ttl(zone, name, current, former))
-        except (ProviderConflict, ProviderRefusal):
+        except (ProviderConflict, ProviderRefusal) as error:
+            if is_denied(error):
+                raise
             if _address_edit(name, await self._read(zone, name)) == _address_edit(name, current):
                 return ConditionResult(
                     "holds",

@@ -105,7 +105,7 @@ class HostedProvider(ServiceProvider):
         contents, _ = await known.reader.read_some({marker_name(write.zone)}, ())
         try:
             await known.try_condition(contents)
-        except (ProviderTemporary, OutcomeUnknown) as error:
+        except (ProviderTemporary, ProviderRefusal, OutcomeUnknown) as error:
             # The zone has been taken, and a failover may be waiting for it.
             _log_untested(write.zone, error)
 

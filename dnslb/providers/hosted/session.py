@@ -22,7 +22,7 @@ from dnslb.model.names import marker_name
 from dnslb.net.watchable import Watchable
 from dnslb.providers.hosted.api import Batch, HostedApi
 from dnslb.providers.hosted.reader import HostedReader
-from dnslb.providers.http_api import DENIED, http_status_of
+from dnslb.providers.http_api import is_denied
 from dnslb.providers.service_zone import RRsetEdit, ServiceRecord, ZoneContents
 
 log = logging.getLogger(__name__)
@@ -61,6 +61,8 @@ class HostedZone:
         try:
             await self._api.send(Batch(self._zone, contents, (), condition))
         except (ProviderConflict, ProviderRefusal) as rejection:
+            if is_denied(rejection):
+                raise
             now, _ = await self.reader.read_some({name}, {name})
             if _identities(text_records(now, name)) != _identities(condition):
                 raise ProviderConflict(
@@ -183,7 +185,7 @@ class HostedSession:
         Route 53 has one error code for outdated and for invalid batches. Only a read tells them
         apart, and only an outdated batch is worth planning again at once.
         """
-        if not isinstance(error, ProviderRefusal) or http_status_of(error) in DENIED:
+        if not isinstance(error, ProviderRefusal) or is_denied(error):
             return
         names = {marker_name(zone), *(edit.key.name for edit in edits)}
         now, _ = await self._service.zone(zone).reader.read_some(names, names)
