@@ -250,7 +250,7 @@ async def test_updates_continue_if_patches_that_change_nothing_are_rejected(
     api.add(WWW, TWO, proxied=True)
     await bench.publish(WWW, TWO, ttl=300)
     assert api.at(WWW, "proxied") == {TWO: (True,)}
-    assert "without that condition" in caplog.text
+    assert "will send unconditional updates" in caplog.text
 
 
 # ---------------------------------------------------------------------------- zones and errors

@@ -118,7 +118,7 @@ async def test_zone_is_updated_without_the_condition_if_route53_rejects_it(
 ) -> None:
     bench.aws.unchanged_set = "rejected"
     await fence_of(bench).take(ZONE, TOKEN)
-    assert "without that condition" in caplog.text
+    assert "will send unconditional updates" in caplog.text
     assert await fail_over(bench, WITHDRAWN) == ["GET", "POST", "GET"]
 
 
