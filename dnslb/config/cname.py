@@ -33,7 +33,11 @@ _UNSUPPORTED: Mapping[str, tuple[object, str]] = {
     "path": (None, _PATH_IN_URL),
     "options-path": (None, _PATH_IN_URL),
 }
-"""For each key that makes no sense for a CNAME, its one harmless value and the explanation."""
+"""The keys that do not apply to a CNAME load balancer.
+
+Each maps to the only value that is accepted for it (None if no value is), and to the explanation
+for the error message.
+"""
 
 
 def find_errors(
@@ -96,7 +100,8 @@ def read_endpoint(
     target = target or endpoint.address
     if f"{plain_name(name)}." in (target, endpoint.monitor.host):
         raise InvalidValue(f"{plain_name(name)} cannot be its own endpoint; use another host name")
-    # An invalid name is empty here, and has already been reported.
+    # ``name`` is empty if the load balancer's name is invalid. That error has already been
+    # reported, so a placeholder will do.
     return cname_endpoint(name or "invalid", endpoint, target)
 
 

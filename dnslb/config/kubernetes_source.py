@@ -145,7 +145,7 @@ def _read_parameters(url: str) -> dict[str, str]:
             raise InvalidValue(f"unknown parameter {key[:20]!r} in a k8s:// URL{hint}")
         if key in given:
             raise InvalidValue(f"the parameter {key} appears twice in a k8s:// URL")
-        # A plus sign stands for a space only in a selector, since a path may contain one.
+        # Decode "+" as a space only in the selector; a file or URL path may contain a real "+".
         given[key] = (unquote_plus if key == "selector" else unquote)(text).strip()
         if not (given[key] and given[key].isprintable()):
             raise InvalidValue(f"the parameter {key} in a k8s:// URL is empty or not printable")

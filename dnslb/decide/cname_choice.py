@@ -18,7 +18,8 @@ def choose_target(
 ) -> DesiredAddresses:
     """Return the healthy target with the best priority, preferring the published one among equals.
 
-    A published target whose health is unknown gives way only to a better priority.
+    If the health of the published target is unknown, it is replaced only by a healthy target with a
+    better priority.
     """
     healthy = [c for c in candidates if c.lives]
     head = f"{len(healthy)} of {len(candidates)} targets healthy"
@@ -75,8 +76,8 @@ def _await_replacement(
 ) -> DesiredAddresses | None:
     """Keep a target that was removed from the configuration until its replacement is checked.
 
-    Otherwise a standby would be published for a moment. Returns None if no new target could be
-    better than ``healthy_priority``.
+    Otherwise a standby would be published briefly. ``healthy_priority`` is the best priority among
+    the healthy targets. Returns None if no new, unchecked target has a better priority than that.
     """
     new = [c for c in candidates if c.address in past.new and c.unsure]
     targets = tuple(c.address for c in new if c.priority < healthy_priority)

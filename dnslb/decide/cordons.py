@@ -67,7 +67,8 @@ def _needed_addresses(
     healthy = [c.priority for c in candidates if c.lives and c.address not in nodes]
     if not healthy:
         return dict.fromkeys(_last_resort(candidates, nodes), "no uncordoned endpoint is available")
-    # Keeping an address of a better priority would prevent the failover to the healthy ones.
+    # Consider only the best priority that has a healthy uncordoned address. A cordoned address that
+    # was kept at a better priority would prevent the failover to the healthy addresses.
     best = min(healthy)
     active = [c for c in candidates if c.priority == best and not c.is_taken_out]
     families = {
@@ -98,10 +99,11 @@ def _kept_for_minimum(
 
 
 def _last_resort(candidates: Sequence[AddressCandidate], nodes: Mapping[str, str]) -> list[str]:
-    """Return the cordoned addresses to leave undrained because no other address is healthy.
+    """Return the cordoned addresses that must serve because no uncordoned address is healthy.
 
-    Those in DNS stay unless they are down. A withdrawn address returns only if every other address
-    is known to be down, because its node may be shut down at any moment.
+    Cordoned addresses that are in DNS stay there unless they are down. A withdrawn one is published
+    again only as a last resort, when every other address is known to be down, because its node may
+    be shut down at any moment.
     """
     others = [c for c in candidates if c.address not in nodes]
     if any(c.lives for c in others):

@@ -20,9 +20,11 @@ ALERT = "cname"
 
 
 def type_conflicts(lb: LoadBalancer, zone: ZoneState) -> list[StatusAlert] | None:
-    """Return None if the name can hold the load balancer's record type, or else the alerts.
+    """Return the alerts about a record type conflict at the load balancer's name; None if there is
+    none.
 
-    The list is empty if the provider's readiness check already reports the conflict.
+    An empty list means that there is a conflict, but the provider's readiness check already reports
+    it.
     """
     name, key = lb.name, RRsetKey(lb.name, CNAME)
     alias = zone.cnames.get(name)

@@ -15,11 +15,12 @@ Long stalls are always logged.
 
 
 class StallTracker:
-    """Keeps the time in which dnslb itself was unresponsive out of the `down-after` timers.
+    """Measures event loop stalls, so that they do not count toward the `down-after` timers.
 
-    A stall shows twice: first as a missed deadline, and then as a `LoopStalled` event. That event
-    may be queued behind others, which must not trigger withdrawals that only came due during the
-    stall, so the missed deadline is deducted at once.
+    The controller notices a stall twice: first it misses a deadline, and later it receives a
+    `LoopStalled` event. The stall is deducted from the timers as soon as the deadline is missed.
+    Otherwise, events that are queued ahead of `LoopStalled` could trigger withdrawals that came due
+    only because of the stall.
     """
 
     def __init__(self, log: EventLogBuffer) -> None:
@@ -41,8 +42,8 @@ class StallTracker:
         """Log a stall, and return the seconds that remain to be deducted, which may be negative."""
         self._log.count("loop_stalls")
         self._log_stall(stalled_s, now)
-        # Deduct slightly less than the whole stall. Otherwise the timers would never run out on a
-        # host that stalls constantly, and that host could not fail over.
+        # Deduct slightly less than the whole stall. Otherwise the `down-after` timers would never
+        # expire on a host that stalls constantly, and dnslb could never fail over there.
         remaining_s, self._deducted_s = stalled_s - STALL_S - self._deducted_s, 0.0
         return remaining_s
 

@@ -38,7 +38,10 @@ def to_target(text: str) -> str:
 
 @dataclass(frozen=True, slots=True)
 class CnameCheck:
-    """The CNAME that a health check vouches for: its target must resolve, and not to ``name``."""
+    """The extra condition in the health check of a CNAME target.
+
+    ``target`` must resolve, and must not lead back to ``name``.
+    """
 
     name: str
     """The published name, without a final dot or a provider."""

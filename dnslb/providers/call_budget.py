@@ -19,7 +19,10 @@ from dnslb.model.rate_limit import RateLimit
 from dnslb.net.clock import mono_s
 
 WAIT_S_MAX = 2.0
-"""The longest wait for the rate limit. After a longer one, a write would be out of date."""
+"""The longest time that a call waits for the rate limit.
+
+After a longer wait, the data of a write would be out of date.
+"""
 _ROUTINE_SHARE = 0.8
 """The fraction of the rate limit that is open to calls outside `urgent_calls`."""
 _is_urgent: ContextVar[bool] = ContextVar("is_urgent", default=False)

@@ -50,7 +50,10 @@ def cname_conflict(name: str, zone: str, rtypes: Iterable[str]) -> Blocker | Non
 
 
 def conflict_error(conflict: Blocker, zone: str) -> ProviderConflict:
-    """Return the error for writing a CNAME despite ``conflict``, so that the zone is read again."""
+    """Return the error for a CNAME write that ``conflict`` prevents.
+
+    It is a `ProviderConflict`, which makes dnslb read the zone again.
+    """
     return ProviderConflict(f"Nothing was written to {zone}: {conflict}.")
 
 
@@ -59,10 +62,11 @@ def with_cname_blockers(
     names: Collection[str],
     conflict_at: Callable[[str], Blocker | None],
 ) -> dict[RRsetKey, Blocker]:
-    """Return ``blockers`` for a zone in which only ``names`` are published as CNAMEs.
+    """Return ``blockers``, adjusted for the ``names`` that dnslb publishes as CNAMEs.
 
-    Each of ``names`` gets at most one blocker, for its CNAME: its conflict, or else whatever blocks
-    the CNAME or the whole name. A CNAME at any other name is not ours, and gets no blocker.
+    Each of ``names`` gets at most one blocker, under its CNAME key: the result of ``conflict_at``,
+    or else an existing blocker of its CNAME or A records. Blockers of CNAMEs at other names are
+    dropped, because dnslb does not manage those CNAMEs.
     """
     found = {k: why for k, why in blockers.items() if k.rtype != CNAME and k.name not in names}
     for name in names:

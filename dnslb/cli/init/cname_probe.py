@@ -61,5 +61,5 @@ async def probe_target(name: str, alias: str, port: int, path: str) -> TargetChe
             return TargetCheck(url, {"expect": [200, 299, status, status]})
         failed.append(TargetCheck(url, {}, result.message))
         if result.reason.kind not in ("refused", "timeout"):
-            break  # The site has https, so a check over http would miss what its clients see.
+            break  # Do not fall back to http: the site has https, and that is what its clients use.
     return failed[0]

@@ -22,7 +22,7 @@ _PROMPTS = {
     "cloudflare": {TOKEN_VARIABLE: "API token"},
     "route53": {_KEY_ID: "AWS access key ID", _SECRET_KEY: "AWS secret access key"},
 }
-"""By provider, the environment variables that the replies stand in for, and their prompts."""
+"""For each provider, the credentials to prompt for: environment variable name to prompt text."""
 _AWS_FILE_KEY = "route53-credentials-file"
 
 
@@ -73,11 +73,12 @@ def _prompt(what: str) -> str:
 def with_credentials_file(
     sites: Sequence[SurveyedName], entered: Mapping[str, str], directory: Path, *, for_service: bool
 ) -> tuple[list[SurveyedName], CredentialsFile | None]:
-    """Point the provider at a file in ``directory``, if the daemon would lack the credentials.
+    """Configure a credentials file in ``directory`` if the daemon would otherwise have no
+    credentials.
 
-    That is so if they were ``entered`` at the prompt, or if the configuration is for the systemd
-    service, which sees neither the operator's environment nor home directory. Returns the changed
-    ``sites`` and the file, which is not saved yet.
+    A file is needed if the credentials were ``entered`` at the prompt, or if the configuration is
+    for the systemd service, which cannot see the operator's environment or home directory. Returns
+    the updated ``sites`` and the file, which is not saved yet.
     """
     place = sites[0].place
     if place.config is None or not (entered or for_service):

@@ -61,7 +61,9 @@ class CredentialsMissing(DnslbError):
 
 
 def is_for_native_provider(settings: Mapping[str, str]) -> bool:
-    """Return whether these settings from the command line rule out all other providers."""
+    """Return whether the command-line ``settings`` select no provider but Cloudflare or
+    Route 53.
+    """
     if "provider" in settings:
         return settings["provider"] in NATIVE_SERVICES
     return all(key == VERIFY_SERVERS or key.split("-")[0] in NATIVE_SERVICES for key in settings)
@@ -135,7 +137,10 @@ async def connect_native_provider(
 
 
 def _settings_from_environment(provider: str, given: Mapping[str, str]) -> dict[str, str]:
-    """Return the provider's settings that are set as variables, since the daemon may lack those."""
+    """Return the provider settings that come from environment variables.
+
+    They are written to the configuration, because the daemon may run without those variables.
+    """
     settings: dict[str, str] = {}
     if provider == "cloudflare" and os.environ.get(TOKEN_VARIABLE):
         settings["cloudflare-token"] = f"env:{TOKEN_VARIABLE}"
@@ -159,10 +164,10 @@ def aws_credentials(route53: Route53Config) -> AwsCredentials:
 async def _route53_settings(
     route53: Route53Config, places: Mapping[str, ZoneLocation]
 ) -> tuple[dict[str, str], dict[str, str]]:
-    """Choose each name's hosted zone, and return the settings for them and a note for each name.
+    """Choose the hosted zone of each name; return the provider settings, and a note for each name.
 
-    The ids are set only if the daemon would not find the same zones by name, because they need
-    another IAM permission and exclude all other zones.
+    The settings list zone ids only if the daemon would not find the same zones by name. Listing ids
+    requires another IAM permission, and keeps the daemon from using any other zone.
     """
     api = Route53Api(route53.url, aws_credentials(route53), dict(route53.zones))
     try:
@@ -220,7 +225,11 @@ async def _route53_settings(
 async def _delegated_zone(
     api: Route53Api, place: ZoneLocation, candidates: Sequence[HostedZone]
 ) -> HostedZone:
-    """Return the candidate whose NS records match DNS, since clients would not see any other."""
+    """Return the hosted zone among ``candidates`` that the domain is delegated to.
+
+    That zone's name servers match the NS records in DNS. Clients would never see changes to another
+    hosted zone of the same name.
+    """
     matching = [one for one in candidates if {*place.hosts} & {*await api.name_servers_of(one)}]
     if len(matching) == 1:
         return matching[0]

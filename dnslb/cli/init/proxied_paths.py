@@ -152,7 +152,8 @@ def _read_configuration(process: Path, name: str) -> str:
     root = f"{process}/root" if os.path.isdir(process / "root") else ""
     main = f"{root}{name}" if name.startswith("/") else f"{process}/cwd/{name}"
     directory = os.path.dirname(main)
-    # Red Hat's Apache keeps its main file one level below the directory that includes start from.
+    # Also resolve relative includes against the parent directory: on Red Hat, Apache's main file is
+    # in conf/, but its includes are relative to the directory above.
     bases = (directory, os.path.dirname(directory))
     files_left = FILES_MAX
 

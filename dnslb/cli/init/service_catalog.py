@@ -14,7 +14,10 @@ from dnslb.sources.prober.checks.sampling import Sample
 
 QUIET_INTERVAL_S = 10
 QUIET_TIMEOUT_S = 3
-"""The timeout with the longer interval. Servers that look up the client's name can greet late."""
+"""The timeout of checks that run every `QUIET_INTERVAL_S`.
+
+It allows for servers that look up the client's host name before they send their greeting.
+"""
 DNS_PORT = 53
 EXEC_ADVICE = 'use an exec check, such as "exec://ADDRESS/PATH/TO/PLUGIN {host}"'
 UDP_ADVICE = (
@@ -156,11 +159,14 @@ class Request(NamedTuple):
 
     text: str
     response: re.Pattern[bytes]
-    """Matches the responses of that kind of server. The group, if any, becomes ``expect-text``."""
+    """Matches a response from the kind of server that this request identifies.
+
+    The text of the capture group, if there is one, becomes the check's ``expect-text``.
+    """
     check: ServiceCheck
     """The check for that kind of server without TLS."""
     ports: tuple[int, ...] = ()
-    """The well-known ports without TLS."""
+    """The well-known ports on which the service runs without TLS."""
     tls_ports: tuple[int, ...] = ()
 
     def check_for(self, response: bytes, *, is_tls: bool) -> ServiceCheck | None:

@@ -89,7 +89,10 @@ def is_safe_prefix(path: str) -> bool:
 
 
 def prefixes_of(path: str) -> Iterator[str]:
-    """Yield the stable, read-only prefixes of ``path``, the shortest first."""
+    """Yield the prefixes of ``path`` that are safe to request, the shortest first.
+
+    A prefix ends before any segment that is not a plain word or that suggests an action.
+    """
     segments = path.split("/")[1:]
     prefix = "/"
     for depth, segment in enumerate(segments[:_DEPTH_MAX], 1):
@@ -99,7 +102,8 @@ def prefixes_of(path: str) -> Iterator[str]:
         if not _PLAIN_SEGMENT.fullmatch(segment) or not is_read_only(segment):
             return
         is_last = depth == len(segments)
-        # The end of a longer path names one resource or operation, unless it is an API's root.
+        # Leave out the last segment of a nested path, because it names a single resource or
+        # operation. Keep it if it looks like the root of an API.
         if is_last and depth > 1 and not _API_SEGMENT.fullmatch(f"/{segment}"):
             return
         prefix += segment if is_last else f"{segment}/"

@@ -74,7 +74,10 @@ def _permission_step(source: KubernetesSource) -> str:
 
 
 def listing_problem(source: KubernetesSource, listing: Listing, objects: int) -> SourceProblem:
-    """Describe why a source with ``objects`` objects yields no endpoints, or skips some."""
+    """Describe why a discovery source yields no endpoints, or skips some nodes or addresses.
+
+    ``objects`` is the number of Kubernetes objects that the source matched.
+    """
     if listing.skipped:
         first, more = listing.skipped[0], len(listing.skipped) - 1
         text = f"{first} (and {plural(more, 'more warning')})" if more else first

@@ -160,7 +160,8 @@ class SourceWatch:
         except KubernetesError as error:
             if not is_transient(error):
                 raise
-            # The list that follows raises an alert if the API server is really unavailable.
+            # List the objects again. If the API server is really unavailable, that request fails
+            # too and raises the alert.
             version = ""
         finally:
             stream.close()

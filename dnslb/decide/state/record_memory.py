@@ -31,13 +31,16 @@ class RecordMemory:
     def complete(self, change: Change, zone: ZoneState, configured: bool | None) -> Change:
         """Return ``change`` with the proxy setting and the attributes that new records need.
 
-        ``configured`` is the name's ``proxied`` key. It applies only while the name has no
-        records, and cannot turn a remembered proxy off.
+        ``configured`` is the value of ``proxied`` in the load balancer's configuration. That value
+        applies only while the name has no records, and is ignored if the name is remembered as
+        proxied.
         """
         name = change.key.name
         proxied, attributes = self._proxy_setting(name), self.attributes(change.key)
         if change.before is not None and name in zone.proxied:
-            proxied = None  # The write will see whether the operator has turned the proxy off.
+            # Leave the setting open: the provider reads it when it writes, and so notices if the
+            # operator has turned the proxy off.
+            proxied = None
         elif (
             configured is not None and not proxied and zone.rrsets.keys().isdisjoint(_keys_at(name))
         ):
@@ -50,7 +53,9 @@ class RecordMemory:
         """Return whether ``name`` was proxied when it last had records; None if that is unknown."""
         if name in self._proxied:
             return True
-        # Only a provider that has a proxy reports attributes, and it does so for every record.
+        # If attributes are remembered, the name had records at a provider with a proxy, so it is
+        # known to have been unproxied. Only such providers report attributes, and they do so for
+        # every record.
         return False if any(key in self._attributes for key in _keys_at(name)) else None
 
     def attributes(self, key: RRsetKey) -> RecordAttributes:
@@ -74,10 +79,12 @@ class RecordMemory:
         proxied: AbstractSet[str],
         owned: Mapping[RRsetKey, OwnedRRset],
     ) -> list[RRsetKey]:
-        """Record which names of the ``present`` RRsets are proxied, and return the affected keys.
+        """Remember which names of the ``present`` RRsets are proxied; return the keys of those that
+        changed.
 
-        A name stops counting as proxied only if DNS already shows one of our values. If our records
-        were replaced with unproxied foreign ones, restoring ours unproxied would expose the origin.
+        A name that dnslb manages stops counting as proxied only if its unproxied records include a
+        value that dnslb wrote. If someone replaced all of dnslb's records with unproxied ones,
+        dnslb must restore its own as proxied, or it would expose the origin servers.
         """
         if not (proxied or self._proxied):
             return []
@@ -109,7 +116,10 @@ def _keys_at(name: str) -> list[RRsetKey]:
 
 
 def _shows_our_value(rrset: RRset, owned: Mapping[RRsetKey, OwnedRRset]) -> bool:
-    """Return whether ``rrset`` has a value that dnslb wrote, or dnslb owns nothing at its name."""
+    """Return whether ``rrset`` contains a value that dnslb wrote.
+
+    Also returns True if dnslb owns no records at that name.
+    """
     mine = [owned[key] for key in _keys_at(rrset.key.name) if key in owned]
     ours = {value for one in mine for values in one.possible_values for value in values}
     return not mine or not ours.isdisjoint(rrset.values)

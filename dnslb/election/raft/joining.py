@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 READS_ALL_COMMANDS_SINCE = 5
-"""The oldest command version that can read every command of this release.
+"""The oldest version of the Raft command format that can read every command of this release.
 
-Raise it with each new kind of command or field. Version 6 adds none; it only announces support
-for CNAME targets.
+Raise this number whenever a kind of command or a field is added. Version 6 added neither; it only
+announces support for CNAME targets.
 """
 
 

@@ -57,7 +57,11 @@ def read_service_account(directory: Path) -> StaticConfig:
 
 
 class _Entry(msgspec.Struct, rename="kebab", forbid_unknown_fields=True):
-    """The base of a kubeconfig's cluster and user. An unknown key may change how to connect."""
+    """The base class for the cluster and user entries of a kubeconfig.
+
+    Unknown keys are rejected, because they may affect the connection. The `kubernetes` package then
+    loads the kubeconfig instead.
+    """
 
     extensions: object = None
 
@@ -90,7 +94,7 @@ def read_kubeconfig(path: Path) -> StaticConfig | None:
         user = msgspec.convert(_named(whole, "user", context["user"]), _User)
         return _build_config(path.absolute().parent, cluster, user)
     except (yaml.YAMLError, msgspec.ValidationError, LookupError, TypeError, ValueError):
-        return None  # The package reports what is invalid.
+        return None  # The `kubernetes` package then loads the file and reports any error.
 
 
 def _build_config(directory: Path, cluster: _Cluster, user: _User) -> StaticConfig | None:

@@ -14,7 +14,11 @@ from dnslb.providers.bind.update_messages import Prerequisite
 from dnslb.providers.cname import cname_conflict
 
 _COMMON_TYPES = ("A", "AAAA", "MX", "TXT", "SRV", "HTTPS", "CAA")
-"""The types to look for beside an existing CNAME, where only PowerDNS's database can hold any."""
+"""The record types to look for at a name that already has a CNAME.
+
+Only PowerDNS can have such records, because its database does not enforce that a CNAME stands
+alone.
+"""
 
 
 async def find_cname_conflicts(

@@ -187,7 +187,8 @@ class CloudflareApi:
             totals.add(page.result_info.total_count)
             if len(items) == before or len(items) >= page.result_info.total_count:
                 break
-        # Pages are numbered, so a concurrent change can shift an item out of the listing.
+        # Pages are requested by number, so a concurrent change can move an item to a page that was
+        # already fetched. Comparing the counts detects that.
         if totals != {len(items)}:
             raise ProviderTemporary(
                 f"Cloudflare returned an incomplete list while {what}, probably because the list "

@@ -1,9 +1,9 @@
 """Translates RRset edits into the operations of Cloudflare's batch API. No I/O.
 
-A batch is one transaction, but its operations reach the name servers separately, deletes first. No
-intermediate state may leave a name without an address, or a proxied name without a proxied record.
-So a value is replaced by patching its record, and where that is impossible, an earlier batch adds
-the record that takes over. No operation ever turns the proxy off.
+A batch is one transaction, but its operations reach the name servers one by one, deletions first.
+No intermediate state may leave a name without an address, or a proxied name without a proxied
+record. A value is therefore replaced by patching its record. Where that is impossible, the
+replacement record is added in a separate, earlier batch. No operation ever turns the proxy off.
 """
 
 from __future__ import annotations
@@ -65,7 +65,11 @@ def _attributes(record: Record) -> Fields:
 
 
 def patch_of(record: Record, **changes: object) -> Fields:
-    """Return a patch of ``record``. Without ``changes`` it only fails if the record is gone."""
+    """Return a patch of ``record``.
+
+    A patch without ``changes`` serves as a condition: it makes the batch fail if the record is
+    gone.
+    """
     return {"id": record.id, "name": record.name, "type": record.type, "ttl": record.ttl, **changes}
 
 
@@ -86,9 +90,10 @@ class NameEdit:
         self._proxied = any(e.proxied for e in edits) or any(r.proxied for r in self._records)
 
     def add_to(self, early: Operations, batch: Operations, *, may_touch: bool) -> None:
-        """Add the operations to ``batch``, and those that must take effect before it to ``early``.
+        """Add this name's operations to ``batch``, or to ``early`` if they must take effect first.
 
-        ``may_touch`` allows a patch that changes nothing.
+        If ``may_touch`` is true, a record that stays may get a patch that changes nothing, which
+        makes the batch fail if that record is gone.
         """
         own = Operations()
         for edit in self._edits:
@@ -103,12 +108,14 @@ class NameEdit:
             edited = {edit.key.rtype for edit in self._edits}
             keeper = max(staying, key=lambda one: (one.proxied, one.type in edited))
             if self._proxied and not keeper.proxied:
-                # A separate batch also keeps this record from being patched twice in one.
+                # Make the remaining record proxied in the earlier batch. Move its planned patch
+                # there too, so that no batch patches the record twice.
                 planned = [one for one in own.patches if one["id"] == keeper.id]
                 own.patches = [one for one in own.patches if one["id"] != keeper.id]
                 early.patches += planned or [patch_of(keeper, proxied=True, ttl=AUTO_TTL)]
             elif may_touch and not own.patches:
-                # Someone may delete this record or turn its proxy off after it has been read.
+                # Patch the remaining record, in case someone has deleted it (the batch then fails)
+                # or turned its proxy off since it was read.
                 own.patches.append(patch_of(keeper) | ({"proxied": True} if keeper.proxied else {}))
         batch.deletes += own.deletes
         batch.patches += own.patches
@@ -145,7 +152,7 @@ class NameEdit:
         fields["content"] = value.removesuffix(".") if edit.key.rtype == CNAME else value
         if self._proxied:
             return fields | {"proxied": True, "ttl": AUTO_TTL}
-        fields.pop("private_routing", None)  # Cloudflare allows it only on proxied records.
+        fields.pop("private_routing", None)  # Cloudflare allows this only if proxied.
         return fields
 
 

@@ -30,18 +30,22 @@ log = logging.getLogger(__name__)
 
 LIMIT = RateLimit(1200, 300.0)
 OPERATIONS_MAX = 200
-"""The size of a batch on the Free plan; the other plans allow more."""
+"""The maximum number of operations per batch on Cloudflare's Free plan; other plans allow more."""
 PROXY_NOTE = "dnslb: this zone uses the proxy"
-"""The comment on the ownership marker of such a zone. It outlives the records and dnslb's state."""
+"""The comment that dnslb puts on the ownership marker of a zone with proxied records.
+
+It preserves that fact even if those records and dnslb's state are lost.
+"""
 ACTIVE_AGE_S_MAX = 3600.0
-"""How long a zone is assumed to stay active."""
+"""How long a zone's status "active" is cached before Cloudflare is asked again."""
 
 
 class CloudflareService:
     """Implements `dnslb.providers.hosted.api.HostedApi` for Cloudflare.
 
-    ``token`` returns the API token, and ``token_file`` is its source, if that is a file.
-    ``zone_ids`` replaces the zone list, if it is not empty. Raises `ConfigError` for a bad URL.
+    ``token`` returns the API token. ``token_file`` is the file that holds the token, if any. If
+    ``zone_ids`` is not empty, only those zones are used, and the account's zones are not listed.
+    Raises `ConfigError` for an invalid URL.
     """
 
     name = "Cloudflare"
@@ -135,7 +139,8 @@ class CloudflareService:
         present = {one.value for one in edit.present}
         is_same_ttl = all(one.ttl == edit.ttl for one in edit.present)
         changed = present ^ set(edit.values) if is_same_ttl else present | set(edit.values)
-        # One more operation may keep the name proxied, and one is the condition.
+        # Add one operation, which may be needed to keep the name proxied. One operation of each
+        # batch is reserved for the condition on the ownership marker.
         return (len(changed) + 1) / (OPERATIONS_MAX - 1)
 
     async def send(self, batch: Batch) -> None:
@@ -156,7 +161,7 @@ class CloudflareService:
     async def _operations(
         self, zone: Zone, batch: Batch
     ) -> tuple[batches.Operations, batches.Operations]:
-        """Return the operations that must take effect first, and all others."""
+        """Split ``batch`` into the operations to send in an earlier request, and all the others."""
         early, main = batches.Operations(), batches.Operations()
         edits: dict[str, list[RRsetEdit]] = {}
         for edit in batch.edits:
@@ -181,7 +186,9 @@ class CloudflareService:
         return early, main
 
     async def _uses_proxy(self, zone: Zone, batch: Batch) -> bool:
-        """Return whether the zone has a proxied record, or had one when a leader took it over."""
+        """Return whether the zone has a proxied record, or its ownership marker notes that it had
+        one.
+        """
         known = map(batches.api_record, batch.contents.records)
         if any(one.proxied or one.comment == PROXY_NOTE for one in known):
             return True
@@ -236,7 +243,10 @@ class CloudflareProvider(HostedProvider):
         scan: bool = False,
         configured: frozenset[RRsetKey] = frozenset(),
     ) -> ZoneReading:
-        """Read the names, and report an inactive zone, which no query for a proxied name shows."""
+        """Read the names, and report if the zone is not active at Cloudflare.
+
+        For a proxied name, DNS queries would not reveal that the zone is inactive.
+        """
         reading = await super().read(zone, names, scan=scan, configured=configured)
         found = await self._cloudflare.zone(zone)
         try:

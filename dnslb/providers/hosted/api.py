@@ -17,7 +17,7 @@ class Listing:
 
     records: Sequence[ServiceRecord]
     complete: frozenset[str] = frozenset()
-    """After a read by name: the other names whose records are all in ``records``, too."""
+    """Other names for which `HostedApi.read_name` happened to return all records."""
     refused: Mapping[str, Blocker] = field(default_factory=dict)
     """Names that cannot be written for a service-specific reason."""
     proxied: frozenset[str] = frozenset()
@@ -36,10 +36,10 @@ class Batch:
     edits: Sequence[RRsetEdit]
     """The edits; empty if the batch only tests whether the service accepts ``condition``."""
     condition: Sequence[ServiceRecord] = ()
-    """The records of one TXT RRset as they were read, normally the ownership marker.
+    """The records of a TXT RRset, normally the ownership marker, as they were last read.
 
-    The batch must leave this RRset as it is, and must fail if it has been edited since. No edit
-    concerns this RRset. Empty if the batch is unconditional.
+    The batch must fail if this RRset has been edited since that read, and must not change the RRset
+    itself. Empty if the batch is unconditional.
     """
 
 
@@ -75,13 +75,17 @@ class HostedApi(Protocol):
         """Fetch the records of all types at ``name``, normally in one call."""
 
     def batch_share(self, edit: RRsetEdit) -> float:
-        """Return the fraction of the largest batch that ``edit`` fills, besides a condition."""
+        """Return the fraction of a batch's capacity that ``edit`` uses.
+
+        The capacity excludes the room that is reserved for `Batch.condition`.
+        """
 
     async def send(self, batch: Batch) -> None:
         """Apply ``batch`` in one call. Raises `ProviderConflict` if the records have changed.
 
-        An edit of a TXT RRset must make every `Batch.condition` fail that was read before it. At a
-        service that identifies records by id, such an edit therefore replaces the records.
+        After a TXT RRset has been edited, every batch whose `Batch.condition` holds the earlier
+        records must fail. If the service identifies records by id, the edit must therefore replace
+        the records instead of updating them.
         """
 
     async def aclose(self) -> None:

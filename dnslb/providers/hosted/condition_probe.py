@@ -1,7 +1,8 @@
-"""Tests on a real account whether the service refuses the batch of a former leader.
+"""Tests on a real account whether a hosted DNS service rejects writes from a former leader.
 
-A temporary TXT record at the canary's name stands in for the ownership marker, so the real marker
-is never involved. The batches under test change only the TTL of the canary's A record.
+The test uses the canary, a temporary name that dnslb creates for testing. A TXT record at that name
+stands in for the ownership marker, so the real marker is never involved. The batches under test
+change only the TTL of the canary's A record.
 """
 
 from __future__ import annotations
@@ -77,7 +78,10 @@ class BatchConditionProbe:
     async def _set_text(
         self, zone: str, name: str, before: ZoneContents, text: str
     ) -> ZoneContents:
-        """Write the stand-in for the marker as a takeover would, and read the name again."""
+        """Write the TXT record that stands in for the ownership marker, as a new leader would.
+
+        Returns the records of ``name`` as read back afterwards.
+        """
         edit = RRsetEdit(RRsetKey(name, "TXT"), text_records(before, name), TTL_S, (text,))
         await self._api.send(Batch(zone, before, (edit,)))
         after = await self._read(zone, name)
@@ -96,5 +100,7 @@ def _address_edit(name: str, contents: ZoneContents) -> RRsetEdit:
 
 
 def _raise_ttl(zone: str, name: str, contents: ZoneContents, condition: ZoneContents) -> Batch:
-    """Return a batch that edits ``contents`` and depends on the TXT record in ``condition``."""
+    """Return a batch that raises the A record's TTL, provided that the TXT record is still as in
+    ``condition``.
+    """
     return Batch(zone, contents, (_address_edit(name, contents),), text_records(condition, name))

@@ -43,8 +43,9 @@ UNCONDITIONAL_WRITES = "unconditional-writes"
 class HostedProvider(ServiceProvider):
     """Implements `dnslb.ports.Provider` with a `HostedApi`.
 
-    ``limit`` is the service's rate limit, and ``ttl_min`` the lowest TTL that it accepts. The
-    provider never reports ``fenced``, because no service documents the condition that it relies on.
+    ``limit`` is the service's rate limit, and ``ttl_min`` the lowest TTL that it accepts. Writes
+    are conditional on an unchanged ownership marker where possible. No service documents that
+    behaviour, so the provider never reports ``fenced``.
     """
 
     def __init__(
@@ -71,7 +72,7 @@ class HostedProvider(ServiceProvider):
         super().__init__(self.hosted, owner_id, capabilities, clock=clock)
 
     async def prepare_write(self, write: ZoneWrite) -> PreparedWrite:
-        """Wait for a turn to write. The zone is read only after the lease check, in `send_now`."""
+        """Wait for a free write slot. `send_now` reads the zone later, after the lease check."""
         prepared = _PreparedBatch(self, write, self._turns)
         await self._turns.acquire_on_behalf_of(prepared)
         return prepared
@@ -86,7 +87,7 @@ class HostedProvider(ServiceProvider):
             try:
                 compared = PendingEdits(view, write.edits(view))
             except (ProviderConflict, ProviderRefusal):
-                # The obstacle may exist only in the remembered records, so look at current ones.
+                # The error may stem from outdated cached records, so retry with a fresh read.
                 reader.forget()
                 compared = await work.compute_edits(write)
             check_not_suspended(began, self._clock.now())
@@ -96,7 +97,11 @@ class HostedProvider(ServiceProvider):
             raise
 
     async def write(self, write: ZoneWrite) -> None:
-        """Change the ownership marker. After taking a zone, try a batch that depends on it."""
+        """Change the ownership marker.
+
+        After claiming a zone, also test whether the service accepts a batch that is conditional on
+        the marker.
+        """
         await super().write(write)
         if not isinstance(write, MarkerWrite):
             return
@@ -106,7 +111,7 @@ class HostedProvider(ServiceProvider):
         try:
             await known.try_condition(contents)
         except (ProviderTemporary, ProviderRefusal, OutcomeUnknown) as error:
-            # The zone has been taken, and a failover may be waiting for it.
+            # Do not fail: the marker has been written, and a failover may be waiting.
             _log_untested(write.zone, error)
 
     async def run(self, alerts: Alerts) -> None:
@@ -143,7 +148,9 @@ def _log_untested(zone: str, error: ProviderError) -> None:
 
 
 class _PreparedBatch:
-    """Implements `dnslb.ports.PreparedWrite`, and holds one of the turns to write until closed."""
+    """Implements `dnslb.ports.PreparedWrite`; holds one of the `WRITES_AT_ONCE` slots
+    until closed.
+    """
 
     def __init__(
         self, provider: HostedProvider, write: ZoneWrite, turns: trio.CapacityLimiter

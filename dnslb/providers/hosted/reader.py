@@ -83,7 +83,10 @@ class HostedReader:
     async def read_some(
         self, names: Collection[str], required: Collection[str]
     ) -> tuple[ZoneContents, int]:
-        """Fetch the ``required`` names; fetch the other ``names`` only if that costs no call."""
+        """Return the records of ``names``, from the cache where possible.
+
+        The ``required`` names and names that are not cached are always fetched.
+        """
         wanted, remembered = frozenset(names), self._remembered
         fetched = await self._fetch(frozenset(required) | (wanted - remembered.keys()), wanted)
         return self._contents(wanted, fetched, remembered), fetched.calls
@@ -92,15 +95,19 @@ class HostedReader:
         fetched = _Fetched()
         await self._fetch_more(fetched, required, wanted)
         if self._marker in fetched.names and not fetched.saw_records:
-            # Finding nothing at all may be a fault of the service. The whole zone shows whether it
-            # is, because `ZoneSession` distrusts a zone that has become empty.
+            # A response without any record may be a fault of the service. Read the whole zone, so
+            # that `ZoneSession` can apply its check for a zone that has suddenly become empty.
             await self._fetch_zone(fetched, wanted)
         return fetched
 
     async def _fetch_more(
         self, fetched: _Fetched, required: frozenset[str], wanted: frozenset[str]
     ) -> None:
-        """Fetch the ``required`` names, or the whole zone if that is cheaper or shows more."""
+        """Fetch the ``required`` names one by one, or read the whole zone.
+
+        The whole zone is read if that takes no more calls than the ``required`` names, and fewer
+        than all ``wanted`` names.
+        """
         zone_calls = await self._api.calls_to_read_zone(self._zone)
         if zone_calls <= self._calls_by_name(required) and zone_calls < self._calls_by_name(wanted):
             await self._fetch_zone(fetched, wanted)
@@ -138,7 +145,8 @@ class HostedReader:
         records = [record for one in found.values() for record in one.records]
         return ZoneContents(
             records,
-            # After a read by name the zone's size is unknown, but other records are assumed.
+            # After a read by name, the zone's size is unknown. Add one, so that the zone is not
+            # taken to contain only these records.
             len(records) + 1 if fetched.whole is None else len(fetched.whole.records),
             refused={name: one.refused for name, one in found.items() if one.refused is not None},
             proxied=frozenset(name for name, one in found.items() if one.is_proxied),

@@ -1,11 +1,13 @@
 """Adapts a `HostedApi` to `dnslb.providers.service`: what a write reads, and how it is batched.
 
-A write takes three calls. The first reads the ownership marker, and the edited names too unless the
-service compares them itself. The second is a batch that depends on the marker. The third reads the
-edited names back. Where a call shows more than that, all of it is compared.
+A write takes three API calls. The first reads the ownership marker, and also the edited names
+unless the service compares them itself. The second sends a batch that must fail if the marker has
+changed. The third reads the edited names back. If a read happens to return other requested names,
+those are compared too.
 
-No service documents that a batch can depend on an unchanged record. So the condition is tried when
-a zone is taken, and left out for that zone if the service rejects it (`safety.md` 2.4).
+No service documents that a batch can be conditional on an unchanged record. dnslb therefore tests
+the condition when it claims a zone, and omits it for that zone if the service rejects it
+(`safety.md` 2.4).
 """
 
 from __future__ import annotations
@@ -52,9 +54,10 @@ class HostedZone:
             self._unconditional.set(after)
 
     async def try_condition(self, contents: ZoneContents) -> None:
-        """Send a batch with nothing but the condition on the marker in ``contents``.
+        """Test whether the service accepts a batch that is conditional on the ownership marker.
 
-        This sets `accepts_condition`. Raises `ProviderError` if the result is unclear.
+        Sends a batch without edits that requires the marker to be as in ``contents``, and sets
+        `accepts_condition`. Raises `ProviderError` if the result is unclear.
         """
         name = marker_name(self._zone)
         condition = text_records(contents, name)
@@ -99,7 +102,7 @@ class HostedZone:
 
 
 def _identities(records: Sequence[ServiceRecord]) -> list[tuple[ServiceRecord, object]]:
-    """Return ``records`` in a form that is equal only if the service stores exactly the same."""
+    """Return ``records`` in a form for exact comparison, including the service's raw fields."""
     ordered = sorted(records, key=lambda one: (one.name, one.rtype, one.value))
     return [(one, one.raw) for one in ordered]
 
@@ -129,8 +132,8 @@ class HostedService:
 class HostedSession:
     """Implements `dnslb.providers.service.ServiceSession` with a `HostedApi`.
 
-    ``edited`` are the names that the session is going to change. Without them, each read fetches
-    every requested name.
+    ``edited`` are the names that the session is going to change; other names may be served from a
+    cache. If ``edited`` is None, each read fetches every requested name.
     """
 
     def __init__(self, service: HostedService, edited: frozenset[str] | None = None) -> None:

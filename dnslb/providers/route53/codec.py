@@ -12,7 +12,11 @@ from xml.etree import ElementTree as Xml
 
 _NAMESPACE = "https://route53.amazonaws.com/doc/2013-04-01/"
 SIMPLE_FIELDS = frozenset({"Name", "Type", "TTL", "ResourceRecords"})
-"""The fields of a simple record set. AWS keeps adding fields, so any other marks a special one."""
+"""The fields of a record set with simple routing.
+
+AWS keeps adding features, so a record set with any other field counts as special, and dnslb does
+not change it.
+"""
 
 
 class HostedZone(NamedTuple):

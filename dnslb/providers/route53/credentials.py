@@ -54,7 +54,7 @@ class _Issued(NamedTuple):
     """botocore's objects for a source of credentials, and for what that source last returned."""
 
     source: Any
-    """Refreshes temporary credentials by itself."""
+    """botocore's credentials object, which refreshes temporary credentials by itself."""
     keys: Any
     """The access key, the secret key and the session token."""
 

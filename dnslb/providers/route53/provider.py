@@ -35,11 +35,19 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 LIMIT, AVERAGE_LIMIT = RateLimit(5, 1.0), RateLimit(50, 10.0)
-"""Route 53's limit for a whole account, and its average, by which routine work is paced."""
+"""Route 53's rate limit per account, and the same rate over a longer window, which is used to pace
+routine work.
+"""
 PAGE, NAME_PAGE = 300, 50
-"""The record sets per call when reading a zone (Route 53's maximum), and when reading one name."""
+"""The page sizes, in record sets, for reading a whole zone (Route 53's maximum) and for reading one
+name.
+"""
 BATCH_VALUES_MAX, BATCH_CHARACTERS_MAX = 990, 30_000
-"""Route 53 allows 1,000 values and 32,000 characters. The rest is kept for the ownership marker."""
+"""The size limits for the edits of one batch.
+
+Route 53 allows 1,000 values and 32,000 characters; the difference is reserved for the ownership
+marker.
+"""
 TTL_MAX = 2**31 - 1
 _IMPOSSIBLE = {"A": "192.0.2.0", "AAAA": "2001:db8::", "CNAME": "invalid.", "TXT": '"invalid"'}
 """Values that, together with `TTL_MAX`, match no real record set."""
@@ -164,7 +172,8 @@ class Route53Api:
         for name, used in self._used.items():
             same = [one for one in zones.get(name, ()) if one.id == used.id]
             if same and len(zones[name]) > 1:
-                # Somebody has added a zone of the same name, which must not stop failovers.
+                # Someone has created a second hosted zone with this name. Keep using the first, so
+                # that failover continues to work.
                 log.warning(
                     "%s Until it restarts, dnslb uses %s.", _ambiguity(zones[name]), used.id
                 )
@@ -172,7 +181,7 @@ class Route53Api:
         return zones
 
     async def hosted_zone(self, zone: str) -> HostedZone:
-        """Return the hosted zone named ``zone``; raise `ProviderRefusal` unless there is one."""
+        """Return the hosted zone named ``zone``. Raises `ProviderRefusal` for none or several."""
         found = (await self.zones.get(inf)).get(zone, ())
         if len(found) != 1:
             found = (await self.zones.get(0.0)).get(zone, ())
@@ -198,7 +207,9 @@ class Route53Api:
             return await self._pages(path, what, advice, codec.parse_record_sets, only)
         except ProviderRefusal as refusal:
             if http_api.error_code_of(refusal) == "NoSuchHostedZone":
-                await self.zones.get(0.0)  # The next attempt then finds a recreated zone.
+                # Refresh the zone list, so that the next attempt finds the zone if it was recreated
+                # with a new id.
+                await self.zones.get(0.0)
             raise
 
     async def read_zone(self, zone: str) -> Listing:

@@ -21,9 +21,9 @@ _FEATURES = {
 
 
 def routing_blocker(name: str, rtype: str, special: Collection[str]) -> Blocker | None:
-    """Return why a record set blocks its name, or None if it does not.
+    """Return why dnslb cannot manage a name with this record set, or None if it can.
 
-    ``special`` are the set's API fields other than its name, type, TTL and records.
+    ``special`` are the record set's API fields other than its name, type, TTL and records.
     """
     if not special or rtype not in ("A", "AAAA", "CNAME"):
         return None

@@ -65,7 +65,9 @@ class _Host:
     failing_since: float | None = None
     """When the first of the consecutive failed lookups ended; None after a successful lookup."""
     others_resolved_at: dict[str, float] = field(default_factory=dict)
-    """For each published name, since when another of its targets resolves while this one fails."""
+    """For each published name, when another of its targets was first seen to resolve while lookups
+    of this host were failing.
+    """
 
 
 @dataclass(slots=True)
@@ -96,7 +98,10 @@ class TargetResolver:
         self._targets: dict[str, dict[str, tuple[str, int]]] = {}
 
     def retain(self, places: Container[tuple[str, int]]) -> set[tuple[str, int]]:
-        """Forget the hosts and ports not in ``places``; return the others' addresses and ports."""
+        """Drop the cached state of every host and port that is not in ``places``.
+
+        Returns the resolved addresses, each with its port, of the hosts that remain.
+        """
         self._checked = {place: one for place, one in self._checked.items() if place in places}
         self._targets = {
             name: kept
@@ -129,7 +134,8 @@ class TargetResolver:
                 return HostAddresses((monitor.host,))
             found = await self._resolve(monitor.host, waiting)
             if result := await self._result_without_addresses(name, monitor.host, found, waiting):
-                # The target itself resolves, so `force-up` may still publish it.
+                # Only the monitor's host is unresolvable, not the target. Report an ordinary
+                # failure, so that `force-up` can still publish the target.
                 return failed(result.reason.detail) if result.healthy is False else result
         checked = self._checked.setdefault((monitor.host, monitor.port), HostAddresses())
         checked.addresses = found.addresses
@@ -138,14 +144,19 @@ class TargetResolver:
     async def _result_without_addresses(
         self, name: str, host: str, found: _Resolution, waiting: _Waiting
     ) -> CheckResult | None:
-        """Return the result of a check for the published ``name`` if ``host`` has no address."""
+        """Return the check's result if the lookup of ``host`` failed or found no address; else
+        None.
+
+        ``name`` is the published name.
+        """
         if not found.error:
             return None if found.addresses else _unresolved(f"{host} has no address")
         cached = self._hosts.get(host, _Host())
         since = cached.failing_since
         if since is None or not await self._resolves_any(name, since, waiting):
             cached.others_resolved_at.pop(name, None)
-        # Require another failure after that success: the resolver may have just recovered.
+        # Another target resolves, but the resolver may have only just recovered. Report this host
+        # as down only if a later lookup of it fails too.
         elif cached.queried_at > cached.others_resolved_at.setdefault(name, mono_s()):
             return _unresolved(f"{host} {found.error}")
         return not_checked(f"{host} {found.error}")
@@ -153,7 +164,8 @@ class TargetResolver:
     async def _resolves_any(self, name: str, since: float, waiting: _Waiting) -> bool:
         """Return whether a target of ``name`` resolved in a lookup that started after ``since``.
 
-        An older result does not show that the resolver still works, so that lookup is repeated.
+        An older success does not prove that the resolver still works. If there are only older ones,
+        the most recently resolved target is looked up again.
         """
         resolved = {
             target: host
@@ -171,11 +183,14 @@ class TargetResolver:
     async def _find_wildcard_loop(
         self, name: str, target: str, found: _Resolution, waiting: _Waiting
     ) -> CheckResult | None:
-        """Return the check's result if ``target`` may resolve only through the wildcard ``name``.
+        """Detect a ``target`` that resolves only because it matches the wildcard ``name`` itself.
 
-        Such a target passes its check at the published target, and loops once it is published. A
-        wildcard matches nothing below a name that exists (RFC 4592), so a lookup of a subdomain
-        shows whether a name has a record of its own.
+        Returns the check's result if that is or may be so, and otherwise None. Such a target would
+        pass its check, because it leads to the currently published target, but publishing it would
+        create a CNAME loop.
+
+        To tell whether a name has a record of its own, a subdomain of it is looked up: a wildcard
+        matches nothing below a name that exists (RFC 4592).
         """
         chain = (target.removesuffix("."), *found.aliases) if name.startswith("*.") else ()
         for link in (one for one in chain[:-1] if one.endswith(name[1:])):
@@ -228,7 +243,8 @@ class TargetResolver:
                 aliases = await self._resolver.find_aliases(name)
             return _Resolution(aliases=aliases, error=str(error))
         if answer.failed == "A":
-            # The IPv6 addresses alone could make a target look down that most clients reach.
+            # The A lookup failed. Do not check only the IPv6 addresses: the target could then look
+            # down although most clients reach it over IPv4.
             return _Resolution(aliases=answer.aliases, error="cannot be looked up (A)")
         ipv4 = [one for one in answer.records if rtype_of(one) == "A"]
         ipv6 = [one for one in answer.records if rtype_of(one) == "AAAA"]
@@ -256,7 +272,10 @@ class ConcurrentServices:
         self.dismiss(sock)
 
     async def wait_for_server(self, port: int) -> None:
-        """Return at once: the limit on handshakes per server tracks one request per check."""
+        """Return without waiting for the limit on concurrent handshakes per server.
+
+        That limit can track only one request per check, and this check makes several at once.
+        """
         await trio.lowlevel.checkpoint()
 
 

@@ -26,7 +26,7 @@ class Sample(NamedTuple):
     """The first data from a server."""
 
     data: bytes = b""
-    """Empty if the server stayed silent or closed the connection."""
+    """The bytes received; empty if the server sent nothing or closed the connection."""
     login: CheckResult | None = None
     """The result of logging in, if ``data`` is a MySQL greeting."""
     login_error: bytes = b""
