@@ -148,7 +148,7 @@ _FOLLOW = Option("-f", "", "follow new events until the daemon stops")
 _LAST = Option("-n", "N", "show only the last N events")
 _PERIOD = Option("--since", "TIME", "start of the period, such as 24h or 30d (default: 7d)")
 _SINCE = Option(
-    "--since", "TIME", "show events since 10m, 2d or 03:12 (UTC), even from before a restart"
+    "--since", "TIME", "show entries since 10m, 2d or 03:12 (UTC), even from before a restart"
 )
 _READ_ONLY = Option("--read-only", "", "disable all commands, for example on a wall display")
 _REASON = Option("--reason", "R", "reason to record and show in the status", required=True)
