@@ -251,7 +251,7 @@ def test_rolling_deploy_stops_at_a_server_that_does_not_recover(tmp_path: Path) 
 
 
 def test_pod_hooks_drain_within_the_grace_period_and_clear_on_start() -> None:
-    pod = yaml.safe_load(blocks("docs/guides/rolling-deploys.md", "yaml")[2])["spec"]
+    pod = yaml.safe_load(blocks("docs/guides/rolling-deploys.md", "yaml")[1])["spec"]
     (web,) = pod["containers"]
     variables = {one["name"]: one.get("value", "192.0.2.1") for one in web["env"]}
     calls = {}
