@@ -140,7 +140,8 @@ class AutoCheckKeys:
         REQUEST_PATH,
         None,
         "the path that an auto-detected check requests, to [reach the application]"
-        "(../guides/health-checks.md#checking-the-application)",
+        "(../guides/health-checks.md#checking-the-application); a final query parameter "
+        "`dnslb-unique` gets a random value in each request, to bypass caches",
         '`"/"`',
     )
     options_path = Flag[Any](
