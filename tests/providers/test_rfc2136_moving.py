@@ -81,9 +81,7 @@ async def test_rejected_key_is_reread_from_its_file(named: StartNamed, tmp_path:
     with pytest.raises(ProviderRefusal, match=r"Rereading the key file failed: the key file"):
         await values(provider)
     file.write_text(key_statement(replace(KEY, name="other-key")))
-    with pytest.raises(
-        ProviderRefusal, match=r"contains the key 'other-key': run 'dnslbctl reload'"
-    ):
+    with pytest.raises(ProviderRefusal, match=r"different key, 'other-key': run 'dnslbctl reload'"):
         await values(provider)
     file.write_text(key_statement(KEY))
     with pytest.raises(ProviderTemporary, match="has changed: all zones will be read again"):
@@ -113,7 +111,7 @@ async def test_denied_update_advises_reload_if_the_key_file_has_changed(
     await write.aclose()
     file.write_text(key_statement(new))
     write = await provider.prepare(plan(reading, a(WWW, "192.0.2.2")), TOKEN)
-    with pytest.raises(ProviderRefusal, match=r"the key 'new-key': run 'dnslbctl reload'"):
+    with pytest.raises(ProviderRefusal, match=r"different key, 'new-key': run 'dnslbctl reload'"):
         await write.send()
     await write.aclose()
     await provider.aclose()
