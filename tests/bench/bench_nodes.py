@@ -13,6 +13,7 @@ All health checks go to addresses in 127.0.0.0/8.
 from __future__ import annotations
 
 import argparse
+import os
 import resource
 import selectors
 import socket
@@ -120,7 +121,11 @@ class Daemon:
 
     def peak_mb(self) -> float:
         lines = Path(f"/proc/{self._process.pid}/status").read_text().splitlines()
-        return next(int(line.split()[1]) for line in lines if line.startswith("VmHWM")) / 1024
+        return next(int(line.split()[1]) for line in lines if line.startswith("VmHWM")) * 0.001024
+
+    def cpu_s(self) -> float:
+        fields = Path(f"/proc/{self._process.pid}/stat").read_text().split()
+        return (int(fields[13]) + int(fields[14])) / os.sysconf("SC_CLK_TCK")
 
     def discovery_events(self) -> int:
         """Return how often the controller has received discovered endpoints, by its journal."""
@@ -151,12 +156,17 @@ def measure(kube: Namespace, nodes: Nodes, port: int, selected: int) -> None:
         for number in range(selected):
             nodes.heartbeat(number)
         time.sleep(3)
+        cpu_s = daemon.cpu_s()
+        time.sleep(10)
+        idle_share = (daemon.cpu_s() - cpu_s) / 10
         print(f"controller events: {before} before, {daemon.discovery_events()} after heartbeats")
-        times = []
+        times, cpu_s, began = [], daemon.cpu_s(), time.monotonic()
         for number in range(CORDONS):
             nodes.cordon(number)
             times.append(daemon.wait_published(selected - number - 1))
             time.sleep(2)
+        cpu_s = daemon.cpu_s() - cpu_s - idle_share * (time.monotonic() - began)
+        print(f"CPU: {idle_share:.0%} of a core when idle, and {cpu_s / CORDONS:.2f} s per cordon")
         print(f"cordon to zone file: median {median(times):.2f} s, maximum {max(times):.2f} s")
         print(f"memory with {selected} nodes: {daemon.peak_mb():.1f} MB")
 
