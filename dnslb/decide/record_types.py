@@ -42,9 +42,12 @@ def type_conflicts(lb: LoadBalancer, zone: ZoneState) -> list[StatusAlert] | Non
         step = 'remove record = "CNAME" to publish addresses instead'
     elif any((name, rtype) in zone.rrsets for rtype in ADDRESS_RTYPES):
         text = "is configured as a CNAME but has address records"
-        step = 'replace them with a CNAME to one of its targets, or remove record = "CNAME"'
+        step = (
+            "replace the address records with a CNAME to one of the targets, or remove record = "
+            '"CNAME"'
+        )
     elif alias is not None and key not in zone.rrsets:
-        text = f"is an alias for {alias}, but not a plain CNAME record"
+        text = f"is a provider-specific alias for {alias}, not a plain CNAME record"
         step = "replace the alias with a plain CNAME, or remove the name from the configuration"
     else:
         return None

@@ -362,7 +362,7 @@ async def test_failure_of_the_second_batch_has_an_unknown_outcome(
     bench: CloudflareBench, api: Cloudflare
 ) -> None:
     api.before_write = lambda: setattr(api, "is_read_only", True)
-    with pytest.raises(OutcomeUnknown, match="only the first was confirmed"):
+    with pytest.raises(OutcomeUnknown, match="confirmed only the first of its two"):
         await bench.publish(API, SIX)
     assert len(api.at(API)) == 2
 

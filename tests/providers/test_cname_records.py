@@ -78,7 +78,7 @@ class TestOctodnsWithDynamicUpdates:
         reading = await read_cnames(bench.provider, NEW)
         assert set(reading.blockers) == {KEY}
         assert 'provider = "bind"' in reading.blockers[KEY].fix
-        with pytest.raises(ProviderConflict, match="deleting it and adding"):
+        with pytest.raises(ProviderConflict, match="deletes the old CNAME before"):
             await carry_out(bench.provider, plan_for(reading, {KEY: cname(FIRST)}))
 
 

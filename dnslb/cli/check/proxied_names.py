@@ -21,8 +21,9 @@ def proxy_finding(
         )
     if exists and policy.proxied:
         return "warning", (
-            "is not proxied, so DNS shows the addresses of your servers. proxied = true applies "
-            "only to a name without records; turn the proxy on in Cloudflare's dashboard"
+            "is not proxied, so DNS shows the addresses of your servers. dnslb applies "
+            "proxied = true only when it creates a name's first record; turn the proxy on in "
+            "Cloudflare's dashboard"
         )
     if not exists and policy.proxied is None:
         return "warning", (

@@ -123,9 +123,9 @@ def _aws_key_for_service(route53: Route53Config, secrets: Path) -> tuple[str, st
     if found.is_temporary:
         raise LocalError(
             f"the AWS credentials of this shell are temporary (source: {found.method}), so the "
-            "dnslb service could not keep using them; no configuration was written. Run this again "
-            f"with the machine's IAM role, with an access key, or with --{_AWS_FILE_KEY} "
-            f"{secrets}/aws-credentials (docs/providers/route53.md)"
+            "dnslb service could not keep using them; no configuration was written. Run this "
+            "again with the machine's IAM role, with a long-term access key, or with "
+            f"--{_AWS_FILE_KEY} {secrets}/aws-credentials (docs/providers/route53.md)"
         )
     return found.access_key, found.secret_key
 

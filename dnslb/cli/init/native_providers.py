@@ -198,8 +198,9 @@ async def _route53_settings(
             if others := [one for one in by_name if one.id != found.id]:
                 needs_ids = True
                 notes[name] = (
-                    f"this file updates the hosted zone {_describe([found])}, whose name servers "
-                    f"this machine's resolver returned, and not {_describe(others)}"
+                    f"this file updates the hosted zone {_describe([found])}, because this "
+                    "machine's resolver returned its name servers. It does not update "
+                    f"{_describe(others)}"
                 )
     except NoCredentials as error:
         if route53.profile or route53.credentials_file:
@@ -244,9 +245,10 @@ async def _delegated_zone(
         else ""
     )
     raise DnslbError(
-        f"no hosted zone {place.zone} in this AWS account has the name servers that DNS shows, "
-        f"such as {place.hosts[0]}, so clients would not see dnslb's changes. Check that the "
-        f"credentials belong to the account that hosts the zone{override}"
+        f"{place.zone} is delegated to name servers such as {place.hosts[0]}, but no hosted "
+        "zone of that name in this AWS account uses them, so clients would not see dnslb's "
+        "changes. Check that the credentials belong to the account that hosts the "
+        f"zone{override}"
     )
 
 

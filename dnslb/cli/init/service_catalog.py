@@ -26,8 +26,9 @@ UDP_ADVICE = (
 LOGGED = "the server logs each check"
 MAY_BE_LOGGED = "the server may log each check"
 _SEES_SERVER = (
-    "This detects a stopped or hung server, also behind a proxy that only forwards connections, "
-    "but not a failure of logins, of storage, or of a backend that the server uses later"
+    "This detects a stopped or hung server, even behind a proxy that only forwards "
+    "connections. It does not detect a failure of logins, of storage, or of a backend that "
+    "the server uses later"
 )
 
 
@@ -87,7 +88,7 @@ CONNECT = ServiceCheck(
 )
 HALF_CLOSE = ServiceCheck(
     "tcp",
-    "by closing a connection and waiting for the server to close its side",
+    "by half-closing a connection and waiting for the server to close its side",
     MAY_BE_LOGGED,
     send=END_OF_INPUT,
     coverage="This detects a stopped or hung server, but a failed one behind a proxy would stay "
@@ -111,8 +112,8 @@ DNS = ServiceCheck(
 DNS_BY_NAME = ServiceCheck(
     "dns",
     "with a DNS query for this name, since the servers return SERVFAIL for unknown names",
-    coverage="This detects a stopped or hung name server, but one behind a cache stays in DNS "
-    "until the cached response expires",
+    coverage="This detects a stopped or hung name server. If a cache answers for the failed "
+    "server, its address stays in DNS until the cached response expires",
 )
 POSTGRES = ServiceCheck("postgres", "with a PostgreSQL startup message")
 POOLED_POSTGRES = replace(
@@ -130,9 +131,10 @@ _REFUSED_MYSQL = replace(
 )
 _POOLED_MYSQL = replace(
     _MYSQL,
-    coverage="This detects only a stopped pooler, and a hung one after up to 5 minutes: ProxySQL "
-    "and MaxScale respond to the login themselves, so the address stays in DNS while the database "
-    "behind them is down. To detect that, use an exec check that logs in and runs a query",
+    coverage="This detects a stopped pooler at once, and a hung pooler within 5 minutes. ProxySQL "
+    "and MaxScale respond to the login themselves, so the address stays in DNS while the "
+    "database behind them is down. To detect that, use an exec check that logs in and "
+    "runs a query",
 )
 _TUNNELED_MYSQL = replace(
     CONNECT,

@@ -17,8 +17,8 @@ from dnslb.errors import (
 )
 
 OUTSIDE_POD = (
-    "Outside a pod, add kubeconfig=/PATH to the source; in a pod, mount the service account token "
-    "(the Helm chart does so if a value under discovery is set)."
+    "Outside a pod, add kubeconfig=/PATH to the source; in a pod, mount the service account "
+    "token (the Helm chart mounts it if you enable any of its discovery.* values)."
 )
 
 
@@ -102,8 +102,8 @@ def resolution_step(source: KubernetesSource) -> str:
     if not source.name:
         return "select fewer nodes with the source's selector, and reload dnslb"
     return (
-        f"run `{_kubectl_get(source)}` to see the host names in the status, and `getent ahosts "
-        "NAME` on this machine to check their lookup"
+        f"run `{_kubectl_get(source)}` to see the host names in the status, then run `getent "
+        "ahosts NAME` on this machine to check that each name resolves"
     )
 
 

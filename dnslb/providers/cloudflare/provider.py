@@ -99,7 +99,10 @@ class CloudflareService:
         found = (await self.zones.get(age_s_max)).get(name)
         found = found or (await self.zones.get(ZONE_MISS_AGE_S_MAX)).get(name)
         if not found:
-            raise ProviderRefusal(f"The token has access to no zone {name} at Cloudflare.")
+            raise ProviderRefusal(
+                f"Cloudflare lists no zone {name} for this token, so dnslb cannot update it. Check "
+                "that the zone exists and that the token has access to it."
+            )
         if len(found) > 1:
             raise ProviderRefusal(
                 f"Cloudflare has several zones named {name}, so dnslb updates none of them. Put "
@@ -154,8 +157,9 @@ class CloudflareService:
                 if operations is early or not early.body():
                     raise
                 raise OutcomeUnknown(
-                    f"The update of {zone.name} needed two batches and only the first was "
-                    f"confirmed, so the zone will be read again: {error}"
+                    f"The update of {zone.name} may be incomplete: Cloudflare confirmed only "
+                    "the first of its two batches. dnslb will read the zone again. The second "
+                    f"batch ended with this error: {error}"
                 ) from error
 
     async def _operations(

@@ -55,13 +55,14 @@ class BatchConditionProbe:
             if _address_edit(name, await self._read(zone, name)) == _address_edit(name, current):
                 return ConditionResult(
                     "holds",
-                    f"{who} itself refused a conditional update after its test marker had "
-                    "changed, so it also refuses the write of a stalled former leader",
+                    f"{who} refused a conditional update after dnslb had changed a test "
+                    "ownership marker, so it would also refuse a write from a stalled former "
+                    "leader",
                 )
         return ConditionResult(
             "ignored",
-            f"{who} applied a conditional update although its test marker had changed, so it "
-            f"does not stop a former leader. {_FALLBACK}",
+            f"{who} applied a conditional update although dnslb had changed the test ownership "
+            f"marker, so it does not stop a former leader. {_FALLBACK}",
         )
 
     async def clean(self, zone: str, name: str) -> None:
@@ -86,7 +87,10 @@ class BatchConditionProbe:
         await self._api.send(Batch(zone, before, (edit,)))
         after = await self._read(zone, name)
         if [one.value.strip('"') for one in text_records(after, name)] != [text]:
-            raise ProviderConflict(f"The TXT record of {name} differs from what was just written.")
+            raise ProviderConflict(
+                f"The test TXT record at {name} differs from what dnslb just wrote; another writer "
+                "may have changed it."
+            )
         return after
 
 
@@ -94,7 +98,7 @@ def _address_edit(name: str, contents: ZoneContents) -> RRsetEdit:
     """Return the edit that adds a second to the TTL of the A record at ``name``."""
     present = tuple(one for one in contents.records if one.rtype == "A")
     if not present:
-        raise ProviderConflict(f"Another writer removed the A record of {name}.")
+        raise ProviderConflict(f"Another writer removed the A record of {name} during the test.")
     values = tuple(one.value for one in present)
     return RRsetEdit(RRsetKey(name, "A"), present, present[0].ttl + 1, values)
 

@@ -165,7 +165,11 @@ class AwsCredentials:
             with trio.move_on_after(REFRESH_S_MAX):
                 await self._fetch_in_thread()
         except ProviderError as error:
-            log.warning("using the current AWS credentials until they expire: %s", error)
+            log.warning(
+                "could not refresh the AWS credentials; using the current ones until they expire: "
+                "%s",
+                error,
+            )
 
     async def _fetch_in_thread(self) -> _Issued:
         return await trio.to_thread.run_sync(

@@ -175,7 +175,10 @@ class Route53Api:
                 # Someone has created a second hosted zone with this name. Keep using the first, so
                 # that failover continues to work.
                 log.warning(
-                    "%s Until it restarts, dnslb uses %s.", _ambiguity(zones[name]), used.id
+                    "%s dnslb keeps updating %s for now, but after a restart it would update "
+                    "none of them.",
+                    _ambiguity(zones[name]),
+                    used.id,
                 )
                 zones[name] = same
         return zones
@@ -186,7 +189,10 @@ class Route53Api:
         if len(found) != 1:
             found = (await self.zones.get(0.0)).get(zone, ())
         if not found:
-            raise ProviderRefusal(f"Route 53 has no hosted zone {zone}.")
+            raise ProviderRefusal(
+                f"Route 53 has no hosted zone {zone}, so dnslb cannot update it. Check that the "
+                "zone exists in the AWS account of the credentials."
+            )
         if len(found) > 1:
             raise ProviderRefusal(f"{_ambiguity(found)} Until then, none of them is updated.")
         if zone not in self._used or self._used[zone].id != found[0].id:

@@ -200,11 +200,14 @@ class TargetResolver:
                 leads_to = below.aliases[0]
                 if leads_to in published or f"{leads_to}." in self._targets.get(name, ()):
                     return _unresolved(
-                        f"{link} has no record of its own and matches {name}, which would be a "
-                        "CNAME loop"
+                        f"{link} has no record of its own and resolves through the wildcard "
+                        f"{name}, which would be a CNAME loop"
                     )
             elif below.error and not found.error:
-                return not_checked(f"dnslb-probe.{link}, the test for a CNAME loop, {below.error}")
+                return not_checked(
+                    f"cannot rule out a CNAME loop, because the test name dnslb-probe.{link} "
+                    f"{below.error}"
+                )
         return None
 
     async def _resolve(self, name: str, waiting: _Waiting) -> _Resolution:
