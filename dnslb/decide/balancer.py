@@ -199,8 +199,9 @@ class _AddressStatus(NamedTuple):
     settles_wall: float | None
     awaits_approval: bool
     lives_otherwise: bool
-    """Whether the address is healthy at one of its several priorities, although an endpoint at
-    another priority may be down.
+    """Whether the address is configured at several priorities and is healthy at one of them.
+
+    Its endpoint at another priority may still be down.
     """
     standby_priority: int | None
     """The address's priority if it is healthy but a better priority is preferred; else None."""
@@ -483,10 +484,11 @@ class Balancer:
         )
 
     def _track_resolution(self, one: _Address, votes: VoteCount, standing: frozenset[str]) -> bool:
-        """Record whether a CNAME target resolves, and return whether `force-up` applies to it.
+        """Record whether a CNAME target resolves, and return whether `force-up` may publish it.
 
-        Not even an operator may publish a target that leads nowhere. While its health is unknown,
-        as after a restart, a target must already be in DNS or have resolved earlier.
+        Even an override must not publish a target that does not resolve. While the target's health
+        is unknown, as after a restart, `force-up` applies only if the target is already in DNS or
+        has resolved earlier.
         """
         resolves = target_resolves(votes, one.indexes)
         if resolves is None:
@@ -523,10 +525,11 @@ class Balancer:
     def _readmit_standbys(
         self, candidates: list[AddressCandidate], outages: OutageTracker
     ) -> list[AddressCandidate]:
-        """Let recovered standby addresses return without approval.
+        """Exempt recovered standby addresses from manual failback approval.
 
-        While a better priority is active, their return changes nothing in DNS. For a CNAME, that
-        also holds at the same priority.
+        While addresses of a better priority are healthy, the recovery of a standby changes nothing
+        in DNS. For a CNAME, the same is true of a target with the same priority as the published
+        one.
         """
         active = min((c.priority for c in candidates if c.lives), default=math.inf)
         if self.lb.policy.is_cname and any(c.published and c.lives for c in candidates):
@@ -656,10 +659,11 @@ class Balancer:
         self._states, self._since_wall = states, since
 
     def _time_replacement_wait(self, now: Now) -> None:
-        """Time the wait for the first health results of newly configured addresses.
+        """Track how long newly configured addresses have been waiting for their first health
+        result.
 
-        During this wait, the addresses that they replace stay in DNS. An evaluation is scheduled
-        for when the wait has become too long.
+        Meanwhile, the addresses that they replace stay in DNS. This also schedules an evaluation
+        for when the wait exceeds `_AWAITED_S_MAX`.
         """
         if not self.desired.awaited:
             self._awaited_mono = None
@@ -730,7 +734,9 @@ class Balancer:
                 )
         state, sentence = _overall_state(expected), self.desired.sentence
         if self.lb.policy.is_cname and not self.unsure.isdisjoint(self.desired.addresses):
-            state = "unknown"  # Clients get only that target, however healthy the others are.
+            # Clients get only the published target, so its unknown health makes the whole load
+            # balancer unknown.
+            state = "unknown"
         if self.unserved:
             state = "down" if state == "down" else "unknown"
             sentence = f"{self.unserved}; {sentence}"

@@ -25,13 +25,16 @@ class CordonResult(NamedTuple):
     overrides: Sequence[Override | None]
     """The override of each endpoint, by position."""
     note: str = ""
-    """A clause for the decision's explanation that names the cordoned nodes that still serve."""
+    """Text to append to the decision's explanation.
+
+    It names the cordoned nodes that were not drained.
+    """
 
 
 def apply_cordons(
     lb: LoadBalancer, candidates: list[AddressCandidate], overrides: Sequence[Override | None]
 ) -> CordonResult:
-    """Drain the cordoned addresses of ``lb`` that DNS does not need.
+    """Drain the addresses of cordoned nodes, except those that must keep serving ``lb``.
 
     ``overrides`` has the operator's override for each endpoint, or is empty if there are none.
     """

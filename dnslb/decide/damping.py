@@ -15,9 +15,11 @@ from dnslb.model.loadbalancer import (
 from dnslb.model.stored_state import Flaps
 
 UP_AFTER_S_MAX = 300.0
-"""Flapping never raises the wait before an address is published above this."""
+"""The longest time for which flap damping delays publishing a recovered address."""
 FLAP_WINDOW_S = 600.0
-"""Each period of this length without a flap halves the wait."""
+"""Each period of this length without a flap halves the wait before a recovered address is
+published.
+"""
 FLAP_S = 300.0
 """A failure within this many seconds of a recovery counts as a flap.
 

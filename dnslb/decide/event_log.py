@@ -30,7 +30,10 @@ class EventLogBuffer:
     def log_failure(
         self, kind: str, message: str, failure: Failure, now: Now, **fields: object
     ) -> None:
-        """Log a provider failure; a frequently retried refusal only once per `_REFUSAL_AGAIN_S`."""
+        """Log a provider failure.
+
+        A refusal that is retried frequently is logged only once per `_REFUSAL_AGAIN_S`.
+        """
         if failure.kind == "refused" and failure.refused_s_max is not None:
             oldest_mono = now.mono - _REFUSAL_AGAIN_S
             self._refusals = {m: at for m, at in self._refusals.items() if at > oldest_mono}

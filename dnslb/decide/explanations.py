@@ -97,7 +97,8 @@ def describe_override_briefly(override: Override, *, ended: bool = False) -> str
     If ``ended`` is true, the text says that the override no longer applies.
     """
     if ended and isinstance(override, Cordon):
-        # Its reason says that the node is cordoned, which may have ended too.
+        # Leave out the override's reason: it says that the node is cordoned, which may no longer be
+        # true.
         return f"no longer drained by Kubernetes (node {override.node})"
     text = f"{OVERRIDE_PARTICIPLES[override.kind]} by {override.by}: {override.reason}"
     text = text if len(text) <= _OVERRIDE_LENGTH_MAX else f"{text[: _OVERRIDE_LENGTH_MAX - 1]}…"

@@ -48,8 +48,8 @@ class FirstFailures:
 def first_failure(agents: Iterable[FirstFailures], monitor: Monitor, quorum: int) -> float | None:
     """Return the time of an outage's first failed check, or None if too few agents report one.
 
-    An agent that failed more than one check cycle before the majority has a problem of its own, and
-    does not count.
+    An agent is ignored if its checks began to fail more than one check cycle before those of the
+    majority, because it then has a problem of its own.
     """
     times = sorted(at for agent in agents if (at := agent.since_mono(monitor)) is not None)
     if len(times) < quorum:

@@ -63,7 +63,9 @@ class ZonePlan:
     changes: list[Change] = field(default_factory=list)
     """The changes that may be written now."""
     waiting: list[tuple[Change, str]] = field(default_factory=list)
-    """The changes that the startup gate or a pause delays, each with the reason."""
+    """The changes that wait for the agents' checks or for the end of a pause, each with
+    the reason.
+    """
     held: list[HeldChange] = field(default_factory=list)
     """The changes that need an operator's approval."""
     troubles: list[StatusAlert] = field(default_factory=list)
@@ -597,7 +599,7 @@ class Planner:
 def _forget_other_record_types(
     balancer: Balancer, under_way: AbstractSet[RRsetKey], decisions: WriteAheadState
 ) -> None:
-    """Forget a name's former records, after the operator converted it to or from a CNAME."""
+    """Stop owning a name's records of the old type after its conversion to or from a CNAME."""
     for rtype in ADDRESS_RTYPES if balancer.lb.policy.is_cname else (CNAME,):
         key = RRsetKey(balancer.lb.name, rtype)
         if key in decisions.owned and key not in under_way:

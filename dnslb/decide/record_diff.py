@@ -162,7 +162,7 @@ def diff_load_balancer(
         # An existing TTL below the provider's usual minimum shows that this account may use it.
         ttl = max(kept_ttl or policy.ttl, min(ttl_min, (existing and existing.ttl) or ttl_min))
         if existing is not None and key.name in zone.proxied:
-            ttl = existing.ttl  # The provider fixes the TTL of a proxied name.
+            ttl = existing.ttl  # The provider does not allow changing the TTL of a proxied name.
         asked_ttl = None
         if mine and mine.asked_ttl == ttl and not (existing and existing.ttl == ttl):
             # The provider changed the TTL that we requested, and would do so again; accept it.
@@ -186,7 +186,7 @@ def to_change(
     removed.
     """
     d = difference
-    # A CNAME has no room for its new target while the old one must stay.
+    # A CNAME has only one target, so do not add the new target while the old one must stay.
     values = tuple(sorted(kept if kept and d.key.rtype == CNAME else kept.union(d.wanted)))
     empties_because: str | None = None
     if not values:

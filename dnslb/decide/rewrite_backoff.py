@@ -56,7 +56,7 @@ class RepairBackoff:
         """
 
     def note_drift(self, key: RRsetKey, existing: RRset | None, mono: float) -> None:
-        """Count a drifted RRset as an edit, unless it has been counted already."""
+        """Count an external edit of an RRset, unless the same contents were already counted."""
         if key in self._seen and self._seen[key] == existing:
             return
         self._seen[key] = existing

@@ -196,7 +196,11 @@ class StatusBuilder:
     def _gate_alerts(
         self, context: PassContext, agents: tuple[AgentView, ...]
     ) -> list[StatusAlert]:
-        """Return an alert if the startup gate has been closed too long, or schedule that alert."""
+        """Return an alert if writes have been waiting too long for the agents' first round of
+        checks.
+
+        If the wait is not too long yet, schedule the alert instead.
+        """
         why, since_mono = context.gate.told, context.gate.waiting_since_mono
         self._gate_alert_mono = None
         if why is None or since_mono is None or not context.settings.loadbalancers:

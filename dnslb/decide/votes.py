@@ -101,9 +101,13 @@ class _AgentState:
     """The agent's votes, one byte per monitor, in the order of ``votes_list``."""
     votes_list: MonitorList | None = None
     is_unsure: bool = False
-    """Whether the agent may be losing its network: no anchor is up and passed its latest check."""
+    """Whether the agent may be losing its network, because none of its anchors is both up and
+    passing its latest check.
+    """
     is_back: bool = False
-    """Whether the agent had just regained its network when its unconfirmed "down" votes began."""
+    """Whether the agent's anchors had only just recovered when it cast the "down" votes that are
+    still unconfirmed.
+    """
     proven: bytes = b""
     """The agent's earlier votes, from before it cast the "down" votes that are still
     unconfirmed.

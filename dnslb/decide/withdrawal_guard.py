@@ -22,7 +22,9 @@ from dnslb.model.records import RRsetKey
 from dnslb.model.stored_state import Flaps, GuardMemory, HeldWithdrawals, Member, WithdrawalWindow
 
 LOST_S_MAX = 600.0
-"""An address withdrawn at most this long before a total outage counts as part of it."""
+"""An address that was withdrawn at most this many seconds before all addresses of its load balancer
+were down counts as part of that total outage.
+"""
 RETURN_S = 10.0
 """The grace period, in addition to `up-after`, for other addresses to recover after a total outage.
 
@@ -41,7 +43,9 @@ class FailedAddresses:
     """The failed addresses of one load balancer, and the start of its total outage."""
 
     addresses: dict[str, float] = field(default_factory=dict)
-    """When each address that has not recovered was withdrawn for failing (monotonic)."""
+    """For each address that was withdrawn as unhealthy and has not recovered, the monotonic time of
+    its withdrawal.
+    """
     down_since: float | None = None
     """The time at which all addresses were found to be down, or None.
 
@@ -77,7 +81,9 @@ class OutageTracker:
         return losses is not None and member[1] in losses.addresses
 
     def record_withdrawal(self, member: Member, mono: float) -> None:
-        """Record that an address is withdrawn for failing; the time is kept until it recovers."""
+        """Record when an address was withdrawn as unhealthy; that time is kept until it
+        recovers.
+        """
         lb, address = member
         losses = self._losses.setdefault(lb, FailedAddresses())
         if address not in losses.addresses:
@@ -246,7 +252,7 @@ class _LimitWindow:
     base: dict[str, int]
     """The number of published addresses of each load balancer when the window opened."""
     withdrawn: set[Member] = field(default_factory=set)
-    """The addresses that count against the limits."""
+    """The addresses withdrawn in this time window, which count against the withdrawal limits."""
     spent: Counter[str] = field(default_factory=Counter)
     """For each load balancer, the number of addresses withdrawn in the current time window."""
     sizes: Counter[str] = field(default_factory=Counter)

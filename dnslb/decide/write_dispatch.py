@@ -53,7 +53,10 @@ from dnslb.model.records import (
 from dnslb.model.stored_state import OwnedRRset
 
 _WORK_PER_PASS = 100
-"""The most load balancers and zones planned or sent per pass, to bound other events' delay."""
+"""The most load balancers and zones that one controller pass plans or sends.
+
+The limit keeps other events from waiting long.
+"""
 _READY_S_MAX = 10.0
 """A plan that waited longer than this for its commit is discarded and made again."""
 _UNDER_WAY = "a write is in progress"
@@ -389,7 +392,9 @@ class WriteDispatcher:
             return False
         decisions = self._store.decisions
         if balancer.lb.policy.is_cname and (name, CNAME) not in decisions.owned:
-            return False  # Planning raises the alert if the name waits for a cluster upgrade.
+            # A new CNAME must be planned, because the planner raises the alert if the name has to
+            # wait for a cluster upgrade.
+            return False
         if balancer.awaiting or decisions.guard.outages.awaiting_failback(name):
             return False
         ttl_min = self._settings.provider_of(zone.name).capabilities.ttl_min

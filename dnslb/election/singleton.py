@@ -285,7 +285,7 @@ The delay keeps a change that follows immediately from having to wait for the co
 
 @dataclass(frozen=True, slots=True)
 class RunStart:
-    """The information that a new run gets from the state file."""
+    """What a newly started dnslb process learns from the state file."""
 
     epoch: int
     """The epoch of the state directory, for fencing tokens."""

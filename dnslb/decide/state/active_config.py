@@ -129,7 +129,9 @@ def _without_configuration_changes(d: RRsetDifference, prints: bytes | None) -> 
     ttl = d.owned.ttl if d.owned else existing.ttl if existing else d.ttl
     wanted = tuple(sorted((set(d.before) - leaving) | coming))
     if d.key.rtype == CNAME and len(wanted) != 1:
-        wanted = d.before  # A CNAME cannot be switched in part.
+        # A CNAME needs exactly one target, so if only half of the switch is allowed, keep the
+        # current target.
+        wanted = d.before
     return d._replace(wanted=wanted, ttl=ttl)
 
 

@@ -225,7 +225,11 @@ class CheckDetector:
         return now.mono >= self._turning[name][1] + RELEARN_S
 
     def next_due(self, now: Now) -> float | None:
-        """Return when a candidate check has lasted long enough, or a commit may be retried."""
+        """Return the next time at which a changed check becomes stable or a failed commit may be
+        retried.
+
+        A newly detected check is stable once it has stayed the same for `RELEARN_S`.
+        """
         due = [since_mono + RELEARN_S for _, since_mono in self._turning.values()]
         due.append(self._not_before_mono)
         return min((at for at in due if at > now.mono), default=None)

@@ -63,7 +63,7 @@ class RecordMemory:
         return self._attributes.get(key, ())
 
     def annotate(self, key: RRsetKey, owned: OwnedRRset) -> OwnedRRset:
-        """Return ``owned`` with what is remembered about its RRset, ready to be stored."""
+        """Return ``owned`` with the remembered proxy setting and attributes added, for storing."""
         proxied, attributes = key.name in self._proxied or UNSET, self._attributes.get(key, UNSET)
         if (owned.proxied, owned.attributes) == (proxied, attributes):
             return owned

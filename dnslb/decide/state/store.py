@@ -204,9 +204,9 @@ class WriteAheadState:
             place = self._places.get(owned.zone, before) or here
             holder = of_closest_zone(plain_name(owned.zone), ended) if ended else None
             if place != here and holder is not None and holder.is_final:
-                # Stop owning this record. Several named providers of the zone were replaced by a
-                # single one. All of them had an ownership marker with our owner id, so the marker
-                # cannot show which one the remaining provider is.
+                # Stop owning this record. The zone had several named providers, and now has a
+                # single one. The ownership marker had our owner id at each of them, so it cannot
+                # show whether the remaining provider is the one that this record was written to.
                 self._changed[key] = None
                 del self._owned[key]
                 self.names_revision += 1
@@ -305,7 +305,11 @@ class WriteAheadState:
         self.version += 1
 
     def set_absent(self, key: RRsetKey) -> None:
-        """Record that a managed RRset has no records; it stays owned if it has attributes."""
+        """Record that a managed RRset has no records.
+
+        The RRset stays owned if attributes of its withdrawn records are remembered, so that they
+        are stored and can be restored.
+        """
         known = self._owned.get(key)
         if known is not None and self.remembered.attributes(key):
             self.set_owned(key, OwnedRRset(known.zone, known.ttl, ()))
@@ -423,7 +427,8 @@ class StoreClient:
         self._precedent_backoff = RetryBackoff(_RETRY_S, _RETRY_S_MAX)
         self._backoff = RetryBackoff(_RETRY_S, _RETRY_S_MAX)
         self._not_awaited: deque[float] = deque(maxlen=_NOT_AWAITED_MAX)
-        # Consumed approvals and finished deletions that are not yet removed from the store.
+        # The ids of used approvals, and the names whose requested deletion is complete. Both still
+        # have to be removed from the stored state.
         self._spent_ids: set[str] = set()
         self._spent_names: set[str] = set()
         self._operator = self._state.operator
@@ -700,8 +705,11 @@ class StoreClient:
         return None if waiting is None else CommandResult(*waiting, sentence, uncertain)
 
     def mark_consumed(self, held_ids: Iterable[str] = (), names: Iterable[str] = ()) -> None:
-        """Remove consumed approvals and finished deletions: now in memory, and with the next
-        `propose_cleanup` in the store.
+        """Drop the approvals that have been used, and the deletion requests that have been carried
+        out.
+
+        They are removed from memory at once, and from the state store by the next
+        `propose_cleanup`.
         """
         ids, done = set(held_ids), set(names)
         if ids or done:

@@ -266,7 +266,10 @@ class RefusalQuarantine:
 
     @property
     def oldest_failure(self) -> FailureStreak | None:
-        """The oldest refusal, with its name and the number of other refused names; or None."""
+        """The refusal that has lasted longest, or None if no RRset is refused.
+
+        Its error text starts with the refused DNS name and the number of other refused names.
+        """
         if not self._refused:
             return None
         unit = min(self._refused, key=lambda unit: (self._refused[unit].trouble.since_wall, unit))

@@ -26,8 +26,8 @@ _GRANT_S = 10.0
 _SCAN_RESERVE = 0.5
 """The share of the rate limit's burst allowance that periodic zone scans leave unused.
 
-Without this reserve, under a daily limit, the read that detects a name's deleted records would wait
-for minutes.
+The reserve lets dnslb reread a zone promptly when its records may have been deleted. Under a daily
+rate limit, that read would otherwise wait for minutes.
 """
 _SEARCH_SHARE = 0.25
 """The share of the budget for repeated lookups of zones that the provider does not have."""

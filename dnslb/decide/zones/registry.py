@@ -99,9 +99,9 @@ class ZoneRegistry:
 
     def __init__(self) -> None:
         self.by_name: dict[str, ZoneState] = {}
-        # The zone of each owner name.
+        # The zone that contains each tracked DNS name.
         self.of_owner: dict[str, str] = {}
-        # The owner names in each zone.
+        # The tracked DNS names in each zone.
         self._members: dict[str, set[str]] = {}
         self._searches: dict[str, _ZoneLookup] = {}
         self._search_due_mono = float("inf")
@@ -464,8 +464,9 @@ class ZoneRegistry:
             ):
                 if zone.needs_marker_claim(token, now.mono):
                     zone.taking = token
-                    # The ownership marker may not have room for all names, so list the names that
-                    # are no longer configured first.
+                    # The ownership marker may not have room for all names. List the names that are
+                    # no longer configured first, because the configuration cannot supply them if
+                    # the state is lost.
                     names = sorted(members, key=lambda one: (one in settings.by_name, one))
                     actions.append(ClaimMarker(name, token, tuple(names)))
             elif zone.needs_reading(members, self._read_interval_s(zone), now.mono):
@@ -521,9 +522,10 @@ class ZoneRegistry:
         return self._alone_since_mono + (0.0 if calm else capabilities.write_s_max)
 
     def invalidate(self, zones: Collection[str], clean: bool, mono: float) -> None:
-        """Mark zones to be claimed and read again, after a change of leader or provider location.
+        """Schedule a new ownership marker claim and a new read for each of ``zones``.
 
-        ``clean`` means that no other instance had a write in flight.
+        Call this after the leader, or a zone's server, account or owner id, has changed. ``clean``
+        means that no other instance had a write in flight.
         """
         self._alone_since_mono, self._is_calm = mono, clean
         self.news.update(zones)
@@ -601,15 +603,21 @@ class ZoneRegistry:
         return ""
 
     def _keys_of(self, name: str) -> list[RRsetKey]:
-        """Return the RRsets that a name's load balancer manages; all types if it has none."""
+        """Return the keys of the RRsets that dnslb manages at ``name``.
+
+        If the name has no valid load balancer, return the keys of all record types that dnslb can
+        manage.
+        """
         lb = self._settings.by_name.get(name)
         return [
             RRsetKey(name, t) for t in (MANAGED_RTYPES if lb is None or lb.fault else lb.rtypes)
         ]
 
     def are_records_gone(self, name: str) -> bool:
-        """Return whether our records at ``name`` are gone: its zone was deleted, or it has moved to
-        a zone that has not been read yet.
+        """Return whether our records at ``name`` count as gone.
+
+        They do if the name's zone was deleted, or if the name has moved to a zone that has not been
+        read yet.
         """
         zone = self.by_name.get(self.of_owner.get(name, ""))
         return zone is not None and (zone.missing or name in zone.came_from)

@@ -76,9 +76,9 @@ class ClaimedState(NamedTuple):
     def predates(self, known: ClaimedState) -> bool:
         """Return whether this state is an older version of ``known``, such as a restored backup.
 
-        The save time must be earlier and the term must not be higher, because either one alone can
-        go backwards. States that were saved under different Lease objects cannot be compared, and
-        give False.
+        That requires both an earlier save time and a term that is not higher. Neither is enough
+        alone, because both clocks and terms can go backwards. Returns False for states that were
+        saved under different Lease objects, which cannot be compared.
         """
         if self.claim is None or known.claim is None:
             return False

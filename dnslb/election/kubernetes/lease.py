@@ -194,7 +194,9 @@ class _OwnLeaseUpdate:
     record: LeaseRecord
 
     def matches(self, uid: str, record: LeaseRecord) -> bool:
-        """Return whether the observed Lease is this write, ignoring an edited lease duration."""
+        """Return whether the observed Lease is the result of this update, ignoring the lease
+        duration, which someone may have edited.
+        """
         return self.uid == uid and replace(self.record, duration_s=record.duration_s) == record
 
 

@@ -23,7 +23,10 @@ Execute = Callable[[ClusterCommand], Awaitable[ClusterReply]]
 
 
 def is_empty(state: StoredState) -> bool:
-    """Return whether the state lacks records, overrides, and discovered or detected data."""
+    """Return whether the state is empty.
+
+    That means no owned records, operator commands, discovered endpoints or auto-detected checks.
+    """
     checkpoint = state.checkpoint
     has_content = checkpoint.owned or checkpoint.found or checkpoint.ways
     return not has_content and state.operator == OperatorState()

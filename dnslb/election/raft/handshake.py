@@ -46,7 +46,7 @@ _encode = msgspec.msgpack.Encoder().encode
 #
 #     MAGIC  frame(Hello) ──►               from the side that connected
 #          ◄── frame(Hello | HandshakeRefusal)
-#     frame(RunIdExchange), frame(CloneCheckResult), frame(HandshakeComplete)
+#     frame(RunIdMessage), frame(CloneCheckResult), frame(HandshakeComplete)
 #                                           from both, if both support run ids
 #     frame(message) ◄──► frame(message)
 
@@ -75,7 +75,7 @@ class Hello(Struct, frozen=True, array_like=True, tag="hello", forbid_unknown_fi
     incarnation: Annotated[str, Meta(pattern=r"\A[0-9a-f]{1,64}\Z")]
     command_version: Annotated[int, Meta(ge=1, le=255)]
     purpose: Literal["member", "probe"] = "member"
-    """"probe" if the sender only wants to learn the receiver's identity."""
+    """Why the sender connects: "probe" if it only wants to learn the receiver's identity."""
 
 
 class HandshakeRefusal(

@@ -482,7 +482,7 @@ class RaftElection:
         return zone in self.machine.marked
 
     def sole_voter_since(self) -> int | None:
-        """Return the first term from which on no other process can have been the leader.
+        """Return the term since which this process is the only one that can have been the leader.
 
         Returns None unless this member is the only voter.
         """

@@ -86,7 +86,7 @@ class AppendEntriesReply(_RaftMessage, frozen=True, tag="heard"):
     snapshot: Count = 0
     """The index of the snapshot being received, or 0 if none."""
     offset: Count = 0
-    """How many bytes of that snapshot have been received."""
+    """How many bytes of the snapshot being received have arrived."""
 
 
 class RequestVote(_RaftMessage, frozen=True, tag="ask"):

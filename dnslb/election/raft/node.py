@@ -269,7 +269,11 @@ class RaftNode:
         return self._members_lacking_version(version, 0)
 
     async def propose_opaque(self, data: bytes) -> ProposalResult:
-        """Propose an entry that the state machine ignores. Empty ``data`` makes it a barrier."""
+        """Propose a log entry that the state machine ignores.
+
+        With empty ``data``, the entry serves as a barrier: once it is applied, all earlier entries
+        are too.
+        """
         return await self._propose(opaque_command(data))
 
     async def _propose(self, *commands: bytes) -> ProposalResult:

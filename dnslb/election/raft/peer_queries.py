@@ -25,7 +25,7 @@ ALERTS, CONFIGURATION = "own-alerts", "own-configuration"
 Older releases mistake these paths for the name of an unknown load balancer, and reject the query.
 """
 PROBE = "own-probe"
-"""The path of the provider probe query, which `successors.py` sends and serves."""
+"""The query path that asks a member to probe the DNS providers; see `successor_probes`."""
 FEATURES = "own-features"
 """The path of the query for the optional messages that a member understands."""
 LOCAL_QUERY_PATHS = frozenset((ALERTS, CONFIGURATION, PROBE, FEATURES))

@@ -70,7 +70,10 @@ class RelayedReport(_PeerMessage, frozen=True, tag="report"):
     since then.
     """
     told_age_s: float | None
-    """The age by the agent's own timestamp, uncorrected for skew; None if it sent no timestamp."""
+    """The report's age according to the agent's own timestamp, without correction for clock skew.
+
+    None if the agent sent no timestamp.
+    """
     complete: bool
     messages: Annotated[dict[int, Sentence], Meta(max_length=REPORT_MESSAGES_MAX)]
 

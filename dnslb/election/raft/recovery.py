@@ -52,7 +52,10 @@ class LostCluster:
 
 
 def inspect_lost_cluster(journal: RaftLog, member_id: str) -> LostCluster:
-    """Summarize the cluster in a member's log. Raises `CommandRefused` if recovery cannot apply."""
+    """Summarize what a member's log records about its cluster.
+
+    Raises `CommandRefused` if the cluster cannot be recovered from this member.
+    """
     newest, hard_state = journal.configuration, journal.hard_state
     if not newest.cluster_id:
         raise CommandRefused(

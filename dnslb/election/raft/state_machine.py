@@ -81,8 +81,8 @@ it.
 
 @dataclass(frozen=True, slots=True)
 class RecordMarkers:
-    """A Raft command that records the zones to whose ownership markers this cluster has written its
-    fencing token.
+    """A Raft command that records that this cluster has written the ownership markers
+    of ``zones``.
     """
 
     zones: tuple[str, ...]

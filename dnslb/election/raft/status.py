@@ -261,7 +261,9 @@ TERMS_MAX = 5
 respond to each other too slowly.
 """
 RESERVE_S = 7.0
-"""How long the cluster may depend on a single voter before an alert fires; longer than a restart.
+"""How long the cluster may be unable to survive the failure of some voter before an alert fires.
+
+This is longer than a member takes to restart.
 """
 WAITING, LEADERLESS, SILENT, REFUSED, DIGEST, ADDRESS, REMOVED, RESERVE, COPY, UNSTEADY = (
     *("raft-waiting", "raft-no-leader", "raft-silent", "raft-refused"),

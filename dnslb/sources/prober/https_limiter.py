@@ -22,8 +22,9 @@ GROWTH = 0.5
 Faster growth would overshoot before the first late response arrives.
 """
 CAREFUL_GROWTH = 8.0
-"""How much the concurrency limit grows per round trip when it is close to overloading the host,
-that is, above half of the limit at the last overload.
+"""How much the concurrency limit grows per round trip once an overload is near.
+
+That is the case when the limit is above half of its value at the last overload.
 """
 LATE_MAX = 3.0
 LATE_SHARE = 0.125

@@ -55,9 +55,10 @@ to its server is closed.
 The server may be unable to respond because that connection occupies it.
 """
 TRIAL_S = 0.05
-"""Replaces `PATIENCE_S` until a server is known to have spare capacity.
+"""How long a check may take before the idle connection to its server is closed, while the server is
+not yet known to have spare capacity.
 
-A slow check then closes the idle connection sooner, because that connection may be blocking clients
+This is shorter than the usual `PATIENCE_S`, because the idle connection may be blocking clients
 too.
 """
 LOOK_S_MAX = 0.08
@@ -362,7 +363,8 @@ class IdleConnections(Generic[K]):
             if is_new and visit.beside is not None:
                 self._close_to_make_room(state)
                 if is_connected and not state.shares:
-                    # The server may limit its request rate, and would then fail every trial.
+                    # The server may limit its request rate. Every trial check that follows a new
+                    # idle connection would then fail, so back off.
                     self._back_off(state, REFUSAL)
                 if is_connected:
                     state.again = monitor

@@ -50,9 +50,9 @@ class Cadence:
         self.next_at = origin_at
 
     def take(self, now: float) -> int:
-        """Advance the schedule past ``now``.
+        """Advance the schedule past ``now``, and return the number of checks that are skipped.
 
-        One check covers all that were due; return how many others are skipped.
+        If several checks were due, only one of them runs.
         """
         if now < self.next_at:
             return 0
@@ -323,10 +323,10 @@ class Probe:
             self.bring_forward(due_at)
 
     def start(self, now: float, until: float) -> int:
-        """Mark a check as started.
+        """Mark a check as started, and return the number of scheduled checks that it makes
+        redundant.
 
-        It stands in for all checks that are scheduled up to ``until``; return how many of them are
-        thereby skipped.
+        This one check replaces all checks that are scheduled up to ``until``.
         """
         self._extra_at = NEVER
         self.began_at = now
@@ -464,7 +464,9 @@ Such a check follows a failure. It follows a success only if ``rise`` has its de
 a configured ``rise`` is meant to take that many regular intervals.
 """
 TOO_SOON_S = 0.25
-"""A check that starts within this time after a successful one may run into a rate limit."""
+"""A check that starts within this time after a successful check may exceed the server's rate limit;
+see `is_rate_limited`.
+"""
 RETRY_S = 0.2
 RETRY_SHARE = 1 / 300
 """The retry delay for an unreachable server, as a fraction of how long it has been down.

@@ -30,8 +30,9 @@ class _History:
     last: OriginSign
     """What seemed to have produced the latest response, such as a cache or a static file."""
     was_dynamic: bool = False
-    """Whether the page last appeared to come from the application, not counting responses that look
-    like a static file. A hint counts only if it is seen twice in a row.
+    """Whether the application answered the check before any responses that look like a static file.
+
+    Only hints that were seen twice in a row count.
     """
     file_since: float = 0.0
     note: OriginNote | None = None
@@ -94,8 +95,9 @@ class OriginTracker:
 
 
 def _settle(history: _History, sign: OriginSign, now: float) -> OriginNote | None:
-    """Return the conclusion about what answers a check, given a hint (``sign``) that was seen at
-    least twice in a row. None means the application.
+    """Return what answers a monitor's checks, such as a cache; None if it is the application.
+
+    ``sign`` is a hint that at least two consecutive responses have given.
     """
     if sign != "file":
         history.was_dynamic = sign == "none"

@@ -47,7 +47,9 @@ class _Resolution(NamedTuple):
     aliases: tuple[str, ...] = ()
     """The names to which the host name's chain of CNAMEs leads, without the final dot."""
     error: str = ""
-    """Why it is unknown whether the name has addresses, worded to follow the name."""
+    """Why the lookup gave no result, as a phrase that follows the host name in a message, such as
+    "is still being looked up".
+    """
     ttl_s: float = 0.0
 
 
@@ -240,8 +242,8 @@ class TargetResolver:
             answer = await self._resolver.find_public_addresses(name)
         except LookupFailed as error:
             aliases: tuple[str, ...] = ()
-            # Resolvers return SERVFAIL for a CNAME loop, but still return each of its links. If
-            # that fails too, the first error is the one to report.
+            # Resolvers return SERVFAIL for a CNAME loop, but still return each CNAME when asked for
+            # it, so follow the chain to detect a loop. If that fails too, report the first error.
             with suppress(LookupFailed):
                 aliases = await self._resolver.find_aliases(name)
             return _Resolution(aliases=aliases, error=str(error))

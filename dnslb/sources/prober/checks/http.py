@@ -219,7 +219,9 @@ def _target(text: str) -> str:
 DAY_S = 86_400.0
 SOON_S = 14 * DAY_S
 SOON_SHARE = 1 / 6
-"""A short-lived certificate counts as expiring only in this last fraction of its lifetime."""
+"""A certificate counts as expiring soon only within this final fraction of its lifetime, so that
+short-lived certificates do not always count as expiring.
+"""
 
 
 class TrustStore:
@@ -319,7 +321,8 @@ handshake without one, so only this page shows the cause.
 """
 _WANTS_CERTIFICATE = CheckResult(False, Reason("other", cause="client-certificate"))
 _NGINX_REJECTS_CERTIFICATE = b"The SSL certificate error"
-# A rejected client certificate gives no vote, because it says nothing about the server's health.
+# A rejected client certificate makes the check inconclusive, because it says nothing about the
+# server's health.
 _CERTIFICATE_REJECTED = not_checked(
     "the server rejects the check's client certificate; renew or replace client-crt"
 )
@@ -327,7 +330,8 @@ _NO_AGENT_CERTIFICATE = not_checked(
     "the check needs a client certificate; start this agent with --client-crt and --client-key"
 )
 _NO_INTERMEDIATE = CheckResult(False, Reason("certificate", cause="intermediate-certificate"))
-# OpenSSL's X509_V_ERR_CERT_NOT_YET_VALID, from x509_vfy.h.
+# OpenSSL's X509_V_ERR_CERT_NOT_YET_VALID and X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT_LOCALLY, from
+# x509_vfy.h.
 _NOT_YET_VALID, _NO_LOCAL_ISSUER = 9, 20
 _CERTIFICATE_REASONS = {10: Reason("certificate-expired"), 62: Reason("certificate-name")}
 """Failure reasons by OpenSSL's X509_V_ERR_* code."""

@@ -64,8 +64,9 @@ async def check(
                 sock = await tcp.connect(monitor.host, monitor.port, half_open=is_resting)
             except CheckFailed as failure:
                 return failure.result
-            # Close the half-open connection before MySQL sees it. If this process was slow and the
-            # greeting has already arrived, it is too late for that, so finish the login instead.
+            # The server refused a login recently, so only test the port: close the half-open
+            # connection before MySQL sees it. If the greeting has already arrived because this
+            # process was slow, MySQL has seen the connection, so finish the login instead.
             if is_resting and not _has_data(sock):
                 sock.close()
                 return REFUSED
@@ -78,7 +79,7 @@ async def check(
 
 
 async def log_in_once(connection: Connection) -> tuple[CheckResult, bytes]:
-    """Finish the handshake that a server has begun, so that it does not count against this host.
+    """Finish a MySQL handshake, so that the server does not count it as an error of this host.
 
     Returns the result, and the server's error packet if it sent one. Raises `CheckFailed`.
     """

@@ -30,7 +30,7 @@ async def exchange(connection: Connection) -> bytes:
 
 
 async def check_role(monitor: Monitor, keeper: CheckServices | None) -> CheckResult:
-    """Run one check of a monitor that requires a role. The caller enforces the timeout."""
+    """Run one check of the server's replication role. The caller enforces the timeout."""
     states = service.ServerStates()
     # A role check must never pass on the TCP connection alone.
     states.of(monitor).has_completed = True

@@ -81,7 +81,10 @@ class CheckContext(NamedTuple):
 
 
 class Diagnose(typing.Protocol):
-    """A function that returns text to append to the failure ``why``, or a reason to replace it."""
+    """A function that diagnoses a failed check.
+
+    It returns either text to append to the failure reason ``why``, or a new reason to replace it.
+    """
 
     async def __call__(
         self,

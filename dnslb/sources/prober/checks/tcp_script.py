@@ -44,7 +44,8 @@ async def exchange(monitor: Monitor, connection: Connection) -> bytes:
         while monitor.has_script and (not connection.buffer or expected not in connection.buffer):
             await connection.receive_more()
     except CheckFailed as failure:
-        # Only a running process closes its side in response to FIN.
+        # If the check only half-closes the connection, the server's close is a success: only a
+        # running process closes its side in response to our FIN.
         if failure.result == CLOSED and monitor.send == END_OF_INPUT and not expected:
             return b""
         if connection.buffer and failure.result in (CLOSED, TOO_LONG):
