@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -12,6 +13,9 @@ from tests.deploy.conftest import Boot
 from tests.deploy.debian import build, cannot_build, later_release
 from tests.deploy.guides import section
 from tests.deploy.hosts import Host, blocks_of, wait
+from tests.doubles.hosted.api import SECRET, Fault, Reply
+from tests.doubles.hosted.cloudflare import Cloudflare
+from tests.doubles.route53_moto import KEY_ID, MotoRoute53
 from tests.system.grounds import ZONE, BindGround, StartNamed, named
 from tests.system.network import Place
 from tests.tidy import ROOT
@@ -27,6 +31,10 @@ for address in {A} {B}; do
     systemd-run --unit web-$address /usr/bin/python3 -m http.server 80 --bind $address
 done
 """
+ASSUMED_ROLE = """<AssumeRoleWithWebIdentityResponse><AssumeRoleWithWebIdentityResult><Credentials>
+<AccessKeyId>ASIAROLE</AccessKeyId><SecretAccessKey>role-secret</SecretAccessKey>
+<SessionToken>role-token</SessionToken><Expiration>2100-01-01T00:00:00Z</Expiration>
+</Credentials></AssumeRoleWithWebIdentityResult></AssumeRoleWithWebIdentityResponse>"""
 
 
 @pytest.fixture(scope="module")
@@ -117,3 +125,70 @@ def test_an_installation_by_hand_moves_to_the_package(solo: Solo, package: Path)
     assert "disk" in solo.run("dnslbctl overrides")
     assert solo.run("systemctl is-enabled dnslb") == "enabled\n"
     assert solo.run("type -P dnslb") == "/usr/bin/dnslb\n"
+
+
+@pytest.mark.long
+@pytest.mark.timeout(550)  # as above
+def test_service_fails_over_at_cloudflare_and_at_two_aws_accounts(
+    package: Path, boot: Boot
+) -> None:
+    """One account uses the key that ``dnslb init`` saved, and the other a web identity, as IRSA."""
+    host, www = boot({"solo": "127.0.0.1"}, has_packages=True)["solo"], f"www.{ZONE}"
+    apis = cloudflare, by_key, by_role = Cloudflare(), MotoRoute53(), MotoRoute53()
+    by_role.keys = {"ASIAROLE": ("role-secret", "role-token")}
+    sts = MotoRoute53(faults=[Fault("POST", "/", Reply(200, ASSUMED_ROLE), times=100)])
+    for aws in (by_key, by_role):
+        aws.add_zone(ZONE)
+    with ExitStack() as stack:
+        for api in (*apis, sts):
+            with Place(pid=int(host.pid)).inside():
+                stack.enter_context(api.serving())
+        for api in apis:
+            api.put(www, "A", 60, [A, B])
+        (host.files / "root" / package.name).write_bytes(package.read_bytes())
+        host.run(f"{WEB}\ncd /root && apt install ./{package.name}")
+        init = f"dnslb init {www} -o /etc/dnslb/dnslb.toml --verify-servers off --provider"
+        output = host.run(
+            f"CLOUDFLARE_API_TOKEN={SECRET} {init} cloudflare --cloudflare-url {cloudflare.url}\n"
+            "mv /etc/dnslb/dnslb.toml /root/cloudflare.toml"
+        )
+        output += host.run(
+            f"export AWS_ACCESS_KEY_ID={KEY_ID} AWS_SECRET_ACCESS_KEY={SECRET}\n"
+            f"AWS_EC2_METADATA_DISABLED=true {init} route53 --route53-url {by_key.url}"
+        )
+        output += host.run("cat /root/cloudflare.toml /etc/dnslb/dnslb.toml")
+        assert SECRET not in output
+        # Merge the two generated configurations into provider tables.
+        host.run(f"""
+cd /etc/dnslb
+cat >merged <<END
+election = "singleton"
+owner-id = "tests"
+[provider.edge]
+type = "cloudflare"
+$(grep ^cloudflare- /root/cloudflare.toml)
+[provider.key]
+type = "route53"
+$(grep ^route53- dnslb.toml)
+[provider.role]
+type = "route53"
+route53-url = "{by_role.url}"
+[lb]
+"{www}" = ["http://{A}/", "http://{B}/"]
+END
+mv merged dnslb.toml
+echo identity-token >secrets/identity
+mkdir -p /etc/systemd/system/dnslb.service.d
+cat >/etc/systemd/system/dnslb.service.d/aws.conf <<END
+[Service]
+Environment=AWS_EC2_METADATA_DISABLED=true AWS_ENDPOINT_URL_STS={sts.url}
+Environment=AWS_ROLE_ARN=arn:aws:iam::111122223333:role/dnslb
+Environment=AWS_WEB_IDENTITY_TOKEN_FILE=/etc/dnslb/secrets/identity
+END
+systemctl daemon-reload && systemctl start dnslb
+""")
+        wait(lambda: all(api.history for api in apis))
+        wait(lambda: host.run("dnslbctl endpoints --state up").count(B) == len(apis))
+        host.run(f"systemctl stop web-{B}")
+        wait(lambda: all(api.history[-1][www, "A"][1] == [A] for api in apis))
+        assert b"WebIdentityToken=identity-token" in sts.calls[0].body
