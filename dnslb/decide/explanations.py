@@ -291,7 +291,12 @@ def join_limited(values: Sequence[str], most: int = 6) -> str:
 
 
 def describe_published(addresses: Sequence[str] | None) -> str:
-    """List the addresses at a name, or say that it has no record (a wildcard may still match)."""
+    """List the addresses at a name, or say that it has no record (a wildcard may still match).
+
+    ``addresses`` is None if the name's records have not been read.
+    """
+    if addresses is None:
+        return "unknown"
     return join_limited(addresses or ("no record of its own",))
 
 
