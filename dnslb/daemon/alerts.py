@@ -1,4 +1,4 @@
-"""Holds the alerts raised by the daemon itself, and records the daemon's latency metrics.
+"""Holds the alerts raised by the daemon itself.
 
 These alerts concern the process, its configuration (a rejected reload, a setting that needs a
 restart) and its provider accounts. `dnslbctl status` shows them together with the controller's
@@ -8,18 +8,14 @@ alerts. Each is cleared when its cause goes away.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 
 from dnslb.decide.alerts.root_causes import link_to_root_causes
-from dnslb.decide.events import Event, LoopStalled, PublicationChecked, WriteEnded
-from dnslb.metrics.families import Counters
-from dnslb.model.records import WriteReceipt
 from dnslb.model.status import (
     NO_FACTS,
     OUTAGE,
     AlertFacts,
-    ChangeView,
     Severity,
     Status,
     StatusAlert,
@@ -139,41 +135,3 @@ class ProviderAlerts:
 
     def _named(self, subject: str) -> str:
         return f"{subject} ({self._provider})"
-
-
-class MetricsObserver:
-    """Updates the daemon's latency and endpoint metrics from controller events and statuses."""
-
-    def __init__(self, counters: Counters) -> None:
-        self._counters = counters
-        self._changes: tuple[ChangeView, ...] = ()
-        self._applied: set[tuple[str, float]] = set()
-
-    def record_event(self, event: Event) -> None:
-        match event:
-            case WriteEnded(outcome) if isinstance(outcome.result, WriteReceipt):
-                self._counters.dns_sync_ms.observe(outcome.took_s * 1000)
-            case PublicationChecked(sighting):
-                for expected, took_s in sighting.seen:
-                    if expected.plan_id is not None:
-                        self._counters.applied_to_published_s.observe(took_s)
-            case LoopStalled(stalled_s):
-                self._counters.count_stall(stalled_s)
-
-    def record_status(self, status: Status) -> None:
-        applied = [] if status.changes is self._changes else [*self._newly_applied(status.changes)]
-        for change in applied:
-            if change.decided_to_applied_s is not None:
-                self._counters.decided_to_applied_s.observe(change.decided_to_applied_s)
-        self._counters.endpoints.put(status.loadbalancers, applied, status.at.mono)
-
-    def _newly_applied(self, changes: tuple[ChangeView, ...]) -> Iterator[ChangeView]:
-        """Yield the DNS changes that have been applied since the previous status."""
-        self._changes = changes
-        before, self._applied = self._applied, set[tuple[str, float]]()
-        for change in changes:
-            if change.applied_wall is not None:
-                key = change.id, change.applied_wall
-                self._applied.add(key)
-                if key not in before:
-                    yield change

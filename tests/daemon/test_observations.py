@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dnslb.daemon.alerts import MetricsObserver
+from dnslb.daemon.metrics_observer import MetricsObserver
 from dnslb.decide.events import PublicationChecked
 from dnslb.metrics.families import Counters
 from dnslb.model.records import ConfirmedRRset, ExpectedRRset, RRsetKey, VerificationReport

@@ -8,7 +8,7 @@ import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked
 
-from dnslb.daemon.alerts import MetricsObserver
+from dnslb.daemon.metrics_observer import MetricsObserver
 from dnslb.metrics.endpoints import ENDPOINTS_MAX, EndpointTally
 from dnslb.metrics.families import Counters, families
 from dnslb.model.status import LoadBalancerView
