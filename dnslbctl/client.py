@@ -62,7 +62,7 @@ WITHOUT_TLS = (
     "closed the connection without a response; if it uses TLS (--raft-ca), pass --ca, --crt "
     "and --key"
 )
-_NOT_REACHED = "cannot reach the daemon"
+_UNREACHABLE_MESSAGE = "cannot reach the daemon"
 BY_OTHER_WAYS = (
     "only Raft members accept dnslbctl over the network. For any other instance, run dnslbctl "
     "on the daemon's host (kubectl exec POD -- dnslbctl ..., or ssh HOST dnslbctl ...). You "
@@ -95,11 +95,11 @@ class Deadline:
 
     def renew(self, seconds: float) -> None:
         self.seconds = seconds
-        self._at = time.monotonic() + seconds
+        self._deadline_mono = time.monotonic() + seconds
 
     @property
     def left_s(self) -> float:
-        return self._at - time.monotonic()
+        return self._deadline_mono - time.monotonic()
 
 
 class _DeadlineReader(io.RawIOBase):
@@ -381,24 +381,26 @@ class RemoteClient(Client):
         if isinstance(error, OSError) and not isinstance(error, ConnectionRefusedError):
             why = self.credentials.explain_handshake_error(error) if self.credentials else ""
         if why:
-            return Unreached(f"{_NOT_REACHED} at {self.path}: {why}")
+            return Unreached(f"{_UNREACHABLE_MESSAGE} at {self.path}: {why}")
         return Unreached(self._why_unreached(error, timeout_s))
 
     def _why_unreached(self, error: Exception, timeout_s: float) -> str:
         if isinstance(error, ConnectionRefusedError):
-            return f"{_NOT_REACHED}: connection refused at {self.path}; {BY_OTHER_WAYS}"
+            return f"{_UNREACHABLE_MESSAGE}: connection refused at {self.path}; {BY_OTHER_WAYS}"
         if isinstance(error, (socket.gaierror, UnicodeError)):
-            return f"{_NOT_REACHED}: cannot resolve the host of {self.path}"
+            return f"{_UNREACHABLE_MESSAGE}: cannot resolve the host of {self.path}"
         if isinstance(error, TimeoutError):
-            return f"{_NOT_REACHED}: connecting to {self.path} timed out after {timeout_s:g} s"
-        return f"{_NOT_REACHED} at {self.path}: {getattr(error, 'strerror', '') or error}"
+            return (
+                f"{_UNREACHABLE_MESSAGE}: connecting to {self.path} timed out after {timeout_s:g} s"
+            )
+        return f"{_UNREACHABLE_MESSAGE} at {self.path}: {getattr(error, 'strerror', '') or error}"
 
     def broken(self, error: OSError, limit_s: float) -> Unreached:
         # In TLS 1.3 the server verifies the client certificate after the request was sent, so a
         # rejected certificate looks like a broken connection. The request was not executed.
         why = self.credentials.explain_peer_alert(error) if self.credentials else ""
         if why:
-            return Unreached(f"{_NOT_REACHED} at {self.path}: {why}")
+            return Unreached(f"{_UNREACHABLE_MESSAGE} at {self.path}: {why}")
         return super().broken(error, limit_s)
 
 
@@ -512,7 +514,7 @@ def _strip_common_text(why: str) -> str:
     """Strip the standard prefix and advice from one member's connection error, so that a message
     that combines several errors does not repeat them.
     """
-    return why.removeprefix(f"{_NOT_REACHED}: ").removesuffix(f"; {BY_OTHER_WAYS}")
+    return why.removeprefix(f"{_UNREACHABLE_MESSAGE}: ").removesuffix(f"; {BY_OTHER_WAYS}")
 
 
 def split_address(text: str) -> tuple[str, int]:
@@ -599,14 +601,14 @@ def refusal(path: str, status: int, body: bytes) -> Failed:
 def why_unreached(path: str, error: OSError) -> str:
     """Return the error message for a failed connection to the control socket at `path`."""
     if isinstance(error, FileNotFoundError):
-        return f"{_NOT_REACHED}: socket {path} does not exist; is dnslb running?"
+        return f"{_UNREACHABLE_MESSAGE}: socket {path} does not exist; is dnslb running?"
     if isinstance(error, ConnectionRefusedError):
-        return f"{_NOT_REACHED}: connection refused at {path}; is dnslb running?"
+        return f"{_UNREACHABLE_MESSAGE}: connection refused at {path}; is dnslb running?"
     if isinstance(error, PermissionError):
         return (
-            f"{_NOT_REACHED}: permission denied for {path}; use sudo, or join the "
+            f"{_UNREACHABLE_MESSAGE}: permission denied for {path}; use sudo, or join the "
             "group set by --control-group"
         )
     if isinstance(error, (TimeoutError, BlockingIOError)):
-        return f"{_NOT_REACHED}: {path} is not accepting connections; is dnslb hung?"
-    return f"{_NOT_REACHED} at {path}: {error.strerror or error}"
+        return f"{_UNREACHABLE_MESSAGE}: {path} is not accepting connections; is dnslb hung?"
+    return f"{_UNREACHABLE_MESSAGE} at {path}: {error.strerror or error}"

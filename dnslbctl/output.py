@@ -16,7 +16,7 @@ Span = tuple[str, str]
 Line = Sequence[Span]
 Cell = str | Span
 
-_CODES = {"ok": "32", "bad": "1;31", "warn": "33", "held": "33", "dim": "2", "bold": "1"}
+_ANSI_CODES = {"ok": "32", "bad": "1;31", "warn": "33", "held": "33", "dim": "2", "bold": "1"}
 """The ANSI code of each tone that commands use; the console has more (`console.styles`)."""
 _MARKS = {
     "good": ("✓", "+"),
@@ -65,7 +65,7 @@ class Terminal:
         )
 
     def paint(self, text: str, tone: str) -> str:
-        code = _CODES.get(tone) if self.colour and text else None
+        code = _ANSI_CODES.get(tone) if self.colour and text else None
         return f"\x1b[{code}m{text}\x1b[0m" if code else text
 
     def mark(self, name: str) -> str:

@@ -33,8 +33,8 @@ from dnslbctl.raft_usage import COMMANDS, MULTI, RAFTADMIN, RaftUsageError, pars
 from dnslbctl.session import COMMAND_TIMEOUT_S, CommandSession
 
 PAUSE_S = 0.5
-_VALUES = ("ca", "crt", "health_check_service", "key", "timeout")
-_SWITCHES = ("async", "json", "leader", "yes")
+_VALUE_FLAGS = ("ca", "crt", "health_check_service", "key", "timeout")
+_BOOLEAN_FLAGS = ("async", "json", "leader", "yes")
 # The boolean values that Go's flag package accepts.
 _TRUE = ("1", "t", "T", "true", "TRUE", "True")
 _FALSE = ("0", "f", "F", "false", "FALSE", "False")
@@ -91,14 +91,14 @@ def _read_options(words: list[str]) -> tuple[dict[str, str], list[str]]:
         if word == "--":
             break
         option, equals, value = word.removeprefix("-").removeprefix("-").partition("=")
-        if option in _SWITCHES:
+        if option in _BOOLEAN_FLAGS:
             if equals and value not in (*_TRUE, *_FALSE):
                 raise cli.UsageError(f"-{option}: expected true or false, not {value!r}")
             given.pop(option, None)
             if value not in _FALSE:
                 given[option] = ""
-        elif option not in _VALUES:
-            known = ", ".join(f"-{name}" for name in sorted((*_VALUES, *_SWITCHES)))
+        elif option not in _VALUE_FLAGS:
+            known = ", ".join(f"-{name}" for name in sorted((*_VALUE_FLAGS, *_BOOLEAN_FLAGS)))
             raise cli.UsageError(f"unknown option {word!r}; expected one of {known}")
         elif equals or words:
             given[option] = value if equals else words.pop(0)

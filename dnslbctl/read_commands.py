@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 ASIDE_S = 1.0
-_ASIDE = ("members", "changes")
+_OPTIONAL_RESOURCES = ("members", "changes")
 WIDE = 120
 """The terminal width from which the endpoint table has room for a NAME column."""
 
@@ -50,7 +50,11 @@ def status(session: CommandSession) -> CommandOutput:
     reply = session.get("/status")
     value: messages.Status = reply.value
     if not session.call.has("--check"):
-        known = [] if session.json else [_fetch_optional(session, f"/{what}") for what in _ASIDE]
+        known = (
+            []
+            if session.json
+            else [_fetch_optional(session, f"/{what}") for what in _OPTIONAL_RESOURCES]
+        )
         return CommandOutput(reply, lambda: status_page(value, session.terminal, *known))
     urgent = any(row["severity"] != "info" for row in value["attention"])
     code = 4 if value["leader"] is None else int(urgent)

@@ -16,7 +16,7 @@ from typing import Any
 from dnslbctl.client import Ambiguous, Broken, Client, Unreached
 
 PROBE_S = 2.0
-_SILENT = {"instance_id": "?", "election": "not responding", "role": ""}
+_NOT_RESPONDING_INFO = {"instance_id": "?", "election": "not responding", "role": ""}
 
 
 def find_instance(environ: Mapping[str, str], timeout_s: float) -> Client:
@@ -121,7 +121,7 @@ def choose_instance(paths: list[str], timeout_s: float) -> Client:
         except Unreached as error:
             failure = error
             if isinstance(error, Broken) or isinstance(error.__cause__, TimeoutError):
-                found.append((path, _SILENT))
+                found.append((path, _NOT_RESPONDING_INFO))
     serving = [one for one in found if one[1].get("role") != "waiting"] or found
     if not serving:
         raise failure or Unreached("cannot reach the daemon")

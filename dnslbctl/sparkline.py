@@ -10,7 +10,7 @@ _SHARES = {
     **{str(level): (level - 0.5) / 8 for level in range(1, 9)},
     "9": 1.0,
 }
-_SLOW_S = (0.5, 1.0, 2.0, 5.0, 10.0, 30.0, 60.0)
+_BAR_THRESHOLDS_S = (0.5, 1.0, 2.0, 5.0, 10.0, 30.0, 60.0)
 """The durations at which each higher bar starts; a fixed scale keeps sparklines comparable."""
 
 
@@ -52,4 +52,6 @@ def duration_sparkline(seconds: Iterable[float], unicode: bool) -> str:
     In ASCII the bars are the digits 1 to 8.
     """
     bars = _BARS if unicode else "12345678"
-    return "".join([bars[sum([value >= limit for limit in _SLOW_S])] for value in seconds])
+    return "".join(
+        [bars[sum([value >= limit for limit in _BAR_THRESHOLDS_S])] for value in seconds]
+    )

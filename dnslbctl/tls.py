@@ -12,7 +12,7 @@ import ssl
 from dnslbctl.errors import Failed
 
 # Why we reject the member's certificate, by X509_V_ERR_* code (x509_vfy.h).
-_OUR_REASONS = {
+_VERIFY_MESSAGES = {
     9: "is not valid yet (check the clocks)",
     10: "has expired",
     18: "is self-signed, not issued by the CA in --ca",
@@ -24,7 +24,7 @@ _OUR_REASONS = {
     64: "does not match this IP address",
 }
 # Why the member rejects us, by OpenSSL's reason code for its TLS alert (sslerr.h).
-_THEIR_REASONS = {
+_PEER_ALERT_MESSAGES = {
     "TLSV1_ALERT_UNKNOWN_CA": "it rejected the client certificate: unknown CA",
     "SSLV3_ALERT_CERTIFICATE_EXPIRED": "it rejected the client certificate: expired",
     "SSLV3_ALERT_CERTIFICATE_REVOKED": "it rejected the client certificate: revoked",
@@ -87,7 +87,9 @@ class Credentials:
     def explain_handshake_error(self, error: OSError) -> str:
         """Explain a failed handshake, or return "" if TLS was not the cause."""
         if isinstance(error, ssl.SSLCertVerificationError):
-            return f"its certificate {_OUR_REASONS.get(error.verify_code, error.verify_message)}"
+            return (
+                f"its certificate {_VERIFY_MESSAGES.get(error.verify_code, error.verify_message)}"
+            )
         if isinstance(error, ConnectionError):
             return _HUNG_UP
         reason = error.reason if isinstance(error, ssl.SSLError) else None
@@ -96,11 +98,11 @@ class Credentials:
     def explain_peer_alert(self, error: OSError) -> str:
         """Explain the TLS alert with which the member rejected us; "" if there is none."""
         reason = error.reason if isinstance(error, ssl.SSLError) else None
-        return _THEIR_REASONS.get(reason or "", "")
+        return _PEER_ALERT_MESSAGES.get(reason or "", "")
 
 
 # Byte-order marks in UTF-8 and UTF-16. OpenSSL skips a PEM block that has one.
-_MARKED = (b"\xef\xbb\xbf-----BEGIN ", b"\xff\xfe", b"\xfe\xff")
+_BOM_PREFIXES = (b"\xef\xbb\xbf-----BEGIN ", b"\xff\xfe", b"\xfe\xff")
 
 
 def _check_pem_file(path: str, option: str, what: str) -> None:
@@ -114,7 +116,7 @@ def _check_pem_file(path: str, option: str, what: str) -> None:
     except (OSError, ValueError) as error:
         why = getattr(error, "strerror", None) or "invalid file name"
         raise Failed(f"{option} {path} cannot be read: {why}") from error
-    if content.startswith(_MARKED):
+    if content.startswith(_BOM_PREFIXES):
         raise Failed(
             f"{option} {path}: the file starts with a byte-order mark; save it as UTF-8 without one"
         )

@@ -214,7 +214,7 @@ class ViewModel:
         self._sorted: list[BalancerModel] = []
         self._counts: Counter[str] | None = None
         self._to_row: Callable[[list[Any]], EndpointRow] = EndpointRow._make
-        self._words: dict[str, str] = {}
+        self._interned_strings: dict[str, str] = {}
 
     # ------------------------------------------------------------------------------------ events
 
@@ -317,9 +317,9 @@ class ViewModel:
 
     def _intern_strings(self, row: EndpointRow) -> EndpointRow:
         """Return the row with its strings interned, since thousands of rows share a few values."""
-        word = self._words.setdefault
-        if len(self._words) > 50_000:
-            self._words.clear()
+        word = self._interned_strings.setdefault
+        if len(self._interned_strings) > 50_000:
+            self._interned_strings.clear()
         return row._replace(
             state=word(row.state, row.state),  # type: ignore[arg-type]
             counts_as=word(row.counts_as, row.counts_as),

@@ -31,7 +31,7 @@ PAUSE_RATIO = 10
 
 This limits the load on a daemon with thousands of endpoints, which has more urgent work.
 """
-_RUNNING = frozenset(
+_VOLATILE_FIELDS = frozenset(
     {"at", "revision", "seen_at", "last_read_at", "available", "match_index", "lag"}
 )
 """JSON keys whose values change continuously and, like durations, do not count as changes."""
@@ -127,7 +127,7 @@ def without_ages(value: Any) -> Any:
         return {
             key: without_ages(one)
             for key, one in value.items()
-            if key not in _RUNNING
+            if key not in _VOLATILE_FIELDS
             and not key.endswith("_seconds")
             # Ignore an endpoint's `history` (a string), which shifts every minute. Keep a load
             # balancer's `history`, which is a list of decisions.

@@ -69,7 +69,7 @@ class UpstreamSession:
         self.shares_doubts = trio.Event()
         """Set once the upstream is known to support long polls for recheck requests."""
         self._interval_s = interval_s
-        self._answer: MonitorListResponse | None = None
+        self._list_response: MonitorListResponse | None = None
         self._posted: _UpstreamVotes | None = None
         self._translation: tuple[MonitorList, MonitorList, list[int | None]] | None = None
         self._failures: dict[str, str] = {}
@@ -100,7 +100,7 @@ class UpstreamSession:
         answer = await self.upstream.fetch()
         if answer.shares_doubts:
             self.shares_doubts.set()
-        if answer == self._answer:
+        if answer == self._list_response:
             return False
         read = partial(read_monitors, answer.body, rich=answer.rich, interval_s=self._interval_s)
         try:
@@ -111,7 +111,7 @@ class UpstreamSession:
         except SourceError as error:
             sentence = f"{self.name}: the monitor list cannot be read: {error}"
             raise UpstreamError(sentence, reached=True) from error
-        self._answer = answer
+        self._list_response = answer
         self._posted = None
         if self.announced is not None and announced.monitors == self.announced.monitors:
             # Keep the existing monitor list object, because the prober treats a new object as a
@@ -178,7 +178,7 @@ class UpstreamSession:
             complete=view.complete,
             expiring=expiring,
             origins=origins,
-            has_reasons=self._answer is not None and self._answer.takes_reasons,
+            has_reasons=self._list_response is not None and self._list_response.takes_reasons,
         )
         with self._logging_failures("posting"):
             await self.upstream.post(body, rich=announced.rich)
@@ -276,25 +276,25 @@ class ResolvedUpstream:
         self._open_link = open_link
         self._resolve = resolve
         self._jitter = jitter
-        self._links: dict[str, UpstreamSession] = {}
+        self._sessions: dict[str, UpstreamSession] = {}
         self._scopes: dict[str, trio.CancelScope] = {}
         self._absences: dict[str, int] = {}
-        self._left_out = 0
+        self._skipped_count = 0
         self._failure: str | None = None
         self._asked = trio.Event()
 
     @property
     def links(self) -> Sequence[UpstreamSession]:
-        return tuple(self._links.values())
+        return tuple(self._sessions.values())
 
     def status_lines(self) -> Iterator[str]:
         """Yield a status line for each lookup problem and each address that has been contacted."""
         if self._failure is not None:
             yield self._failure
-        for link in self._links.values():
+        for link in self._sessions.values():
             if line := link.status_line():
                 yield line
-        if self._left_out:
+        if self._skipped_count:
             yield self._left_out_sentence()
 
     def request_lookup(self) -> None:
@@ -322,7 +322,7 @@ class ResolvedUpstream:
                     self._note_answer()
                     for address in self._update_sessions(found):
                         nursery.start_soon(self._run_link, address, keep)
-                if failures and not self._links:
+                if failures and not self._sessions:
                     await trio.sleep(BACKOFF.delay_s(failures, self._jitter()))
                     continue
                 await trio.sleep(RESOLVE_GAP_S)
@@ -332,7 +332,7 @@ class ResolvedUpstream:
     async def _run_link(
         self, address: str, keep: Callable[[UpstreamSession], Awaitable[None]]
     ) -> None:
-        link = self._links[address]
+        link = self._sessions[address]
         try:
             with self._scopes[address]:
                 await keep(link)
@@ -345,32 +345,32 @@ class ResolvedUpstream:
         """
         self._absences = {
             address: 0 if address in found else self._absences.get(address, 0) + 1
-            for address in self._links
+            for address in self._sessions
         }
         for address, absences in self._absences.items():
-            if absences >= (ABSENCES_MAX if self._links[address].is_working else 2):
+            if absences >= (ABSENCES_MAX if self._sessions[address].is_working else 2):
                 log.info("%s: %s is no longer in DNS; stopped reporting to it", self.url, address)
-                del self._links[address]
+                del self._sessions[address]
                 self._scopes.pop(address).cancel()
-        new = [address for address in dict.fromkeys(found) if address not in self._links]
-        taken = new[: max(0, ADDRESSES_MAX - len(self._links))]
+        new = [address for address in dict.fromkeys(found) if address not in self._sessions]
+        taken = new[: max(0, ADDRESSES_MAX - len(self._sessions))]
         for address in taken:
             log.info("%s: reporting to %s", self.url, address)
-            self._links[address] = self._open_link(address)
+            self._sessions[address] = self._open_link(address)
             self._scopes[address] = trio.CancelScope()
-        before, self._left_out = self._left_out, len(new) - len(taken)
-        if self._left_out and self._left_out != before:
+        before, self._skipped_count = self._skipped_count, len(new) - len(taken)
+        if self._skipped_count and self._skipped_count != before:
             log.warning("%s", self._left_out_sentence())
         return taken
 
     def _left_out_sentence(self) -> str:
         return (
             f"{self.url}: this agent reports to at most {ADDRESSES_MAX} addresses per host "
-            f"name, so {self._left_out} more addresses get no reports"
+            f"name, so {self._skipped_count} more addresses get no reports"
         )
 
     def _note_failure(self, error: NotResolved) -> None:
-        known = len(self._links)
+        known = len(self._sessions)
         stays = (
             f"reporting to the {known} previously resolved addresses"
             if known
@@ -419,35 +419,35 @@ class HealthAgent:
         doubt: Callable[[Sequence[Monitor]], None] = lambda _: None,
         recheck: Callable[[Sequence[Monitor]], None] = lambda _: None,
     ) -> None:
-        self._links = tuple(links)
+        self._sessions = tuple(links)
         self._doubt = doubt
         self._recheck = recheck
         self._source = source
         self._clock = clock
-        self._fans = tuple(fans)
+        self._resolved_upstreams = tuple(fans)
         self._sync_interval_s = sync_interval_s
         self._keep_alive_s = keep_alive_s
         self._jitter = jitter
         self._monitors: Watchable[MonitorList] = Watchable(MonitorList())
-        self._engaged: list[MonitorList] = []
+        self._active_monitor_lists: list[MonitorList] = []
         self._newest: Watchable[Report | None] = Watchable(None)
 
     async def run(self) -> None:
         try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._source.run, self._deliver, self._monitors)
-                for fan in self._fans:
+                for fan in self._resolved_upstreams:
                     nursery.start_soon(fan.run, partial(self._serve_with_retries, fan))
-                if self._links:
+                if self._sessions:
                     nursery.start_soon(self._serve_with_failover)
         finally:
-            for link in self._links:
+            for link in self._sessions:
                 await link.upstream.aclose()
 
     def status_line(self) -> str:
         """Return the status of all upstreams in one line."""
-        stand = [link.status_line() for link in self._links]
-        stand += [line for fan in self._fans for line in fan.status_lines()]
+        stand = [link.status_line() for link in self._sessions]
+        stand += [line for fan in self._resolved_upstreams for line in fan.status_lines()]
         return (
             "; ".join(line for line in stand if line)
             or "no dnslb instance has responded to this agent yet"
@@ -475,7 +475,7 @@ class HealthAgent:
 
     async def _serve_with_failover(self) -> None:
         """Report to the first working upstream, and fail over to the next (mode "first")."""
-        links, at, failures = self._links, 0, 0
+        links, at, failures = self._sessions, 0, 0
         while True:
             link = links[at]
             posts = link.posts
@@ -585,11 +585,11 @@ class HealthAgent:
         """Set the monitors to check: this upstream's list or, in mode "all", the union of all
         lists.
         """
-        engaged = [one for fan in self._fans for one in fan.links] or [link]
+        engaged = [one for fan in self._resolved_upstreams for one in fan.links] or [link]
         lists = [one.announced.monitors for one in engaged if one.announced is not None]
-        if [id(one) for one in lists] == [id(one) for one in self._engaged]:
+        if [id(one) for one in lists] == [id(one) for one in self._active_monitor_lists]:
             return
-        self._engaged = lists
+        self._active_monitor_lists = lists
         wanted = lists[0] if len(lists) == 1 else MonitorList.union(lists)
         if wanted is not self._monitors.value and wanted != self._monitors.value:
             self._monitors.set(wanted)

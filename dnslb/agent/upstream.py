@@ -86,7 +86,7 @@ class Upstream:
         place = httpx.URL(url)
         self.name = url if address in (None, place.host) else f"{url} at {address}"
         """The upstream's name in log messages."""
-        self._place = place if address is None else place.copy_with(host=address)
+        self._url = place if address is None else place.copy_with(host=address)
         self._host = {"Host": place.netloc.decode("ascii")}
         self._server_name = place.raw_host.decode("ascii")
         self._address = address
@@ -147,7 +147,7 @@ class Upstream:
         try:
             request = self._http.build_request(
                 method,
-                self._place,
+                self._url,
                 headers={**self._host, "X-Agent-Name": self._agent, **headers},
                 content=body,
                 server_name=self._server_name,

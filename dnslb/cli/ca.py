@@ -108,11 +108,11 @@ class CertificateAuthority:
             raise DnslbError(f"the private key {key} does not match the CA certificate {cert}")
         if not _is_ca(self._certificate):
             raise DnslbError(f"{cert} is not a CA certificate")
-        self._ends = self._certificate.not_valid_after_utc
-        if self._ends.timestamp() <= wall_s:
+        self._expires = self._certificate.not_valid_after_utc
+        if self._expires.timestamp() <= wall_s:
             raise DnslbError(
-                f"the CA certificate {cert} expired on {self._ends:%Y-%m-%d}, so it cannot issue "
-                "certificates: create a new CA"
+                f"the CA certificate {cert} expired on {self._expires:%Y-%m-%d}, so it cannot "
+                "issue certificates: create a new CA"
             )
 
     @property
@@ -136,13 +136,13 @@ class CertificateAuthority:
 
     def _expiry_for(self, request: CertificateRequest) -> datetime:
         ends = _expiry(self._wall_s, request.days or DAYS)
-        if ends > self._ends:
+        if ends > self._expires:
             if request.days is not None:
                 raise DnslbError(
                     f"--days {request.days} exceeds the lifetime of the CA, which expires on "
-                    f"{self._ends:%Y-%m-%d}"
+                    f"{self._expires:%Y-%m-%d}"
                 )
-            ends = self._ends
+            ends = self._expires
         return ends
 
     def issue_in_memory(self, request: CertificateRequest) -> PemKeyPair:

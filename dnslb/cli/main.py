@@ -44,7 +44,7 @@ def cli() -> None:
 
 _HELP = frozenset(("-h", "-help", "--help", "help"))
 _VERSION = ("-version", "--version", "version")
-_OUTPUT_LOST = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO)
+_OUTPUT_ERRNOS = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO)
 
 
 COMMAND_MODULES = {
@@ -92,7 +92,7 @@ def run(argv: Sequence[str]) -> int:
         print("dnslb: interrupted", file=sys.stderr)
     except OSError as error:
         if not isinstance(error, BrokenPipeError):
-            if error.filename is not None or error.errno not in _OUTPUT_LOST:
+            if error.filename is not None or error.errno not in _OUTPUT_ERRNOS:
                 raise
             print(f"dnslb: standard output: {error.strerror}", file=sys.stderr)
         # Standard output is a closed pipe or a full disk. Redirect it, or Python's flush at exit

@@ -34,10 +34,10 @@ ADVICE_S_MAX = 5.0
 EFFECT_S_MAX = 30.0
 LOOK_AGAIN_S = 0.2
 SHOWN_MAX = 20
-_ITSELF = "it applies these changes automatically, except those that it holds for approval"
-_OPEN = ("applying", "pending", "held")
+_AUTO_APPLY_NOTE = "it applies these changes automatically, except those that it holds for approval"
+_OPEN_STATES = ("applying", "pending", "held")
 _ID = re.compile(r"[0-9a-f]{12}")
-_CHANGE = re.compile(r"[0-9a-f]{8}")
+_CHANGE_ID = re.compile(r"[0-9a-f]{8}")
 
 
 class NetChange(NamedTuple):
@@ -62,7 +62,7 @@ def net_changes(changes: Iterable[Change]) -> tuple[NetChange, ...]:
     others are held for approval.
     """
     found: dict[tuple[str, str, str], NetChange] = {}
-    for change in sorted((c for c in changes if c["state"] in _OPEN), key=_effect_order):
+    for change in sorted((c for c in changes if c["state"] in _OPEN_STATES), key=_effect_order):
         for rtype, before, after in _split_by_record_type(change):
             key = (change["zone"], change["name"], rtype)
             first = found[key].before if key in found else before
@@ -148,14 +148,16 @@ async def fetch_leader_changes(
     try:
         status: Status = (await call_control_api(socket, "/status")).value
     except DaemonNotRunning as error:
-        advice = f"and {_ITSELF}" if to_write else "with --dry-run if it must not write to DNS"
+        advice = (
+            f"and {_AUTO_APPLY_NOTE}" if to_write else "with --dry-run if it must not write to DNS"
+        )
         raise LocalError(f"{error}; start it, {advice}") from error
     if to_write or not status["dry_run"]:
         _check_leader(status)
     answer = await call_control_api(socket, "/changes")
     if why := answer.headers.get(STALE_HEADER.lower()):
         raise CommandRefused(f"cannot reach the leader, so nothing was changed: {why}")
-    return status, [change for change in answer.value if change["state"] in _OPEN]
+    return status, [change for change in answer.value if change["state"] in _OPEN_STATES]
 
 
 async def apply_plan(config: Config, wanted: str) -> tuple[NetChange, ...] | None:
@@ -189,7 +191,9 @@ def validate_plan_id(text: str) -> None:
     """Raise `CommandRefused` unless ``text`` has the format of a plan ID."""
     if _ID.fullmatch(text):
         return
-    hint = f"; to approve a single change: dnslbctl approve {text}" * bool(_CHANGE.fullmatch(text))
+    hint = f"; to approve a single change: dnslbctl approve {text}" * bool(
+        _CHANGE_ID.fullmatch(text)
+    )
     raise CommandRefused(
         f"--apply takes the ID that dnslb plan prints (12 hex digits), not {text[:40]!r}{hint}"
     )
@@ -200,7 +204,7 @@ def _check_leader(status: Status) -> None:
     if status["dry_run"]:
         raise CommandRefused(
             "the running dnslb is in dry-run mode and writes nothing. If you restart it "
-            f"without --dry-run, {_ITSELF}"
+            f"without --dry-run, {_AUTO_APPLY_NOTE}"
         )
     if leader is None:
         raise CommandRefused(
@@ -251,7 +255,7 @@ async def _wait_until_applied(socket: Path, changes: Sequence[NetChange]) -> lis
             rows = (await call_control_api(socket, "/changes")).value
             still = {change.key for change in net_changes(rows)} & {c.key for c in changes}
             names = {name for _, name, _ in still}
-            left = [row for row in rows if row["state"] in _OPEN and row["name"] in names]
+            left = [row for row in rows if row["state"] in _OPEN_STATES and row["name"] in names]
             if all(row["error"] for row in left):
                 break
             await trio.sleep(LOOK_AGAIN_S)

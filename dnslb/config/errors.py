@@ -18,7 +18,7 @@ from dnslb.config.opposites import are_opposites
 from dnslb.errors import ConfigError
 
 PROBLEMS_MAX = 1000
-_FOUND_LENGTH_MAX = 80
+_VALUE_SHOWN_LENGTH_MAX = 80
 _LINE = re.compile(r":([0-9]+)(?:: |\Z)")
 _BARE_KEY = re.compile(r"[A-Za-z0-9_-]+")
 
@@ -72,7 +72,7 @@ class ProblemCollector:
         self._problems: dict[Problem, None] = {}
         self._warnings: dict[Problem, None] = {}
         self._relative: dict[str, Path] = {}
-        self._surplus = 0
+        self._omitted_count = 0
         self.source: Path | None = None
         """The path of the configuration file, if there is one."""
 
@@ -80,7 +80,7 @@ class ProblemCollector:
         if len(self._problems) < PROBLEMS_MAX:
             self._problems[Problem(place, sentence)] = None
         else:
-            self._surplus += 1
+            self._omitted_count += 1
 
     def warn(self, place: str, sentence: str) -> None:
         if len(self._warnings) < PROBLEMS_MAX:
@@ -100,9 +100,9 @@ class ProblemCollector:
     @property
     def problems(self) -> tuple[Problem, ...]:
         """All errors: first those of flags and variables, then those of the file by line."""
-        more = Problem("", f"{self._surplus} more errors are not shown")
+        more = Problem("", f"{self._omitted_count} more errors are not shown")
         found = sorted(self._problems, key=_line_number)
-        return (*found, more) if self._surplus else tuple(found)
+        return (*found, more) if self._omitted_count else tuple(found)
 
     @property
     def warnings(self) -> tuple[str, ...]:
@@ -117,7 +117,7 @@ class ProblemCollector:
         if some errors were dropped at the limit.
         """
         later = tuple(self._problems)[count:]
-        if self._surplus or not all(problem.place for problem in later):
+        if self._omitted_count or not all(problem.place for problem in later):
             return ()
         for problem in later:
             del self._problems[problem]
@@ -126,7 +126,7 @@ class ProblemCollector:
     @property
     def count(self) -> int:
         """The number of errors recorded so far."""
-        return len(self._problems) + self._surplus
+        return len(self._problems) + self._omitted_count
 
     @property
     def has_errors(self) -> bool:
@@ -161,7 +161,7 @@ def describe_found(value: object) -> str:
         case str() if "://" in value and "@" in value:
             return "found a URL with an @ (not shown, because it may contain a password)"
         case str():
-            cut = value[:_FOUND_LENGTH_MAX]
+            cut = value[:_VALUE_SHOWN_LENGTH_MAX]
             return f"found {cut!r}" + ("..." if cut != value else "") if value else "found nothing"
         case int() | float():
             return f"found {value!r}"
@@ -185,7 +185,9 @@ def format_key_path(path: Iterable[str | int]) -> str:
         if isinstance(part, int):
             text += f"[{part}]"
         else:
-            shown = part if _BARE_KEY.fullmatch(part) else json.dumps(part[:_FOUND_LENGTH_MAX])
+            shown = (
+                part if _BARE_KEY.fullmatch(part) else json.dumps(part[:_VALUE_SHOWN_LENGTH_MAX])
+            )
             text += f".{shown}" if text else shown
     return text
 
@@ -194,7 +196,7 @@ def closest_match(word: str, words: Iterable[str]) -> str | None:
     """Return the known word that ``word`` is probably a typo of, but never its opposite."""
     import difflib  # noqa: PLC0415 - lazy: only errors need it
 
-    word = word[:_FOUND_LENGTH_MAX]
+    word = word[:_VALUE_SHOWN_LENGTH_MAX]
     close = difflib.get_close_matches(word, list(words), n=1, cutoff=0.6)
     return close[0] if close and not are_opposites(word, close[0]) else None
 

@@ -12,10 +12,10 @@ from dnslb.config.errors import KeyPath, Problem, format_key_path, lookalike_hin
 from dnslb.net.file_access import decode_text, read_file
 
 FILE_BYTES_MAX = 4 * 1024 * 1024
-_AT = re.compile(r" \(at (?:line (\d+), column (\d+)|end of document)\)")
+_ERROR_POSITION = re.compile(r" \(at (?:line (\d+), column (\d+)|end of document)\)")
 _WORD_START = re.compile(r"[^\s=,\[{]*+\Z")
 _WORD = re.compile(r"[^\s,\]}]*+")
-_SWITCHES = ("true", "false", "yes", "no", "on", "off")
+_BOOLEAN_WORDS = ("true", "false", "yes", "no", "on", "off")
 
 
 def read_document(path: str) -> Document | Problem:
@@ -48,8 +48,8 @@ def parse_document(name: str, text: str) -> Document | Problem:
     except ValueError as error:
         # Besides TOMLDecodeError, tomllib raises plain ValueError from int() and for surrogates.
         message = str(error) if isinstance(error, tomllib.TOMLDecodeError) else "Invalid value"
-        at = _AT.search(message)
-        sentence = _AT.sub("", message)
+        at = _ERROR_POSITION.search(message)
+        sentence = _ERROR_POSITION.sub("", message)
         sentence = sentence[:1].lower() + sentence[1:]
         if at is None:
             return Problem(name, f"invalid TOML: {sentence}")
@@ -83,7 +83,7 @@ def _syntax_hint(line: str, at: int, sentence: str) -> str:
         return "; remove the semicolon"
     if sentence.startswith("unclosed array") and written.startswith(('"', "'")):
         return "; is a comma or a ] missing before it?"
-    if written.lower() in _SWITCHES:
+    if written.lower() in _BOOLEAN_WORDS:
         return "; write true or false, in lower case"
     if not written or written[0] in "\"'#" or written.isdigit():
         return ""

@@ -20,7 +20,7 @@ _NUMBER = r"[0-9]{1,12}(?:\.[0-9]{1,9})?"
 _PLAIN = re.compile(_NUMBER)
 _PART = re.compile(rf"({_NUMBER})(ms|h|m|s)")
 _DURATION = re.compile(rf"(?:{_NUMBER}(?:ms|h|m|s)){{1,8}}")
-_SHARE = re.compile(rf"({_NUMBER})%")
+_PERCENTAGE = re.compile(rf"({_NUMBER})%")
 
 
 def parse_duration(text: str) -> float:
@@ -49,7 +49,7 @@ def parse_percentage(text: str) -> float:
 
     A bare number is rejected, because 1 could mean 1% or 100%.
     """
-    found = _SHARE.fullmatch(text)
+    found = _PERCENTAGE.fullmatch(text)
     share = float(found[1]) / 100 if found else -1.0
     if not 0 <= share <= 1:
         raise InvalidValue(f"expected {EXPECTED_SHARE}")

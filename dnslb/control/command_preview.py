@@ -26,7 +26,7 @@ from dnslb.model.status import EndpointView, LoadBalancerView, Status
 SHOWN_MAX = 5
 _ADDRESSES_MAX = 6
 _HELD_ID = re.compile("[0-9a-f]{8}")
-_ON_ENDPOINTS = ("drain", "force-up", "force-down", "clear")
+_ENDPOINT_COMMANDS = ("drain", "force-up", "force-down", "clear")
 
 
 class TargetedEndpoints(NamedTuple):
@@ -65,7 +65,7 @@ def find_targets(orders: Sequence[Command], status: Status) -> Iterator[Targeted
     Yields None for a load balancer without a match, so that the caller can let other tasks run
     after each one. Raises `InvalidValue` for a malformed name or endpoint.
     """
-    if orders[0].kind not in _ON_ENDPOINTS:
+    if orders[0].kind not in _ENDPOINT_COMMANDS:
         return
     wanted = [
         (place, order.lb and to_qualified_name(order.lb), normalize_selector(order.subjects[0]))
@@ -114,11 +114,11 @@ class PreviewBuilder:
         now: Now,
     ) -> None:
         self._orders = orders
-        self._found = sorted(found, key=lambda one: one.orders)
+        self._matches = sorted(found, key=lambda one: one.orders)
         self._status = status
         self._changes = {change["id"]: change for change in changes if change["state"] == "held"}
         self._now = now
-        self._told: messages.Preview = {
+        self._preview: messages.Preview = {
             "effects": [],
             "forbids": None,
             "confirm": False,
@@ -137,11 +137,11 @@ class PreviewBuilder:
             self._drain_site()
         elif order.kind == "clear" and (site := site_in(order.subjects[0])):
             self._clear_site(site)
-        elif len(self._orders) == 1 and len(self._found) <= 1:
+        elif len(self._orders) == 1 and len(self._matches) <= 1:
             self._preview_single(order)
         else:
             self._preview_batch(order.kind)
-        return self._told
+        return self._preview
 
     def _add_effect(self, text: str, name: str = "", *, warns: bool = False) -> None:
         effect: messages.Effect = {"text": text}
@@ -149,7 +149,7 @@ class PreviewBuilder:
             effect["name"] = name
         if warns:
             effect["warns"] = True
-        self._told["effects"].append(effect)
+        self._preview["effects"].append(effect)
 
     def _warn(self, text: str, name: str = "") -> None:
         self._add_effect(text, name, warns=True)
@@ -157,16 +157,16 @@ class PreviewBuilder:
     # ------------------------------------------------------------------------------ one endpoint
 
     def _preview_single(self, order: Command) -> None:
-        if not self._found:
+        if not self._matches:
             if order.kind == "clear" and self._is_overridden(order):
                 self._add_effect("health checks apply again")
             elif order.kind == "clear":
-                self._told["forbids"] = "it no longer has an override"
+                self._preview["forbids"] = "it no longer has an override"
             else:
                 where = f" of {order.lb}" if order.lb else ""
-                self._told["forbids"] = f"{order.subjects[0]} is not an endpoint{where}"
+                self._preview["forbids"] = f"{order.subjects[0]} is not an endpoint{where}"
             return
-        one = self._found[0]
+        one = self._matches[0]
         match order.kind:
             case "drain":
                 self._drain_one(one)
@@ -182,16 +182,16 @@ class PreviewBuilder:
             self._add_effect("it is already down or unknown; healthy endpoints are not affected")
             if one.remainder == "nothing":
                 forbids = "the drain would leave no address in DNS; --yes cannot override this"
-                self._told["forbids"] = forbids
+                self._preview["forbids"] = forbids
         else:
             self._add_effect(
                 f"{_format_healthy_change(one)}, min-published {one.view.min_published}"
             )
             if one.remainder == "nothing":
                 forbids = "it is the last healthy endpoint; --yes cannot override this"
-                self._told["forbids"] = forbids
+                self._preview["forbids"] = forbids
             self._warn_below_minimum(one)
-        if self._told["forbids"] is None and any(row.published for row in one.endpoints):
+        if self._preview["forbids"] is None and any(row.published for row in one.endpoints):
             zone = self._status.zones.get(one.view.zone or "")
             follow = f"clients follow within the TTL ({one.view.ttl} s)"
             if zone is not None and one.view.name in zone.proxied:
@@ -202,8 +202,8 @@ class PreviewBuilder:
     def _warn_below_minimum(self, one: TargetedEndpoints) -> None:
         if one.remainder == "few":
             self._warn("fewer than min-published endpoints remain to take all the load")
-            self._told["confirm"] = True
-            self._told["insist"] += one.orders
+            self._preview["confirm"] = True
+            self._preview["insist"] += one.orders
 
     def _warn_priority_failover(self, one: TargetedEndpoints) -> None:
         """Warn if the drain would cause a failover to standby endpoints.
@@ -230,14 +230,14 @@ class PreviewBuilder:
                 f"{votes.count('d')} of {len(votes)} agents report it down; clients will be "
                 "sent to it anyway"
             )
-            self._told["confirm"] = True
+            self._preview["confirm"] = True
 
     def _force_down(self, one: TargetedEndpoints) -> None:
         if not one.remain and one.living & one.targeted_addresses:
             self._warn(
                 "it is the last healthy endpoint; when-all-down will decide what is published"
             )
-            self._told["confirm"] = True
+            self._preview["confirm"] = True
             return
         self._add_effect(f"{_format_healthy_change(one)}; it is treated as down")
         if len(one.remain) < (least := one.view.min_published):
@@ -246,10 +246,10 @@ class PreviewBuilder:
     def _clear_one(self, one: TargetedEndpoints, order: Command) -> None:
         row = one.endpoints[0]
         if isinstance(row.override, Cordon):
-            self._told["forbids"] = row.override.advice
+            self._preview["forbids"] = row.override.advice
             return
         if row.override is None and not self._is_overridden(order):
-            self._told["forbids"] = "it no longer has an override"
+            self._preview["forbids"] = "it no longer has an override"
             return
         self._add_effect("health checks apply again")
         votes, state = self._votes(row), row.verdict.state
@@ -286,7 +286,7 @@ class PreviewBuilder:
 
         Those that would be refused are listed as skipped.
         """
-        for one in self._found:
+        for one in self._matches:
             match kind:
                 case "drain":
                     self._drain_several(one)
@@ -294,15 +294,15 @@ class PreviewBuilder:
                     self._clear_several(one)
                 case _:
                     self._force_several(one, kind)
-        known = {place for one in self._found for place in one.orders}
+        known = {place for one in self._matches for place in one.orders}
         gone = [place for place in range(len(self._orders)) if place not in known]
         if gone:
             self._warn(
                 f"skipping {_pluralize(len(gone), 'endpoint')} no longer in the configuration"
             )
-        self._told["left_out"] = sorted({*self._told["left_out"], *gone})
-        if len(self._told["left_out"]) == len(self._orders):
-            self._told["forbids"] = (
+        self._preview["left_out"] = sorted({*self._preview["left_out"], *gone})
+        if len(self._preview["left_out"]) == len(self._orders):
+            self._preview["forbids"] = (
                 "none of them has an override that can be cleared individually"
                 if kind == "clear"
                 else "none of them can be drained"
@@ -311,7 +311,7 @@ class PreviewBuilder:
     def _drain_several(self, one: TargetedEndpoints) -> None:
         if one.remainder == "nothing":
             self._warn("skipped: this name has no other healthy endpoint", one.name)
-            self._told["left_out"] += one.orders
+            self._preview["left_out"] += one.orders
         else:
             least = one.view.min_published
             self._add_effect(f"{_format_healthy_change(one)}, min-published {least}", one.name)
@@ -327,14 +327,14 @@ class PreviewBuilder:
             )
             if dead:
                 self._warn(f"{dead} of them not healthy; clients will be sent there anyway")
-            self._told["confirm"] |= dead > 0
+            self._preview["confirm"] |= dead > 0
         else:
             self._add_effect(_format_healthy_change(one), one.name)
             if one.living and not one.remain:
                 self._warn(
                     "no healthy endpoint remains; when-all-down will decide what is published"
                 )
-                self._told["confirm"] = True
+                self._preview["confirm"] = True
         self._list_subjects(one.orders)
 
     def _clear_several(self, one: TargetedEndpoints) -> None:
@@ -363,31 +363,31 @@ class PreviewBuilder:
             said = f"health checks apply again: {back} of {len(mine)} endpoints return to DNS"
             self._add_effect(said, one.name)
             self._list_subjects(cleared)
-        self._told["left_out"] += [i for i in one.orders if i not in cleared]
+        self._preview["left_out"] += [i for i in one.orders if i not in cleared]
 
     def _list_subjects(self, places: Collection[int]) -> None:
         """List the subjects of these commands, so the operator sees every affected endpoint."""
         subjects = [self._orders[place].subjects[0] for place in places]
-        self._told["effects"].append({"text": ", ".join(subjects), "lists": True})
+        self._preview["effects"].append({"text": ", ".join(subjects), "lists": True})
 
     # ------------------------------------------------------------------------------- whole sites
 
     def _drain_site(self) -> None:
-        endpoints = _pluralize(sum(len(one.endpoints) for one in self._found), "endpoint")
-        names = _pluralize(len(self._found), "name")
+        endpoints = _pluralize(sum(len(one.endpoints) for one in self._matches), "endpoint")
+        names = _pluralize(len(self._matches), "name")
         self._add_effect(f"withdraws {endpoints} from {names}, and any added to the site later")
-        if alone := [one.name for one in self._found if one.living and not one.remain]:
+        if alone := [one.name for one in self._matches if one.living and not one.remain]:
             self._warn(
                 f"the site stays in DNS for {_abbreviate_list(alone)}: no healthy endpoint "
                 "elsewhere"
             )
-        few = [one.name for one in self._found if 0 < len(one.remain) < one.view.min_published]
+        few = [one.name for one in self._matches if 0 < len(one.remain) < one.view.min_published]
         if few:
             self._warn(
                 f"{_abbreviate_list(few)} would have fewer healthy addresses than min-published"
             )
-            self._told["insist"] = [0]
-        self._told["confirm"] = True
+            self._preview["insist"] = [0]
+        self._preview["confirm"] = True
 
     def _clear_site(self, site: str) -> None:
         if any(
@@ -395,7 +395,7 @@ class PreviewBuilder:
         ):
             self._add_effect("health checks apply again to all of its endpoints")
         else:
-            self._told["forbids"] = "the site no longer has an override"
+            self._preview["forbids"] = "the site no longer has an override"
 
     # ------------------------------------------------------------------- held changes, old names
 
@@ -409,10 +409,12 @@ class PreviewBuilder:
             raise InvalidValue(f"{kind}: expected the id of a held change, a name or a site")
         held = [self._changes[id_] for id_ in subjects if id_ in self._changes]
         gone = [i for i, id_ in enumerate(subjects) if id_ not in self._changes]
-        self._told["left_out"] = gone
+        self._preview["left_out"] = gone
         if not held:
             which = ", ".join(subjects[:3])
-            self._told["forbids"] = f"{which} is no longer held, or was replaced by another change"
+            self._preview["forbids"] = (
+                f"{which} is no longer held, or was replaced by another change"
+            )
         elif kind == "drop":
             records = "these records" if len(held) > 1 else "this record"
             self._add_effect(f"DNS stays as it is for {records}")
@@ -429,14 +431,14 @@ class PreviewBuilder:
         """Preview approving or rejecting the held failback of a site or a load balancer."""
         waiting = {row.subject for row in self._status.attention if row.kind == "held-return"}
         if subject not in waiting:
-            self._told["forbids"] = "this site or name has no failback waiting for approval"
+            self._preview["forbids"] = "this site or name has no failback waiting for approval"
         elif kind == "approve":
             self._add_effect("the addresses return to DNS immediately")
         else:
             self._add_effect("the addresses stay out of DNS until you approve the failback")
 
     def _approve(self, held: Sequence[messages.Change]) -> None:
-        self._told["confirm"] = True
+        self._preview["confirm"] = True
         gone = sum(len({*c["before"]} - {*c["after"]}) for c in held)
         come = sum(len({*c["after"]} - {*c["before"]}) for c in held)
         self._add_effect(
@@ -461,10 +463,10 @@ class PreviewBuilder:
     def _release(self, order: Command) -> None:
         name = order.subjects[0]
         if name not in self._status.released:
-            self._told["forbids"] = f"{name} is no longer waiting to be released"
+            self._preview["forbids"] = f"{name} is no longer waiting to be released"
         elif order.delete:
             self._warn("its records are deleted from DNS: the name stops resolving")
-            self._told["confirm"] = True
+            self._preview["confirm"] = True
         else:
             self._add_effect("dnslb stops managing the name; its records stay in DNS")
 

@@ -103,9 +103,9 @@ class ControlHandlers:
         self._info = info
         self._clock = clock
         self._elsewhere = elsewhere
-        self._own = BuiltInAgent(info.instance_id, round_trip_s, status_of)
-        self._led = LeaderCache(elsewhere, cluster, clock)
-        self._watchers = WatchStreams(operations, cluster, info, clock, self._led)
+        self._built_in_agent = BuiltInAgent(info.instance_id, round_trip_s, status_of)
+        self._leader_cache = LeaderCache(elsewhere, cluster, clock)
+        self._watchers = WatchStreams(operations, cluster, info, clock, self._leader_cache)
         self._names: dict[int, str] = {}
         self.reload_configuration: Reload | None = None
         self.past: HistoryQueries | None = None
@@ -159,17 +159,17 @@ class ControlHandlers:
         """
         if self.past is not None:
             self._watchers.earlier = await load_recent_changes(
-                self.past, self._led.received_changes, self._clock.now().wall
+                self.past, self._leader_cache.received_changes, self._clock.now().wall
             )
 
     # --------------------------------------------------------------------------------- looking
 
     async def status(self, request: ServerRequest) -> Response:
-        led = await self._led.poll_changes()
+        led = await self._leader_cache.poll_changes()
         status, cluster = self._operations.status.value, self._cluster.view()
         message = serializers.status_message(self._info, status, cluster, self._clock.now())
         return self._json(
-            message if led is None else with_leader_data(message, led, self._led.answers)
+            message if led is None else with_leader_data(message, led, self._leader_cache.answers)
         )
 
     async def members(self, request: ServerRequest) -> Response:
@@ -182,7 +182,9 @@ class ControlHandlers:
         if lb is not None and not status.matching_names(lb, status.loadbalancers):
             raise _no_loadbalancer(lb)
         called = parameters.get("called")
-        return self._stream(endpoint_chunks(status, now, self._own, lb=lb, called=called))
+        return self._stream(
+            endpoint_chunks(status, now, self._built_in_agent, lb=lb, called=called)
+        )
 
     async def changes(self, request: ServerRequest) -> Response:
         parameters = request.parameters
@@ -225,9 +227,11 @@ class ControlHandlers:
         view, now = self._loadbalancer(unquote(path.rpartition("/")[2])), self._clock.now()
         status, at = self._operations.status.value, parameters.get("at")
         if at is None:
-            message = why_message(status, view, now, self._own)
+            message = why_message(status, view, now, self._built_in_agent)
         else:
-            message = why_message_at(status, view, parse_past_time(at, now), now, self._own)
+            message = why_message_at(
+                status, view, parse_past_time(at, now), now, self._built_in_agent
+            )
         return iter((to_json(message) + b"\n",))
 
     async def availability(self, request: ServerRequest) -> Response:
@@ -279,7 +283,7 @@ class ControlHandlers:
         if self._elsewhere is None:
             return self._stream(await answer(request.path, request.parameters))
         try:
-            there = await self._led.read(self._elsewhere, request.path, request.parameters)
+            there = await self._leader_cache.read(self._elsewhere, request.path, request.parameters)
         except CommandRefused as refused:
             ours = self._stream(await answer(request.path, request.parameters))
             return _with_header(ours, STALE_HEADER, str(refused))
@@ -295,7 +299,7 @@ class ControlHandlers:
         try:
             if HERE in parameters:
                 return await self._history.serve_peer_query(
-                    path, parameters, self._led.received_changes
+                    path, parameters, self._leader_cache.received_changes
                 )
             if path == f"{PREFIX}/answers":
                 return to_json(served_dns_message(self._operations.status.value))
@@ -384,7 +388,7 @@ class ControlHandlers:
     async def preview(self, request: ServerRequest) -> Response:
         """Return what the posted commands would do, without executing them."""
         now, told = self._clock.now(), []
-        led, status = await self._led.poll_changes(), self._operations.status.value
+        led, status = await self._leader_cache.poll_changes(), self._operations.status.value
         changes = led if led is not None else [*map(serializers.change_message, status.changes)]
         for orders in parse_preview_request(request.body, now.wall):
             found = []

@@ -48,7 +48,7 @@ TROUBLED_MAX = 20
 OVERRIDES_MAX = 20
 ENDED_SHOWN_S = 3600.0
 STATE_ORDER = ("down", "unknown", "degraded", "healthy")
-_OPEN = frozenset({"pending", "held", "applying", "failed"})
+_OPEN_STATES = frozenset({"pending", "held", "applying", "failed"})
 
 
 @dataclass(slots=True)
@@ -308,7 +308,7 @@ def is_listed_by_default(change: ChangeView, now: Now) -> bool:
     It does if the change is unfinished, finished within the last hour, or replaced records that
     resolvers may still have cached.
     """
-    if change.state in _OPEN:
+    if change.state in _OPEN_STATES:
         return True
     ended = change.published_wall or change.applied_wall or change.created_wall
     is_cached = change.cached_until_wall is not None and now.wall < change.cached_until_wall

@@ -31,13 +31,13 @@ from dnslb.ports import Cluster, Operations
 COMPARED_PER_SENT_ROW = 8
 """How many endpoint rows can be compared for the cost of sending one; used to size chunks."""
 EVENTS_FIRST = 200
-_HEAD = attrgetter(
+_SUMMARY_FIELDS = attrgetter(
     *("zone", "state", "published", "desired", "rule", "sentence", "frozen", "ttl"),
     "min_published",
     "sources",
 )
 """The load balancer attributes that `serializers.watch_lb_fields` sends."""
-_RUNNING = frozenset({"at", "uptime_seconds", "revision", "agents"})
+_VOLATILE_FIELDS = frozenset({"at", "uptime_seconds", "revision", "agents"})
 EndpointKey = tuple[str, int]
 
 
@@ -200,7 +200,7 @@ class Delta:
                 name + serializers.to_json({**serializers.watch_lb_fields(view), "rows": rows})
             )
             return []
-        if _HEAD(known) != _HEAD(view):
+        if _SUMMARY_FIELDS(known) != _SUMMARY_FIELDS(view):
             lbs.append(name + serializers.to_json(serializers.watch_lb_fields(view)))
         return sorted(voted.union(changed)) if voted else changed
 
@@ -303,7 +303,7 @@ def _status(sight: WatchState) -> dict[str, object]:
 
 
 def _stable_fields(message: messages.Status) -> dict[str, object]:
-    return {key: value for key, value in message.items() if key not in _RUNNING}
+    return {key: value for key, value in message.items() if key not in _VOLATILE_FIELDS}
 
 
 def _changes(sight: WatchState) -> list[messages.Change]:
@@ -353,11 +353,11 @@ class LeaderCache:
         self._elsewhere = elsewhere
         self._cluster = cluster
         self._clock = clock
-        self._asked_at = float("-inf")
+        self._queried_at = float("-inf")
         self._known: list[messages.Change] | None = None
-        self._heard = b"[]"
-        self._heard_from: tuple[str, str] | None = None
-        self._heard_before: ChangeList = ()
+        self._leader_changes_json = b"[]"
+        self._last_leader: tuple[str, str] | None = None
+        self._earlier_leader_changes: ChangeList = ()
         # The leader's summary of what DNS serves, or None if it does not provide one.
         self.answers: messages.Answers | None = None
 
@@ -368,14 +368,14 @@ class LeaderCache:
         They remain available after the leader stops or this instance takes over.
         """
         try:
-            value: Any = decode(self._heard)
+            value: Any = decode(self._leader_changes_json)
         except Malformed:
             # Ignore a malformed response here. It was passed on unmodified to the client that
             # requested it.
             return []
         rows = value if isinstance(value, list) else []
         known = [r for r in rows if isinstance(r, dict) and r.keys() >= _CHANGE_FIELDS]
-        return [*append_older_changes(cast(ChangeList, known), self._heard_before)]
+        return [*append_older_changes(cast(ChangeList, known), self._earlier_leader_changes)]
 
     async def read(
         self, elsewhere: ForwardToLeader, path: str, parameters: Mapping[str, str]
@@ -383,14 +383,14 @@ class LeaderCache:
         """Forward a read request to the leader, and cache the response if it lists DNS changes."""
         said = await elsewhere(path, parameters)
         if said is not None and path == f"{PREFIX}/changes":
-            if (leader := self._cluster.view().leader) != self._heard_from:
+            if (leader := self._cluster.view().leader) != self._last_leader:
                 # Keep the previous leader's recent changes, because the new leader may not know of
                 # them yet.
-                self._heard_before = applied_in_last_hour(
+                self._earlier_leader_changes = applied_in_last_hour(
                     self.received_changes, self._clock.now().wall
                 )
-                self._heard_from = leader
-            self._heard = said
+                self._last_leader = leader
+            self._leader_changes_json = said
         return said
 
     async def poll_changes(self) -> list[messages.Change] | None:
@@ -402,8 +402,8 @@ class LeaderCache:
         view = self._cluster.view()
         if self._elsewhere is None or view.role == "leader":
             self._known = self.answers = None
-        elif view.leader is not None and now >= self._asked_at + ASK_EVERY_S:
-            self._asked_at = now
+        elif view.leader is not None and now >= self._queried_at + ASK_EVERY_S:
+            self._queried_at = now
             with trio.move_on_after(ASK_S_MAX):
                 said = await self._fetch_changes(self._elsewhere)
                 self._known = self._known if said == self._known else said
@@ -480,7 +480,7 @@ class WatchStreams:
         self._info = info
         self._clock = clock
         self._led = led
-        self._places = EndpointIndex()
+        self._endpoint_index = EndpointIndex()
         self._newest: WatchState | None = None
         # The number of open streams.
         self.count = 0
@@ -506,7 +506,9 @@ class WatchStreams:
                 newest = await self._capture_state()
                 late = taken_at - said_at > LATE_S
                 ages = newest.now.mono >= aged_at + HEARTBEAT_S
-                delta = None if late else delta_between(sent, newest, self._places, ages=ages)
+                delta = (
+                    None if late else delta_between(sent, newest, self._endpoint_index, ages=ages)
+                )
                 sent = newest
                 if delta and delta.is_empty and newest.now.mono < said_at + HEARTBEAT_S:
                     continue
@@ -526,7 +528,7 @@ class WatchStreams:
             self.count -= 1
 
     async def _rebuild_index(self, sight: WatchState) -> None:
-        for _ in self._places.rebuild(sight.status):
+        for _ in self._endpoint_index.rebuild(sight.status):
             await trio.lowlevel.checkpoint()
 
     async def _wait_for_update(self, sent: WatchState, until_mono: float) -> None:

@@ -29,7 +29,7 @@ from dnslb.model.status import ChangeView, LoadBalancerView, Status, ZoneView
 
 _UNITS = {"s": 1, "m": 60, "h": 3600, "d": 86400}
 CHANGES_MAX = 20
-_AHEAD_S_MAX = 10.0
+_CLOCK_SKEW_S_MAX = 10.0
 """Tolerance for a client whose clock is ahead of the daemon's."""
 
 
@@ -140,7 +140,7 @@ def parse_past_time(text: str, now: Now) -> float:
     such as ``15m``. Raises `Malformed` for anything else, and for a time in the future.
     """
     at_wall = _read_time(text, now)
-    if at_wall > now.wall + _AHEAD_S_MAX:
+    if at_wall > now.wall + _CLOCK_SKEW_S_MAX:
         raise Malformed(f"{text[:40]} is in the future; the current time is {to_time(now.wall)}")
     return at_wall
 

@@ -93,7 +93,7 @@ class AlertChanges:
     def __init__(self) -> None:
         self._logged: dict[AlertKey, _Logged] = {}
         self._info_since: dict[AlertKey, float] = {}
-        self._full_at: dict[_Limit, float] = {}
+        self._burst_refilled_at: dict[_Limit, float] = {}
         """When each rate limit will allow a full burst again."""
         self._backlog_at: dict[tuple[str, Severity], float] = {}
 
@@ -150,10 +150,10 @@ class AlertChanges:
         if alert.subject == MORE:
             return True
         limit = (alert.kind, alert.severity, transition)
-        full_at = max(self._full_at.get(limit, mono), mono)
+        full_at = max(self._burst_refilled_at.get(limit, mono), mono)
         if (full_at - mono) * LINES_PER_S > BURST - 0.5:
             return False
-        self._full_at[limit] = full_at + 1 / LINES_PER_S
+        self._burst_refilled_at[limit] = full_at + 1 / LINES_PER_S
         return True
 
     def _record(self, key: AlertKey, change: AlertChange, mono: float) -> None:

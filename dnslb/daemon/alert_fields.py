@@ -9,8 +9,8 @@ from ipaddress import ip_address
 from dnslb.model.status import OUTAGE, ChangeView, Status, StatusAlert
 
 ADDRESSES_MAX = 10
-_OF_FAILED_ADDRESSES = frozenset({"all-down", "degraded", "family-down"})
-_OF_NAMES = _OF_FAILED_ADDRESSES | {
+_FAILED_ADDRESS_KINDS = frozenset({"all-down", "degraded", "family-down"})
+_OF_NAMES = _FAILED_ADDRESS_KINDS | {
     *("awaited", "cname", "disagreement", "drift", "drift-restored", "frozen", "held-return"),
     *("long-ttl", "rival-writer", "unknown", "visitors", "would-empty"),
 }
@@ -46,7 +46,7 @@ class AlertSubjects:
         view = status.loadbalancers.get(first_word)
         if view is None or (first_word in status.zones and alert.kind not in _OF_NAMES):
             return "", ()
-        deaths = view.deaths if alert.kind in _OF_FAILED_ADDRESSES else ()
+        deaths = view.deaths if alert.kind in _FAILED_ADDRESS_KINDS else ()
         return view.name, (death.address for death in deaths)
 
     def _of_outage(self, subject: str, first_address: str) -> tuple[str, Iterable[str]]:
@@ -55,7 +55,7 @@ class AlertSubjects:
         An outage is named after the address that failed first, and may span many load balancers.
         """
         effects = (row for row in self._status.attention if row.part_of == subject)
-        names = {row.subject for row in effects if row.kind in _OF_FAILED_ADDRESSES}
+        names = {row.subject for row in effects if row.kind in _FAILED_ADDRESS_KINDS}
         is_one = len(names) == 1 and names <= self._status.loadbalancers.keys()
         return (names.pop() if is_one else ""), [first_address]
 

@@ -50,7 +50,7 @@ class AlertLog:
         self._mono = mono
         self._changes = AlertChanges()
         self._status: Status | None = None
-        self._about: dict[AlertKey, dict[str, str]] = {}
+        self._fields_by_alert: dict[AlertKey, dict[str, str]] = {}
         """The load balancer and addresses of each firing alert, for the line that resolves it."""
 
     def observe(self, status: Status) -> None:
@@ -74,10 +74,10 @@ class AlertLog:
                 continue
             key = (line.alert.kind, line.alert.subject)
             if line.transition == "resolved":
-                _log_resolved(line.alert, self._about.pop(key))
+                _log_resolved(line.alert, self._fields_by_alert.pop(key))
             else:
-                self._about[key] = subjects.fields(line.alert)
-                _log_active(line, self._about[key])
+                self._fields_by_alert[key] = subjects.fields(line.alert)
+                _log_active(line, self._fields_by_alert[key])
 
 
 def _log_active(change: AlertChange, about: Mapping[str, str]) -> None:

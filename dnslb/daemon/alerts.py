@@ -24,7 +24,7 @@ from dnslb.model.status import (
 from dnslb.ports import Alerts
 
 CONFIG_REFUSED = "config-refused"
-_OF_ALL = frozenset({"server-silent", "raft-silent", "raft-no-reserve"})
+_CLUSTER_WIDE_KINDS = frozenset({"server-silent", "raft-silent", "raft-no-reserve"})
 """Alert kinds that concern the whole cluster rather than this instance alone."""
 _SAME_OUTAGE_S = 5.0
 """If this instance notices an outage at most this many seconds after the leader did, both count as
@@ -84,7 +84,11 @@ class ActiveAlerts:
 
     def without_local_alerts(self, rows: Iterable[StatusAlert]) -> list[StatusAlert]:
         """Return the alerts that also apply to other instances, dropping the local ones."""
-        return [r for r in rows if r.kind in _OF_ALL or (r.kind, r.subject) not in self._rows]
+        return [
+            r
+            for r in rows
+            if r.kind in _CLUSTER_WIDE_KINDS or (r.kind, r.subject) not in self._rows
+        ]
 
     def _merge(self, status: Status) -> tuple[StatusAlert, ...]:
         told = [row.since_wall for row in self._rows.values() if row.kind == OUTAGE]
@@ -110,7 +114,7 @@ class ProviderAlerts:
     def __init__(self, alerts: Alerts, provider: str) -> None:
         self._alerts = alerts
         self._provider = provider
-        self._told: set[tuple[str, str]] = set()
+        self._firing_keys: set[tuple[str, str]] = set()
 
     def put(
         self,
@@ -121,16 +125,18 @@ class ProviderAlerts:
         next_step: str,
         facts: AlertFacts | None = NO_FACTS,
     ) -> None:
-        self._told.add((kind, subject))
+        self._firing_keys.add((kind, subject))
         self._alerts.put(severity, kind, self._named(subject), sentence, next_step, facts)
 
     def clear(self, kind: str, subject: str | None = None) -> None:
-        for one in [one for one in self._told if one[0] == kind and subject in (None, one[1])]:
-            self._told.remove(one)
+        for one in [
+            one for one in self._firing_keys if one[0] == kind and subject in (None, one[1])
+        ]:
+            self._firing_keys.remove(one)
             self._alerts.clear(kind, self._named(one[1]))
 
     def clear_all(self) -> None:
-        for kind in {kind for kind, _ in self._told}:
+        for kind in {kind for kind, _ in self._firing_keys}:
             self.clear(kind)
 
     def _named(self, subject: str) -> str:

@@ -80,38 +80,38 @@ class Discovery:
     ) -> None:
         self._clock = clock
         self._alerts = alerts
-        self._tell = tell
+        self._report_targets = tell
         self._resolver = resolver
         self._dead = dead
         self._kubeconfig = kubeconfig
         self._watches: dict[str, SourceWatch] = {}
-        self._places: frozenset[str] = frozenset()
-        self._users: dict[str, list[str]] = {}
-        self._leads = False
+        self._sources: frozenset[str] = frozenset()
+        self._balancers_by_source: dict[str, list[str]] = {}
+        self._is_leader = False
         self._watched: Watchable[frozenset[str]] = Watchable(frozenset())
         self._names: dict[str, dict[str, RecordTracker[str]]] = {}
         self._services: dict[str, RecordTracker[SrvRecord]] = {}
         self._files: dict[str, TargetFile] = {}
         self._lookups = trio.CapacityLimiter(LOOKUPS_MAX)
-        self._answered: set[str] = set()
-        self._all_answered = trio.Event()
+        self._responded_sources: set[str] = set()
+        self._all_responded = trio.Event()
         # The discovered endpoints that are stored and in effect, by discovery source.
         self.in_force: DiscoveredTargets = {}
         self._indexed = _Index(self.in_force)
 
     async def wait_answered(self) -> None:
         """Wait until every discovery source has failed, or its endpoints are in effect."""
-        while not self._places <= self._answered:
-            await self._all_answered.wait()
+        while not self._sources <= self._responded_sources:
+            await self._all_responded.wait()
 
     def configure(self, settings: Settings) -> None:
-        self._places = discovery_sources(settings.loadbalancers)
-        self._users = {place: [] for place in self._places}
+        self._sources = discovery_sources(settings.loadbalancers)
+        self._balancers_by_source = {place: [] for place in self._sources}
         for lb in settings.loadbalancers:
             for place in lb.places:
-                self._users[place].append(lb.name)
-        self._all_answered.set()
-        self._all_answered = trio.Event()
+                self._balancers_by_source[place].append(lb.name)
+        self._all_responded.set()
+        self._all_responded = trio.Event()
         self._update_watched()
 
     def set_leading(self, leads: bool) -> None:
@@ -119,13 +119,13 @@ class Discovery:
 
         Cached lookups are dropped, because they may be stale by the time it leads again.
         """
-        if leads != self._leads:
-            self._leads = leads
+        if leads != self._is_leader:
+            self._is_leader = leads
             self._names, self._services, self._files = {}, {}, {}
             self._update_watched()
 
     def _update_watched(self) -> None:
-        places = self._places if self._leads else frozenset()
+        places = self._sources if self._is_leader else frozenset()
         for place in self._watched.value - places:
             self._alerts.clear(ALERT, place)
         if places != self._watched.value:
@@ -172,7 +172,7 @@ class Discovery:
                 now_mono = self._clock.now().mono
                 changed_mono = changed_mono or now_mono
                 is_unstored = now_mono >= changed_mono + STORE_S_MAX
-                self._tell({place: targets})
+                self._report_targets({place: targets})
             else:
                 changed_mono = None
             known = self.in_force.get(place, ())
@@ -186,9 +186,9 @@ class Discovery:
             else:
                 self._report_problems(place, problems, len(known))
             if problems or is_unstored or (targets and changed_mono is None):
-                self._answered.add(place)
-                if self._places <= self._answered:
-                    self._all_answered.set()
+                self._responded_sources.add(place)
+                if self._sources <= self._responded_sources:
+                    self._all_responded.set()
             if watch is None:
                 await trio.sleep(LOOK_S)
                 continue
@@ -302,7 +302,7 @@ class Discovery:
         """Return whether the address is unhealthy in every load balancer that uses this discovery
         source.
         """
-        return all(address in self._dead(name) for name in self._users.get(place, ()))
+        return all(address in self._dead(name) for name in self._balancers_by_source.get(place, ()))
 
     def _is_service_down(self, place: str, service: SrvRecord) -> bool:
         """Return whether all addresses of an SRV target are unhealthy."""
@@ -370,9 +370,9 @@ class TargetFile:
     def __init__(self, path: str) -> None:
         self._path = path
         # Use a separate thread limit, so that a hung file system does not block other components.
-        self._thread = trio.CapacityLimiter(1)
-        self._look: BackgroundCall[os.stat_result] | None = None
-        self._seen: object = None
+        self._thread_limiter = trio.CapacityLimiter(1)
+        self._pending_stat: BackgroundCall[os.stat_result] | None = None
+        self._seen_signature: object = None
         self._read: object = None
         self._targets: tuple[ListedTarget, ...] = ()
         self._problem = ""
@@ -384,16 +384,18 @@ class TargetFile:
         Raises `InvalidValue` while the file is invalid.
         """
         seen = await self._in_thread(self._signature)
-        if seen == self._seen and seen != self._read:
+        if seen == self._seen_signature and seen != self._read:
             await self._in_thread(self._parse)
             self._read = seen
-        self._seen = seen
+        self._seen_signature = seen
         if self._problem:
             raise InvalidValue(self._problem)
         return self._targets
 
     async def _in_thread(self, work: Callable[[], T]) -> T:
-        return await trio.to_thread.run_sync(work, abandon_on_cancel=True, limiter=self._thread)
+        return await trio.to_thread.run_sync(
+            work, abandon_on_cancel=True, limiter=self._thread_limiter
+        )
 
     def _signature(self) -> object:
         """Return the targets file's inode, modification time and size, or the errno if `stat`
@@ -402,14 +404,16 @@ class TargetFile:
         The result changes whenever the file does. If a `stat` call hangs, the next poll waits for
         that call instead of starting another.
         """
-        look = self._look = self._look or BackgroundCall(lambda: os.stat(self._path))
+        look = self._pending_stat = self._pending_stat or BackgroundCall(
+            lambda: os.stat(self._path)
+        )
         try:
             found = look.result(FILE_S_MAX)
         except OSError as error:
             return error.errno
         finally:
             if look.is_done:
-                self._look = None
+                self._pending_stat = None
         return found.st_ino, found.st_mtime_ns, found.st_size
 
     def _parse(self) -> None:

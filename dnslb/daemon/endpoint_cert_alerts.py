@@ -11,7 +11,7 @@ from dnslb.ports import Alerts
 
 EXPIRES = "certificate-expires"
 ROWS_MAX = 20
-_STEP = "renew the certificate, reload the server, and check why automatic renewal did not run"
+_NEXT_STEP = "renew the certificate, reload the server, and check why automatic renewal did not run"
 
 
 class ExpiringCertificates:
@@ -19,7 +19,7 @@ class ExpiringCertificates:
 
     def __init__(self, alerts: Alerts) -> None:
         self._alerts = alerts
-        self._seen: dict[str, Mapping[str, float]] = {}
+        self._expiries_by_agent: dict[str, Mapping[str, float]] = {}
         self._days: frozenset[str] = frozenset()
 
     def add_report(self, report: Report, agents: Collection[str]) -> None:
@@ -31,18 +31,18 @@ class ExpiringCertificates:
             # Wait for a complete report, because a newly started agent has not seen all
             # certificates yet.
             return
-        seen = {name: ends for name, ends in self._seen.items() if name in agents}
+        seen = {name: ends for name, ends in self._expiries_by_agent.items() if name in agents}
         seen.pop(report.agent, None)
         if report.expiring and report.agent in agents:
             monitors = report.monitors.monitors
             seen[report.agent] = {monitors[i].url: at for i, at in report.expiring.items()}
-        if seen != self._seen:
-            self._seen = seen
+        if seen != self._expiries_by_agent:
+            self._expiries_by_agent = seen
             self._show()
 
     def _show(self) -> None:
         ends: dict[str, float] = {}
-        for one in self._seen.values():
+        for one in self._expiries_by_agent.values():
             for url, at in one.items():
                 ends[url] = min(at, ends.get(url, at))
         by_day: dict[str, list[str]] = {}
@@ -54,4 +54,4 @@ class ExpiringCertificates:
         self._days = frozenset(days)
         for day in days:
             sentence = f"the certificate of {join_limited(by_day[day], 3)} expires on {day}"
-            self._alerts.put("warning", EXPIRES, day, sentence, _STEP)
+            self._alerts.put("warning", EXPIRES, day, sentence, _NEXT_STEP)

@@ -77,7 +77,7 @@ class Dispatcher:
         self._verifiers = verifiers
         self._finders: dict[str, ZoneFinder] = {}
         self._workers: dict[tuple[str, str], ZoneWorker] = {}
-        self._verified_by: dict[str, Verifier] = {}
+        self._verifier_by_zone: dict[str, Verifier] = {}
         self._nursery: trio.Nursery | None = None
 
     def add(self, provider: str, context: WorkerContext) -> None:
@@ -132,13 +132,13 @@ class Dispatcher:
         (`dnslb.ports.Verifier.expect_nowait`).
         """
         verifier = self._verifiers.get(self.settings.provider_of(zone).name)
-        before = self._verified_by.pop(zone, None)
+        before = self._verifier_by_zone.pop(zone, None)
         if before is not None and before is not verifier:
             before.expect_nowait(zone, {})
         if verifier is not None:
             verifier.expect_nowait(zone, expected)
             if expected:
-                self._verified_by[zone] = verifier
+                self._verifier_by_zone[zone] = verifier
 
 
 REPORTERS_MAX = 256
@@ -146,7 +146,7 @@ EVENTS_MAX = 100_000
 TOGETHER_MAX = 50
 """The maximum number of zone results in one batch, so that no step blocks the event loop for long.
 """
-_News = ReportArrived | StateLoaded
+_NonUrgentEvent = ReportArrived | StateLoaded
 """Events that are not urgent for an instance that does not hold the lease."""
 
 
@@ -177,12 +177,12 @@ class Mailbox:
         self._observe = observe
         self._waiting: dict[str | int, Event] = {}
         self._numbers = count()
-        self._reporters = 0
-        self._filled = trio.Event()
+        self._queued_report_count = 0
+        self._not_empty = trio.Event()
         self._is_handled = True
         self._quiet = trio.Event()
-        self._pressed = trio.Event()
-        self._patient: UnionType = ZoneResult
+        self._urgent_event_arrived = trio.Event()
+        self._batchable_types: UnionType = ZoneResult
         # The number of queued reports that were replaced by a newer one.
         self.coalesced = 0
         # The number of reports that were dropped because ``reporters_max`` other agents already had
@@ -197,13 +197,13 @@ class Mailbox:
         self._observe(event)
         if isinstance(event, ReportArrived):
             self._put_report(event)
-        elif len(self._waiting) - self._reporters >= self._events_max:
+        elif len(self._waiting) - self._queued_report_count >= self._events_max:
             raise MailboxFull(f"the controller's event queue is full ({self._events_max} events)")
         else:
             self._waiting[next(self._numbers)] = event
-        self._filled.set()
-        if not isinstance(event, self._patient):
-            self._pressed.set()
+        self._not_empty.set()
+        if not isinstance(event, self._batchable_types):
+            self._urgent_event_arrived.set()
 
     def _put_report(self, event: ReportArrived) -> None:
         agent = event.report.agent
@@ -214,11 +214,11 @@ class Mailbox:
                 # The report that just arrived was delayed in transit, and the one already queued is
                 # more recent. Keep the queued one (`safety.md` 4.2).
                 event = older
-        elif self._reporters >= self._reporters_max:
+        elif self._queued_report_count >= self._reporters_max:
             self.refused += 1
             return
         else:
-            self._reporters += 1
+            self._queued_report_count += 1
         self._waiting[agent] = event
 
     async def deliver(self, report: Report) -> None:
@@ -231,7 +231,7 @@ class Mailbox:
         for key in self._waiting:
             event = self._waiting.pop(key)
             if isinstance(key, str):
-                self._reporters -= 1
+                self._queued_report_count -= 1
             self._is_handled = False
             return event
         return None
@@ -254,10 +254,10 @@ class Mailbox:
     async def wait_urgent(self, patient: UnionType = ZoneResult) -> None:
         """Wait until an urgent event is queued: one whose type is not in ``patient``."""
         await trio.lowlevel.checkpoint()
-        self._patient = patient
+        self._batchable_types = patient
         if all(isinstance(event, patient) for event in self._waiting.values()):
-            self._pressed = trio.Event()
-            await self._pressed.wait()
+            self._urgent_event_arrived = trio.Event()
+            await self._urgent_event_arrived.wait()
 
     async def wait_filled(self) -> None:
         """Wait until the queue is not empty. This is always a trio checkpoint.
@@ -269,8 +269,8 @@ class Mailbox:
             self._quiet.set()
         await trio.lowlevel.checkpoint()
         while not self._waiting:
-            self._filled = trio.Event()
-            await self._filled.wait()
+            self._not_empty = trio.Event()
+            await self._not_empty.wait()
 
     @property
     def is_quiet(self) -> bool:
@@ -293,32 +293,32 @@ class CommitQueue:
 
     def __init__(self, store: StateStore, tell: Callable[[Event], None]) -> None:
         self._store = store
-        self._tell = tell
+        self._post_event = tell
         self._waiting: deque[Commit] = deque()
-        self._wanted = trio.Event()
+        self._wakeup = trio.Event()
         self._idle = trio.Event()
-        self._under_way = False
+        self._is_in_flight = False
 
     def propose_nowait(self, commit: Commit) -> None:
         self._waiting.append(commit)
-        self._wanted.set()
+        self._wakeup.set()
 
     async def run(self) -> None:
         """Submit queued commits until cancelled."""
         while True:
             while not self._waiting:
-                self._wanted = trio.Event()
-                await self._wanted.wait()
+                self._wakeup = trio.Event()
+                await self._wakeup.wait()
             commit = self._waiting.popleft()
-            self._under_way = True
+            self._is_in_flight = True
             try:
                 state = await self._store.propose(commit.changes)
             except StoreError as error:
                 uncertain = isinstance(error, StoreUncertain)
-                self._tell(CommitFailed(commit.ticket, str(error), uncertain))
+                self._post_event(CommitFailed(commit.ticket, str(error), uncertain))
             else:
-                self._tell(Committed(commit.ticket, state))
-            self._under_way = False
+                self._post_event(Committed(commit.ticket, state))
+            self._is_in_flight = False
             if not self._waiting:
                 idle, self._idle = self._idle, trio.Event()
                 idle.set()
@@ -326,7 +326,7 @@ class CommitQueue:
     @property
     def is_busy(self) -> bool:
         """Whether a commit is queued or in progress."""
-        return bool(self._waiting) or self._under_way
+        return bool(self._waiting) or self._is_in_flight
 
     async def wait_idle(self) -> None:
         """Wait until no commit is queued or in progress."""
@@ -337,19 +337,19 @@ class CommitQueue:
 
 TURN_S = 0.005
 """How long the controller may run before it yields to other tasks."""
-_TURNS_AHEAD = 8
+_YIELDS_AFTER_START = 8
 """The number of event loop iterations to yield after starting a commit or write.
 
 This lets it get under way before the next event is handled. The iterations take 0.2 ms on an idle
 loop, whereas a controller pass may take several milliseconds.
 """
-_REST_SHARE = 10.0
-_REST_S_MAX = 0.05
+_BATCH_DELAY_FACTOR = 10.0
+_BATCH_DELAY_S_MAX = 0.05
 """The longest time for which the results of zone reads and writes are collected before the next
 controller pass.
 
-They are collected for `_REST_SHARE` times the duration of the previous pass, so that thousands of
-results need only a few passes. Other events are not delayed.
+They are collected for `_BATCH_DELAY_FACTOR` times the duration of the previous pass, so that
+thousands of results need only a few passes. Other events are not delayed.
 """
 FOLLOWER_REST_S = 0.2
 """After a controller pass, a follower collects reports and state updates for this long before the
@@ -404,12 +404,12 @@ class Reconciler:
         self._log = log
         self._publish = publish
         self._answer = answer
-        self._use_found = use_found
+        self._apply_discovered = use_found
         self._use_names = use_names
         self._monitor_list = monitor_list
         self._nursery: trio.Nursery | None = None
-        self._rested_mono = float("-inf")
-        self._leads = False
+        self._batch_until_mono = float("-inf")
+        self._is_leader = False
 
     async def run(self) -> None:
         """Run the controller loop and its helper tasks until cancelled."""
@@ -428,14 +428,14 @@ class Reconciler:
             # Let other tasks run between controller passes, even during a flood of events.
             with trio.CancelScope(deadline=deadline):
                 await self._mailbox.wait_filled()
-            if self._rested_mono > self._clock.now().mono:
-                with trio.CancelScope(deadline=min(deadline, self._rested_mono)):
+            if self._batch_until_mono > self._clock.now().mono:
+                with trio.CancelScope(deadline=min(deadline, self._batch_until_mono)):
                     await self._mailbox.wait_urgent(
-                        ZoneResult if self._leads else ZoneResult | _News
+                        ZoneResult if self._is_leader else ZoneResult | _NonUrgentEvent
                     )
             actions = await self._handle(self._mailbox.get_batch_nowait() or DeadlineReached())
             if any(isinstance(action, Commit | ApplyPlan) for action in actions):
-                for _ in range(_TURNS_AHEAD):
+                for _ in range(_YIELDS_AFTER_START):
                     await trio.lowlevel.checkpoint()
 
     async def _handle(self, event: Event) -> list[Action]:
@@ -443,11 +443,11 @@ class Reconciler:
         if isinstance(event, SettingsChanged):
             self._zones.settings = event.settings
         elif isinstance(event, LeaseChanged):
-            self._leads = event.lease is not None
+            self._is_leader = event.lease is not None
         actions = await self._decide(event, began)
         self.execute_actions(actions)
         ended_mono = self._clock.now().mono
-        self._rested_mono = ended_mono + self._batching_delay_s(ended_mono - began.mono)
+        self._batch_until_mono = ended_mono + self._batching_delay_s(ended_mono - began.mono)
         return actions
 
     async def _decide(self, event: Event, now: Now) -> list[Action]:
@@ -465,8 +465,8 @@ class Reconciler:
 
     def _batching_delay_s(self, took_s: float) -> float:
         """Return how long to batch non-urgent events after a pass that took ``took_s``."""
-        if self._leads:
-            return min(_REST_SHARE * took_s, _REST_S_MAX)
+        if self._is_leader:
+            return min(_BATCH_DELAY_FACTOR * took_s, _BATCH_DELAY_S_MAX)
         return 0.0 if len(self._mailbox) else FOLLOWER_REST_S
 
     def execute_actions(self, actions: Iterable[Action]) -> None:
@@ -496,7 +496,7 @@ class Reconciler:
                 assert self._monitor_list is not None
                 self._monitor_list.keep_nowait(action)
             case UseEndpoints(found, ways):
-                self._use_found(found, ways)
+                self._apply_discovered(found, ways)
             case UseNames(settings):
                 self._zones.settings = settings
                 self._use_names(settings.naming)

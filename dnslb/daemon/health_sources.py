@@ -55,9 +55,9 @@ class HealthSources:
         self._settings = settings
         self._deliver = deliver
         self._share = share
-        self._doubts = NewFailureDetector()
+        self._new_failures = NewFailureDetector()
         self._certificates = ExpiringCertificates(alerts)
-        self._origins = ResponseOriginAlerts(alerts)
+        self._origin_alerts = ResponseOriginAlerts(alerts)
         self._notices = ServiceCheckNotices(alerts)
         self._more = more
         self._monitors: Watchable[MonitorList] = Watchable(settings.monitors)
@@ -122,9 +122,9 @@ class HealthSources:
         """
         self._share(report)
         self._certificates.add_report(report, self._settings.agents)
-        self._origins.add_report(report, self._settings.agents)
+        self._origin_alerts.add_report(report, self._settings.agents)
         self._notices.add_report(report, self._settings.agents)
-        if doubted := self._doubts.add_report(report):
+        if doubted := self._new_failures.add_report(report):
             self._request_rechecks(doubted, report.agent)
         # Yield, so that the report is sent to the other members before the local controller spends
         # time on it.
@@ -254,18 +254,18 @@ class NewFailureDetector:
     """
 
     def __init__(self) -> None:
-        self._last: dict[str, tuple[Report, frozenset[int]]] = {}
+        self._last_reports: dict[str, tuple[Report, frozenset[int]]] = {}
 
     def add_report(self, report: Report) -> list[Monitor]:
         """Record a report, and return the monitors that have started failing since the agent's
         previous one.
         """
-        last = self._last.get(report.agent)
+        last = self._last_reports.get(report.agent)
         if last is not None and _has_same_votes(report, last[0]):
-            self._last[report.agent] = report, last[1]
+            self._last_reports[report.agent] = report, last[1]
             return []
         failing = _failing(report)
-        self._last[report.agent] = report, failing
+        self._last_reports[report.agent] = report, failing
         if last is None or last[0].monitors is not report.monitors:
             return []
         monitors: MonitorList = report.monitors

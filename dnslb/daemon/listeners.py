@@ -232,14 +232,14 @@ class RaftListener:
     ) -> None:
         self._config = config
         self._instance_id = instance_id
-        self._own: OwnCertificate | None = None
+        self._own_certificate: OwnCertificate | None = None
         self.permission = AccessPolicy(str(control_socket), insecure=config.insecure)
         self._counters = counters
         self._listeners: list[trio.SocketListener] = []
-        self._as_server: ReloadingContext | None = None
-        self._as_client: ReloadingContext | None = None
+        self._server_tls: ReloadingContext | None = None
+        self._client_tls: ReloadingContext | None = None
         self._serving: tuple[SharedPort, HttpServer] | None = None
-        self._named: dict[tuple[object, str], float] = {}
+        self._logged_at: dict[tuple[object, str], float] = {}
 
     @property
     def port(self) -> int:
@@ -249,7 +249,7 @@ class RaftListener:
     @property
     def tls_problem(self) -> TlsError | None:
         """The error that prevents the latest certificate files from being used, if any."""
-        return self._as_server.problem if self._as_server else None
+        return self._server_tls.problem if self._server_tls else None
 
     async def open(self) -> None:
         """Read the certificates and open the sockets. Raises `TlsError` or `ListenError`."""
@@ -273,13 +273,13 @@ class RaftListener:
             # Log unusable certificate files only at debug level, because `check_certificate` raises
             # an alert for them.
             quietly = partial(log.debug, "%s")
-            self._as_server = ReloadingContext(files, self._server_context, on_problem=quietly)
-            self._as_client = ReloadingContext(files, self._client_context, on_problem=quietly)
+            self._server_tls = ReloadingContext(files, self._server_context, on_problem=quietly)
+            self._client_tls = ReloadingContext(files, self._client_context, on_problem=quietly)
 
     # ----------------------------------------------------------------------- our own certificate
 
     def _server_context(self, files: TlsFiles) -> ssl.SSLContext:
-        self._own = self._validate_own_certificate(files)
+        self._own_certificate = self._validate_own_certificate(files)
         return server_context(files)
 
     def _client_context(self, files: TlsFiles) -> ssl.SSLContext:
@@ -311,16 +311,16 @@ class RaftListener:
         """
         while True:
             self.check_certificate(alerts, wall_s())
-            is_looking = self._as_server is not None and self._as_server.is_reloading
+            is_looking = self._server_tls is not None and self._server_tls.is_reloading
             await trio.sleep(LOOK_AGAIN_S if is_looking else LOOK_S)
 
     def check_certificate(self, alerts: Alerts, wall: float) -> None:
         """Check this member's certificate files once, and raise or clear their alerts."""
-        if self._as_server is None or self._own is None:
+        if self._server_tls is None or self._own_certificate is None:
             return
         # Requesting the TLS context rereads the certificate files if they have changed.
-        self._as_server.context()
-        problem, own, subject = self._as_server.problem, self._own, self._instance_id
+        self._server_tls.context()
+        problem, own, subject = self._server_tls.problem, self._own_certificate, self._instance_id
         if problem is None:
             alerts.clear(NOT_IN_FORCE, subject)
         else:
@@ -352,10 +352,10 @@ class RaftListener:
 
         async def dial_tls(address: str) -> trio.abc.Stream:
             stream = await dial(address)
-            if self._as_client is None:
+            if self._client_tls is None:
                 return stream
             host, _ = split_address(address)
-            secured = trio.SSLStream(stream, self._as_client.context(), server_hostname=host)
+            secured = trio.SSLStream(stream, self._client_tls.context(), server_hostname=host)
             try:
                 await secured.do_handshake()
             except BaseException:
@@ -370,7 +370,7 @@ class RaftListener:
 
         Return None if it does, or if TLS is not configured. Call this after the handshake.
         """
-        if self._as_server is None:
+        if self._server_tls is None:
             return None
         if not isinstance(stream, trio.SSLStream):
             return "the connection does not use TLS"
@@ -400,7 +400,7 @@ class RaftListener:
         shared = SharedPort(
             http=remote.serve_stream,
             others=others,
-            tls=self._as_server.context if self._as_server else None,
+            tls=self._server_tls.context if self._server_tls else None,
             on_refused=self._refused,
         )
         self._serving = shared, remote
@@ -436,11 +436,11 @@ class RaftListener:
 
     def _is_new(self, what: tuple[object, str]) -> bool:
         now = mono_s()
-        if now - self._named.get(what, -NAMED_AGAIN_S) < NAMED_AGAIN_S:
+        if now - self._logged_at.get(what, -NAMED_AGAIN_S) < NAMED_AGAIN_S:
             return False
-        if len(self._named) >= NAMED_MAX:
-            del self._named[next(iter(self._named))]
-        self._named[what] = now
+        if len(self._logged_at) >= NAMED_MAX:
+            del self._logged_at[next(iter(self._logged_at))]
+        self._logged_at[what] = now
         return True
 
 

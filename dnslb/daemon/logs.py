@@ -32,11 +32,12 @@ LINE_LENGTH_MAX = 16_384
 # `Secret` type still keeps them out of messages.
 MASKED_LENGTH_MIN = 6
 # The logger for --dump-http, which writes redacted requests and responses. The HTTP libraries' own
-# logs (`_NOISY`) are not used, because they show headers and full URLs, including credentials.
+# logs (`_NOISY_LOGGERS`) are not used, because they show headers and full URLs, including
+# credentials.
 _exchanges = logging.getLogger("dnslb.http")
 _LIKE_FIELD = re.compile(r'\A"|(?:\A|\s)[\w.-]+=')
 _UNSAFE = re.compile(r'[\s="]|\A\Z')
-_NOISY = ("httpx", "httpcore", "h11", "asyncio")
+_NOISY_LOGGERS = ("httpx", "httpcore", "h11", "asyncio")
 
 
 def set_up_logging(
@@ -60,7 +61,7 @@ def set_up_logging(
     root.handlers[:] = [handler]
     root.setLevel(logging.WARNING)
     logging.getLogger("dnslb").setLevel(logging.DEBUG if debug else logging.INFO)
-    for name in _NOISY:
+    for name in _NOISY_LOGGERS:
         logging.getLogger(name).setLevel(logging.WARNING)
     # Do not print a traceback for every record when the log's reader has gone away.
     logging.raiseExceptions = False
@@ -111,12 +112,12 @@ class _Formatter(logging.Formatter):
         texts = {secret.reveal() for secret in secrets}
         long_enough = (text for text in texts if len(text) >= MASKED_LENGTH_MIN)
         # Mask the longest secret first, since one may contain another.
-        self._masked = sorted(long_enough, key=len, reverse=True)
+        self._secrets_to_mask = sorted(long_enough, key=len, reverse=True)
 
     def _clean(self, value: object) -> str:
         """Return ``value`` as a single line of limited length, with secrets masked."""
         text = str(value)
-        for secret in (*self._masked, *_hidden_since):
+        for secret in (*self._secrets_to_mask, *_hidden_since):
             text = text.replace(secret, HIDDEN)
         if not text.isprintable():
             text = "".join(

@@ -37,8 +37,8 @@ _PAUSE_S = 0.5
 """The pause after each attempt to write the monitor list, even if the list was already correct or
 this instance was not allowed to write.
 """
-_AFTER_FAILURE = Backoff(first_s=0.5, max_s=30.0, jitter=0.5)
-_AFTER_RIVAL = Backoff(first_s=5.0, max_s=300.0, jitter=0.5)
+_FAILURE_BACKOFF = Backoff(first_s=0.5, max_s=30.0, jitter=0.5)
+_CONFLICT_BACKOFF = Backoff(first_s=5.0, max_s=300.0, jitter=0.5)
 
 
 class MonitorListWorker:
@@ -65,7 +65,7 @@ class MonitorListWorker:
         self._observe_s = observe_s
         self._on_error = on_error
         self._jitter = jitter
-        self._wanted: PublishMonitorList | None = None
+        self._desired: PublishMonitorList | None = None
         self._changed = trio.Event()
         self._scope: trio.CancelScope | None = None
         self._writes: deque[float] = deque(maxlen=WRITES_KEPT)
@@ -75,7 +75,7 @@ class MonitorListWorker:
 
         If ``wanted`` has no fencing token, nothing is written until the next call.
         """
-        self._wanted = wanted
+        self._desired = wanted
         self._changed.set()
         if self._scope is not None:
             self._scope.cancel()
@@ -84,7 +84,7 @@ class MonitorListWorker:
         """Maintain the monitor list until cancelled."""
         while True:
             self._changed = trio.Event()
-            wanted = self._wanted
+            wanted = self._desired
             if wanted is not None and wanted.token is not None:
                 with trio.CancelScope() as self._scope:
                     await self._keep(wanted, wanted.token)
@@ -107,7 +107,7 @@ class MonitorListWorker:
             except SourceError as error:
                 failures += 1
                 self._report_failure(error)
-                await trio.sleep(_AFTER_FAILURE.delay_s(failures, self._jitter()))
+                await trio.sleep(_FAILURE_BACKOFF.delay_s(failures, self._jitter()))
             else:
                 failures = 0
                 self._alerts.clear(FAILED)
@@ -156,7 +156,7 @@ class MonitorListWorker:
             sentence = (
                 "another program keeps overwriting the agents' list of health checks in etcd, "
                 "so agents may check the wrong endpoints; dnslb restores the list each time, "
-                f"after up to {_AFTER_RIVAL.max_s / 60:g} minutes"
+                f"after up to {_CONFLICT_BACKOFF.max_s / 60:g} minutes"
             )
             step = (
                 "find and stop the other writer, such as a second dnslb installation or the Go "
@@ -166,7 +166,7 @@ class MonitorListWorker:
 
     def _pause_s(self) -> float:
         rival = len(self._writes) - RIVAL_WRITES + 1
-        return _AFTER_RIVAL.delay_s(rival, self._jitter()) if rival > 0 else 0.0
+        return _CONFLICT_BACKOFF.delay_s(rival, self._jitter()) if rival > 0 else 0.0
 
     def _report_failure(self, error: SourceError) -> None:
         self._on_error()

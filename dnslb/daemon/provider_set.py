@@ -29,7 +29,7 @@ class ProviderSet:
         self._clock = clock
         self._beside = beside
         self._opened: dict[str, Config] = {}
-        self._looks = defaultdict[str, trio.Lock](trio.Lock)
+        self._zone_locks = defaultdict[str, trio.Lock](trio.Lock)
         self._is_separate = defaultdict[str, dict[str, bool]](dict)
         self._unclosed: list[ProviderBundle] = []
         # For each provider, an event that is set when a reload removes the provider. Whoever waits
@@ -66,7 +66,7 @@ class ProviderSet:
             fence = guard(publication.fence)
             if name:
                 known = self._is_separate[self._opened[name].destination_digest]
-                fence = DuplicateZoneFence(fence, self._looks, is_shared, known)
+                fence = DuplicateZoneFence(fence, self._zone_locks, is_shared, known)
             self.publications[name] = replace(publication, fence=fence)
 
     def settings(self, config: Config) -> tuple[ProviderSettings, ...]:

@@ -25,7 +25,7 @@ from dnslb.model.operator_commands import CommandReply
 from dnslb.model.status import Status
 from dnslb.net.sdnotify import SystemdNotifier
 
-_AFTER_RESTART = "this takes effect after a restart"
+_RESTART_REQUIRED = "this takes effect after a restart"
 
 
 def differences_needing_restart(old: Config, new: Config) -> dict[str, str]:
@@ -59,10 +59,10 @@ def _differences(old: Config, new: Config, prefix: str) -> Iterator[tuple[str, s
         else:
             change = f"has changed from {_shown(before)} to {_shown(after)}"
         setting = prefix + flag.name
-        yield setting, f"{setting} {change}: {_AFTER_RESTART}"
+        yield setting, f"{setting} {change}: {_RESTART_REQUIRED}"
     if old.octodns and new.octodns and old.octodns.table != new.octodns.table:
         table = f"[{prefix.removeprefix('-')}octodns]"
-        yield table, f"{table} has changed: {_AFTER_RESTART}"
+        yield table, f"{table} has changed: {_RESTART_REQUIRED}"
 
 
 def change_of_providers(old: Config, new: Config) -> str | None:

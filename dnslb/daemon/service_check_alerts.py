@@ -44,7 +44,7 @@ class ServiceCheckNotices:
 
     def __init__(self, alerts: Alerts) -> None:
         self._alerts = alerts
-        self._seen: dict[str, frozenset[tuple[ReasonKind, str]]] = {}
+        self._warnings_by_agent: dict[str, frozenset[tuple[ReasonKind, str]]] = {}
         """For each agent, the warnings in its latest report, as pairs of reason kind and endpoint
         URL.
         """
@@ -57,11 +57,11 @@ class ServiceCheckNotices:
             for i, reason in report.reasons.items()
             if reason.kind in _TEXTS and report.votes[i] == UP and monitors[i].service
         )
-        seen = {**self._seen, report.agent: found}
+        seen = {**self._warnings_by_agent, report.agent: found}
         seen = {agent: some for agent, some in seen.items() if some and agent in agents}
-        if seen == self._seen:
+        if seen == self._warnings_by_agent:
             return
-        self._seen = seen
+        self._warnings_by_agent = seen
         for kind, (sentence, step) in _TEXTS.items():
             if urls := sorted({url for some in seen.values() for of, url in some if of == kind}):
                 text = sentence.format(endpoints=join_limited(urls, 3))

@@ -29,34 +29,36 @@ class AlertList:
     def __init__(self) -> None:
         # When each failing zone's alert escalates to critical.
         self.zones_due = DueTimes()
-        self._names = _AlertIndex()
-        self._visitors = _AlertIndex()
+        self._balancer_alerts = _AlertIndex()
+        self._auto_check_alerts = _AlertIndex()
         self._zones = _AlertIndex()
-        self._failing: dict[str, dict[str, FailureStreak]] = {}
+        self._failing_zones: dict[str, dict[str, FailureStreak]] = {}
         """The failing zones of each provider, with the oldest failure first."""
-        self._deaths = OutageGrouper()
-        self._unready = readiness.ReadinessAlerts()
-        self._questions_basis: object = None
-        self._questions: list[StatusAlert] = []
+        self._outage_grouper = OutageGrouper()
+        self._readiness_alerts = readiness.ReadinessAlerts()
+        self._held_alerts_basis: object = None
+        self._held_alerts: list[StatusAlert] = []
         self._outages_basis: object = None
         self._with_outages: list[StatusAlert] = []
-        self._since: dict[tuple[str, str], float] = {}
-        self._undated: list[StatusAlert] = []
+        self._firing_since_wall: dict[tuple[str, str], float] = {}
+        self._undated_alerts: list[StatusAlert] = []
         self._listed: tuple[StatusAlert, ...] = ()
 
     def update_load_balancer(
         self, name: str, view: LoadBalancerView | None, settings: Settings
     ) -> None:
         """Replace the alerts of a load balancer, or remove them if ``view`` is None."""
-        self._names.put(name, () if view is None else wording.load_balancer_alerts(view, settings))
-        self._deaths.put(name, view)
+        self._balancer_alerts.put(
+            name, () if view is None else wording.load_balancer_alerts(view, settings)
+        )
+        self._outage_grouper.put(name, view)
 
     def update_check_detection(self, name: str, note: tuple[str, str] | None) -> None:
         """Set or clear the alert about the auto-detected check of a name.
 
         ``note`` is the alert's text and its next step, or None if there is no problem.
         """
-        self._visitors.put(
+        self._auto_check_alerts.put(
             name, () if note is None else (wording.check_detection_alert(name, *note),)
         )
 
@@ -74,11 +76,11 @@ class AlertList:
         """
         provider = settings.provider_of(name)
         trouble = None if zone is None else zone.current_failure
-        for known, failing in self._failing.items():
+        for known, failing in self._failing_zones.items():
             if trouble is None or known != provider.name:
                 failing.pop(name, None)
         if trouble is not None:
-            self._failing.setdefault(provider.name, {})[name] = trouble
+            self._failing_zones.setdefault(provider.name, {})[name] = trouble
         rows: list[StatusAlert] = []
         if zone is not None:
             rows += wording.zone_failure_alerts(zone, provider.name, now)
@@ -87,7 +89,7 @@ class AlertList:
             if provider.unverified is None:
                 rows += wording.propagation_alerts(zone, provider.kind)
             rows += planned
-        rows += self._unready.alerts(name, zone, settings)
+        rows += self._readiness_alerts.alerts(name, zone, settings)
         self._zones.put(name, rows)
 
     def update(
@@ -105,43 +107,54 @@ class AlertList:
         ``waits_for_agents`` is true, agents may just be starting, so unknown health is only
         informational.
         """
-        visitors = self._visitors.listed()
+        visitors = self._auto_check_alerts.listed()
         noted = {row.subject for row in visitors}
-        names = [r for r in self._names.listed() if r.kind != "unknown" or r.subject not in noted]
+        names = [
+            r
+            for r in self._balancer_alerts.listed()
+            if r.kind != "unknown" or r.subject not in noted
+        ]
         if waits_for_agents:
             names = [r._replace(severity="info") if r.kind == "unknown" else r for r in names]
-        others = [*others, *wording.provider_failure_alerts(self._failing, now)]
-        if (disputed := self._names.count("disagreement")) > 1:
+        others = [*others, *wording.provider_failure_alerts(self._failing_zones, now)]
+        if (disputed := self._balancer_alerts.count("disagreement")) > 1:
             others.append(wording.disagreements_alert(disputed))
         if settings.providers:
             others += self._held_change_alerts(history, settings)
-        rows = [*names, *visitors, *self._zones.listed(), *_limit_per_kind(others, self._since)]
+        rows = [
+            *names,
+            *visitors,
+            *self._zones.listed(),
+            *_limit_per_kind(others, self._firing_since_wall),
+        ]
         # Regroup the alerts by outage only if an input has changed. Grouping is expensive, and
         # thousands of DNS changes may await approval for hours.
-        basis = (self._deaths.revision, history.revision, settings.guard, rows)
+        basis = (self._outage_grouper.revision, history.revision, settings.guard, rows)
         if basis != self._outages_basis:
             self._outages_basis = basis
-            self._with_outages = self._deaths.add_outage_alerts(rows, history.held, settings)
+            self._with_outages = self._outage_grouper.add_outage_alerts(
+                rows, history.held, settings
+            )
         return self._with_start_times(self._with_outages, now)
 
     def _held_change_alerts(self, history: ChangeHistory, settings: Settings) -> list[StatusAlert]:
         """Return the alerts for held changes, cached until the history or settings change."""
         basis = (history.revision, settings)
-        if basis != self._questions_basis:
-            self._questions_basis = basis
-            self._questions = wording.held_change_alerts(history.held.values(), settings)
-        return self._questions
+        if basis != self._held_alerts_basis:
+            self._held_alerts_basis = basis
+            self._held_alerts = wording.held_change_alerts(history.held.values(), settings)
+        return self._held_alerts
 
     def _with_start_times(self, rows: list[StatusAlert], now: Now) -> tuple[StatusAlert, ...]:
         """Return the alerts in order, each dated by when its kind and subject first appeared."""
-        if rows == self._undated:
+        if rows == self._undated_alerts:
             return self._listed
-        self._undated = rows
-        before, self._since = self._since, {}
+        self._undated_alerts = rows
+        before, self._firing_since_wall = self._firing_since_wall, {}
         listed = []
         for row in rows:
             key = (row.kind, row.subject)
-            since_wall = self._since.setdefault(key, before.get(key, now.wall))
+            since_wall = self._firing_since_wall.setdefault(key, before.get(key, now.wall))
             listed.append(row._replace(since_wall=since_wall))
         self._listed = tuple(sorted(listed, key=alert_sort_key))
         return self._listed
@@ -155,7 +168,7 @@ class _AlertIndex:
     """
 
     def __init__(self) -> None:
-        self._kinds: dict[str, tuple[str, ...]] = {}
+        self._kinds_by_owner: dict[str, tuple[str, ...]] = {}
         self._rows: dict[str, dict[str, list[StatusAlert]]] = {}
 
     def put(self, owner: str, rows: Iterable[StatusAlert]) -> None:
@@ -163,11 +176,11 @@ class _AlertIndex:
         found: dict[str, list[StatusAlert]] = {}
         for row in rows:
             found.setdefault(row.kind, []).append(row)
-        for kind in self._kinds.pop(owner, ()):
+        for kind in self._kinds_by_owner.pop(owner, ()):
             if kind not in found:
                 del self._rows[kind][owner]
         if found:
-            self._kinds[owner] = tuple(found)
+            self._kinds_by_owner[owner] = tuple(found)
         for kind, alike in found.items():
             self._rows.setdefault(kind, {})[owner] = alike
 

@@ -110,14 +110,14 @@ def find_pause(
     return None
 
 
-_HISTORY = 20
+_DECISIONS_KEPT_MAX = 20
 """The number of past decisions that are kept for each load balancer."""
-_NEW_S_MAX = 600.0
+_REPLACEMENT_WINDOW_S = 600.0
 """An address removed within this many seconds of adding a new one counts as replaced by it."""
-_AWAITED_S_MAX = 60.0
+_REPLACEMENT_WAIT_S_MAX = 60.0
 """An alert fires if a replacement address has no health state after this many seconds."""
 _STATES_WORST_FIRST = (DOWN, UNKNOWN, UP)
-_NONE: frozenset[str] = frozenset()
+_NO_ADDRESSES: frozenset[str] = frozenset()
 """An empty set that all load balancers share to save memory; each separate one would take 216
 bytes.
 """
@@ -228,11 +228,41 @@ class Balancer:
 
     # Slots save memory: an instance dictionary with this many attributes takes 1.6 kB.
     __slots__ = (
-        "_addresses", "_awaited_mono", "_ended", "_evaluated_mono", "_history", "_is_mixed",
-        "_known_since", "_left_dead", "_new", "_new_until_mono", "_orders", "_resolving",
-        "_returning", "_returning_until_mono", "_rows", "_since_wall", "_states", "awaiting",
-        "dampers", "decided", "desired", "due_mono", "flaps", "frozen", "indexes", "is_dying", "lb",
-        "living", "operator_out", "ttl", "ttl_is_minimum", "turned", "unserved", "unsure", "view",
+        "_active_overrides",
+        "_addresses",
+        "_awaiting_since_mono",
+        "_ended",
+        "_evaluated_mono",
+        "_history",
+        "_is_mixed",
+        "_known_since",
+        "_new_addresses",
+        "_new_until_mono",
+        "_recovering",
+        "_recovering_until_mono",
+        "_removed_while_down",
+        "_resolving",
+        "_rows",
+        "_since_wall",
+        "_states",
+        "awaiting",
+        "dampers",
+        "decided",
+        "desired",
+        "due_mono",
+        "flaps",
+        "frozen",
+        "indexes",
+        "is_dying",
+        "lb",
+        "living",
+        "operator_out",
+        "ttl",
+        "ttl_is_minimum",
+        "turned",
+        "unserved",
+        "unsure",
+        "view",
         "zone",
     )  # fmt: skip
 
@@ -260,27 +290,27 @@ class Balancer:
         self.flaps = False
         # ``operator_out`` has the addresses that are drained or forced down, and ``living`` the
         # healthy ones. ``unsure`` has the addresses whose health is unknown.
-        self.operator_out: frozenset[str] = _NONE
-        self.living: frozenset[str] = _NONE
-        self.unsure: frozenset[str] = _NONE
-        self.awaiting: frozenset[str] = _NONE
+        self.operator_out: frozenset[str] = _NO_ADDRESSES
+        self.living: frozenset[str] = _NO_ADDRESSES
+        self.unsure: frozenset[str] = _NO_ADDRESSES
+        self.awaiting: frozenset[str] = _NO_ADDRESSES
         """The recovered addresses that await manual failback."""
         # The addresses that were recently added to the configuration. Removed addresses stay in DNS
         # until the health of these is known.
-        self._new = frozenset(lb.addresses)
+        self._new_addresses = frozenset(lb.addresses)
         self._new_until_mono: float | None = None
         self._evaluated_mono = -math.inf
-        self._awaited_mono: float | None = None
+        self._awaiting_since_mono: float | None = None
         # Addresses that were unhealthy, drained or forced down when they were removed from the
         # configuration.
-        self._left_dead: frozenset[str] = _NONE
+        self._removed_while_down: frozenset[str] = _NO_ADDRESSES
         # The CNAME targets that resolved when their health was last known.
-        self._resolving: frozenset[str] = _NONE
+        self._resolving: frozenset[str] = _NO_ADDRESSES
         # The addresses that stay published while the load balancer recovers from a total outage.
-        self._returning: frozenset[str] = _NONE
-        self._returning_until_mono: float | None = None
+        self._recovering: frozenset[str] = _NO_ADDRESSES
+        self._recovering_until_mono: float | None = None
         # The active and the recently ended override of each address, used only in explanations.
-        self._orders: dict[str, Override] = {}
+        self._active_overrides: dict[str, Override] = {}
         self._ended: dict[str, Override] = {}
         # The endpoints whose health state changed in the last evaluation, for the event log.
         self.turned: list[tuple[Endpoint, str]] = []
@@ -359,14 +389,18 @@ class Balancer:
         addresses that were already down or drained are noted here, so that they do not stay.
         """
         gone = self.dampers.keys() - addresses
-        self._left_dead = (
-            self._left_dead | (gone & (self.unhealthy_addresses | self.operator_out))
+        self._removed_while_down = (
+            self._removed_while_down | (gone & (self.unhealthy_addresses | self.operator_out))
         ) - addresses
         until_mono = math.inf if self._new_until_mono is None else self._new_until_mono
-        still = self._new if self._evaluated_mono < until_mono else frozenset(self.desired.awaited)
+        still = (
+            self._new_addresses
+            if self._evaluated_mono < until_mono
+            else frozenset(self.desired.awaited)
+        )
         if added := addresses - self.dampers.keys():
             self._new_until_mono = None
-        self._new = (still & addresses) | added
+        self._new_addresses = (still & addresses) | added
 
     def evaluate(
         self,
@@ -402,10 +436,12 @@ class Balancer:
             waiting = [c.address for c in candidates if c.drained and c.spare == "return"]
             self.awaiting = frozenset(waiting)
         self.flaps = any(damper.has_history for damper in self.dampers.values())
-        self.living = frozenset([c.address for c in candidates if c.lives]) or _NONE
-        self.unsure = frozenset([c.address for c in candidates if c.unsure]) or _NONE
-        self.operator_out = frozenset([c.address for c in candidates if c.is_taken_out]) or _NONE
-        if self._orders or self._ended or any(overrides):
+        self.living = frozenset([c.address for c in candidates if c.lives]) or _NO_ADDRESSES
+        self.unsure = frozenset([c.address for c in candidates if c.unsure]) or _NO_ADDRESSES
+        self.operator_out = (
+            frozenset([c.address for c in candidates if c.is_taken_out]) or _NO_ADDRESSES
+        )
+        if self._active_overrides or self._ended or any(overrides):
             self._record_overrides(overrides, standing)
         past = self._update_history(candidates, published, ours, outages, now)
         if self.lb.policy.is_cname:
@@ -555,25 +591,27 @@ class Balancer:
         """
         self._evaluated_mono = now.mono
         if self._new_until_mono is None:
-            self._new_until_mono = now.mono + _NEW_S_MAX
+            self._new_until_mono = now.mono + _REPLACEMENT_WINDOW_S
         name = self.lb.name
         outages.record_recovered(name, self.living)
         lost: dict[str, float] = {}
         if self.living:
             self._track_outage_recovery(published, outages, now)
         elif candidates and all(c.drained or not c.unsure for c in candidates):
-            self._returning_until_mono = None
+            self._recovering_until_mono = None
             down_since = outages.begin_total_outage(name, now.mono)
             if (losses := outages.failures_of(name)) is not None:
                 lost = {a: max(0.0, down_since - at) for a, at in losses.addresses.items()}
         standing = published or ()
         missing = {s.place: min(one.priority for one in s.patterns) for s in self.lb.missing}
-        removed = [a for a in standing if a not in self.dampers and a not in self._left_dead]
+        removed = [
+            a for a in standing if a not in self.dampers and a not in self._removed_while_down
+        ]
         if not removed:
-            return AddressHistory(lost, self._returning, missing=missing)
+            return AddressHistory(lost, self._recovering, missing=missing)
         removed = [a for a in removed if a in ours and a not in self.lb.policy.fallback]
-        new = [a for a in self._new if self.dampers[a].settled is None]
-        return AddressHistory(lost, self._returning, tuple(removed), new, missing)
+        new = [a for a in self._new_addresses if self.dampers[a].settled is None]
+        return AddressHistory(lost, self._recovering, tuple(removed), new, missing)
 
     def _track_outage_recovery(
         self, published: tuple[str, ...] | None, outages: OutageTracker, now: Now
@@ -585,17 +623,17 @@ class Balancer:
         """
         losses = outages.failures_of(self.lb.name)
         if losses is None or losses.down_since is None:
-            self._returning, self._returning_until_mono = _NONE, None
+            self._recovering, self._recovering_until_mono = _NO_ADDRESSES, None
             return
-        if self._returning_until_mono is None:
-            self._returning = frozenset((*(published or ()), *self.desired.addresses))
-            self._returning_until_mono = now.mono + self.lb.policy.up_after_s + RETURN_S
+        if self._recovering_until_mono is None:
+            self._recovering = frozenset((*(published or ()), *self.desired.addresses))
+            self._recovering_until_mono = now.mono + self.lb.policy.up_after_s + RETURN_S
         is_over = 0 < self.lb.policy.enough <= len(self.living)
-        if is_over or now.mono >= self._returning_until_mono:
+        if is_over or now.mono >= self._recovering_until_mono:
             outages.end_total_outage(self.lb.name)
-            self._returning, self._returning_until_mono = _NONE, None
-        elif self.due_mono is None or self._returning_until_mono < self.due_mono:
-            self.due_mono = self._returning_until_mono
+            self._recovering, self._recovering_until_mono = _NO_ADDRESSES, None
+        elif self.due_mono is None or self._recovering_until_mono < self.due_mono:
+            self.due_mono = self._recovering_until_mono
 
     def _record_overrides(
         self, overrides: Sequence[Override | None], standing: frozenset[str]
@@ -606,14 +644,14 @@ class Balancer:
         An override that has ended is remembered until DNS no longer reflects it, or until the
         agents' votes would have the same effect.
         """
-        before, self._orders = self._orders, {}
+        before, self._active_overrides = self._active_overrides, {}
         ended = self._ended | before
         self._ended = {}
         for one in self._addresses:
             said = [overrides[p] for p in one.positions] if overrides else []
             word = _combined_override_kind(said)
             if word is not None:
-                self._orders[one.address] = next(o for o in said if o and o.kind == word)
+                self._active_overrides[one.address] = next(o for o in said if o and o.kind == word)
             elif order := ended.get(one.address):
                 forced_up, published = order.kind == "force-up", one.address in standing
                 if forced_up == published and (one.damper.state == "up") != forced_up:
@@ -621,11 +659,11 @@ class Balancer:
 
     def override_of(self, address: str) -> Override | None:
         """Return the override or cordon that applied to an address in the last evaluation."""
-        return self._orders.get(address)
+        return self._active_overrides.get(address)
 
     def describe_causing_override(self, address: str, *, adds: bool) -> str | None:
         """Describe the override that added or withdrew an address, or return None."""
-        if order := self._orders.get(address):
+        if order := self._active_overrides.get(address):
             redundant = adds and self.dampers[address].damped_state == "living"
             told = (order.kind == "force-up") == adds and not redundant
             return explanations.describe_override_briefly(order) if told else None
@@ -663,14 +701,14 @@ class Balancer:
         result.
 
         Meanwhile, the addresses that they replace stay in DNS. This also schedules an evaluation
-        for when the wait exceeds `_AWAITED_S_MAX`.
+        for when the wait exceeds `_REPLACEMENT_WAIT_S_MAX`.
         """
         if not self.desired.awaited:
-            self._awaited_mono = None
+            self._awaiting_since_mono = None
             return
-        if self._awaited_mono is None:
-            self._awaited_mono = now.mono
-        due_mono = self._awaited_mono + _AWAITED_S_MAX
+        if self._awaiting_since_mono is None:
+            self._awaiting_since_mono = now.mono
+        due_mono = self._awaiting_since_mono + _REPLACEMENT_WAIT_S_MAX
         if now.mono < due_mono and (self.due_mono is None or due_mono < self.due_mono):
             self.due_mono = due_mono
 
@@ -679,7 +717,7 @@ class Balancer:
         same = desired.addresses == self.desired.addresses and desired.rule == self.desired.rule
         if not (self.decided and same):
             decision = Decision(now.wall, desired.addresses, desired.rule, desired.sentence)
-            self._history = (*self._history, decision)[-_HISTORY:]
+            self._history = (*self._history, decision)[-_DECISIONS_KEPT_MAX:]
         self.desired, self.decided = desired, True
 
     def freeze(self, sentence: str, published: tuple[str, ...] | None) -> None:
@@ -792,8 +830,8 @@ class Balancer:
         return found
 
     def _is_replacement_overdue(self, now: Now) -> bool:
-        since_mono = self._awaited_mono
-        return since_mono is not None and now.mono >= since_mono + _AWAITED_S_MAX
+        since_mono = self._awaiting_since_mono
+        return since_mono is not None and now.mono >= since_mono + _REPLACEMENT_WAIT_S_MAX
 
     def _disputed_endpoints(self, votes: VoteCount) -> tuple[str, ...]:
         """Return the labels of the endpoints with both up and down votes but no majority."""

@@ -48,7 +48,7 @@ class BalancerSet:
         # The agents' votes from which ``vote_count`` was computed; None forces a new count.
         self._votes: list[bytes] | None = None
         # The names of the load balancers that use each monitor, by monitor index.
-        self._by_monitor: list[list[str]] = []
+        self._names_by_monitor: list[list[str]] = []
 
     def evaluate_soon(self, names: Iterable[str]) -> None:
         """Queue the named load balancers for evaluation, ignoring names that are not configured."""
@@ -62,7 +62,7 @@ class BalancerSet:
         """
         old, self.by_name = self.by_name, {}
         monitors = settings.monitors
-        self._by_monitor = [[] for _ in monitors.monitors]
+        self._names_by_monitor = [[] for _ in monitors.monitors]
         changed: list[str] = []
         for lb, indexes in zip(settings.loadbalancers, settings.indexes, strict=True):
             balancer = old.get(lb.name)
@@ -82,7 +82,7 @@ class BalancerSet:
             balancer.zone = self._zones.of_owner.get(lb.name)
             self.by_name[lb.name] = balancer
             for index in set(indexes):
-                self._by_monitor[index].append(lb.name)
+                self._names_by_monitor[index].append(lb.name)
             yield
         self.flapped = {name: None for name in self.flapped if name in self.by_name}
         self.due.clear()
@@ -119,7 +119,7 @@ class BalancerSet:
         self._votes = votes
         before, self.vote_count = self.vote_count, self._agents.count(votes)
         changed = {*self.vote_count.changed_since(before), *reworded}
-        self.queue.add({name for index in changed for name in self._by_monitor[index]})
+        self.queue.add({name for index in changed for name in self._names_by_monitor[index]})
 
     def evaluate(self, now: Now, *, reads_zones: bool) -> Generator[None, None, list[str]]:
         """Evaluate as many queued load balancers as fit into one pass, and return their names."""

@@ -94,14 +94,14 @@ class ChangeHistory:
 
     def __init__(self, failing_for_s: FailureDurationLookup) -> None:
         self._failing_for_s = failing_for_s
-        self._done: list[ChangeView] = []
-        self._unlisted = 0
+        self._finished: list[ChangeView] = []
+        self._unlisted_count = 0
         """The number of finished changes that `views` has not returned yet."""
         self._zones: dict[str, _ZoneChanges] = {}
         # The wall-clock time at which each open change was first listed, by id.
         self._born: dict[str, float] = {}
         # The monotonic time at which each open change was decided, by id.
-        self._decided: dict[str, float] = {}
+        self._decided_mono: dict[str, float] = {}
         self.held: dict[str, HeldChange] = {}
         # The number of failed attempts and the last error of each open change, by id.
         self.failures: dict[str, tuple[int, str]] = {}
@@ -143,7 +143,7 @@ class ChangeHistory:
         """Build the view of an open change; ``plan_id`` is set if it is being written."""
         id_ = change_id(zone, change)
         here.remembered.add(id_)
-        self._decided.setdefault(id_, now.mono)
+        self._decided_mono.setdefault(id_, now.mono)
         attempts, error = self.failures.get(id_, (0, None))
         return build_change_view(
             id_,
@@ -212,12 +212,12 @@ class ChangeHistory:
         # Leave test writes out of the history; the provider reports their result. A test write
         # changes no address, so it would look published even if the name server never loaded it.
         rows = [row for row in rows if not row.is_test_write]
-        self._done += rows
-        self._unlisted += len(rows)
-        del self._done[: -max(DONE_MAX, self._unlisted)]
+        self._finished += rows
+        self._unlisted_count += len(rows)
+        del self._finished[: -max(DONE_MAX, self._unlisted_count)]
 
     def _to_applied_view(self, view: ChangeView, attempts: int, now: Now) -> ChangeView:
-        decided = self._decided.pop(view.id, None)
+        decided = self._decided_mono.pop(view.id, None)
         self._born.pop(view.id, None)
         self.failures.pop(view.id, None)
         return replace(
@@ -252,9 +252,11 @@ class ChangeHistory:
         The history is bounded, so repeated retries would otherwise push out older changes.
         """
         before = (view.id, "failed", view.attempts - 1)
-        self._done = [one for one in self._done if (one.id, one.state, one.attempts) != before]
-        self._done.append(view)
-        del self._done[: -max(DONE_MAX, self._unlisted)]
+        self._finished = [
+            one for one in self._finished if (one.id, one.state, one.attempts) != before
+        ]
+        self._finished.append(view)
+        del self._finished[: -max(DONE_MAX, self._unlisted_count)]
 
     def record_published(
         self, seen: Iterable[ExpectedRRset], now: Now, *, proxied: bool = False
@@ -266,9 +268,9 @@ class ChangeHistory:
         keys = {(e.plan_id, e.key, e.applied_wall) for e in seen}
         if not keys:
             return
-        for i, view in enumerate(self._done):
+        for i, view in enumerate(self._finished):
             if (view.plan_id, view.key, view.applied_wall) in keys and view.state == "applied":
-                self._done[i] = replace(
+                self._finished[i] = replace(
                     view, state="published", published_wall=now.wall, proxied=proxied
                 )
                 self.revision += 1
@@ -286,12 +288,12 @@ class ChangeHistory:
     def _prune(self, zone: str, here: _ZoneChanges) -> None:
         """Forget the ages and failures of changes that are finished or no longer needed."""
         gone = here.remembered - {view.id for view in here.open} - here.in_flight_ids
-        for i, view in enumerate(self._done if gone else ()):
+        for i, view in enumerate(self._finished if gone else ()):
             if view.state == "failed" and view.id in gone:
-                self._done[i] = replace(view, state="superseded")
+                self._finished[i] = replace(view, state="superseded")
                 self.revision += 1
         for id_ in gone:
-            for memory in (self._born, self._decided, self.failures):
+            for memory in (self._born, self._decided_mono, self.failures):
                 memory.pop(id_, None)
         here.remembered -= gone
         if not (here.open or here.applying):
@@ -302,7 +304,7 @@ class ChangeHistory:
         zones = self._zones.values()
         open_rows = [view for here in zones for view in here.open]
         applying = [view for here in zones for views in here.applying.values() for view in views]
-        listed = (*applying, *open_rows, *reversed(self._done))
-        del self._done[:-DONE_MAX]
-        self._unlisted = 0
+        listed = (*applying, *open_rows, *reversed(self._finished))
+        del self._finished[:-DONE_MAX]
+        self._unlisted_count = 0
         return listed

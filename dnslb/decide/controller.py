@@ -120,8 +120,8 @@ class Controller:
         # ``_configured`` holds the settings as loaded from the configuration. ``_settings`` also
         # includes discovered endpoints and auto-detected checks.
         self._settings = self._configured = Settings()
-        self._found = DiscoveredEndpoints()
-        self._learning = CheckDetector()
+        self._discovered = DiscoveredEndpoints()
+        self._check_detector = CheckDetector()
         self._agents = AgentTracker()
         self._zones = ZoneRegistry()
         self._store = StoreClient()
@@ -143,16 +143,16 @@ class Controller:
             self._stop_writing_if_fenced,
         )
         self._status = StatusBuilder(
-            self._agents, self._zones, self._store, self._writer, self._learning
+            self._agents, self._zones, self._store, self._writer, self._check_detector
         )
         self._lease: Lease | None = None
-        self._resigned: FencedOutLease | None = None
+        self._fenced_out: FencedOutLease | None = None
         self._actions: list[Action] = []
         # The zones for which the verifier reported in this pass.
-        self._sighted: set[str] = set()
+        self._verifier_reported_zones: set[str] = set()
         self._last_deadline: float | None = None
         # The most recently released names.
-        self._given_up: tuple[str, ...] = ()
+        self._released_names: tuple[str, ...] = ()
 
     @property
     def status(self) -> Status | None:
@@ -188,10 +188,10 @@ class Controller:
         is_behind = yield from self._plan(evaluated, now)
         # Verification results affect the status, but never a plan. Mark their zones as changed only
         # after planning, so that these zones are not planned again needlessly.
-        self._zones.news |= self._sighted
-        self._sighted.clear()
+        self._zones.news |= self._verifier_reported_zones
+        self._verifier_reported_zones.clear()
         leads = self._lease is not None
-        if not (leads or self._settings.dry_run or self._resigned is not None):
+        if not (leads or self._settings.dry_run or self._fenced_out is not None):
             self._zones.on_lease_lost()
         self._actions += yield from self._writer.verify(leads, now)
         self._actions += self._log.drain()
@@ -230,7 +230,7 @@ class Controller:
             case WriteEnded():
                 self._results.on_write_ended(event, now)
             case PublicationChecked(sighting):
-                self._sighted.add(sighting.zone)
+                self._verifier_reported_zones.add(sighting.zone)
                 self._writer.record_verification(sighting, now)
             case ZonesPossiblyChanged(zones):
                 self._zones.mark_possibly_changed(zones)
@@ -241,8 +241,8 @@ class Controller:
                 self._log.count("commit_failures")
                 self._log.log("state-store", f"cannot save state: {sentence}", now)
                 if not (
-                    self._found.on_commit_ended(ticket, now)
-                    or self._learning.on_commit_failed(ticket, sentence, now)
+                    self._discovered.on_commit_ended(ticket, now)
+                    or self._check_detector.on_commit_failed(ticket, sentence, now)
                 ):
                     result = self._store.on_commit_failed(ticket, sentence, now, uncertain)
                     self._on_commit_ended(result, now)
@@ -262,10 +262,10 @@ class Controller:
                 self._apply_stored_discovery(state.checkpoint.found, state.checkpoint.ways, now)
             case EndpointsDiscovered(found):
                 if self._settings.dry_run:
-                    found = {**self._found.in_force, **found}
-                    self._apply_stored_discovery(found, self._learning.in_force, now)
+                    found = {**self._discovered.in_force, **found}
+                    self._apply_stored_discovery(found, self._check_detector.in_force, now)
                 elif self._lease is not None:
-                    self._found.add(found)
+                    self._discovered.add(found)
             case MemberConfigsCompared(digest, without_cname):
                 self._writer.members_without_cname = without_cname
                 self._writer.active_configuration.set_agreed(digest)
@@ -280,8 +280,8 @@ class Controller:
         names = {lb for lb, _ in changed}
         self._balancers.evaluate_soon(self._balancers.by_name if ANY_SCOPE in names else names)
         self._on_commit_ended(result, now)
-        self._found.on_commit_ended(ticket)
-        learned = self._learning.on_committed(ticket)
+        self._discovered.on_commit_ended(ticket)
+        learned = self._check_detector.on_committed(ticket)
         for name, sentence in islice(learned.items(), _DETECTIONS_LOGGED_MAX):
             self._log.log("learned", sentence, now, lb=name)
         self._apply_stored_discovery(state.checkpoint.found, state.checkpoint.ways, now)
@@ -378,8 +378,8 @@ class Controller:
             self._zones.reread(accepted.reread)
             self._writer.reset_repair_backoff(accepted.reread)
         if command.kind == "release":
-            given_up = (*self._given_up, *accepted.lbs, *accepted.forget)
-            self._given_up = given_up[-_RELEASED_NAMES_MAX:]
+            given_up = (*self._released_names, *accepted.lbs, *accepted.forget)
+            self._released_names = given_up[-_RELEASED_NAMES_MAX:]
         if accepted.forget:
             decisions = self._store.decisions
             for key in [k for k in decisions.owned if k.name in accepted.forget]:
@@ -394,7 +394,7 @@ class Controller:
             held=self._writer.history.held,
             owned=self._store.decisions.owned,
             in_force_with=self._writer.active_configuration.after_approving,
-            given_up=self._given_up,
+            given_up=self._released_names,
             settings=self._settings,
         )
 
@@ -414,7 +414,7 @@ class Controller:
 
     def _apply_stored_discovery(self, found: DiscoveredTargets, ways: AutoChecks, now: Now) -> None:
         """Put the stored discovered endpoints and auto-detected checks into effect."""
-        are_found, are_learned = self._found.adopt(found), self._learning.adopt(ways)
+        are_found, are_learned = self._discovered.adopt(found), self._check_detector.adopt(ways)
         if are_found or are_learned:
             self._actions.append(UseEndpoints(found, ways))
             lbs = self._configured.loadbalancers
@@ -423,10 +423,10 @@ class Controller:
 
     def _detect_checks(self, evaluated: Collection[str], now: Now) -> None:
         """Update the auto-detected checks from the agents' reports."""
-        self._learning.detect(self._balancers.by_name, evaluated, self._agents.details(), now)
+        self._check_detector.detect(self._balancers.by_name, evaluated, self._agents.details(), now)
         if self._settings.dry_run:
             self._apply_stored_discovery(
-                self._found.in_force, self._learning.take_for_dry_run(), now
+                self._discovered.in_force, self._check_detector.take_for_dry_run(), now
             )
 
     def _configure(self, settings: Settings, now: Now) -> Generator[None, None, None]:
@@ -437,12 +437,12 @@ class Controller:
         if named.naming:
             self._actions.append(UseNames(named))
         self._settings = settings = named.with_discovered(
-            self._found.in_force, self._learning.in_force
+            self._discovered.in_force, self._check_detector.in_force
         )
         moved = self._zones.configure(settings)
         self._gate.start(now)
         self._agents.configure(settings)
-        self._learning.configure(settings)
+        self._check_detector.configure(settings)
         if not (is_alike := _without_load_balancers(settings) == _without_load_balancers(before)):
             self._zones.news.update(self._zones.by_name)
         yield from self._balancers.rebuild(settings, is_alike=is_alike)
@@ -496,16 +496,16 @@ class Controller:
         If this instance was fenced out under the lease's token, the lease is treated as lost even
         if the elector still reports it.
         """
-        if lease is not None and self._resigned is not None:
-            if lease.token == self._resigned.token:
+        if lease is not None and self._fenced_out is not None:
+            if lease.token == self._fenced_out.token:
                 lease = None
             else:
-                self._resigned = None
+                self._fenced_out = None
         held, self._lease = self._lease, lease
         if lease is None:
             if held is not None:
                 self._writer.on_lease_lost()
-                self._found.on_lease_lost()
+                self._discovered.on_lease_lost()
                 self._zones.news.update(self._zones.by_name)
                 self._publish_monitor_list()
                 self._log.log(
@@ -531,7 +531,7 @@ class Controller:
         """
         if failure.kind == "fenced" and self._lease is not None:
             why = failure.sentence
-            self._resigned = FencedOutLease(self._lease.token, why)
+            self._fenced_out = FencedOutLease(self._lease.token, why)
             self._actions.append(GiveUpLease(why))
             self._set_lease(None, now)
 
@@ -551,8 +551,8 @@ class Controller:
             self._actions += yield from self._writer.plan(evaluated, self._balancers.queue, context)
             is_behind |= self._writer.has_pending_work or bool(self._zones.to_ask)
         if leads:
-            self._actions += self._found.propose(self._configured, self._store, now)
-            self._actions += self._learning.propose(self._store, now)
+            self._actions += self._discovered.propose(self._configured, self._store, now)
+            self._actions += self._check_detector.propose(self._store, now)
             operator, guard = self._store.operator, self._store.decisions.guard
             lapsed = lapsed_rejections(
                 operator, self._writer, guard, self._balancers.queue, self._context(now)
@@ -575,7 +575,7 @@ class Controller:
             self._context(now),
             evaluated,
             self._balancers.vote_count,
-            self._resigned,
+            self._fenced_out,
             self._log.counters,
             self._actions,
         )
@@ -592,7 +592,7 @@ class Controller:
             self._agents.next_expiry(),
             self._balancers.due.soonest,
             self._zones.next_due(now.mono),
-            self._learning.next_due(now),
+            self._check_detector.next_due(now),
             self._status.next_due(now),
         ]
         if self._lease is not None:

@@ -7,7 +7,7 @@ from dnslb.model.instant import Now
 from dnslb.model.records import Failure
 from dnslb.model.status import LogEntry
 
-_REFUSAL_AGAIN_S = 300.0
+_REFUSAL_LOG_INTERVAL_S = 300.0
 """The minimum time between two log entries for the same repeated refusal."""
 
 
@@ -32,10 +32,10 @@ class EventLogBuffer:
     ) -> None:
         """Log a provider failure.
 
-        A refusal that is retried frequently is logged only once per `_REFUSAL_AGAIN_S`.
+        A refusal that is retried frequently is logged only once per `_REFUSAL_LOG_INTERVAL_S`.
         """
         if failure.kind == "refused" and failure.refused_s_max is not None:
-            oldest_mono = now.mono - _REFUSAL_AGAIN_S
+            oldest_mono = now.mono - _REFUSAL_LOG_INTERVAL_S
             self._refusals = {m: at for m, at in self._refusals.items() if at > oldest_mono}
             if message in self._refusals:
                 return

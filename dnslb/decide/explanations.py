@@ -16,9 +16,9 @@ from dnslb.model.records import ServerLag, serial_distance
 
 _OVERRIDE_LENGTH_MAX = 120
 _OVERRIDES_SHOWN = 3
-_NO_KEY = "KEY REFUSED"
+_RCODE_KEY_REFUSED = "KEY REFUSED"
 """The `ServerLag.rcode` of a server that rejects our TSIG key."""
-_NO_TCP = "TRUNCATED"
+_RCODE_TRUNCATED = "TRUNCATED"
 """The `ServerLag.rcode` of a server that truncates its UDP response and is unreachable over TCP."""
 _ADDRESSES_SHOWN = 3
 OVERRIDE_PARTICIPLES = {"drain": "drained", "force-up": "forced up", "force-down": "forced down"}
@@ -169,7 +169,7 @@ def describe_lag(lag: ServerLag) -> str:
     if lag.count > len(lag.names):
         names += f" and {lag.count - len(lag.names)} more"
     since = f"since {format_time(lag.since_wall)}"
-    if lag.rcode not in ("", _NO_TCP, _NO_KEY):
+    if lag.rcode not in ("", _RCODE_TRUNCATED, _RCODE_KEY_REFUSED):
         return f"{lag.server} {lag.sentence}, so it has not answered queries for {names} {since}"
     if lag.silent:
         return (
@@ -193,9 +193,9 @@ def describe_lag(lag: ServerLag) -> str:
 
 def lag_next_step(lag: ServerLag, provider: str) -> str:
     """Return the next step for a lagging name server; ``provider`` is the provider's kind."""
-    if lag.rcode == _NO_TCP:
+    if lag.rcode == _RCODE_TRUNCATED:
         return "allow DNS over TCP (port 53) through the firewall; large responses need it"
-    if lag.rcode == _NO_KEY:
+    if lag.rcode == _RCODE_KEY_REFUSED:
         return (
             "make sure that server has the TSIG key from --bind-key-file, and that its clock "
             "matches this host's"

@@ -49,11 +49,13 @@ from dnslb.model.operator_commands import OperatorState, Pause
 from dnslb.model.records import Cause, Change, RRset, RRsetKey
 from dnslb.model.status import StatusAlert
 
-_TEST_WRITE = "test write to check that the name servers load the zone file; no address is changed"
+_TEST_WRITE_REASON = (
+    "test write to check that the name servers load the zone file; no address is changed"
+)
 _UNKNOWN_HEALTH_RULES = ("unknown", "frozen")
 KeptAddresses = dict[RRsetKey, frozenset[str]]
 """The addresses that each RRset must keep for now, because their withdrawal is not allowed."""
-_Standing = tuple[RRset | None, ...]
+_CurrentRRsets = tuple[RRset | None, ...]
 
 
 @dataclass(slots=True)
@@ -139,7 +141,7 @@ class Planner:
     def __init__(self) -> None:
         self.rewrites = RepairBackoff()
         # For each name, its held changes and the RRsets from which they were computed.
-        self._asked: dict[str, tuple[_Standing, list[HeldChange]]] = {}
+        self._held_changes_by_name: dict[str, tuple[_CurrentRRsets, list[HeldChange]]] = {}
 
     def draft(
         self, zone: ZoneState, balancers: list[Balancer], inputs: PlanningInputs
@@ -227,7 +229,7 @@ class Planner:
         if zone.serial_fell and inputs.settings.drift == "restore" and not out.changes:
             self._add_serial_bump(draft, inputs, explanations.RAISES_SERIAL, "drift")
         elif zone.needs_test_write and not out.changes:
-            self._add_serial_bump(draft, inputs, _TEST_WRITE, "configuration")
+            self._add_serial_bump(draft, inputs, _TEST_WRITE_REASON, "configuration")
         out.held = questions.mark_rejected(out.held, inputs.operator)
         return out
 
@@ -473,9 +475,9 @@ class Planner:
         for balancer in balancers:
             name = balancer.lb.name
             standing = tuple(zone.rrsets.get(RRsetKey(name, t)) for t in balancer.lb.rtypes)
-            before = self._asked.pop(name, None)
+            before = self._held_changes_by_name.pop(name, None)
             if name in asked:
-                self._asked[name] = standing, asked[name]
+                self._held_changes_by_name[name] = standing, asked[name]
             elif (
                 before and before[0] == standing and balancer.desired.rule in _UNKNOWN_HEALTH_RULES
             ):
@@ -487,7 +489,7 @@ class Planner:
                     and (differs or question.kind != "configuration")
                 ]
                 if still:
-                    self._asked[name] = standing, still
+                    self._held_changes_by_name[name] = standing, still
                     out.held += still
                     out.open.add(name)
 

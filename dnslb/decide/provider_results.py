@@ -48,7 +48,7 @@ class ProviderResults:
         self._log = log
         self._stop_writing_if_fenced = stop_writing_if_fenced
         # The zones whose ownership markers were claimed in the current controller pass.
-        self._marked: list[str] = []
+        self._claimed_zones: list[str] = []
 
     def on_zone_lookup_ended(self, event: ZoneLookupEnded, now: Now) -> None:
         name, result = event.name, self._zones.check_zone_provider(event.name, event.result)
@@ -74,7 +74,7 @@ class ProviderResults:
         self._zones.record_provider_result(zone.name, failure, zone.fence_trouble)
         if failure is None:
             self._relocation.record_listed_names(zone, event.names)
-            self._marked.append(zone.name)
+            self._claimed_zones.append(zone.name)
         elif failure.kind != "gated":
             self._zones.recheck_zone_after_refusal(zone.name, failure)
             self._log.count("fence_failures")
@@ -84,7 +84,7 @@ class ProviderResults:
 
     def log_claimed_markers(self, lease: Lease | None, now: Now) -> None:
         """Log one entry for all zones whose ownership markers were claimed in this pass."""
-        zones, self._marked = self._marked, []
+        zones, self._claimed_zones = self._claimed_zones, []
         if zones and lease is not None:
             epoch, term = lease.token.epoch, lease.token.term
             what = (

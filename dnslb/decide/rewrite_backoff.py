@@ -15,7 +15,7 @@ from dnslb.decide.zones.failure_backoff import exponential_wait_s
 from dnslb.model.names import is_within
 from dnslb.model.records import RRset, RRsetKey
 
-_EDITS_CONTESTED = 3
+_CONTESTED_EDITS_MIN = 3
 _WAIT_S, _WAIT_S_MAX = 10.0, 300.0
 QUIET_S = 900.0
 """How long an RRset must go without an external edit before its back-off is reset.
@@ -50,23 +50,23 @@ class RepairBackoff:
 
     def __init__(self) -> None:
         self._streaks: dict[RRsetKey, _EditStreak] = {}
-        self._seen: dict[RRsetKey, RRset | None] = {}
+        self._last_external_edit: dict[RRsetKey, RRset | None] = {}
         """The contents of each RRset after its last external edit, so that the edit is counted only
         once. The entry is removed when the edit is reverted.
         """
 
     def note_drift(self, key: RRsetKey, existing: RRset | None, mono: float) -> None:
         """Count an external edit of an RRset, unless the same contents were already counted."""
-        if key in self._seen and self._seen[key] == existing:
+        if key in self._last_external_edit and self._last_external_edit[key] == existing:
             return
-        self._seen[key] = existing
+        self._last_external_edit[key] = existing
         streak = self._streaks.get(key)
         before = streak.edits if streak and mono < streak.last_mono + QUIET_S else 0
         self._streaks[key] = _EditStreak(before + 1, mono)
 
     def note_reverted(self, key: RRsetKey) -> None:
         """Record that the RRset is correct again, so the same drift will count as a new edit."""
-        self._seen.pop(key, None)
+        self._last_external_edit.pop(key, None)
 
     def reset(self, names: Collection[str]) -> None:
         """End the back-off of the RRsets at or below ``names``."""
@@ -80,7 +80,7 @@ class RepairBackoff:
         This assumes that there is no further edit. Returns None if the RRset is not contested now.
         """
         streak = self._streaks.get(key)
-        if streak is None or streak.edits < _EDITS_CONTESTED:
+        if streak is None or streak.edits < _CONTESTED_EDITS_MIN:
             return None
         until_mono = streak.last_mono + QUIET_S
         return until_mono if mono < until_mono else None
@@ -88,7 +88,7 @@ class RepairBackoff:
     def next_repair_mono(self, key: RRsetKey) -> float:
         """Return the earliest time at which the RRset may be repaired."""
         streak = self._streaks.get(key)
-        if streak is None or streak.edits < _EDITS_CONTESTED:
+        if streak is None or streak.edits < _CONTESTED_EDITS_MIN:
             return float("-inf")
-        times = streak.edits - _EDITS_CONTESTED + 1
+        times = streak.edits - _CONTESTED_EDITS_MIN + 1
         return streak.last_mono + exponential_wait_s(times, _WAIT_S, _WAIT_S_MAX)

@@ -7,7 +7,7 @@ from dnslb.decide.event_log import EventLogBuffer
 from dnslb.model.health import LONG_STALL_S, STALL_S
 from dnslb.model.instant import Now
 
-_STALLS_LOGGED_APART_S = 60.0
+_STALL_LOG_INTERVAL_S = 60.0
 """The minimum time between log entries for short stalls, which can occur every second.
 
 Long stalls are always logged.
@@ -48,7 +48,7 @@ class StallTracker:
         return remaining_s
 
     def _log_stall(self, seconds: float, now: Now) -> None:
-        is_soon = now.mono < self._logged_mono + _STALLS_LOGGED_APART_S
+        is_soon = now.mono < self._logged_mono + _STALL_LOG_INTERVAL_S
         if is_soon and seconds < LONG_STALL_S:
             self._unlogged.append(seconds)
             return

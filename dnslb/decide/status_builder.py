@@ -41,18 +41,18 @@ _STATUS_INTERVAL_S = 0.2
 An update is still published at once after an operator command, a change of the configuration or the
 lease, and when writes become blocked or unblocked while waiting for the agents.
 """
-_MANY_CHANGES, _LONG_APART_S = 2000, 0.5
+_MANY_CHANGES, _SLOW_STATUS_INTERVAL_S = 2000, 0.5
 _FEW_CHANGES = 250
 """If the status lists at most this many DNS changes, a new status is published whenever a write
 starts.
 
 A replay of the journal needs that status to determine which names a server refused.
 """
-_AGENTS_START_S = 15.0
+_AGENT_START_GRACE_S = 15.0
 """How long agents have for their first report before an alert fires."""
 _GATE_ALERT_AFTER_S = 30.0
 """How long the startup gate may wait for a full round of checks before an alert fires."""
-_AGENTS_RESTART_S = 60.0
+_AGENT_RESTART_GRACE_S = 60.0
 """How long an alert about a non-reporting agent stays informational, to allow for restarts."""
 
 
@@ -91,16 +91,16 @@ class StatusBuilder:
         self._balancer_views: Mapping[str, LoadBalancerView] = {}
         self._zone_views: Mapping[str, ZoneView] = {}
         self._sites = _SiteTotals()
-        self._attention = AlertList()
+        self._alert_list = AlertList()
         self._changes: tuple[ChangeView, ...] = ()
-        self._restored: list[ChangeView] = []
+        self._reverted_edits: list[ChangeView] = []
         """The applied changes that reverted external edits, newest first."""
         self._changes_revision = -1
         self._evaluated: dict[str, None] = {}
-        self._zone_news: set[str] = set()
+        self._changed_zones: set[str] = set()
         """The zones that changed since the last status."""
         self._basis: tuple[object, ...] = ()
-        self._put_off_until_mono: float | None = None
+        self._deferred_until_mono: float | None = None
         self._revision = 0
         self._released: tuple[str, ...] = ()
         self._released_basis: object = None
@@ -121,7 +121,7 @@ class StatusBuilder:
         """
         settings, operator, now = context.settings, self._store.operator, context.now
         self._evaluated.update(dict.fromkeys(evaluated))
-        self._zone_news |= self._zones.news
+        self._changed_zones |= self._zones.news
         if self._should_defer(context, actions):
             return None
         yield from self._update_balancers(context.balancers, settings)
@@ -129,12 +129,12 @@ class StatusBuilder:
         self._update_changes()
         self._update_released(context.balancers)
         for name in sorted(self._learning.renoted):
-            self._attention.update_check_detection(name, self._learning.notes.get(name))
+            self._alert_list.update_check_detection(name, self._learning.notes.get(name))
         self._learning.renoted.clear()
         agents, sites = self._agents.views(), self._sites.views(operator)
         if self._started_mono is None:
             self._started_mono = now.mono
-        has_started = now.mono >= self._started_mono + _AGENTS_START_S
+        has_started = now.mono >= self._started_mono + _AGENT_START_GRACE_S
         self._restarting = _restarting_agents(agents, settings, now)
         rows = wording.agent_alerts(agents, settings, has_started, self._restarting)
         rows += self._gate_alerts(context, agents)
@@ -152,7 +152,7 @@ class StatusBuilder:
             gate=context.gate.told,
             operator=operator,
             released=self._released,
-            attention=self._attention.update(
+            attention=self._alert_list.update(
                 rows,
                 self._writer.history,
                 settings,
@@ -170,7 +170,7 @@ class StatusBuilder:
         """Return whether to defer the status, which is expensive to build with many names."""
         before = self._basis
         self._basis = (context.settings, context.lease, context.gate.closed, self._store.operator)
-        self._put_off_until_mono = None
+        self._deferred_until_mono = None
         if self.newest is None or len(context.balancers) <= FEW_NAMES:
             return False
         awaited = (
@@ -179,16 +179,18 @@ class StatusBuilder:
         if any(isinstance(action, awaited) for action in actions):
             return False
         is_long = len(self._changes) > _MANY_CHANGES
-        until_mono = self.newest.at.mono + (_LONG_APART_S if is_long else _STATUS_INTERVAL_S)
+        until_mono = self.newest.at.mono + (
+            _SLOW_STATUS_INTERVAL_S if is_long else _STATUS_INTERVAL_S
+        )
         if context.now.mono < until_mono and self._basis == before:
-            self._put_off_until_mono = until_mono
-        return self._put_off_until_mono is not None
+            self._deferred_until_mono = until_mono
+        return self._deferred_until_mono is not None
 
     def next_due(self, now: Now) -> float | None:
         """Return when a new status is due even if no event arrives."""
-        due = [self._put_off_until_mono, self._gate_alert_mono, *self._restarting.values()]
+        due = [self._deferred_until_mono, self._gate_alert_mono, *self._restarting.values()]
         if self._started_mono is not None:
-            due.append(self._started_mono + _AGENTS_START_S)
+            due.append(self._started_mono + _AGENT_START_GRACE_S)
         if (wait_s := wording.next_override_warning_s(self._store.operator, now)) is not None:
             due.append(now.mono + wait_s)
         return min((at for at in due if at is not None and at > now.mono), default=None)
@@ -226,7 +228,7 @@ class StatusBuilder:
         if resigned is not None:
             rows.append(wording.fenced_out_alert(resigned.why))
         rows += wording.released_name_alerts(self._released, operator, self._zones)
-        rows += wording.reverted_drift_alerts(self._restored, now)
+        rows += wording.reverted_drift_alerts(self._reverted_edits, now)
         rows += wording.override_and_pause_alerts(operator, settings, now)
         return rows
 
@@ -242,19 +244,19 @@ class StatusBuilder:
             for name in views.keys() - balancers.keys():
                 del views[name]
                 self._sites.put(name, {})
-                self._attention.update_load_balancer(name, None, settings)
+                self._alert_list.update_load_balancer(name, None, settings)
         for name in evaluated:
             if name in balancers and (view := balancers[name].view) is not None:
                 views[name] = view
                 self._sites.put(name, view.sites)
-                self._attention.update_load_balancer(name, view, settings)
+                self._alert_list.update_load_balancer(name, view, settings)
                 yield
         self._balancer_views = views
 
     def _update_zones(self, settings: Settings, now: Now) -> Iterator[None]:
         """Rebuild the views and alerts of zones that changed, or whose alert is due to escalate."""
-        news, self._zone_news = self._zone_news, set()
-        news.update(self._attention.zones_due.pop_due(now.mono))
+        news, self._changed_zones = self._changed_zones, set()
+        news.update(self._alert_list.zones_due.pop_due(now.mono))
         if not news:
             return
         views = dict(self._zone_views)
@@ -265,7 +267,7 @@ class StatusBuilder:
             else:
                 views[name] = zone.to_view(settings)
             planned = () if plan is None else plan.troubles
-            self._attention.update_zone(name, zone, planned, settings, now)
+            self._alert_list.update_zone(name, zone, planned, settings, now)
             yield
         self._zone_views = views
 
@@ -275,7 +277,7 @@ class StatusBuilder:
             return
         self._changes_revision = history.revision
         self._changes = history.views()
-        self._restored = [
+        self._reverted_edits = [
             change
             for change in self._changes
             if change.cause == "drift"
@@ -303,9 +305,9 @@ def _restarting_agents(
         if not agent.fresh and agent.seen_mono is not None
     }
     return {
-        name: at + _AGENTS_RESTART_S
+        name: at + _AGENT_RESTART_GRACE_S
         for name, at in silent_mono.items()
-        if at <= now.mono < at + _AGENTS_RESTART_S
+        if at <= now.mono < at + _AGENT_RESTART_GRACE_S
     }
 
 
@@ -313,8 +315,8 @@ class _SiteTotals:
     """Keeps running per-site totals, so that a status need not scan every load balancer."""
 
     def __init__(self) -> None:
-        self._of: dict[str, Mapping[str, SiteCounts]] = {}
-        self._names: Counter[str] = Counter()
+        self._counts_by_balancer: dict[str, Mapping[str, SiteCounts]] = {}
+        self._balancers_per_site: Counter[str] = Counter()
         self._counts: dict[str, SiteCounts] = {}
 
     def put(self, lb: str, counts: Mapping[str, SiteCounts]) -> None:
@@ -322,12 +324,12 @@ class _SiteTotals:
 
         An empty ``counts`` removes the contribution.
         """
-        before = self._of.pop(lb, {})
+        before = self._counts_by_balancer.pop(lb, {})
         if counts:
-            self._of[lb] = counts
+            self._counts_by_balancer[lb] = counts
         for change, sign in ((before, -1), (counts, 1)):
             for site, one in change.items():
-                self._names[site] += sign
+                self._balancers_per_site[site] += sign
                 known = self._counts.get(site, SiteCounts())
                 self._counts[site] = SiteCounts(
                     *(a + sign * b for a, b in zip(known, one, strict=True))
@@ -337,7 +339,7 @@ class _SiteTotals:
         return tuple(
             SiteView(
                 site,
-                self._names[site],
+                self._balancers_per_site[site],
                 counts,
                 operator.overrides.get((ANY_SCOPE, to_subject(site))),
             )

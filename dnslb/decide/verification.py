@@ -28,9 +28,9 @@ _STUCK_S_MAX, _UNVERIFIED_S_MAX = 5.0, 20.0
 It is postponed because verification and writes compete for the CPU and the name server. It resumes
 when no write has succeeded for `_STUCK_S_MAX`, and after `_UNVERIFIED_S_MAX` at the latest.
 """
-_ZONES_AT_ONCE = 50
-_ZONES_APART_S = 0.05
-"""The time between two batches of `_ZONES_AT_ONCE` new zones for the verifier."""
+_ZONES_PER_BATCH = 50
+_BATCH_INTERVAL_S = 0.05
+"""The time between two batches of `_ZONES_PER_BATCH` new zones for the verifier."""
 
 
 class PropagationTracker:
@@ -51,14 +51,14 @@ class PropagationTracker:
         self._changed: set[str] = set()
         # The zones that the verifier is watching.
         self._watched: set[str] = set()
-        self._crowded_until_mono = float("-inf")
+        self._postponed_until_mono = float("-inf")
         self._written_mono = float("-inf")
         # When deferred zones are next passed to the verifier.
         self.due_mono = float("inf")
-        self._leads = False
+        self._is_leader = False
         # The zones whose existing records have been queued for verification since this instance
         # became the leader.
-        self._taken_up: set[str] = set()
+        self._initially_queued_zones: set[str] = set()
 
     def configure(self, settings: Settings) -> None:
         """Use new settings, and stop verifying names that are no longer configured."""
@@ -113,9 +113,9 @@ class PropagationTracker:
         If this instance is no longer the leader, all verification stops.
         """
         zones, news = self._zones.by_name, self._zones.news
-        self._leads = leads
+        self._is_leader = leads
         if not leads:
-            self._taken_up.clear()
+            self._initially_queued_zones.clear()
         else:
             yield from self._verify_existing_records(now)
         for name in self._expected.keys() & news if leads else list(self._expected):
@@ -128,7 +128,9 @@ class PropagationTracker:
                 self._drop_mismatched(zone)
         for name in news:
             if (zone := zones.get(name)) is not None:
-                zone.is_answered = name in self._taken_up and not self._expected.get(name)
+                zone.is_answered = name in self._initially_queued_zones and not self._expected.get(
+                    name
+                )
 
     def verify_actions(self, is_crowded: bool, now: Now) -> list[Action]:
         """Return `VerifyPropagation` actions for the zones whose expected records have changed.
@@ -163,18 +165,18 @@ class PropagationTracker:
         """
         waiting = self._changed - self._watched
         if not (is_crowded and waiting):
-            self._crowded_until_mono = float("-inf")
-        elif self._crowded_until_mono == float("-inf"):
-            self._crowded_until_mono = now.mono + _UNVERIFIED_S_MAX
+            self._postponed_until_mono = float("-inf")
+        elif self._postponed_until_mono == float("-inf"):
+            self._postponed_until_mono = now.mono + _UNVERIFIED_S_MAX
         self.due_mono = float("inf")
-        moved_mono = max(self._written_mono, self._crowded_until_mono - _UNVERIFIED_S_MAX)
-        if now.mono < (until_mono := min(self._crowded_until_mono, moved_mono + _STUCK_S_MAX)):
+        moved_mono = max(self._written_mono, self._postponed_until_mono - _UNVERIFIED_S_MAX)
+        if now.mono < (until_mono := min(self._postponed_until_mono, moved_mono + _STUCK_S_MAX)):
             self.due_mono = until_mono
             return set()
-        if len(waiting) > _ZONES_AT_ONCE:
-            self.due_mono = now.mono + _ZONES_APART_S
-            return set(heapq.nsmallest(_ZONES_AT_ONCE, waiting))
-        self._crowded_until_mono = float("-inf")
+        if len(waiting) > _ZONES_PER_BATCH:
+            self.due_mono = now.mono + _BATCH_INTERVAL_S
+            return set(heapq.nsmallest(_ZONES_PER_BATCH, waiting))
+        self._postponed_until_mono = float("-inf")
         return waiting
 
     def _verify_existing_records(self, now: Now) -> Iterator[None]:
@@ -184,15 +186,15 @@ class PropagationTracker:
         without a known owner are included, since at the first start they may already be correct.
         """
         zones, owned = self._zones.by_name, self._store.decisions.owned
-        for name in sorted(self._zones.news - self._taken_up):
+        for name in sorted(self._zones.news - self._initially_queued_zones):
             if (zone := zones.get(name)) is None:
                 continue
             if self._settings.provider_of(name).unverified is not None:
-                self._taken_up.add(name)
+                self._initially_queued_zones.add(name)
                 continue
             if zone.stale or zone.read_mono is None:
                 continue
-            self._taken_up.add(name)
+            self._initially_queued_zones.add(name)
             expected = self._expected.get(name, {})
             for key, rrset in zone.rrsets.items():
                 yield
@@ -223,7 +225,7 @@ class PropagationTracker:
         """Record a report from the verifier, and return the RRsets that all name
         servers now serve.
         """
-        if zone is None or not self._leads:
+        if zone is None or not self._is_leader:
             return []
         expected = self._expected.get(sighting.zone, {})
         published = [s for s in sighting.seen if expected.get(s.expected.key) == s.expected]

@@ -131,12 +131,12 @@ class _AgentState:
         self.skews.append(sample_s)
 
 
-_VARYING = re.compile(r"\d{4,}")
+_SOURCE_PORT = re.compile(r"\d{4,}")
 """Matches the source port in the Go agent's errors, which differs on every check."""
 
 
 def _without_ports(reason: Reason) -> Reason:
-    return reason._replace(detail=_VARYING.sub("", reason.detail))
+    return reason._replace(detail=_SOURCE_PORT.sub("", reason.detail))
 
 
 class VoteDetails(NamedTuple):
@@ -183,10 +183,10 @@ class AgentTracker:
         self._monitors = MonitorList()
         self._anchors: tuple[int, ...] = ()
         self._anchors_checked_s = 0.0
-        self._no_endpoints: list[int] = []
-        self._compared: dict[str, bytes] = {}
+        self._non_endpoint_indexes: list[int] = []
+        self._last_compared_votes: dict[str, bytes] = {}
         self._refreshed_mono = float("-inf")
-        self._reworded: set[Monitor] = set()
+        self._reason_changed: set[Monitor] = set()
 
     def configure(self, settings: Settings) -> None:
         """Use new settings: forget removed agents, and map votes to the new monitor list."""
@@ -206,7 +206,7 @@ class AgentTracker:
             default=0.0,
         )
         checked = {e.monitor for lb in settings.loadbalancers for e in lb.endpoints if has_anchors}
-        self._no_endpoints = [
+        self._non_endpoint_indexes = [
             self._monitors.index_of[anchor] for anchor in settings.anchors if anchor not in checked
         ]
         for agent in self._agents.values():
@@ -257,7 +257,7 @@ class AgentTracker:
             if earlier == reason or not report.votes[index] == before.votes[index] == DOWN:
                 continue
             if earlier is None or _without_ports(earlier) != _without_ports(reason):
-                self._reworded.add(report.monitors.monitors[index])
+                self._reason_changed.add(report.monitors.monitors[index])
 
     def first_failure_mono(self, monitor: Monitor) -> float | None:
         """Return when a monitor's current outage was first seen by an agent.
@@ -269,8 +269,8 @@ class AgentTracker:
 
     def pop_changed_reasons(self) -> list[int]:
         """Return the indexes of the monitors whose failure reason changed since the last call."""
-        places = [self._monitors.index_of.get(monitor) for monitor in self._reworded]
-        self._reworded.clear()
+        places = [self._monitors.index_of.get(monitor) for monitor in self._reason_changed]
+        self._reason_changed.clear()
         return sorted(place for place in places if place is not None)
 
     def refresh(self, now: Now) -> tuple[list[bytes], list[str]]:
@@ -367,9 +367,9 @@ class AgentTracker:
         - For most endpoints that it votes on, it alone votes down and another agent votes up.
         """
         votes = {name: agent.votes for name, agent in self._agents.items() if agent.fresh}
-        if votes == self._compared:
+        if votes == self._last_compared_votes:
             return
-        self._compared = votes
+        self._last_compared_votes = votes
         fresh = [agent for agent in self._agents.values() if agent.fresh]
         sees_life = [agent for agent in fresh if UP in agent.votes]
         ups, downs = (_vote_bitmasks(votes.values(), table) for table in (_IS_UP, _IS_DOWN))
@@ -424,7 +424,7 @@ class AgentTracker:
 
     def _count_healthy(self, votes: bytes) -> int:
         """Count the up votes, excluding anchors that are not also endpoints."""
-        return votes.count(UP) - sum(votes[index] == UP for index in self._no_endpoints)
+        return votes.count(UP) - sum(votes[index] == UP for index in self._non_endpoint_indexes)
 
     def count(self, votes: Iterable[bytes]) -> VoteCount:
         """Tally the ``votes`` that `refresh` returned into a majority state for each monitor."""

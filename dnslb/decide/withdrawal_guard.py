@@ -30,7 +30,7 @@ RETURN_S = 10.0
 
 It starts when the first address recovers.
 """
-_WHOLE = ""
+_WHOLE_BALANCER_KEY = ""
 """The stored state maps (load balancer, address) to a failure time.
 
 This placeholder address marks the entry for the time at which all addresses of the load balancer
@@ -62,22 +62,22 @@ class OutageTracker:
     """
 
     def __init__(self) -> None:
-        self._losses: dict[str, FailedAddresses] = {}
+        self._failed_addresses: dict[str, FailedAddresses] = {}
         # The addresses of each load balancer that need manual failback.
-        self._kept_out: dict[str, set[str]] = {}
+        self._awaiting_failback: dict[str, set[str]] = {}
         self._oldest_mono = math.inf
         # Incremented on each change that must be stored.
         self.version = 0
 
     def __bool__(self) -> bool:
-        return bool(self._losses)
+        return bool(self._failed_addresses)
 
     def failures_of(self, lb: str) -> FailedAddresses | None:
-        return self._losses.get(lb)
+        return self._failed_addresses.get(lb)
 
     def was_withdrawn_for_failure(self, member: Member) -> bool:
         """Return whether an address was withdrawn for failing and has not recovered."""
-        losses = self._losses.get(member[0])
+        losses = self._failed_addresses.get(member[0])
         return losses is not None and member[1] in losses.addresses
 
     def record_withdrawal(self, member: Member, mono: float) -> None:
@@ -85,7 +85,7 @@ class OutageTracker:
         recovers.
         """
         lb, address = member
-        losses = self._losses.setdefault(lb, FailedAddresses())
+        losses = self._failed_addresses.setdefault(lb, FailedAddresses())
         if address not in losses.addresses:
             losses.addresses[address] = mono
             self._oldest_mono = min(self._oldest_mono, mono)
@@ -93,7 +93,7 @@ class OutageTracker:
 
     def record_recovered(self, lb: str, living: Collection[str]) -> None:
         """Forget the withdrawals of the addresses that are healthy again."""
-        if (losses := self._losses.get(lb)) is None:
+        if (losses := self._failed_addresses.get(lb)) is None:
             return
         for address in losses.addresses.keys() & living:
             del losses.addresses[address]
@@ -102,7 +102,7 @@ class OutageTracker:
 
     def begin_total_outage(self, lb: str, mono: float) -> float:
         """Record that all addresses of a load balancer are down, and return when that began."""
-        losses = self._losses.setdefault(lb, FailedAddresses())
+        losses = self._failed_addresses.setdefault(lb, FailedAddresses())
         if losses.down_since is None:
             losses.down_since = mono
             self.version += 1
@@ -110,7 +110,7 @@ class OutageTracker:
 
     def end_total_outage(self, lb: str) -> None:
         """End a load balancer's total outage, once its addresses have had time to recover."""
-        if (losses := self._losses.get(lb)) is not None and losses.down_since is not None:
+        if (losses := self._failed_addresses.get(lb)) is not None and losses.down_since is not None:
             losses.down_since = None
             self.version += 1
             self._drop_empty(lb, losses)
@@ -121,32 +121,34 @@ class OutageTracker:
 
     def awaiting_failback(self, lb: str) -> Collection[str]:
         """Return the load balancer's addresses that need manual failback (`safety.md` 4.12)."""
-        return self._kept_out.get(lb, ())
+        return self._awaiting_failback.get(lb, ())
 
     def require_failback(self, lb: str, addresses: Collection[str]) -> None:
         """Require manual failback for these addresses, which are being withdrawn for failing."""
-        if addresses and not (kept := self._kept_out.setdefault(lb, set())).issuperset(addresses):
+        if addresses and not (kept := self._awaiting_failback.setdefault(lb, set())).issuperset(
+            addresses
+        ):
             kept.update(addresses)
             self.version += 1
 
     def allow_failback(self, lb: str, addresses: Collection[str]) -> None:
         """Stop requiring manual failback for these addresses."""
-        if (kept := self._kept_out.get(lb)) and not kept.isdisjoint(addresses):
+        if (kept := self._awaiting_failback.get(lb)) and not kept.isdisjoint(addresses):
             self.version += 1
             if left := kept.difference(addresses):
-                self._kept_out[lb] = left
+                self._awaiting_failback[lb] = left
             else:
-                del self._kept_out[lb]
+                del self._awaiting_failback[lb]
 
     def retain_only(self, lbs: Collection[str]) -> None:
         """Forget all load balancers except those in ``lbs``."""
-        for known in (self._losses, self._kept_out):
+        for known in (self._failed_addresses, self._awaiting_failback):
             for lb in known.keys() - lbs:
                 del known[lb]
 
     def _drop_empty(self, lb: str, losses: FailedAddresses) -> None:
         if losses.down_since is None and not losses.addresses:
-            del self._losses[lb]
+            del self._failed_addresses[lb]
 
     def to_stored(self, now: Now) -> dict[Member, float]:
         """Return, for the state store, the seconds since each address was withdrawn as unhealthy.
@@ -159,25 +161,27 @@ class OutageTracker:
             self._drop_older(mono - LOST_S_MAX)
         memory: dict[Member, float] = {}
         # Keep this loop cheap: it runs for every commit, with up to ten thousand entries.
-        for lb, losses in self._losses.items():
+        for lb, losses in self._failed_addresses.items():
             if losses.down_since is not None:
-                memory[lb, _WHOLE] = max(0.0, mono - losses.down_since)
+                memory[lb, _WHOLE_BALANCER_KEY] = max(0.0, mono - losses.down_since)
             for address, at in losses.addresses.items():
                 memory[lb, address] = mono - at if at < mono else 0.0
         return memory
 
     @property
     def all_awaiting_failback(self) -> frozenset[Member]:
-        return frozenset((lb, address) for lb, kept in self._kept_out.items() for address in kept)
+        return frozenset(
+            (lb, address) for lb, kept in self._awaiting_failback.items() for address in kept
+        )
 
     def restore_awaiting_failback(self, members: Collection[Member]) -> None:
-        self._kept_out = {}
+        self._awaiting_failback = {}
         for lb, address in members:
-            self._kept_out.setdefault(lb, set()).add(address)
+            self._awaiting_failback.setdefault(lb, set()).add(address)
 
     def _drop_older(self, since_mono: float) -> None:
         self._oldest_mono = math.inf
-        for lb, losses in list(self._losses.items()):
+        for lb, losses in list(self._failed_addresses.items()):
             if losses.down_since is None:
                 losses.addresses = {a: at for a, at in losses.addresses.items() if at >= since_mono}
                 self._drop_empty(lb, losses)
@@ -188,10 +192,13 @@ class OutageTracker:
 
         ``memory`` is a result of `to_stored` that was computed ``older_s`` seconds ago.
         """
-        self._losses, self._oldest_mono = {}, -math.inf
+        self._failed_addresses, self._oldest_mono = {}, -math.inf
         for (lb, address), age_s in memory.items():
-            losses, at = self._losses.setdefault(lb, FailedAddresses()), now.mono - age_s - older_s
-            if address == _WHOLE:
+            losses, at = (
+                self._failed_addresses.setdefault(lb, FailedAddresses()),
+                now.mono - age_s - older_s,
+            )
+            if address == _WHOLE_BALANCER_KEY:
                 losses.down_since = at
             else:
                 losses.addresses[address] = at
@@ -199,7 +206,7 @@ class OutageTracker:
 
 APPROVAL_S_MAX = 600.0
 """How long an approval stays valid."""
-_OTHERS = ""
+_OTHER_BALANCERS_KEY = ""
 """In the stored state, the address counts of all load balancers without a withdrawal are added up
 under this placeholder name.
 """
@@ -283,10 +290,10 @@ class _LimitWindow:
         more = published - self.sizes[name]
         if more > 0:
             # In a time window that was loaded from the store, the addresses of all names without
-            # withdrawals are counted together under `_OTHERS`. That count may include this name, so
-            # move its addresses from there instead of counting them twice.
-            known = min(more, self.sizes[_OTHERS])
-            self.sizes[_OTHERS] -= known
+            # withdrawals are counted together under `_OTHER_BALANCERS_KEY`. That count may include
+            # this name, so move its addresses from there instead of counting them twice.
+            known = min(more, self.sizes[_OTHER_BALANCERS_KEY])
+            self.sizes[_OTHER_BALANCERS_KEY] -= known
             self.sizes[name] += more
             self.total += more - known
 
@@ -299,7 +306,7 @@ class _LimitWindow:
         """
         base = {lb: self.base[lb] for lb in self.spent if lb in self.base}
         others = self.total - _merge_across_providers(base).total()
-        return base if others <= 0 else {**base, _OTHERS: others}
+        return base if others <= 0 else {**base, _OTHER_BALANCERS_KEY: others}
 
     def count_withdrawal(self, member: Member) -> bool:
         """Count a withdrawal against the limits; return False if it was already counted."""
@@ -618,7 +625,7 @@ class StartupGate:
     def __init__(self) -> None:
         self._started_mono: float | None = None
         self._stalled_mono: float | None = None
-        self._opened = False
+        self._is_open = False
         # Why all writes are blocked; None if they are not.
         self.closed: str | None = "the configuration is not loaded yet"
         # Why withdrawals are blocked; None if they are not.
@@ -638,14 +645,14 @@ class StartupGate:
 
         If the event loop stalls again during this wait, the wait does not start over.
         """
-        return self._stalled_mono is not None or not self._opened
+        return self._stalled_mono is not None or not self._is_open
 
     @property
     def waiting_since_mono(self) -> float | None:
         """When dnslb began to wait for the agents to check all endpoints; None if it is not
         waiting.
         """
-        return self._stalled_mono if self._opened else self._started_mono
+        return self._stalled_mono if self._is_open else self._started_mono
 
     def on_stall(self, ended_mono: float) -> None:
         """Block withdrawals after an event loop stall, until the agents have checked all endpoints
@@ -669,10 +676,10 @@ class StartupGate:
             else:
                 what = "dnslb was briefly unresponsive (event loop stall), so withdrawals"
                 self.no_withdrawals = _describe_wait(what, settings)
-        if not self._opened:
+        if not self._is_open:
             heard = agents.count_full_rounds_since(self._started_mono)
-            self._opened = heard >= settings.quorum
-            self.closed = None if self._opened else _describe_wait("DNS updates", settings)
+            self._is_open = heard >= settings.quorum
+            self.closed = None if self._is_open else _describe_wait("DNS updates", settings)
         why = self.closed or self.no_withdrawals
         self.told = None if why is None else f"{why} ({heard} finished so far)"
 

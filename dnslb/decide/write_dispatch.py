@@ -59,9 +59,11 @@ The limit keeps other events from waiting long.
 """
 _READY_S_MAX = 10.0
 """A plan that waited longer than this for its commit is discarded and made again."""
-_UNDER_WAY = "a write is in progress"
-_PAUSES = "waiting for the minimum interval between writes (zone-sync-interval-upload)"
-WRITTEN_SOON = (_UNDER_WAY, _PAUSES)
+_WRITE_IN_PROGRESS = "a write is in progress"
+_WAITING_FOR_INTERVAL = (
+    "waiting for the minimum interval between writes (zone-sync-interval-upload)"
+)
+WRITTEN_SOON = (_WRITE_IN_PROGRESS, _WAITING_FOR_INTERVAL)
 """The values of `ZoneView.blocked` that mean the next write is only briefly delayed."""
 _FEW_WRITES = 16
 """While more than this many DNS writes are queued, verification does not start for any further
@@ -112,8 +114,9 @@ class WriteDispatcher:
 
     1. Queued (``_to_plan``), after its records, its load balancers or the shared inputs changed.
     2. Waiting until all its names are evaluated (``_incomplete``), or until the guard has seen all
-       withdrawals of a mass failure (``_asked``).
-    3. Planned, with its intent recorded but not yet sent (``_ready``). Any change queues it again.
+       withdrawals of a mass failure (``_pending_withdrawals``).
+    3. Planned, with its intent recorded but not yet sent (``_ready_plans``). Any change queues it
+       again.
     4. Sent as `ApplyPlan`, once the intent is durable. `record_outcome` handles the result.
     """
 
@@ -130,7 +133,7 @@ class WriteDispatcher:
         self.history = ChangeHistory(failing_for_s)
         # The plans of zones that are not in their desired state, kept until an input changes.
         self.plans: dict[str, ZonePlan] = {}
-        self._open: dict[str, set[str]] = {}
+        self._unsynced_names: dict[str, set[str]] = {}
         """By zone, the names that differ from their desired state or have not been compared yet."""
         self._withdrawing: set[str] = set()
         """The zones that may have to withdraw an address; they are planned first."""
@@ -140,23 +143,23 @@ class WriteDispatcher:
 
         Planning them earlier would cause several writes where one is enough.
         """
-        self._asked: dict[str, list[Withdrawal]] = {}
+        self._pending_withdrawals: dict[str, list[Withdrawal]] = {}
         """By zone, the withdrawals that wait until those of all zones can be checked against the
         limit together.
         """
-        self._judged = WorkQueue()
+        self._limit_checked_zones = WorkQueue()
         """The zones whose withdrawals were checked against the withdrawal limit, but whose plans
         are not finished yet.
 
         The zone with the most recent urgent change is planned first.
         """
-        self._ready: dict[str, _ReadyPlan] = {}
-        self._replanned: dict[str, _ReadyPlan] = {}
+        self._ready_plans: dict[str, _ReadyPlan] = {}
+        self._discarded_plans: dict[str, _ReadyPlan] = {}
         """By zone, a finished plan that was discarded before it was sent, because the
         zone changed.
         """
         self._basis: tuple[object, ...] = ()
-        self._no_withdrawals: str | None = None
+        self._no_withdrawals_reason: str | None = None
         self._due = DueTimes()
         # The approvals that each write in flight will consume, by plan id.
         self._approvals: dict[str, dict[str, tuple[RRsetKey, frozenset[str]]]] = {}
@@ -178,15 +181,20 @@ class WriteDispatcher:
         for key, episode in list(guard.episodes.items()):
             if key.name not in settings.by_name:
                 guard.release_held(key, set(episode.addresses))
-        for names in self._open.values():
+        for names in self._unsynced_names.values():
             names.intersection_update(settings.by_name)
 
     def on_lease_lost(self) -> None:
         """Drop all plans and queued work."""
         self.active_configuration.on_lease_lost()
-        self._forget({*self.plans, *self._open, *self._ready})
+        self._forget({*self.plans, *self._unsynced_names, *self._ready_plans})
         self._withdrawing.clear()
-        for waiting in (self._to_plan, self._incomplete, self._asked, self._judged):
+        for waiting in (
+            self._to_plan,
+            self._incomplete,
+            self._pending_withdrawals,
+            self._limit_checked_zones,
+        ):
             waiting.clear()
 
     def reset_repair_backoff(self, names: Collection[str]) -> None:
@@ -196,7 +204,12 @@ class WriteDispatcher:
     def _forget(self, zones: Collection[str]) -> None:
         """Drop the plans and open changes of these zones."""
         for zone in zones:
-            for known in (self.plans, self._open, self._ready, self._replanned):
+            for known in (
+                self.plans,
+                self._unsynced_names,
+                self._ready_plans,
+                self._discarded_plans,
+            ):
                 known.pop(zone, None)
             self._withdrawing.discard(zone)
             self._due.put(zone, float("inf"))
@@ -213,9 +226,9 @@ class WriteDispatcher:
     @property
     def has_pending_work(self) -> bool:
         """Whether the last pass left work that could be planned or sent right now."""
-        oldest = next(iter(self._ready.values()), None)
+        oldest = next(iter(self._ready_plans.values()), None)
         is_durable = oldest is not None and oldest.version <= self._store.decisions.committed
-        return bool(self._to_plan or self._judged) or is_durable
+        return bool(self._to_plan or self._limit_checked_zones) or is_durable
 
     def has_planned(self, name: str) -> bool:
         """Return whether a load balancer was compared with DNS since its last evaluation."""
@@ -224,7 +237,12 @@ class WriteDispatcher:
             return False
         if name not in zone.names_read or name in zone.hidden:
             return False
-        waiting = (self._to_plan, self._incomplete, self._asked, self._judged)
+        waiting = (
+            self._to_plan,
+            self._incomplete,
+            self._pending_withdrawals,
+            self._limit_checked_zones,
+        )
         return not any(zone.name in zones for zones in waiting)
 
     def plan(
@@ -266,7 +284,7 @@ class WriteDispatcher:
             if changes:
                 planned.append((zone, plan, changes))
             else:
-                self._replanned.pop(zone.name, None)
+                self._discarded_plans.pop(zone.name, None)
         self._log_held(now)
         if lease is None:
             return []
@@ -279,10 +297,10 @@ class WriteDispatcher:
         for zone, plan, changes in planned:
             self._record_intent(zone, plan, changes, now)
             yield
-        newest = next(reversed(self._ready.values()), None)
+        newest = next(reversed(self._ready_plans.values()), None)
         awaited = newest is not None and newest.version > decisions.committed
-        more = bool(self._judged) or self._to_plan.has_urgent
-        if self._withdrawing.isdisjoint(self._ready):
+        more = bool(self._limit_checked_zones) or self._to_plan.has_urgent
+        if self._withdrawing.isdisjoint(self._ready_plans):
             more = more or bool(self._to_plan) or len(context.balancers) > FEW_NAMES
         flapped = (context.balancers[name] for name in context.flapped)
         if commit := self._store.propose_decisions(flapped, now, awaited=awaited, more=more):
@@ -340,7 +358,7 @@ class WriteDispatcher:
         for name in names:
             zone_name, balancer = self._zones.of_owner.get(name), context.balancers[name]
             if zone_name is not None and not self._is_in_sync(balancer):
-                self._open.setdefault(zone_name, set()).add(name)
+                self._unsynced_names.setdefault(zone_name, set()).add(name)
                 news.add(zone_name)
                 if not set(balancer.desired.addresses).issuperset(
                     self._zones.published(name) or ()
@@ -348,7 +366,7 @@ class WriteDispatcher:
                     self._withdrawing.add(zone_name)
             elif zone_name in self._incomplete:
                 news.add(zone_name)
-        if gate.no_withdrawals != self._no_withdrawals:
+        if gate.no_withdrawals != self._no_withdrawals_reason:
             news |= self._zones_affected_by_stall(gate.no_withdrawals)
         basis = (
             context.settings,
@@ -362,15 +380,19 @@ class WriteDispatcher:
         if has_other_basis := basis != self._basis:
             self._basis = basis
             news.update(
-                self.plans, self._open, self._incomplete, self._asked, self._zones_with_deletions()
+                self.plans,
+                self._unsynced_names,
+                self._incomplete,
+                self._pending_withdrawals,
+                self._zones_with_deletions(),
             )
         self._incomplete -= news
         self._to_plan.add(news)
         for name in news:
-            if (ready := self._ready.pop(name, None)) is not None:
-                self._replanned[name] = ready
+            if (ready := self._ready_plans.pop(name, None)) is not None:
+                self._discarded_plans[name] = ready
         if has_other_basis:
-            self._replanned.clear()
+            self._discarded_plans.clear()
 
     def _is_in_sync(self, balancer: Balancer) -> bool:
         """Return whether a load balancer needs no planning.
@@ -386,7 +408,10 @@ class WriteDispatcher:
             return False
         if zone.serial_fell or zone.needs_test_write:
             return False
-        if name in self._open.get(zone.name, ()) or type_conflicts(balancer.lb, zone) is not None:
+        if (
+            name in self._unsynced_names.get(zone.name, ())
+            or type_conflicts(balancer.lb, zone) is not None
+        ):
             return False
         if name not in zone.names_read:
             return False
@@ -413,7 +438,7 @@ class WriteDispatcher:
         Only zones with withdrawals are returned. On a slow host, planning all zones would stall the
         event loop again.
         """
-        before, self._no_withdrawals = self._no_withdrawals, no_withdrawals
+        before, self._no_withdrawals_reason = self._no_withdrawals_reason, no_withdrawals
         concerned: set[str] = set()
         if before is not None:
             concerned.update(
@@ -424,7 +449,7 @@ class WriteDispatcher:
         if no_withdrawals is not None:
             concerned.update(
                 name
-                for name, ready in self._ready.items()
+                for name, ready in self._ready_plans.items()
                 if any(change.withdrawn for change in ready.changes)
             )
         return concerned
@@ -434,12 +459,12 @@ class WriteDispatcher:
     ) -> Iterator[tuple[ZoneState, list[Balancer]]]:
         """Yield as many queued zones as fit into one pass, with the load balancers to compare."""
         deleting, room = self._zones_with_deletions(), _WORK_PER_PASS
-        while room > 0 and (self._to_plan or self._judged):
-            is_newer = self._to_plan.has_urgent or not self._judged
-            name = (self._to_plan if is_newer else self._judged).take()
-            self._judged.discard(name)
-            self._asked.pop(name, None)
-            zone, names = self._zones.by_name.get(name), self._open.get(name, set())
+        while room > 0 and (self._to_plan or self._limit_checked_zones):
+            is_newer = self._to_plan.has_urgent or not self._limit_checked_zones
+            name = (self._to_plan if is_newer else self._limit_checked_zones).take()
+            self._limit_checked_zones.discard(name)
+            self._pending_withdrawals.pop(name, None)
+            zone, names = self._zones.by_name.get(name), self._unsynced_names.get(name, set())
             if zone is None:
                 self._forget([name])
             elif self._zones.has_any(name, unevaluated):
@@ -482,15 +507,17 @@ class WriteDispatcher:
         """
         others: list[Withdrawal] = []
         if is_whole:
-            others = [withdrawal for each in self._asked.values() for withdrawal in each]
-            self._judged.add(self._asked)
-            self._asked.clear()
+            others = [
+                withdrawal for each in self._pending_withdrawals.values() for withdrawal in each
+            ]
+            self._limit_checked_zones.add(self._pending_withdrawals)
+            self._pending_withdrawals.clear()
         else:
             is_judged = [self._planner.is_guard_result_known(draft, inputs) for draft in drafts]
             for draft, is_known in zip(drafts, is_judged, strict=True):
                 if not is_known:
-                    self._asked[draft.zone.name] = draft.withdrawals
-            drafts = [draft for draft in drafts if draft.zone.name not in self._asked]
+                    self._pending_withdrawals[draft.zone.name] = draft.withdrawals
+            drafts = [draft for draft in drafts if draft.zone.name not in self._pending_withdrawals]
         kept = yield from self._planner.apply_guard(drafts, others, self._zones.by_name, inputs)
         return drafts, kept
 
@@ -498,9 +525,9 @@ class WriteDispatcher:
         """Keep a zone's plan, its out-of-sync names and its next due time for later passes."""
         name = zone.name
         self._zones.news.add(name)
-        unread = self._open.pop(name, set()) - zone.names_read
+        unread = self._unsynced_names.pop(name, set()) - zone.names_read
         if still := plan.open | unread & self._zones.names_in(name):
-            self._open[name] = still
+            self._unsynced_names[name] = still
         else:
             self._withdrawing.discard(name)
         if plan.changes or plan.waiting or plan.held or plan.troubles:
@@ -522,7 +549,7 @@ class WriteDispatcher:
         """
         committed = self._store.decisions.committed
         # Plans are in the order in which they were made, so the durable ones come first.
-        oldest = islice(self._ready.values(), _WORK_PER_PASS)
+        oldest = islice(self._ready_plans.values(), _WORK_PER_PASS)
         durable = [
             ready
             for ready in oldest
@@ -530,7 +557,7 @@ class WriteDispatcher:
             and not any(change.key.name in unevaluated for change in ready.changes)
         ]
         for ready in durable:
-            del self._ready[ready.zone.name]
+            del self._ready_plans[ready.zone.name]
         late = [r.zone.name for r in durable if now.mono - r.made.mono > _READY_S_MAX]
         self._to_plan.add(late)
         return [ready for ready in durable if ready.zone.name not in late]
@@ -548,13 +575,13 @@ class WriteDispatcher:
         if marked and zone.fence != lease.token:
             return "this instance has not yet claimed the zone's ownership marker"
         if len(zone.outstanding) > 1:
-            return _UNDER_WAY
+            return _WRITE_IN_PROGRESS
         if zone.outstanding:
             return None
         if now.mono < zone.not_before_mono:
             return "waiting to retry"
         if now.mono < zone.may_write_at(settings.upload_interval_s):
-            return _PAUSES
+            return _WAITING_FOR_INTERVAL
         return None
 
     def _record_intent(
@@ -581,7 +608,7 @@ class WriteDispatcher:
             if known is not None:
                 owned = replace(owned, asked_ttl=known.asked_ttl)
             decisions.set_owned(change.key, owned)
-        before = self._replanned.pop(zone.name, None)
+        before = self._discarded_plans.pop(zone.name, None)
         if before is not None and before.has_same_changes(changes):
             # The new plan has the same changes as the one that it replaces, so keep the earlier
             # decision time. With a later time, the write would have to wait for another Raft
@@ -590,7 +617,7 @@ class WriteDispatcher:
         # Send the plan only when the current version of the decisions is stored. That version
         # records both the intended write and the withdrawals that it uses from the withdrawal
         # limit.
-        self._ready[zone.name] = _ReadyPlan(zone, plan, changes, decisions.version, now)
+        self._ready_plans[zone.name] = _ReadyPlan(zone, plan, changes, decisions.version, now)
 
     def _send(self, ready: _ReadyPlan, context: PassContext, lease: Lease) -> list[Action]:
         """Run the final safety check on a ready plan, and return its `ApplyPlan` action."""
@@ -702,14 +729,14 @@ class WriteDispatcher:
 
         If such a name still differs from DNS, its next evaluation marks it as out of sync again.
         """
-        plan, names = self.plans.get(zone.name), self._open.get(zone.name)
+        plan, names = self.plans.get(zone.name), self._unsynced_names.get(zone.name)
         if names is None or plan is None or zone.outstanding:
             return
         if plan.waiting or plan.held or plan.troubles:
             return
         names.difference_update(c.key.name for c in written.changes if c.cause == "health")
         if not names:
-            del self._open[zone.name]
+            del self._unsynced_names[zone.name]
             self._withdrawing.discard(zone.name)
 
     def confirm_unanswered_writes(self, zone: ZoneState, now: Now) -> list[UnconfirmedWrite]:
@@ -746,7 +773,7 @@ class WriteDispatcher:
     def verify(self, leads: bool, now: Now) -> Generator[None, None, list[Action]]:
         """Return `VerifyPropagation` actions for the zones whose expected records changed."""
         yield from self.verification.drop_outdated(leads, now)
-        is_crowded = leads and len(self._approvals) + len(self._ready) > _FEW_WRITES
+        is_crowded = leads and len(self._approvals) + len(self._ready_plans) > _FEW_WRITES
         return self.verification.verify_actions(is_crowded, now)
 
     def record_verification(self, sighting: VerificationReport, now: Now) -> None:

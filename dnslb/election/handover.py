@@ -31,7 +31,7 @@ one success fewer is required, because its probes are many seconds apart.
 RECOVERIES_KEPT_S = 600.0
 BACKOFF_S_MAX = 600.0
 _BACKOFF = Backoff(first_s=30.0, max_s=BACKOFF_S_MAX, jitter=0.0)
-_CALM_S = 3 * BACKOFF_S_MAX
+_BACKOFF_RESET_S = 3 * BACKOFF_S_MAX
 """After this many seconds without a handover, the backoff resets to its first step."""
 
 
@@ -78,12 +78,12 @@ class HandoverPolicy:
         """
         self.record_handover(0, mono)
         # Drop old entries, because a Kubernetes replica has a new identity after each restart.
-        recent = {one: at for one, at in self._tried_mono.items() if mono - at < _CALM_S}
+        recent = {one: at for one, at in self._tried_mono.items() if mono - at < _BACKOFF_RESET_S}
         self._tried_mono = recent | {member: mono}
 
     def recent_handovers(self, mono: float) -> int:
         """Return the number of handovers since the backoff was last reset."""
-        return self._handovers if mono - self._last_handover_mono < _CALM_S else 0
+        return self._handovers if mono - self._last_handover_mono < _BACKOFF_RESET_S else 0
 
     def is_backing_off(self, mono: float) -> bool:
         count = self.recent_handovers(mono)

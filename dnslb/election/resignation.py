@@ -14,7 +14,7 @@ WALL_JUMP_S = 1.0
 """A wall clock jump larger than this invalidates the lease. NTP slewing stays far below it."""
 
 PAUSE_S_MIN, PAUSE_S_MAX = 10.0, 300.0
-_PAUSES = Backoff(first_s=PAUSE_S_MIN, max_s=PAUSE_S_MAX, jitter=0.0)
+_PAUSE_BACKOFF = Backoff(first_s=PAUSE_S_MIN, max_s=PAUSE_S_MAX, jitter=0.0)
 
 
 def was_clock_set(before: Now, now: Now) -> bool:
@@ -37,7 +37,7 @@ class ResignationBackoff:
         """Record a resignation; return the backoff in seconds and a message for the event log."""
         is_calm = mono - self._last_at > 2 * PAUSE_S_MAX
         self._count, self._last_at = 1 if is_calm else self._count + 1, mono
-        pause_s = _PAUSES.delay_s(self._count, 0.0)
+        pause_s = _PAUSE_BACKOFF.delay_s(self._count, 0.0)
         text = (
             f"gave up the lease, so this instance will not update DNS for {pause_s:.0f} s: {reason}"
         )

@@ -43,8 +43,8 @@ from dnslb.net.file_access import sync_directory
 from dnslb.ports import PublishLease, PublishState
 
 VALUE_BYTES_MAX = 64 * 1024 * 1024
-_BLOCK = 4096
-_SPARE = 1.5
+_BLOCK_BYTES = 4096
+_CAPACITY_FACTOR = 1.5
 _HEADER = re.compile(rb"dnslb-slot 1 (\d{10}) (\d{19}) (\d{10}) ([0-9a-f]{32})\n")
 _HEADER_BYTES = 88
 
@@ -98,11 +98,11 @@ class SlotFile:
 
     def __init__(self, path: Path) -> None:
         self._path = path
-        self._now = Slot(0, 0, b"")
+        self._current_slot = Slot(0, 0, b"")
         self._exists = False
-        self._mirrored = True
+        self._is_mirrored = True
         self._capacity = 0
-        self._ours: FileStamp | None = None
+        self._own_stamp: FileStamp | None = None
 
     def read(self) -> bytes | None:
         """Return the stored value, or None if the file does not exist. Raises OSError.
@@ -118,17 +118,17 @@ class SlotFile:
         self._exists = True
         slot = newest_slot(data)
         if slot is None:
-            self._now = Slot(0, 0, data)
+            self._current_slot = Slot(0, 0, data)
             return data
-        self._now, self._mirrored = slot, False
-        self._capacity, self._ours = len(data) // 2, FileStamp.of(status)
+        self._current_slot, self._is_mirrored = slot, False
+        self._capacity, self._own_stamp = len(data) // 2, FileStamp.of(status)
         return slot.value
 
     def write(self, value: bytes) -> None:
         """Store a new value durably. After an OSError, the previous value remains current."""
         if len(value) > VALUE_BYTES_MAX:
             raise OSError(f"the state exceeds the limit of {VALUE_BYTES_MAX} bytes")
-        slot = Slot(self._now.sequence + 1, 1 - self._now.place, value)
+        slot = Slot(self._current_slot.sequence + 1, 1 - self._current_slot.place, value)
         fits = _HEADER_BYTES + len(value) <= self._capacity
         descriptor = self._open_if_unchanged() if fits else None
         if descriptor is None:
@@ -139,35 +139,39 @@ class SlotFile:
         except OSError:
             # The failed write might still reach the disk, so overwrite it with the previous value.
             with contextlib.suppress(OSError):
-                self._overwrite(descriptor, self._now._replace(place=slot.place))
-            self._ours = None
+                self._overwrite(descriptor, self._current_slot._replace(place=slot.place))
+            self._own_stamp = None
             raise
         finally:
             os.close(descriptor)
-        self._now, self._mirrored = slot, False
+        self._current_slot, self._is_mirrored = slot, False
 
     def mirror(self) -> None:
         """Copy the value into the other slot, so that corruption of one slot loses nothing.
 
         May raise OSError, which leaves the value intact.
         """
-        if self._mirrored or (descriptor := self._open_if_unchanged()) is None:
+        if self._is_mirrored or (descriptor := self._open_if_unchanged()) is None:
             return
         try:
-            self._overwrite(descriptor, self._now._replace(place=1 - self._now.place))
-            self._mirrored = True
+            self._overwrite(
+                descriptor, self._current_slot._replace(place=1 - self._current_slot.place)
+            )
+            self._is_mirrored = True
         except OSError:
-            self._ours = None
+            self._own_stamp = None
             raise
         finally:
             os.close(descriptor)
 
     def is_in_place(self) -> bool:
         """Return whether the file at the path still has the value last read or written."""
-        if not self._exists or (self._ours is not None and stamp_at(self._path) == self._ours):
+        if not self._exists or (
+            self._own_stamp is not None and stamp_at(self._path) == self._own_stamp
+        ):
             return True
         try:
-            return SlotFile(self._path).read() == self._now.value
+            return SlotFile(self._path).read() == self._current_slot.value
         except OSError:
             return False
 
@@ -184,7 +188,7 @@ class SlotFile:
             kept = None
         if kept is not None:
             _write_synced(kept, found)
-        self._replace(self._now._replace(sequence=self._now.sequence + 1))
+        self._replace(self._current_slot._replace(sequence=self._current_slot.sequence + 1))
         return kept
 
     # -------------------------------------------------------------------------------- in place
@@ -195,14 +199,14 @@ class SlotFile:
         Returns None if the file was replaced, modified or hard-linked since this process last used
         it.
         """
-        if self._ours is None:
+        if self._own_stamp is None:
             return None
         try:
             descriptor = os.open(self._path, os.O_WRONLY | os.O_CLOEXEC | os.O_NOFOLLOW)
         except OSError:
             return None
         status = os.fstat(descriptor)
-        if FileStamp.of(status) == self._ours and status.st_nlink == 1:
+        if FileStamp.of(status) == self._own_stamp and status.st_nlink == 1:
             return descriptor
         os.close(descriptor)
         return None
@@ -211,7 +215,7 @@ class SlotFile:
         data = encode_slot(self._capacity, slot.sequence, slot.value)
         _write_at(descriptor, data, slot.place * self._capacity)
         os.fdatasync(descriptor)
-        self._ours = FileStamp.of(os.fstat(descriptor))
+        self._own_stamp = FileStamp.of(os.fstat(descriptor))
 
     # ------------------------------------------------------------------------------- as a whole
 
@@ -219,11 +223,11 @@ class SlotFile:
         needed = _HEADER_BYTES + len(slot.value)
         capacity = self._capacity
         if needed > capacity:
-            capacity = -(-int(needed * _SPARE) // _BLOCK) * _BLOCK
+            capacity = -(-int(needed * _CAPACITY_FACTOR) // _BLOCK_BYTES) * _BLOCK_BYTES
         half = encode_slot(capacity, slot.sequence, slot.value).ljust(capacity, b"\0")
         status = self._replace_file(half + half)
-        self._now, self._mirrored, self._exists = slot, True, True
-        self._capacity, self._ours = capacity, FileStamp.of(status)
+        self._current_slot, self._is_mirrored, self._exists = slot, True, True
+        self._capacity, self._own_stamp = capacity, FileStamp.of(status)
 
     def _replace_file(self, data: bytes) -> os.stat_result:
         beside = self._path.with_name(self._path.name + ".new")
@@ -247,7 +251,7 @@ class SlotFile:
         if not self._exists:
             os.unlink(self._path)
             return
-        _write_synced(beside, self._now.value)
+        _write_synced(beside, self._current_slot.value)
         os.rename(beside, self._path)
 
 
@@ -310,11 +314,11 @@ class StateFileStore:
         self._file = SlotFile(path)
         self._clock = clock
         self._saved: SavedState | None = None
-        self._turn = trio.Lock()
+        self._lock = trio.Lock()
         self._written = trio.Event()
 
     async def run(self, publish_state: PublishState) -> None:
-        async with self._turn:
+        async with self._lock:
             saved = await self._load()
             publish_state(saved.state, saved.guard_age_s(self._clock.now().wall))
         while True:
@@ -324,7 +328,7 @@ class StateFileStore:
             await self._mirror()
 
     async def propose(self, changes: tuple[StateChange, ...]) -> StoredState:
-        async with self._turn:
+        async with self._lock:
             saved = (await self._load()).with_changes(changes, self._clock.now().wall)
             await self._store(replace(saved, clean_stop=False))
             return saved.state
@@ -336,7 +340,7 @@ class StateFileStore:
         This clears the clean shutdown flag, chooses an epoch if there is none, and stores the
         process's nonce, which is built from ``random_text``.
         """
-        async with self._turn:
+        async with self._lock:
             saved = await self._load()
             epoch = saved.epoch or next_epoch(self._clock.now().wall, NOBODYS_EPOCH)
             runs = saved.runs
@@ -347,25 +351,25 @@ class StateFileStore:
 
     async def record_clean_stop(self) -> None:
         """Set the clean shutdown flag. No write may be in flight or start afterwards."""
-        async with self._turn:
+        async with self._lock:
             await self._store(replace(await self._load(), clean_stop=True))
         await self._mirror()
 
     async def is_in_place(self) -> bool:
-        async with self._turn:
+        async with self._lock:
             # A hung mount must not keep the process from shutting down.
             return await trio.to_thread.run_sync(
                 lambda: self._is_locked() and self._file.is_in_place(), abandon_on_cancel=True
             )
 
     async def is_replaced(self) -> bool:
-        async with self._turn:
+        async with self._lock:
             return await trio.to_thread.run_sync(
                 lambda: stamp_at(self._path) is not None and not self._file.is_in_place()
             )
 
     async def rewrite(self) -> Path | None:
-        async with self._turn:
+        async with self._lock:
             try:
                 return await trio.to_thread.run_sync(
                     lambda: None if self._file.is_in_place() else self._file.rewrite()
@@ -377,7 +381,7 @@ class StateFileStore:
         return self._directory is None or self._directory.is_locked()
 
     async def _mirror(self) -> None:
-        async with self._turn:
+        async with self._lock:
             # Ignore errors: the state is already durable without the mirror copy, and a disk error
             # will surface at the next change.
             with contextlib.suppress(OSError):
@@ -430,13 +434,13 @@ class SingletonElector:
         self._instance_id = instance_id
         self._owner_id = owner_id or instance_id
         self._publish: PublishLease | None = None
-        self._resigned = False
+        self._has_resigned = False
         self.lease: Lease | None = None
 
     async def run(self, publish_lease: PublishLease) -> None:
         """Publish the lease. Raises `StoreError` if the state is corrupt or cannot be written."""
         start = await self._store.begin_run(secrets.token_hex(6))
-        if self._resigned:
+        if self._has_resigned:
             publish_lease(None)
         else:
             token = FencingToken(self._owner_id, start.epoch, 0, start.runs[-1])
@@ -450,7 +454,7 @@ class SingletonElector:
     async def resign(self, reason: str) -> None:
         """Give up the lease until the next restart; there is no other instance to take over."""
         await trio.lowlevel.checkpoint()
-        self._resigned, self.lease = True, None
+        self._has_resigned, self.lease = True, None
         publish, self._publish = self._publish, None
         if publish is not None:
             publish(None)

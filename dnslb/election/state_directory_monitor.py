@@ -67,9 +67,9 @@ class StateDirectoryMonitor:
         self._alerts = alerts
         self._note = note
         self._restart_advice = restart_advice
-        self._turn = trio.Lock()
+        self._lock = trio.Lock()
         self._problem: str | None = None
-        self._is_given_up = False
+        self._has_given_up = False
         self.is_taken = False
         """Whether another process has locked the directory, so this one must not write to DNS."""
         self.on_change: Callable[[], None] = lambda: None
@@ -89,8 +89,8 @@ class StateDirectoryMonitor:
 
     async def check(self) -> None:
         """Check the directory now, and repair it if necessary."""
-        async with self._turn:
-            if self._is_given_up or (self._problem is None and await self._files.is_in_place()):
+        async with self._lock:
+            if self._has_given_up or (self._problem is None and await self._files.is_in_place()):
                 return
             try:
                 await self._repair()
@@ -101,7 +101,7 @@ class StateDirectoryMonitor:
     async def _repair(self) -> None:
         path = self._directory.path
         if self.is_taken and await self._files.is_replaced():
-            self._is_given_up = True
+            self._has_given_up = True
             raise LocalError(
                 "The other process has stored its own state in the directory.", in_use=True
             )
@@ -134,7 +134,7 @@ class StateDirectoryMonitor:
                 "a restart would lose it"
             )
             step = f"make {path} available and writable again; dnslb then rewrites the state"
-        if self._is_given_up:
+        if self._has_given_up:
             step += "; this instance resumes writing only after a restart"
         self._problem = f"the state directory {path} was removed or replaced {what}. {error}"
         step += f". If you must stop this instance before this is fixed, {self._restart_advice}"

@@ -19,7 +19,7 @@ from dnslb.model.availability import StateTransition, Timelines
 from dnslb.model.health import VerdictState
 from dnslb.model.status import LoadBalancerState
 
-_OF_NAMES: dict[LoadBalancerState, VerdictState] = {
+_HEALTH_BY_LB_STATE: dict[LoadBalancerState, VerdictState] = {
     "healthy": "up",
     "degraded": "up",
     "down": "down",
@@ -33,13 +33,13 @@ class TimelineReader:
     def __init__(self, since_wall: float) -> None:
         self.timelines: Timelines = {}
         self._since_wall = since_wall
-        self._run = ""
+        self._run_id = ""
         self._ended_wall = since_wall
 
     def add_file(self, file: JournalFile) -> None:
-        if file.began.run != self._run:
+        if file.began.run != self._run_id:
             self.end()
-            self._run = file.began.run
+            self._run_id = file.began.run
         for line in self._all() if file.began.jumped_s else ():
             _shift(line, file.began.jumped_s)
         for one in read_lines(file.path, ("lb", "lb-gone"), and_last_step=True):
@@ -53,7 +53,7 @@ class TimelineReader:
     def _add(self, line: AnyLine) -> None:
         match line:
             case LoadBalancerLine():
-                self._add_transition(line.name, "", _OF_NAMES[line.state], line.wall)
+                self._add_transition(line.name, "", _HEALTH_BY_LB_STATE[line.state], line.wall)
                 for row in line.endpoints:
                     self._add_transition(line.name, row.id, row.state, row.since_wall)
                 for id_ in line.gone:

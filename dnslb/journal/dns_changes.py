@@ -30,17 +30,17 @@ class ChangeCollector:
     """
 
     def __init__(self) -> None:
-        self._found: dict[tuple[str, float], ChangeView] = {}
+        self._changes_by_id: dict[tuple[str, float], ChangeView] = {}
         self._stored: Checkpoint | None = None
         self._wall = 0.0
         self._leader = ""
         self._is_behind = self._has_members = False
         self._newest: dict[RRsetKey, tuple[str, ...]] = {}
-        self._under_way: dict[RRsetKey, ChangeView] = {}
+        self._in_flight: dict[RRsetKey, ChangeView] = {}
 
     @property
     def newest_first(self) -> list[ChangeView]:
-        return [*reversed(self._found.values())]
+        return [*reversed(self._changes_by_id.values())]
 
     def add_file(self, file: JournalFile) -> None:
         reader = EventReader(lambda zone, id_: Plan(zone, (), 0))
@@ -85,16 +85,16 @@ class ChangeCollector:
     def _put(self, change: ChangeView) -> None:
         if change.applied_wall is not None:
             self._newest[change.key] = change.after
-        self._found.pop((change.id, change.created_wall), None)
-        self._found[change.id, change.created_wall] = change
+        self._changes_by_id.pop((change.id, change.created_wall), None)
+        self._changes_by_id[change.id, change.created_wall] = change
 
     def _supersede_unfinished(self) -> None:
         """Mark the previous process's unfinished changes as superseded; the new process plans
         afresh.
         """
-        for key, change in self._found.items():
+        for key, change in self._changes_by_id.items():
             if change.state in OPEN:
-                self._found[key] = replace(change, state="superseded")
+                self._changes_by_id[key] = replace(change, state="superseded")
 
     def _note_write(self, change: ChangeView) -> None:
         """Track which DNS writes may have been applied although the journal shows no confirmation.
@@ -102,16 +102,16 @@ class ChangeCollector:
         This includes failed writes, because those may still have taken effect. Their assumed time
         of application is the time of the failure.
         """
-        sent = self._under_way.pop(change.key, None)
+        sent = self._in_flight.pop(change.key, None)
         if change.applied_wall is not None:
             return
         now_wall = max(change.created_wall, self._wall)
         if change.state == "applying":
-            self._under_way[change.key] = replace(change, applied_wall=now_wall)
+            self._in_flight[change.key] = replace(change, applied_wall=now_wall)
         elif sent is not None and change.attempts > sent.attempts:
             if change.state == "pending":
                 sent = replace(sent, applied_wall=now_wall)
-            self._under_way[change.key] = sent
+            self._in_flight[change.key] = sent
 
     def _resolve_in_flight_writes(self, stored: Checkpoint) -> None:
         """Resolve in-flight writes whose outcome was never recorded.
@@ -119,9 +119,9 @@ class ChangeCollector:
         This happens if dnslb was killed or lost the lease during a write. The write counts as
         applied if the stored state later shows its records.
         """
-        for key, change in [*self._under_way.items()]:
+        for key, change in [*self._in_flight.items()]:
             owned = stored.owned.get(key)
             if owned is None or owned.intended is None:
-                del self._under_way[key]
+                del self._in_flight[key]
                 if sorted(change.after) == sorted(owned.values if owned else ()):
                     self._put(replace(change, state="applied"))

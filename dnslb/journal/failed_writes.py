@@ -24,7 +24,7 @@ from dnslb.model.records import Failure, Plan, RRsetKey
 
 log = logging.getLogger(__name__)
 
-_SOON_S = 1.0
+_WRITE_DELAY_S = 1.0
 """Assumed delay between a decision or zone read and the write that follows it."""
 _OUTCOMES = ("read", "written", "fence")
 _NO_LEASE = msgspec.json.encode(LeaseChanged(None))
@@ -66,24 +66,24 @@ class FailedWrites:
     """The write failures in a set of journal files, so that a simulation can reproduce them."""
 
     def __init__(self, files: Sequence[JournalFile]) -> None:
-        self._of: dict[str, list[FailurePeriod]] = {}
+        self._periods_by_zone: dict[str, list[FailurePeriod]] = {}
         spans = _FailurePeriodBuilder()
         self._unanswered = spans.unanswered
         for file in files:
             for line in read_lines(file.path, ("began", "event", "events", "change")):
                 spans.add(line)
         for span in spans.all():
-            self._of.setdefault(span.zone, []).append(span)
+            self._periods_by_zone.setdefault(span.zone, []).append(span)
 
     def recoveries(self) -> list[tuple[float, str]]:
         """Return the time and zone of each recovery from write failures, oldest first."""
-        spans = (span for spans in self._of.values() for span in spans)
+        spans = (span for spans in self._periods_by_zone.values() for span in spans)
         return sorted((span.ended_wall, span.zone) for span in spans)
 
     def outcome_of(self, plan: Plan, wall: float) -> SimulatedWriteOutcome:
         """Return the outcome that writing ``plan`` at time ``wall`` would have had."""
         keys = {None, *(change.key for change in plan.changes)}
-        for _, key, began_wall, ended_wall in self._of.get(plan.zone, ()):
+        for _, key, began_wall, ended_wall in self._periods_by_zone.get(plan.zone, ()):
             if key in keys and began_wall <= wall < ended_wall:
                 failure = Failure("refused" if key else "unknown", "the DNS update failed")
                 return SimulatedWriteOutcome(
@@ -124,7 +124,7 @@ class _FailurePeriodBuilder:
         # this maps the time a write was sent to the time it was confirmed.
         self.unanswered: dict[str, dict[float, float]] = {}
         self._ended: list[FailurePeriod] = []
-        self._open: dict[str, _OngoingFailure] = {}
+        self._ongoing_failures: dict[str, _OngoingFailure] = {}
         self._refused: dict[RRsetKey, FailurePeriod] = {}
         self._written_wall: dict[str, float] = {}
         self._keys: dict[str, set[RRsetKey]] = {}
@@ -138,7 +138,7 @@ class _FailurePeriodBuilder:
                 if span is not None and span.began_wall < change.applied_wall:
                     del self._refused[change.key]
                     self._ended.append(span._replace(ended_wall=change.applied_wall))
-                current = self._open.get(change.zone)
+                current = self._ongoing_failures.get(change.zone)
                 if current is not None and current.read_wall == change.applied_wall:
                     writes = self.unanswered.setdefault(change.zone, {})
                     writes[current.sent_wall] = current.read_wall
@@ -164,7 +164,7 @@ class _FailurePeriodBuilder:
 
     def _add_outcome(self, name: str, outcome: _Outcome, wall: float) -> None:
         zone, failure = outcome.zone, outcome.failure
-        current = self._open.get(zone)
+        current = self._ongoing_failures.get(zone)
         if failure is None:
             if name == "written":
                 self._end(zone, wall)
@@ -172,7 +172,7 @@ class _FailurePeriodBuilder:
             elif name == "read" and current is not None:
                 current.read_wall = min(current.read_wall, wall)
         elif failure.kind != "gated":
-            sent_wall = wall - outcome.took_s - (_SOON_S if name == "written" else 0.0)
+            sent_wall = wall - outcome.took_s - (_WRITE_DELAY_S if name == "written" else 0.0)
             sent_wall = max(sent_wall, self._written_wall.get(zone, 0.0))
             if failure.kind == "refused" and name == "written":
                 for key in self._keys.get(outcome.plan, ()):
@@ -181,17 +181,17 @@ class _FailurePeriodBuilder:
                 return
             if current is not None and current.read_wall < sent_wall:
                 self._end(zone, wall)
-            span = self._open.setdefault(zone, _OngoingFailure(sent_wall))
+            span = self._ongoing_failures.setdefault(zone, _OngoingFailure(sent_wall))
             span.sent_wall, span.read_wall = sent_wall, math.inf
 
     def _end(self, zone: str, wall: float) -> None:
-        if (span := self._open.pop(zone, None)) is not None:
+        if (span := self._ongoing_failures.pop(zone, None)) is not None:
             ended_wall = min(span.read_wall, wall)
             self._ended.append(FailurePeriod(zone, None, span.began_wall, ended_wall))
 
     def _end_all(self, wall: float) -> None:
         """End all open periods, because this instance stopped writing and another may take over."""
-        for zone in list(self._open):
+        for zone in list(self._ongoing_failures):
             self._end(zone, wall)
 
     def all(self) -> Iterator[FailurePeriod]:

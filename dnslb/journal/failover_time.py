@@ -15,7 +15,7 @@ from dnslb.sources.prober.monitor_state import APART_S
 
 WRITES_MAX = 20
 """How many of the latest writes are used to estimate the duration of the next one."""
-_USUAL = 0.9
+_TYPICAL_QUANTILE = 0.9
 
 
 class DurationRange(NamedTuple):
@@ -87,7 +87,7 @@ def measure_update_time(newest_first: Iterable[ChangeView]) -> DnsUpdateTime | N
     written = [one for one in newest_first if one.decided_to_applied_s is not None][:WRITES_MAX]
     if not written:
         return None
-    took_s = sorted(map(_took_s, written))[: math.ceil(_USUAL * len(written))]
+    took_s = sorted(map(_took_s, written))[: math.ceil(_TYPICAL_QUANTILE * len(written))]
     return DnsUpdateTime(DurationRange(took_s[0], took_s[-1]), len(written))
 
 

@@ -69,7 +69,7 @@ class JournalFileWriter:
         self._directory = directory
         self._bytes_max = bytes_max
         self._age_s_max = age_s_max
-        self._open: Path | None = None
+        self._open_path: Path | None = None
         self._waiting: deque[bytes] = deque()
         self._lock = threading.Lock()
 
@@ -90,7 +90,7 @@ class JournalFileWriter:
         os.close(os.open(path, os.O_CREAT | os.O_EXCL | os.O_WRONLY | os.O_CLOEXEC, 0o600))
         sync_directory(self._directory)
         with self._lock:
-            self._open = path
+            self._open_path = path
             self._waiting.clear()
         for one in older:
             if one.suffix != ".gz":
@@ -104,16 +104,16 @@ class JournalFileWriter:
     def flush(self) -> None:
         """Write the queued data in order. Safe to call from several threads."""
         with self._lock:
-            assert self._open is not None
+            assert self._open_path is not None
             self._make_room()
-            with self._open.open("ab") as file:
+            with self._open_path.open("ab") as file:
                 while self._waiting:
                     file.write(self._waiting.popleft())
 
     def sync(self) -> None:
         """Make the written data durable. This can be slow, so `flush` may run concurrently."""
-        assert self._open is not None
-        with self._open.open("rb") as file:
+        assert self._open_path is not None
+        with self._open_path.open("rb") as file:
             os.fdatasync(file.fileno())
 
     def _prune(self, wall: float) -> None:

@@ -86,7 +86,7 @@ log = logging.getLogger("dnslb.journal.inputs")
 _TO_LETTERS = bytes.maketrans(bytes((UNKNOWN, UP, DOWN)), b"?ud")
 _FROM_LETTERS = bytes.maketrans(b"?ud", bytes((UNKNOWN, UP, DOWN)))
 _DIFFERENT = re.compile(rb"[^\0]")
-_TURNED_SHARE_MAX = 0.1
+_CHANGED_SHARE_MAX = 0.1
 _LISTS_MAX = 200
 
 T = TypeVar("T")
@@ -356,7 +356,7 @@ class EventWriter:
         self._lists: list[MonitorList] = []
         self._reports: dict[str, Report] = {}
         self._state = StoredState()
-        self._has_precedent = False
+        self._has_active_config = False
         self._newest: dict[str, tuple[Event, Now]] = {}
 
     def current_state_events(self) -> Iterator[tuple[Event, Now]]:
@@ -450,7 +450,7 @@ class EventWriter:
             turned = {
                 i: _letters(report.votes[i : i + 1]) for i in _changed_vote_indexes(last, report)
             }
-            if len(turned) > _TURNED_SHARE_MAX * len(report.votes):
+            if len(turned) > _CHANGED_SHARE_MAX * len(report.votes):
                 votes, turned = _letters(report.votes), {}
         messages: dict[int, str] = {}
         if known != report.reasons:
@@ -484,9 +484,9 @@ class EventWriter:
         owned = {k: one for k, one in after.owned.items() if known.get(k) is not one}
         gone = [] if known is after.owned else sorted(known.keys() - after.owned.keys())
         news = replace(after, owned=owned)
-        if same := self._has_precedent and after.precedent is before.precedent:
+        if same := self._has_active_config and after.precedent is before.precedent:
             news = replace(news, precedent=ConfigDigests())
-        self._has_precedent = True
+        self._has_active_config = True
         raw = msgspec.Raw(
             to_bytes(SavedState(replace(state, checkpoint=news)), was_stored=True).strip()
         )

@@ -47,9 +47,9 @@ class OutputWriter:
         self._views: Mapping[str, LoadBalancerView] = {}
         self._rows: dict[str, dict[str, EndpointLine]] = {}
         self._changes: tuple[ChangeView, ...] = ()
-        self._told: dict[str, ChangeView] = {}
+        self._written_changes: dict[str, ChangeView] = {}
         self._agents: list[AgentStatusEntry] = []
-        self._attention: tuple[StatusAlert, ...] = ()
+        self._alerts: tuple[StatusAlert, ...] = ()
         self._gate: str | None = None
 
     def lines(self, actions: Iterable[Action]) -> Iterator[JournalLine]:
@@ -71,8 +71,8 @@ class OutputWriter:
         if agents != self._agents:
             self._agents = agents
             yield AgentsLine(agents)
-        if status.attention is not self._attention or status.gate != self._gate:
-            self._attention, self._gate = status.attention, status.gate
+        if status.attention is not self._alerts or status.gate != self._gate:
+            self._alerts, self._gate = status.attention, status.gate
             yield AlertListLine([AlertLine.of(row) for row in status.attention], status.gate)
 
     def _loadbalancers(
@@ -129,13 +129,13 @@ class OutputWriter:
         told: dict[str, ChangeView] = {}
         for change in reversed(changes):
             told[change.id] = change
-        for id_, change in self._told.items():
+        for id_, change in self._written_changes.items():
             if id_ not in told and change.state in OPEN:
                 yield DnsChangeLine(replace(change, state="superseded"))
         for id_, change in told.items():
-            if self._told.get(id_) != change:
+            if self._written_changes.get(id_) != change:
                 yield DnsChangeLine(change)
-        self._told = told
+        self._written_changes = told
 
 
 def _agent(view: AgentView) -> AgentStatusEntry:

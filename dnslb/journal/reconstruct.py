@@ -77,14 +77,14 @@ class ReconstructedState:
         self._reader = EventReader(lambda zone, id_: Plan(zone, (), 0))
         self.settings = Settings()
         self._lease: Lease | None = None
-        self._sighted: dict[str, VerificationReport] = {}
+        self._verification_reports: dict[str, VerificationReport] = {}
         self.reports: dict[str, Report] = {}
         self._loadbalancers: dict[str, LoadBalancerLine] = {}
         self._endpoints: dict[str, dict[str, EndpointLine]] = {}
         self._decisions: dict[str, deque[Decision]] = {}
         self._changes: dict[str, ChangeView] = {}
         self._agents: list[AgentStatusEntry] = []
-        self._attention: tuple[StatusAlert, ...] = ()
+        self._alerts: tuple[StatusAlert, ...] = ()
         self._gate: str | None = None
         self._leader = ""
 
@@ -118,7 +118,7 @@ class ReconstructedState:
             case AgentsLine(agents=agents):
                 self._agents = agents
             case AlertListLine(rows=rows, gate=gate):
-                self._attention, self._gate = tuple(row.to_alert() for row in rows), gate
+                self._alerts, self._gate = tuple(row.to_alert() for row in rows), gate
 
     def _add_change(self, change: ChangeView) -> None:
         self._changes.pop(change.id, None)
@@ -134,12 +134,12 @@ class ReconstructedState:
             case LeaseChanged(lease):
                 self._lease = lease
                 if lease is None:
-                    self._sighted.clear()
+                    self._verification_reports.clear()
             case PublicationChecked(sighting):
-                self._sighted[sighting.zone] = sighting
+                self._verification_reports[sighting.zone] = sighting
             case ZoneResultBatch(answers):
                 seen = (one.sighting for one in answers if isinstance(one, PublicationChecked))
-                self._sighted.update((sighting.zone, sighting) for sighting in seen)
+                self._verification_reports.update((sighting.zone, sighting) for sighting in seen)
             case ReportArrived(report):
                 self.reports[report.agent] = report
             case StateLoaded(state, guard_age_s):
@@ -203,13 +203,13 @@ class ReconstructedState:
             monitors=settings.monitors,
             loadbalancers=views,
             agents=tuple(map(self._agent, self._agents)),
-            zones={name: _zone(sighting) for name, sighting in self._sighted.items()},
+            zones={name: _zone(sighting) for name, sighting in self._verification_reports.items()},
             changes=tuple(reversed(self._changes.values())),
             lease=self._lease,
             gate=self._gate,
             operator=self._reader.state.operator,
             released=(),
-            attention=self._attention,
+            attention=self._alerts,
             dry_run=settings.dry_run,
             counters={},
         )

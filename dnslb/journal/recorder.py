@@ -105,10 +105,10 @@ class JournalRecorder:
         self._alerts = alerts
         self._run_id = ""
         self._waiting: deque[_Step | LogEntry] = deque()
-        self._filled = trio.Event()
+        self._not_empty = trio.Event()
         self._has_gap = False
         self._offset_s = 0.0
-        self._transcript = StepEncoder()
+        self._step_encoder = StepEncoder()
         self._written = 0
         self._synced_mono = clock.now().mono
         self._written_wall = clock.now().wall
@@ -124,7 +124,7 @@ class JournalRecorder:
 
     def _put(self, item: _Step | LogEntry) -> None:
         self._waiting.append(item)
-        self._filled.set()
+        self._not_empty.set()
         if len(self._waiting) >= WAITING_MAX:
             self._drop_waiting()
 
@@ -138,7 +138,7 @@ class JournalRecorder:
         while self._waiting:
             item = self._waiting.popleft()
             if isinstance(item, _Step):
-                self._transcript.skip(*item)
+                self._step_encoder.skip(*item)
 
     async def run(self) -> None:
         """Write the journal until cancelled, then flush the remaining entries."""
@@ -189,7 +189,7 @@ class JournalRecorder:
         )
         self._offset_s = now.wall - now.mono
         self._has_gap = False
-        lines = [began] if first else chain([began], self._transcript.snapshot_lines())
+        lines = [began] if first else chain([began], self._step_encoder.snapshot_lines())
         data = await self._encoded(iter(lines))
         self._written = len(data)
         self._file_bytes_max = max(FILE_BYTES_MIN, FILE_BYTES_FACTOR * len(data))
@@ -209,9 +209,9 @@ class JournalRecorder:
                     self._synced_mono = now.mono
                     await trio.to_thread.run_sync(self._files.sync, abandon_on_cancel=True)
                 if not self._waiting:
-                    self._filled = trio.Event()
+                    self._not_empty = trio.Event()
                     with trio.move_on_after(_IDLE_S):
-                        await self._filled.wait()
+                        await self._not_empty.wait()
         except trio.Cancelled:
             with trio.move_on_after(LAST_S_MAX, shield=True):
                 await self._append(await self._encoded(self._lines()))
@@ -252,4 +252,4 @@ class JournalRecorder:
             if isinstance(item, LogEntry):
                 yield encode_log_entry(item, controller=False)
             else:
-                yield from self._transcript.lines(*item)
+                yield from self._step_encoder.lines(*item)

@@ -99,10 +99,10 @@ class Simulation:
         failed: FailedWrites | None = None,
     ) -> None:
         self.made: list[SimulatedChange] = []
-        self._failed = failed or FailedWrites(())
+        self._failed_writes = failed or FailedWrites(())
         self._term = 0
-        self._tried = settings
-        self._real = start.settings
+        self._trial_settings = settings
+        self._real_settings = start.settings
         self._state = start.state
         self._guard_wall = start.guard_wall
         self._zones = {name: zone for name, zone in start.zones.items() if zone is not None}
@@ -123,13 +123,13 @@ class Simulation:
         self._load()
 
     def configure(self, real: Settings) -> None:
-        self._real, before = real, self._settings
+        self._real_settings, before = real, self._settings
         if self._merge_with_real_settings() != before:
             self._configure()
 
     def _merge_with_real_settings(self) -> Settings:
-        real = self._real
-        tried = real if self._tried is None else self._tried
+        real = self._real_settings
+        tried = real if self._trial_settings is None else self._trial_settings
         return replace(
             tried,
             providers=tuple(map(_simulated, real.providers)) or (ProviderSettings("simulated"),),
@@ -202,7 +202,7 @@ class Simulation:
         """Acquire the lease in a new term, continuing from the stored state."""
         self.leads = True
         self._term += 1
-        token = FencingToken(self._real.owner_id, 1, self._term, "simulated")
+        token = FencingToken(self._real_settings.owner_id, 1, self._term, "simulated")
         self._run_until_idle(LeaseChanged(None))
         self._run_until_idle(LeaseChanged(Lease("simulated", token, clean_start=True)))
 
@@ -271,7 +271,7 @@ class Simulation:
         self.deliver(CommandReceived(0, Command("sync", (zone,), "simulated")))
 
     def _write(self, plan: Plan) -> WriteEnded:
-        failure, made_wall = self._failed.outcome_of(plan, self.now.wall)
+        failure, made_wall = self._failed_writes.outcome_of(plan, self.now.wall)
         if made_wall is not None:
             self._stale_serials.discard(plan.zone)
             for change in plan.changes:

@@ -75,8 +75,8 @@ class VoteMapper:
 
     def __init__(self, monitors: MonitorList) -> None:
         self.monitors = monitors
-        self._of: MonitorList | None = None
-        self._places: list[int | None] | None = None
+        self._report_monitors: MonitorList | None = None
+        self._report_indexes: list[int | None] | None = None
         """For each monitor in ``monitors``, its index in the report's monitor list, or None if it
         is absent.
 
@@ -84,15 +84,15 @@ class VoteMapper:
         """
 
     def __call__(self, report: Report) -> Report:
-        if report.monitors is not self._of:
-            self._of = report.monitors
+        if report.monitors is not self._report_monitors:
+            self._report_monitors = report.monitors
             theirs = {monitor.url: i for i, monitor in enumerate(report.monitors.monitors)}
             found = [theirs.get(monitor.url) for monitor in self.monitors.monitors]
-            self._places = None if found == [*range(len(report.monitors))] else found
-        if self._places is None:
+            self._report_indexes = None if found == [*range(len(report.monitors))] else found
+        if self._report_indexes is None:
             return replace(report, monitors=self.monitors)
-        votes = bytes(UNKNOWN if i is None else report.votes[i] for i in self._places)
-        places = {old: new for new, old in enumerate(self._places) if old is not None}
+        votes = bytes(UNKNOWN if i is None else report.votes[i] for i in self._report_indexes)
+        places = {old: new for new, old in enumerate(self._report_indexes) if old is not None}
         reasons = {places[i]: one for i, one in report.reasons.items() if i in places}
         return replace(report, monitors=self.monitors, votes=votes, reasons=reasons)
 
@@ -136,23 +136,23 @@ class _WhatIfRun:
         restored: Sequence[ChangeView],
     ) -> None:
         self._simulation = Simulation(settings, start, failed)
-        self._ends = deque(failed.recoveries())
+        self._recoveries = deque(failed.recoveries())
         self._restored = deque(sorted(restored, key=lambda one: one.created_wall))
-        self._translate = VoteMapper(self._simulation.status.monitors)
-        self._real = start.state
+        self._vote_mapper = VoteMapper(self._simulation.status.monitors)
+        self._real_state = start.state
         self._last = start.now
         self._starts = self._repeats = self._is_behind = False
         self._has_members = bool(start.settings.digest)
-        self._absences: list[InactivePeriod] = []
-        self._absent_since_wall: float | None = start.now.wall
+        self._inactive_periods: list[InactivePeriod] = []
+        self._inactive_since_wall: float | None = start.now.wall
         for report in start.fresh_reports:
             self._deliver_report(with_arrival_time(report, start.now))
         if self._simulation.leads:
-            self._absent_since_wall = None
+            self._inactive_since_wall = None
 
     def end(self, real: list[ChangeView]) -> WhatIfResult:
         self._note_absence()
-        return WhatIfResult(self._simulation.made, real, self._absences)
+        return WhatIfResult(self._simulation.made, real, self._inactive_periods)
 
     def add(self, line: AnyLine, event: Event | None) -> None:
         match line:
@@ -170,14 +170,14 @@ class _WhatIfRun:
             case InputLine(at=now) if not self._repeats or now.mono > self._last.mono:
                 if self._starts:
                     self._note_absence()
-                    self._absent_since_wall = self._last.wall
+                    self._inactive_since_wall = self._last.wall
                     self._simulation.restart(now)
                     self._starts = False
                 if not self._repeats:
                     self._last = now
                 self._simulation.run_until(now)
-                while self._ends and self._ends[0][0] <= now.wall:
-                    self._simulation.retry(self._ends.popleft()[1])
+                while self._recoveries and self._recoveries[0][0] <= now.wall:
+                    self._simulation.retry(self._recoveries.popleft()[1])
                 while self._restored and self._restored[0].created_wall <= now.wall:
                     self._simulation.repeat_external_edit(self._restored.popleft())
                 self._deliver_event(event)
@@ -185,11 +185,11 @@ class _WhatIfRun:
                     self._note_absence()
 
     def _note_absence(self) -> None:
-        if self._absent_since_wall is not None:
-            self._absences.append(
-                InactivePeriod(self._absent_since_wall, self._simulation.now.wall)
+        if self._inactive_since_wall is not None:
+            self._inactive_periods.append(
+                InactivePeriod(self._inactive_since_wall, self._simulation.now.wall)
             )
-            self._absent_since_wall = None
+            self._inactive_since_wall = None
 
     def _deliver_event(self, event: Event | None) -> None:
         match event:
@@ -207,13 +207,13 @@ class _WhatIfRun:
                 # found a leader. Ignore that state.
                 pass
             case StateLoaded(state) | Committed(_, state):
-                before, self._real = self._real, state
+                before, self._real_state = self._real_state, state
                 leads = self._simulation.leads
                 others = {} if leads else changed_rrsets(before.checkpoint, state.checkpoint)
                 self._simulation.adopt_real_state(state, others)
 
     def _deliver_report(self, report: Report) -> None:
         monitors = self._simulation.status.monitors
-        if monitors is not self._translate.monitors:
-            self._translate = VoteMapper(monitors)
-        self._simulation.deliver(ReportArrived(self._translate(report)))
+        if monitors is not self._vote_mapper.monitors:
+            self._vote_mapper = VoteMapper(monitors)
+        self._simulation.deliver(ReportArrived(self._vote_mapper(report)))

@@ -64,10 +64,10 @@ class EndpointTally:
     def __init__(self, wanted: bool | None = None) -> None:
         self._wanted = wanted
         self._waiting: deque[_StatusUpdate] = deque(maxlen=WAITING_MAX)
-        self._filled = trio.Event()
+        self._not_empty = trio.Event()
         self._newest: Views = {}
         self._views: Views = {}
-        self._of: dict[str, dict[tuple[str, str], EndpointTotals]] = {}
+        self._totals_by_balancer: dict[str, dict[tuple[str, str], EndpointTotals]] = {}
 
     def is_enabled_for(self, views: Views) -> bool:
         """Return whether per-endpoint metrics are enabled for these load balancers."""
@@ -82,21 +82,21 @@ class EndpointTally:
         before, self._newest = self._newest, views
         if self._wanted is not False and (views is not before or applied):
             self._waiting.append(_StatusUpdate(views, applied, mono))
-            self._filled.set()
+            self._not_empty.set()
 
     async def run(self) -> None:
         """Process queued status updates until cancelled."""
         while True:
             while self._waiting:
                 await self._add(self._waiting.popleft())
-            self._filled = trio.Event()
-            await self._filled.wait()
+            self._not_empty = trio.Event()
+            await self._not_empty.wait()
 
     async def _add(self, news: _StatusUpdate) -> None:
         before, self._views = self._views, news.views if self.is_enabled_for(news.views) else {}
         if self._views is not before:
             for name in before.keys() - self._views.keys():
-                del self._of[name]
+                del self._totals_by_balancer[name]
             for view in changed_views(self._views, before):
                 self._update_states(view, news.mono)
                 await trio.lowlevel.checkpoint()
@@ -105,13 +105,13 @@ class EndpointTally:
         await trio.lowlevel.checkpoint()
 
     def _update_states(self, view: LoadBalancerView, mono: float) -> None:
-        known = self._of.get(view.name, {})
+        known = self._totals_by_balancer.get(view.name, {})
         if view.frozen is not None:  # a frozen load balancer lists no endpoints
             for totals in known.values():
                 totals.record_state("unknown", mono)
-            self._of[view.name] = known
+            self._totals_by_balancer[view.name] = known
             return
-        found = self._of[view.name] = {}
+        found = self._totals_by_balancer[view.name] = {}
         for one in view.endpoints:
             key = one.endpoint.label, one.endpoint.address
             totals = known.get(key) or EndpointTotals(AvailabilityStats(view.name))
@@ -121,7 +121,9 @@ class EndpointTally:
 
     def _record_withdrawals(self, change: ChangeView, mono: float) -> None:
         gone = {*change.before} - {*change.after} if change.cause == "health" else ()
-        for (_, address), totals in self._of.get(change.key.name, {}).items() if gone else ():
+        for (_, address), totals in (
+            self._totals_by_balancer.get(change.key.name, {}).items() if gone else ()
+        ):
             if address in gone and totals.seen.out_since is not None:
                 totals.withdrawals += 1
                 totals.withdrawal_s += max(0.0, mono - totals.seen.out_since)
@@ -130,7 +132,7 @@ class EndpointTally:
         """Yield each endpoint's totals up to ``mono``, keyed by load balancer, endpoint and
         address.
         """
-        for lb, endpoints in self._of.items():
+        for lb, endpoints in self._totals_by_balancer.items():
             for (endpoint, address), totals in endpoints.items():
                 totals.record_state(totals.seen.state, mono)
                 yield (lb, endpoint, address), totals

@@ -55,10 +55,10 @@ Over http, a server that has lost its virtual host may serve that page. Over htt
 check already catches this.
 """
 NO_SITE = Reason("default-page")
-_ELSEWHERE = (300, 399)
-_WAYS: tuple[Protocol, ...] = ("https", "http")
-_STRENGTH: tuple[Protocol, ...] = ("tcp", "http", "https")
-_TOLD_MAX = 3
+_REDIRECT_RANGE = (300, 399)
+_WEB_PROTOCOLS: tuple[Protocol, ...] = ("https", "http")
+_PROTOCOLS_WEAKEST_FIRST: tuple[Protocol, ...] = ("tcp", "http", "https")
+_FAILURES_SHOWN_MAX = 3
 _CERTIFICATE_KINDS: frozenset[ReasonKind] = frozenset(
     {"certificate", "certificate-name", "certificate-expired"}
 )
@@ -165,7 +165,7 @@ def detection_checks(servers: Iterable[Endpoint]) -> tuple[Endpoint, ...]:
 
 def _detection_protocols(page: Monitor) -> tuple[Protocol, ...]:
     """Return the protocols to try; only https if there are headers, which may hold a password."""
-    return ("https",) if page.http is not None and page.http.headers else _WAYS
+    return ("https",) if page.http is not None and page.http.headers else _WEB_PROTOCOLS
 
 
 def _page_monitor(
@@ -279,8 +279,8 @@ def detect_check(seen: Sequence[DetectionResult]) -> AutoCheck | None:
     https wins a tie. Choosing by majority keeps servers from being marked down just because one of
     them was upgraded to https first.
     """
-    living = {way: healthy_results(way, seen) for way in _WAYS}
-    best = max(_WAYS, key=lambda way: len(living[way]))  # ties go to https
+    living = {way: healthy_results(way, seen) for way in _WEB_PROTOCOLS}
+    best = max(_WEB_PROTOCOLS, key=lambda way: len(living[way]))  # ties go to https
     if not living[best]:
         ports = [HTTP_PORTS[one.protocol] for one in seen if one.is_unverifiable_response]
         return AutoCheck("tcp", max(ports)) if ports else None
@@ -314,7 +314,7 @@ def endpoints_of(server: Endpoint, way: AutoCheck, options_path: str = "") -> tu
         way = AutoCheck(way.protocol, way.port)
     expect: tuple[int, ...] = PAGE if way.status == 200 else LIVING
     if way.leads_to:
-        expect = (*_ELSEWHERE, *expect)
+        expect = (*_REDIRECT_RANGE, *expect)
     # Detection stores the status NOT_FOUND for servers that only ever showed a web server's default
     # page. For those servers, the default page must count as healthy.
     has_site = way.status != NOT_FOUND
@@ -335,7 +335,7 @@ def describe_check(name: str, way: AutoCheck, path: str = "/") -> str:
     return f"{name} uses the auto-detected check {way.protocol}://{name}{path}{also}"
 
 
-_NO_VISITS = AutoCheckSet()
+_NO_AUTO_CHECKS = AutoCheckSet()
 
 
 def checks_before_detection(servers: Sequence[Endpoint], options_path: str = "") -> AutoCheckSet:
@@ -346,9 +346,9 @@ def checks_before_detection(servers: Sequence[Endpoint], options_path: str = "")
     detection finishes.
     """
     if not servers:
-        return _NO_VISITS
+        return _NO_AUTO_CHECKS
     unseen = frozenset(server.address for server in servers)
-    ports = _ports(servers, _WAYS)
+    ports = _ports(servers, _WEB_PROTOCOLS)
     return AutoCheckSet(tuple(servers), detection_checks(servers), ports, unseen, options_path)
 
 
@@ -418,7 +418,9 @@ def _expand(
         "tcp",
         *_detection_protocols(configured[0].monitor),
     ):
-        stronger = _STRENGTH[_STRENGTH.index(known.way.protocol) + 1 :]
+        stronger = _PROTOCOLS_WEAKEST_FIRST[
+            _PROTOCOLS_WEAKEST_FIRST.index(known.way.protocol) + 1 :
+        ]
         visits = AutoCheckSet(
             visits.servers,
             tuple(
@@ -466,7 +468,7 @@ def is_weaker(new: AutoCheck, old: AutoCheck) -> bool:
     if old.protocol == "tcp":
         return False
     return (
-        _STRENGTH.index(new.protocol) < _STRENGTH.index(old.protocol)
+        _PROTOCOLS_WEAKEST_FIRST.index(new.protocol) < _PROTOCOLS_WEAKEST_FIRST.index(old.protocol)
         or new.status >= 400 > old.status
         or bool(new.leads_to and not old.leads_to)
     )
@@ -488,8 +490,13 @@ def describe_detection_failure(name: str, seen: Iterable[DetectionResult]) -> st
     for one in seen:
         by_host.setdefault(one.host, []).append(str(one))
     rows = [f"{host}: {', '.join(texts)}" for host, texts in by_host.items()]
-    more = [f"and {len(rows) - _TOLD_MAX} more"] if len(rows) > _TOLD_MAX else []
-    return f"no server returns a working page for {name} ({'; '.join([*rows[:_TOLD_MAX], *more])})"
+    more = (
+        [f"and {len(rows) - _FAILURES_SHOWN_MAX} more"] if len(rows) > _FAILURES_SHOWN_MAX else []
+    )
+    return (
+        f"no server returns a working page for {name} "
+        f"({'; '.join([*rows[:_FAILURES_SHOWN_MAX], *more])})"
+    )
 
 
 def detection_failure_advice(seen: Iterable[DetectionResult]) -> str:

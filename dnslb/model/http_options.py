@@ -25,7 +25,7 @@ Agents never receive paths, so that an upstream cannot make them present any key
 _HEADER_NAME = re.compile(r"[A-Za-z0-9!#$%&'*+^_`|~-]{1,100}")
 """An RFC 9110 header name, but without dots, which would create a nested table in TOML."""
 _HEADER_VALUE = re.compile(r"[\x20-\x7e]{0,4096}")
-_OURS = {
+_RESERVED_HEADERS = {
     "host": "use host-header instead",
     **dict.fromkeys(
         ("connection", "content-length", "transfer-encoding", "upgrade", "te", "trailer"),
@@ -78,7 +78,7 @@ class HttpOptions:
         for name, value in self.headers:
             if not _HEADER_NAME.fullmatch(name):
                 raise InvalidValue(f"{name[:80]!r} is not a valid header name")
-            if (why := _OURS.get(name.lower())) is not None:
+            if (why := _RESERVED_HEADERS.get(name.lower())) is not None:
                 raise InvalidValue(f"the header {name} cannot be set here: {why}")
             if not _HEADER_VALUE.fullmatch(value.value):
                 raise InvalidValue(

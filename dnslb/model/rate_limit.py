@@ -17,7 +17,7 @@ calls.
 """
 PROBE_SHARE = 0.1
 """The fraction of each rate limit that the probes of all followers together may use."""
-_BURST = 0.2
+_BURST_SHARE = 0.2
 """The fraction of an API call budget that may be spent in one burst.
 
 The rest is spread over the rate limit's time window.
@@ -69,8 +69,8 @@ class _Bucket:
 
     def __init__(self, limit: RateLimit, share: float) -> None:
         self._writes_only = limit.writes_only
-        self.burst = limit.calls * share * _BURST
-        self.token_s = limit.window_s / (limit.calls * share * (1 - _BURST))
+        self.burst = limit.calls * share * _BURST_SHARE
+        self.token_s = limit.window_s / (limit.calls * share * (1 - _BURST_SHARE))
         self.full_mono = -math.inf
 
     def tokens(self, cost: Cost) -> int:

@@ -16,7 +16,7 @@ from dnslb.model.monitor_list import MonitorList
 
 MINUTES: Final = 15
 NOBODY_KNEW: Final = "?"
-_HALVES: Final = {UP: 2, DOWN: 0, UP | DOWN: 1}
+_SCORE_BY_VOTES: Final = {UP: 2, DOWN: 0, UP | DOWN: 1}
 """Maps the votes that an agent cast within one minute to a score: 2 if all were up, 0 if all were
 down, and 1 for a mix.
 """
@@ -159,7 +159,7 @@ def _level(said: bytes) -> str:
 
     ``said`` has one byte of votes per agent. The result is "?" if there were no votes.
     """
-    halves = [_HALVES[one] for one in said if one]
+    halves = [_SCORE_BY_VOTES[one] for one in said if one]
     if not halves:
         return NOBODY_KNEW
     up, most = sum(halves), 2 * len(halves)

@@ -100,8 +100,8 @@ class ZoneReading:
     """Whether the provider requests a no-op write (`Change.renews`) to test its servers."""
 
 
-_HALF = 1 << 31
-_WHOLE = 1 << 32
+_SERIAL_HALF_RANGE = 1 << 31
+_SERIAL_RANGE = 1 << 32
 
 
 def serial_distance(before: int, after: int) -> int:
@@ -110,8 +110,8 @@ def serial_distance(before: int, after: int) -> int:
     Serials have 32 bits and wrap around (RFC 1982). The order of two serials exactly half the range
     apart is undefined; ``after`` then counts as behind, so that nothing waits for it.
     """
-    ahead = (after - before) % _WHOLE
-    return ahead if ahead < _HALF else ahead - _WHOLE
+    ahead = (after - before) % _SERIAL_RANGE
+    return ahead if ahead < _SERIAL_HALF_RANGE else ahead - _SERIAL_RANGE
 
 
 def is_newer_serial(serial: int, than: int) -> bool:

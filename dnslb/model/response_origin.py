@@ -29,11 +29,13 @@ _APPLICATION_CACHES = ("x-drupal-", "x-nextjs-", "x-symfony-", "x-rack-")
 """The header prefixes of caches that run inside the application, so that a hit does reach it."""
 # Matches the cache statuses that show that a cache stores this page. That includes EXPIRED and
 # REVALIDATED, although those requests did reach the application.
-_STORED = re.compile(r"(?<![a-z-])(hit|stale|updating|expired|revalidated)(?![a-z])", re.IGNORECASE)
+_CACHED_STATUS = re.compile(
+    r"(?<![a-z-])(hit|stale|updating|expired|revalidated)(?![a-z])", re.IGNORECASE
+)
 _STALE = re.compile(r"(?<![a-z=-])stale(?![a-z-])|\bhit;.*\bttl=-", re.IGNORECASE)
 _SECONDS = re.compile(r"0*[1-9][0-9]*")
 _ETAG = re.compile(r'(?:W/)?"([0-9a-z-]{1,64}?)(?:-(?:gzip|br|zstd))?"')
-_STOCK_PAGE = re.compile(
+_DEFAULT_PAGE = re.compile(
     rb"<hr><center>(nginx|openresty)[^<]*</center>"
     rb"|<address>Apache[^<]* Server at "
     # Apache without its signature
@@ -55,7 +57,7 @@ def origin_of(status: int, headers: Mapping[str, str], body: bytes) -> Origin | 
         return "cache"
     if 200 <= status < 300 and _is_file(headers):
         return "file"
-    if _STOCK_PAGE.search(body[:STOCK_PAGE_BYTES_MAX]) or _is_caddy_default(status, headers):
+    if _DEFAULT_PAGE.search(body[:STOCK_PAGE_BYTES_MAX]) or _is_caddy_default(status, headers):
         return "proxy"
     return None
 
@@ -86,7 +88,7 @@ def _is_cached(headers: Mapping[str, str]) -> bool:
         _SECONDS.fullmatch(headers.get("age", "")) is not None
         # On a hit, Varnish adds the id of the request that filled the cache.
         or len(headers.get("x-varnish", "").partition(",")[0].split()) == 2
-        or any(map(_STORED.search, _cache_statuses(headers)))
+        or any(map(_CACHED_STATUS.search, _cache_statuses(headers)))
     )
 
 

@@ -10,12 +10,12 @@ from __future__ import annotations
 import secrets
 
 PARAMETER = "dnslb-unique"
-_ENDINGS = (f"?{PARAMETER}", f"&{PARAMETER}")
+_SUFFIXES = (f"?{PARAMETER}", f"&{PARAMETER}")
 
 
 def has_unique_query(path: str) -> bool:
     """Return whether ``path`` ends with the parameter that gets a new value in each request."""
-    return path.endswith(_ENDINGS)
+    return path.endswith(_SUFFIXES)
 
 
 def with_unique_query(path: str) -> str:
@@ -25,4 +25,4 @@ def with_unique_query(path: str) -> str:
 
 def request_target(path: str) -> str:
     """Return the target of one request for ``path``, with a random value for the parameter."""
-    return f"{path}={secrets.token_hex(8)}" if path.endswith(_ENDINGS) else path
+    return f"{path}={secrets.token_hex(8)}" if path.endswith(_SUFFIXES) else path

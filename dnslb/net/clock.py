@@ -119,14 +119,14 @@ class StallDetector(trio.abc.Instrument):
         self._due_at = math.inf
         self._late_s = 0.0
         self._noticed = trio.Event()
-        self._nap = trio.CancelScope()
+        self._sleep_scope = trio.CancelScope()
 
     async def run(self) -> None:
         """Watch for stalls until cancelled. Must not run concurrently with itself."""
         trio.lowlevel.add_instrument(self)
         try:
             while True:
-                with trio.CancelScope(deadline=mono_s() + self._period_s) as self._nap:
+                with trio.CancelScope(deadline=mono_s() + self._period_s) as self._sleep_scope:
                     await self._noticed.wait()
                 if self._noticed.is_set():
                     late_s, self._late_s = self._late_s, 0.0
@@ -149,7 +149,7 @@ class StallDetector(trio.abc.Instrument):
             self._noticed.set()
         else:
             self._late_s = 0.0
-            self._nap.deadline = mono_s() + self._period_s
+            self._sleep_scope.deadline = mono_s() + self._period_s
 
 
 class ChangeThrottle:
@@ -162,14 +162,14 @@ class ChangeThrottle:
         self.waits = False
         self._first_s = self._pause_s = first_s
         self._max_s = max_s
-        self._told_mono = -math.inf
+        self._reported_mono = -math.inf
 
     def is_due(self, mono: float) -> bool:
         """Return whether a pending change may be reported now, and if so mark it as reported."""
-        since_s = mono - self._told_mono
+        since_s = mono - self._reported_mono
         if not self.waits or since_s < self._pause_s:
             return False
-        self.waits, self._told_mono = False, mono
+        self.waits, self._reported_mono = False, mono
         again = since_s < 2 * self._pause_s
         self._pause_s = min(2 * self._pause_s, self._max_s) if again else self._first_s
         return True

@@ -308,40 +308,40 @@ class ConnectionSlots:
         self._most = most
         self._most_each = most_each
         # Occupied slots by `PeerIdentity.limit_key`, in order of arrival.
-        self._held: dict[Hashable, dict[trio.CancelScope, None]] = {}
+        self._occupied_slots: dict[Hashable, dict[trio.CancelScope, None]] = {}
 
     def __len__(self) -> int:
-        return sum(map(len, self._held.values()))
+        return sum(map(len, self._occupied_slots.values()))
 
     @contextmanager
     def occupy(self, account: Hashable) -> Iterator[trio.CancelScope]:
         """Occupy a slot. The yielded scope is cancelled if another connection needs the slot."""
         self._make_room(account)
         scope = trio.CancelScope()
-        self._held.setdefault(account, {})[scope] = None
+        self._occupied_slots.setdefault(account, {})[scope] = None
         try:
             with scope:
                 yield scope
         finally:
-            del self._held[account][scope]
-            if not self._held[account]:
-                del self._held[account]
+            del self._occupied_slots[account][scope]
+            if not self._occupied_slots[account]:
+                del self._occupied_slots[account]
 
     def clear(self) -> None:
         """Cancel every connection that occupies a slot."""
-        for scopes in self._held.values():
+        for scopes in self._occupied_slots.values():
             for scope in scopes:
                 scope.cancel()
 
     def _make_room(self, account: Hashable) -> None:
-        mine = self._held.get(account, {})
+        mine = self._occupied_slots.get(account, {})
         if len(mine) >= self._most_each:
             _evict_oldest(mine)
         elif len(self) >= self._most:
-            with_newest = {one: len(scopes) for one, scopes in self._held.items()}
+            with_newest = {one: len(scopes) for one, scopes in self._occupied_slots.items()}
             with_newest[account] = len(mine) + 1
-            fullest = max(self._held, key=with_newest.__getitem__)
-            _evict_oldest(self._held[fullest])
+            fullest = max(self._occupied_slots, key=with_newest.__getitem__)
+            _evict_oldest(self._occupied_slots[fullest])
 
 
 def _evict_oldest(scopes: dict[trio.CancelScope, None]) -> None:

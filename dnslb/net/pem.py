@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-_MARK = re.compile(rb"-----(BEGIN|END) ([A-Z0-9 ]+)-----")
+_BOUNDARY = re.compile(rb"-----(BEGIN|END) ([A-Z0-9 ]+)-----")
 
 
 def find_damage(content: bytes, *, one_line_is_enough: bool = False) -> str | None:
@@ -13,7 +13,7 @@ def find_damage(content: bytes, *, one_line_is_enough: bool = False) -> str | No
     Set ``one_line_is_enough`` if the consumer accepts a BEGIN marker in the middle of a line.
     """
     begun: tuple[int, str] | None = None
-    for mark in _MARK.finditer(content):
+    for mark in _BOUNDARY.finditer(content):
         line, what = content.count(b"\n", 0, mark.start()) + 1, mark[2].decode().lower()
         if mark[1] == b"END":
             begun = None

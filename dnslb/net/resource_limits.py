@@ -13,7 +13,7 @@ A quarter of it is for the persistent connections that health checks keep open, 
 """
 
 _M_MMAP_THRESHOLD, _M_ARENA_MAX = -3, -8
-_RETURNED_BYTES_MIN = 512 * 1024
+_MMAP_THRESHOLD_BYTES = 512 * 1024
 
 
 def raise_descriptor_limit() -> None:
@@ -37,4 +37,4 @@ def return_freed_memory() -> None:
     """
     if (mallopt := getattr(ctypes.CDLL(None), "mallopt", None)) is not None:
         mallopt(_M_ARENA_MAX, 1)
-        mallopt(_M_MMAP_THRESHOLD, _RETURNED_BYTES_MIN)
+        mallopt(_M_MMAP_THRESHOLD, _MMAP_THRESHOLD_BYTES)

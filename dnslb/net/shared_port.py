@@ -23,7 +23,7 @@ from dnslb.net.tls import accept_tls, describe_handshake_error
 HTTP_FIRST = bytes(range(ord("A"), ord("Z") + 1))
 TLS_FIRST = b"\x16"  # The first byte of a TLS handshake (RFC 8446 5.1).
 _NO_HTTP2 = "the client uses gRPC or HTTP/2, which this port does not support"
-_GONE = (trio.BrokenResourceError, trio.ClosedResourceError, OSError)
+_CLOSED_ERRORS = (trio.BrokenResourceError, trio.ClosedResourceError, OSError)
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,14 +79,14 @@ class SharedPort:
         self._limits = limits
         self._on_refused = on_refused
         self._closing = trio.Event()
-        self._places = ConnectionSlots(limits.undecided_max, limits.undecided_per_peer_max)
+        self._slots = ConnectionSlots(limits.undecided_max, limits.undecided_per_peer_max)
         self._waiting: list[_Waiter] = []
-        self._next_turn = 0.0
+        self._next_handshake_mono = 0.0
 
     @property
     def undecided(self) -> int:
         """The number of connections whose protocol is not yet known."""
-        return len(self._places)
+        return len(self._slots)
 
     async def serve(
         self,
@@ -109,7 +109,7 @@ class SharedPort:
     def shutdown(self) -> None:
         """Stop accepting connections, and close those whose protocol is not yet known."""
         self._closing.set()
-        self._places.clear()
+        self._slots.clear()
 
     async def serve_stream(
         self, stream: trio.abc.Stream, *, peer: PeerIdentity | None = None
@@ -134,7 +134,7 @@ class SharedPort:
         except OSError:
             return None  # the client has already disconnected
         decided = None
-        with self._places.occupy(peer.limit_key) as scope:
+        with self._slots.occupy(peer.limit_key) as scope:
             if not self._closing.is_set():
                 decided = await self._detect_protocol(stream, peer)
         if scope.cancelled_caught and not self._closing.is_set():
@@ -158,7 +158,7 @@ class SharedPort:
                 stream, peer = secured, read_peer(secured)
             with trio.move_on_after(self._limits.first_byte_s) as in_time:
                 received = await read_first_bytes(stream)
-        except _GONE:
+        except _CLOSED_ERRORS:
             return None
         if in_time.cancelled_caught:
             self._on_refused(
@@ -189,7 +189,7 @@ class SharedPort:
                     self._on_refused(RejectionReason.HTTP2, peer, _NO_HTTP2)
                     return None
                 return await accept_tls(stream, context)
-            except _GONE as error:
+            except _CLOSED_ERRORS as error:
                 self._on_refused(
                     RejectionReason.HANDSHAKE_FAILED, peer, describe_handshake_error(error)
                 )
@@ -205,13 +205,15 @@ class SharedPort:
         mine = _Waiter()
         self._waiting.append(mine)
         try:
-            while (is_older := self._waiting[-1] is not mine) or mono_s() < self._next_turn:
+            while (
+                is_older := self._waiting[-1] is not mine
+            ) or mono_s() < self._next_handshake_mono:
                 if is_older:
                     mine.is_newest = trio.Event()
                     await mine.is_newest.wait()
                 else:
-                    await trio.sleep_until(self._next_turn)
-            self._next_turn = mono_s() + 1 / self._limits.handshakes_per_s
+                    await trio.sleep_until(self._next_handshake_mono)
+            self._next_handshake_mono = mono_s() + 1 / self._limits.handshakes_per_s
         finally:
             self._waiting.remove(mine)
             if self._waiting:

@@ -15,7 +15,7 @@ OUTPUT_SHOWN_MAX = 300
 START_S_MAX = 2.0
 KILLED_S_MAX = 5.0
 """How long to wait for a killed process. One that is stuck in the kernel is then abandoned."""
-_HARMLESS = ("PATH", "HOME", "LANG", "LC_ALL", "TZ")
+_SAFE_ENV_VARIABLES = ("PATH", "HOME", "LANG", "LC_ALL", "TZ")
 
 
 class SubprocessResult(NamedTuple):
@@ -29,7 +29,7 @@ class SubprocessResult(NamedTuple):
 
 def without_secrets(environ: Mapping[str, str]) -> dict[str, str]:
     """Return the environment variables that are safe for any command; others may hold secrets."""
-    return {name: environ[name] for name in _HARMLESS if name in environ}
+    return {name: environ[name] for name in _SAFE_ENV_VARIABLES if name in environ}
 
 
 async def run_command(

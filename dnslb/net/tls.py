@@ -268,7 +268,7 @@ def _load_pair(context: ssl.SSLContext, cert: Path, key: Path) -> None:
         raise TlsError(f"{cert} or {key} cannot be read: {error.strerror}") from error
 
 
-_MARKED = (codecs.BOM_UTF8 + b"-----BEGIN ", codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
+_BOM_PREFIXES = (codecs.BOM_UTF8 + b"-----BEGIN ", codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 
 
 def _check_pem(path: Path, what: str) -> None:
@@ -277,7 +277,7 @@ def _check_pem(path: Path, what: str) -> None:
         content = path.read_bytes()
     except OSError as error:
         raise TlsError(f"{path} cannot be read: {error.strerror}") from error
-    if content.startswith(_MARKED):
+    if content.startswith(_BOM_PREFIXES):
         # OpenSSL would silently skip the first certificate (UTF-8) or all of them (UTF-16).
         raise TlsError(
             f"{path}: begins with a byte-order mark; save it as UTF-8 without one", file=path
@@ -289,7 +289,7 @@ def _check_pem(path: Path, what: str) -> None:
 
 
 _Signature = tuple[tuple[int, int, int] | None, ...]
-_Found = tuple[_Signature, ssl.SSLContext | TlsError | None]
+_ReloadResult = tuple[_Signature, ssl.SSLContext | TlsError | None]
 """The result of checking the certificate files for changes: their metadata, and the new TLS context
 or the error from loading them. The second item is None if the files are unchanged.
 """
@@ -317,13 +317,13 @@ class ReloadingContext:
         self._files = files
         self._build = build
         self._on_problem = on_problem
-        self._seen: object = None
-        self._look: BackgroundCall[_Found] | None = None
-        self._look_began = 0.0
-        self._unanswered: TlsError | None = None
-        self._unusable: TlsError | None = None
+        self._seen_signature: object = None
+        self._pending_reload: BackgroundCall[_ReloadResult] | None = None
+        self._reload_began_boot = 0.0
+        self._timeout_error: TlsError | None = None
+        self._load_error: TlsError | None = None
         try:
-            self._seen, found = call_with_timeout(self._rebuild_if_changed)
+            self._seen_signature, found = call_with_timeout(self._rebuild_if_changed)
         except TimeoutError as error:
             raise self._hanging(error) from error
         if isinstance(found, TlsError):
@@ -334,12 +334,12 @@ class ReloadingContext:
     @property
     def problem(self) -> TlsError | None:
         """Why the latest files are not in use, or None if they are."""
-        return self._unanswered or self._unusable
+        return self._timeout_error or self._load_error
 
     @property
     def is_reloading(self) -> bool:
         """Whether a reload is in progress, so that `context` may soon return a new context."""
-        return self._look is not None
+        return self._pending_reload is not None
 
     def context(self) -> ssl.SSLContext:
         """Return the context built from the latest valid files.
@@ -349,38 +349,38 @@ class ReloadingContext:
         problem.
         """
         wait_s = 0.0
-        if self._look is None:
-            self._look, self._look_began, wait_s = (
+        if self._pending_reload is None:
+            self._pending_reload, self._reload_began_boot, wait_s = (
                 BackgroundCall(self._rebuild_if_changed),
                 boot_s(),
                 RELOAD_WAIT_S_MAX,
             )
         try:
-            seen, found = self._look.result(wait_s)
+            seen, found = self._pending_reload.result(wait_s)
         except TimeoutError as error:
-            if self._unanswered is None and boot_s() - self._look_began >= FILE_S_MAX:
-                self._unanswered = self._hanging(error)
-                self._on_problem(self._unanswered)
+            if self._timeout_error is None and boot_s() - self._reload_began_boot >= FILE_S_MAX:
+                self._timeout_error = self._hanging(error)
+                self._on_problem(self._timeout_error)
             return self._context
-        self._look = self._unanswered = None
+        self._pending_reload = self._timeout_error = None
         # Remember this version of the certificate files even if it is invalid, so that it is not
         # reloaded for every connection. If a renewal is still in progress, the files will change
         # again, which triggers another load.
-        self._seen = seen
+        self._seen_signature = seen
         if isinstance(found, ssl.SSLContext):
-            self._context, self._unusable = found, None
+            self._context, self._load_error = found, None
         elif found is not None:
-            self._unusable = found
+            self._load_error = found
             self._on_problem(found)
         return self._context
 
     def _hanging(self, error: TimeoutError) -> TlsError:
         return TlsError(f"{self._files.cert or self._files.ca} cannot be read: {error.strerror}")
 
-    def _rebuild_if_changed(self) -> _Found:
+    def _rebuild_if_changed(self) -> _ReloadResult:
         """Rebuild the context if the files changed. If they did not, this costs four stat calls."""
         signature = self._signature()
-        if signature == self._seen:
+        if signature == self._seen_signature:
             return signature, None
         try:
             return signature, self._build(self._files)
@@ -422,7 +422,7 @@ class TlsListener(trio.abc.Listener["trio.SSLStream[trio.SocketStream]"]):
 
 
 # Messages by OpenSSL reason code (sslerr.h), for local errors and for alerts from the peer.
-_SENTENCES = {
+_ERROR_MESSAGES = {
     "PEER_DID_NOT_RETURN_A_CERTIFICATE": "the peer presented no certificate",
     "TLSV1_ALERT_UNKNOWN_CA": "the peer rejected our certificate (unknown CA)",
     "TLSV13_ALERT_CERTIFICATE_REQUIRED": "the peer requires a certificate, but we presented none",
@@ -457,7 +457,7 @@ _REJECTIONS = frozenset(
 )
 
 # Reasons for rejecting the peer's certificate, by X509_V_ERR_* code (x509_vfy.h).
-_VERIFY_SENTENCES = {
+_VERIFY_MESSAGES = {
     2: "its issuer is not in our CA file",
     3: "our revocation list (CRL) is not from the CA that issued the certificate",
     9: "it is not valid yet (is a clock wrong?)",
@@ -472,7 +472,7 @@ _VERIFY_SENTENCES = {
     62: "it is for another host name",
     64: "it is for another address",
 }
-_NOT_OF_OUR_CA = frozenset({2, 18, 19, 20, 21})
+_UNTRUSTED_CA_CODES = frozenset({2, 18, 19, 20, 21})
 
 
 def is_hang_up(error: ssl.SSLError) -> bool:
@@ -486,7 +486,7 @@ def is_hang_up(error: ssl.SSLError) -> bool:
 
 def describe_verify_error(error: ssl.SSLCertVerificationError) -> str:
     """Return why the peer's certificate was rejected."""
-    return _VERIFY_SENTENCES.get(error.verify_code, error.verify_message)
+    return _VERIFY_MESSAGES.get(error.verify_code, error.verify_message)
 
 
 def describe_handshake_error(error: BaseException) -> str:
@@ -508,7 +508,8 @@ def describe_handshake_error(error: BaseException) -> str:
     # Only errors from OpenSSL have a `reason` attribute.
     reason = getattr(cause, "reason", None) or ""
     return (
-        _SENTENCES.get(reason) or f"TLS failed: {(reason or str(cause)).replace('_', ' ').lower()}"
+        _ERROR_MESSAGES.get(reason)
+        or f"TLS failed: {(reason or str(cause)).replace('_', ' ').lower()}"
     )
 
 
@@ -529,7 +530,7 @@ def describe_early_disconnect() -> str:
 T = TypeVar("T", bound=trio.abc.Stream)
 FAREWELL_S = 1.0
 FAREWELL_BYTES_MAX = 64 * 1024
-_GONE = (trio.BrokenResourceError, trio.ClosedResourceError)
+_CLOSED_ERRORS = (trio.BrokenResourceError, trio.ClosedResourceError)
 
 
 class _AlertCapture:
@@ -575,7 +576,7 @@ async def _send_alert(transport: trio.abc.Stream, alert: bytes) -> None:
             left = FAREWELL_BYTES_MAX
             while left > 0 and (data := await transport.receive_some(left)):
                 left -= len(data)
-        except _GONE:
+        except _CLOSED_ERRORS:
             pass  # the client has already closed or reset the connection
 
 
@@ -617,8 +618,8 @@ def read_own_certificate(files: TlsFiles, host: str) -> OwnCertificate:
             if not waiting:
                 break
     except ssl.SSLCertVerificationError as error:
-        why = _VERIFY_SENTENCES.get(error.verify_code, error.verify_message)
-        if error.verify_code in _NOT_OF_OUR_CA:
+        why = _VERIFY_MESSAGES.get(error.verify_code, error.verify_message)
+        if error.verify_code in _UNTRUSTED_CA_CODES:
             why = f"it is not signed by {files.ca}"
         raise OwnCertificateRejected(
             f"{files.cert} would be rejected by peers connecting to {host}: {why}"

@@ -210,13 +210,13 @@ class HttpApi:
         tls: TlsFiles | None = None,
         clock: Clock | None = None,
     ) -> None:
-        self._who = f"{who} at {url}"
+        self._description = f"{who} at {url}"
         self._url = url
         self._credentials = credentials
         self._media_type = media_type
         self._renew = renew
         # A reload that hangs keeps its thread, and must not use up those of the whole process.
-        self._renewals = trio.CapacityLimiter(2)
+        self._reload_limiter = trio.CapacityLimiter(2)
         self._diagnose = diagnose
         self._budget = budget
         self._advice = advice
@@ -252,8 +252,9 @@ class HttpApi:
                     may_renew = False
                     continue
                 raise ProviderRefusal(
-                    f"No request was sent to {self._who}, because the credentials contain a line "
-                    "break or another character that HTTP does not allow. Remove that character."
+                    f"No request was sent to {self._description}, because the credentials "
+                    "contain a line break or another character that HTTP does not allow. "
+                    "Remove that character."
                 )
             if body is not None:
                 check_not_suspended(began, self._clock.now())
@@ -275,7 +276,7 @@ class HttpApi:
 
     def invalid_response(self, what: str, why: object, *, writes: bool = False) -> ProviderError:
         """Return the error to raise for a 2xx response whose body cannot be used."""
-        said = f"{self._who} returned an invalid response while {what}: {why}"
+        said = f"{self._description} returned an invalid response while {what}: {why}"
         if writes:
             return OutcomeUnknown(f"{said}. The outcome is unknown; the zone will be read again.")
         return ProviderTemporary(f"{said}.")
@@ -298,7 +299,7 @@ class HttpApi:
         """Reload the credentials, and return whether they now differ from ``used``."""
         with trio.move_on_after(RENEW_S_MAX):
             await trio.to_thread.run_sync(
-                self._renew, abandon_on_cancel=True, limiter=self._renewals
+                self._renew, abandon_on_cancel=True, limiter=self._reload_limiter
             )
         # Compare the secrets, because a concurrent request may have reloaded them first.
         return (await self._authorize(method, url, body or b"")).secrets != used.secrets
@@ -323,7 +324,7 @@ class HttpApi:
         except HttpFailure as error:
             if body is not None and error.sent:
                 raise OutcomeUnknown(
-                    f"{self._who} sent no complete response while {what} ({error}). The "
+                    f"{self._description} sent no complete response while {what} ({error}). The "
                     "outcome is unknown; the zone will be read again."
                 ) from error
             why = str(error)
@@ -333,7 +334,7 @@ class HttpApi:
             if hung_up and self._hang_up_advice:
                 why += f". {self._hang_up_advice}"
             raise ProviderTemporary(
-                f"Request to {self._who} failed while {what}: {why}."
+                f"Request to {self._description} failed while {what}: {why}."
             ) from error
 
     async def _get_client(self) -> HttpClient:
@@ -344,7 +345,9 @@ class HttpApi:
             try:
                 proxy = proxy_for(self._url)
             except ConfigError as error:
-                raise ProviderTemporary(f"Cannot connect to {self._who}: {error}.") from error
+                raise ProviderTemporary(
+                    f"Cannot connect to {self._description}: {error}."
+                ) from error
             self._client = HttpClient(
                 context, proxy=proxy, connections_max=CONNECTIONS_MAX, connect_s_max=CONNECT_S_MAX
             )
@@ -368,7 +371,7 @@ class HttpApi:
         *,
         writes: bool,
     ) -> ProviderError:
-        said = f"{self._who} returned HTTP {answer.status} while {what}"
+        said = f"{self._description} returned HTTP {answer.status} while {what}"
         length_max = DETAIL_LENGTH_MAX if found.detail else ERROR_LENGTH_MAX
         # Redact before truncating: a secret that is cut in half would no longer be recognized.
         words = Scrubber(used.hidden)(found.detail or answer.body.decode(errors="replace"))

@@ -14,7 +14,7 @@ from dnslb.model.readiness import Blocker, blocker_of
 from dnslb.model.records import Change, RRset, RRsetKey
 
 ADDRESS_TYPES = ("A", "AAAA")
-_STAND_INS = {
+_PLACEHOLDER_VALUES = {
     "A": ("192.0.2.254", "192.0.2.253"),
     "AAAA": ("2001:db8::fffe", "2001:db8::fffd"),
     "CNAME": ("a.dnslb.example.", "b.dnslb.example."),
@@ -28,7 +28,7 @@ def trial_withdrawal(rrset: RRset) -> Change:
 
     If the RRset has only one address or CNAME target, the change replaces that value instead.
     """
-    others = (value for value in _STAND_INS[rrset.key.rtype] if value not in rrset.values)
+    others = (value for value in _PLACEHOLDER_VALUES[rrset.key.rtype] if value not in rrset.values)
     values = rrset.values[1:] or (next(others),)
     return Change(rrset.key, rrset, replace(rrset, values=values), _REASON, "health")
 

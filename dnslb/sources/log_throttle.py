@@ -13,17 +13,17 @@ class RepeatFilter:
     """Suppresses duplicate warnings: the same one is logged at most once per `SAID_AGAIN_S`."""
 
     def __init__(self) -> None:
-        self._given: dict[tuple[object, ...], float] = {}
+        self._logged_at_mono: dict[tuple[object, ...], float] = {}
 
     def should_log(self, key: tuple[object, ...], at_mono: float) -> bool:
         """Return whether the warning identified by ``key`` should be logged now."""
-        given_at = self._given.pop(key, None)
-        if len(self._given) >= SAID_MAX:
-            del self._given[next(iter(self._given))]
+        given_at = self._logged_at_mono.pop(key, None)
+        if len(self._logged_at_mono) >= SAID_MAX:
+            del self._logged_at_mono[next(iter(self._logged_at_mono))]
         if given_at is not None and at_mono - given_at < SAID_AGAIN_S:
-            self._given[key] = given_at
+            self._logged_at_mono[key] = given_at
             return False
-        self._given[key] = at_mono
+        self._logged_at_mono[key] = at_mono
         return True
 
 

@@ -91,10 +91,10 @@ class DelegationChecker:
         self._standing = standing
         self._alerts = alerts
         self._clock = clock
-        self._ask = ask
+        self._query = ask
         self._name_servers = name_servers
         self._addresses = addresses
-        self._told: set[tuple[str, str]] = set()
+        self._firing_alerts: set[tuple[str, str]] = set()
 
     async def run(self) -> None:
         """Check every zone periodically until cancelled."""
@@ -105,7 +105,7 @@ class DelegationChecker:
             for name in self._standing.names():
                 if (found := self._standing.records(name)) is not None and found[1]:
                     zones.setdefault(*found)
-            for kind, zone in [told for told in self._told if told[1] not in zones]:
+            for kind, zone in [told for told in self._firing_alerts if told[1] not in zones]:
                 self._set_alert(kind, zone, "", "")
             for zone, records in zones.items():
                 if self._clock.now().mono < due_mono.get(zone, 0.0):
@@ -113,7 +113,7 @@ class DelegationChecker:
                 await self._check_zone(zone, records)
                 # Recheck a zone with an alert sooner, so that the alert resolves soon after the
                 # fix.
-                is_told = any(zone == told for _, told in self._told)
+                is_told = any(zone == told for _, told in self._firing_alerts)
                 due_mono[zone] = self._clock.now().mono + (FIRST_S if is_told else EVERY_S)
                 await trio.sleep(ZONE_S)
 
@@ -146,10 +146,10 @@ class DelegationChecker:
 
     def _set_alert(self, kind: str, zone: str, sentence: str, step: str) -> None:
         if sentence:
-            self._told.add((kind, zone))
+            self._firing_alerts.add((kind, zone))
             self._alerts.put("warning", kind, zone, sentence, step)
-        elif (kind, zone) in self._told:
-            self._told.remove((kind, zone))
+        elif (kind, zone) in self._firing_alerts:
+            self._firing_alerts.remove((kind, zone))
             self._alerts.clear(kind, zone)
 
     async def _referral(self, zone: str) -> Referral | None:
@@ -178,7 +178,7 @@ class DelegationChecker:
         """
         for host in sorted(hosts)[:HOSTS_MAX]:
             for address in (await self._addresses(host))[:1]:
-                if (response := await self._ask(address, asked)) is not None:
+                if (response := await self._query(address, asked)) is not None:
                     return host, response
         return "", None
 
@@ -219,7 +219,7 @@ class DelegationChecker:
         different view.
         """
         for server in servers:
-            response = await self._ask(server.address, Question(zone, "SOA", dnssec=True))
+            response = await self._query(server.address, Question(zone, "SOA", dnssec=True))
             if response is None or not response.flags & AUTHORITATIVE:
                 continue
             ends = [

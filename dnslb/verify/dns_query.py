@@ -164,8 +164,8 @@ class TsigKeyPolicy:
 
     def __init__(self, key: Callable[[], Signer | None]) -> None:
         self._key = key
-        self._accepted: dict[SocketAddress, Signer] = {}
-        self._without: dict[SocketAddress, tuple[Signer, float]] = {}
+        self._accepted_keys: dict[SocketAddress, Signer] = {}
+        self._key_refused_until: dict[SocketAddress, tuple[Signer, float]] = {}
 
     @property
     def has_key(self) -> bool:
@@ -181,21 +181,21 @@ class TsigKeyPolicy:
         key = self._key()
         if key is None or owner:
             return key
-        refused, until = self._without.get(place, (None, 0.0))
+        refused, until = self._key_refused_until.get(place, (None, 0.0))
         return None if refused == key and mono_s() < until else key
 
     def accepted(self, place: SocketAddress, key: Signer) -> None:
-        self._put(self._accepted, place, key)
+        self._put(self._accepted_keys, place, key)
 
     def refused(self, place: SocketAddress, key: Signer) -> None:
-        self._put(self._without, place, (key, mono_s() + REFUSED_S))
+        self._put(self._key_refused_until, place, (key, mono_s() + REFUSED_S))
 
     def unanswered(self, place: SocketAddress, key: Signer | None) -> None:
         """Record a query timeout. ``key`` is the key that the query was signed with, if any."""
         if key is None:
-            self._without.pop(place, None)
-        elif self._accepted.get(place) != key:
-            self._put(self._without, place, (key, mono_s() + UNANSWERED_S))
+            self._key_refused_until.pop(place, None)
+        elif self._accepted_keys.get(place) != key:
+            self._put(self._key_refused_until, place, (key, mono_s() + UNANSWERED_S))
 
     @staticmethod
     def _put(places: dict[SocketAddress, T], place: SocketAddress, value: T) -> None:
@@ -206,7 +206,7 @@ class TsigKeyPolicy:
 
 SOCKETS_MAX = 64
 SERVER_SOCKETS_MAX = 8
-_NO_WAY = frozenset(
+_UNREACHABLE_ERRNOS = frozenset(
     {errno.ENETUNREACH, errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL, errno.EPROTONOSUPPORT}
 )
 
@@ -351,6 +351,6 @@ def _no_answer(error: BaseException) -> QueryFailure:
     if number is None:
         return QueryFailure("closes the connection")
     why = os.strerror(number).lower()
-    if number in _NO_WAY:
+    if number in _UNREACHABLE_ERRNOS:
         return QueryFailure(f"cannot be reached from here: {why}", unreachable=True)
     return QueryFailure(f"does not respond: {why}")

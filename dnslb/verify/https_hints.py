@@ -21,7 +21,7 @@ EVERY_S = 10.0
 NAME_S = 0.1
 """The pause between the queries for two names."""
 DEAD_HINT = "dead-hint"
-_HINTS = {4: 4, 6: 16}
+_HINT_ADDRESS_BYTES = {4: 4, 6: 16}
 """The address size in bytes for the parameter keys of ``ipv4hint`` and ``ipv6hint``."""
 
 
@@ -39,7 +39,7 @@ class HttpsHintChecker:
         self._exchange = exchange
         self._standing = standing
         self._alerts = alerts
-        self._told: set[str] = set()
+        self._alerted_names: set[str] = set()
 
     async def run(self) -> None:
         """Periodically alert about withdrawn addresses that an HTTPS record still lists as address
@@ -50,7 +50,7 @@ class HttpsHintChecker:
         while True:
             await trio.sleep(EVERY_S)
             dead = self._standing.withdrawn_as_down()
-            for name in self._told - dead.keys():
+            for name in self._alerted_names - dead.keys():
                 self._set_alert(name, set())
             for name, addresses in dead.items():
                 found = self._standing.records(name)
@@ -78,10 +78,10 @@ class HttpsHintChecker:
 
     def _set_alert(self, name: str, dead: set[str]) -> None:
         if not dead:
-            self._told.discard(name)
+            self._alerted_names.discard(name)
             self._alerts.clear(DEAD_HINT, name)
             return
-        self._told.add(name)
+        self._alerted_names.add(name)
         self._alerts.put(
             "warning",
             DEAD_HINT,
@@ -105,6 +105,6 @@ def hints_in(rdata: bytes) -> Iterator[str]:
     while at + 4 <= len(rdata):
         key, size = QUESTION.unpack_from(rdata, at)
         value, at = rdata[at + 4 : at + 4 + size], at + 4 + size
-        if (length := _HINTS.get(key)) is not None:
+        if (length := _HINT_ADDRESS_BYTES.get(key)) is not None:
             for first in range(0, len(value) - length + 1, length):
                 yield str(ipaddress.ip_address(value[first : first + length]))

@@ -56,12 +56,14 @@ class PeriodicChecker:
     ) -> None:
         self._round_s = QUICK_ROUND_S if is_quick else ROUND_S
         self._name_s_min = QUICK_NAME_S_MIN if is_quick else NAME_S_MIN
-        self._paces = defaultdict[str, ChangeThrottle](lambda: ChangeThrottle(PAUSE_S, PAUSE_S_MAX))
+        self._throttles = defaultdict[str, ChangeThrottle](
+            lambda: ChangeThrottle(PAUSE_S, PAUSE_S_MAX)
+        )
         self._watch = watch
         self._exchange = exchange
         self._standing = standing
         self._clock = clock
-        self._doubts: dict[str, dict[RRsetKey, ExpectedRRset]] = {}
+        self._suspect_rrsets: dict[str, dict[RRsetKey, ExpectedRRset]] = {}
 
     async def run(self) -> None:
         """Query all published names in repeated rounds until cancelled."""
@@ -80,7 +82,7 @@ class PeriodicChecker:
         end_mono = self._clock.now().mono + pause_s
         while (left_s := end_mono - self._clock.now().mono) > 0:
             await trio.sleep(min(left_s, LOOK_S))
-            for zone, doubts in list(self._doubts.items()):
+            for zone, doubts in list(self._suspect_rrsets.items()):
                 self._drop_resolved_mismatches(zone, doubts)
 
     def _drop_resolved_mismatches(
@@ -92,14 +94,14 @@ class PeriodicChecker:
         changed those records.
         """
         open_ = self._watch.suspects_in(zone)
-        self._doubts[zone] = still = {k: e for k, e in doubts.items() if k in open_}
+        self._suspect_rrsets[zone] = still = {k: e for k, e in doubts.items() if k in open_}
         gone = {key for key, one in still.items() if self._expected(zone, key) != one.rrset}
         for key in gone:
             del still[key]
         if gone:
             self._watch.set_suspects_nowait(zone, still)
         if not still:
-            del self._doubts[zone]
+            del self._suspect_rrsets[zone]
 
     def _expected(self, zone: str, key: RRsetKey) -> RRset | None:
         found = self._standing.records(key.name)
@@ -128,13 +130,13 @@ class PeriodicChecker:
                 for key in records:
                     nursery.start_soon(ask, server, key)
         if wrong and self._standing.records(name) == found:
-            now, doubts = self._clock.now(), self._doubts.setdefault(zone, {})
+            now, doubts = self._clock.now(), self._suspect_rrsets.setdefault(zone, {})
             for key in wrong - doubts.keys():
                 rrset = RRset(key, TTL_MAX, records[key])
                 doubts[key] = ExpectedRRset(key, rrset, None, now.mono, now.wall)
             self._watch.set_suspects_nowait(zone, doubts)
-            self._paces[zone].waits = True
-            if self._paces[zone].is_due(now.mono):
+            self._throttles[zone].waits = True
+            if self._throttles[zone].is_due(now.mono):
                 self._standing.report_mismatch(zone)
 
     async def _serves_expected(

@@ -83,7 +83,7 @@ GUESS_TRIES = 3
 """The number of unanswered queries after which an auto-detected server is assumed not to serve the
 zone.
 """
-_PACE = Backoff(first_s=0.02, max_s=2.0, factor=1.5, jitter=0.2)
+_POLL_BACKOFF = Backoff(first_s=0.02, max_s=2.0, factor=1.5, jitter=0.2)
 
 
 class Mismatch(NamedTuple):
@@ -130,9 +130,9 @@ class ServerWatch:
         self._exchange = exchange
         self._was_read = was_read
         self._serves = serves
-        self._misses: dict[RRsetKey, Mismatch] = {}
-        self._last_miss = Mismatch("has not been queried yet")
-        self._other_view = False
+        self._mismatches: dict[RRsetKey, Mismatch] = {}
+        self._last_mismatch = Mismatch("has not been queried yet")
+        self._is_other_view = False
         self._serials: SerialComparison | None = None
         self._is_older = False
 
@@ -161,15 +161,15 @@ class ServerWatch:
             old = {k: e for k, e in self.missing.items() if k not in new}
             self.missing = {**new, **old}
             for key in new:
-                if key in self._misses and not self._misses[key].silent:
-                    del self._misses[key]
+                if key in self._mismatches and not self._mismatches[key].silent:
+                    del self._mismatches[key]
             self.attempt = 0
             self.unreachable = None
             self.news.set()
 
     def _forget(self, key: RRsetKey) -> None:
         self.missing.pop(key, None)
-        self._misses.pop(key, None)
+        self._mismatches.pop(key, None)
         self._replaced.pop(key, None)
 
     async def round(self) -> bool:
@@ -216,7 +216,7 @@ class ServerWatch:
         self.missing[key] = self.missing.pop(key)
         is_silent = isinstance(answer, QueryFailure)
         miss = Mismatch(str(answer) if is_silent else f"{answer} for {key}", answer)
-        self._misses[key] = self._last_miss = miss
+        self._mismatches[key] = self._last_mismatch = miss
         return False
 
     def _note_progress(self, key: RRsetKey, answer: Records) -> None:
@@ -304,15 +304,15 @@ class ServerWatch:
         """Diagnose an overdue record: check whether the server shows another view, or else compare
         serials.
         """
-        self._other_view, self._serials, self._is_older = False, None, False
-        if not self.missing or not self._misses or not self._is_overdue(mono, timeout_s):
+        self._is_other_view, self._serials, self._is_older = False, None, False
+        if not self.missing or not self._mismatches or not self._is_overdue(mono, timeout_s):
             return
-        key = min(self._misses)
-        expected, answer = self.missing[key], self._misses[key].answer
+        key = min(self._mismatches)
+        expected, answer = self.missing[key], self._mismatches[key].answer
         if not isinstance(answer, Records):
             return
-        self._other_view = await zone.views.is_explained_by_view(self.server, expected, answer)
-        if not self._other_view and (serial := await self.serial()) is not None:
+        self._is_other_view = await zone.views.is_explained_by_view(self.server, expected, answer)
+        if not self._is_other_view and (serial := await self.serial()) is not None:
             self._is_older = zone.had_serial(serial)
             if (newest := await zone.newest_serial(self)) is not None:
                 self._serials = SerialComparison(serial, *newest)
@@ -335,14 +335,14 @@ class ServerWatch:
             return GUESS_S
         newest_mono = max(expected.applied_mono for expected in self.missing.values())
         if mono - newest_mono >= timeout_s:
-            return max(min(SLOW_S, timeout_s), _PACE.max_s)
-        return _PACE.delay_s(max(self.attempt, 1), jitter)
+            return max(min(SLOW_S, timeout_s), _POLL_BACKOFF.max_s)
+        return _POLL_BACKOFF.delay_s(max(self.attempt, 1), jitter)
 
     def answers(self) -> dict[RRsetKey, tuple[str, ...]]:
         """Return the addresses that this server serves for the RRsets where it differs from the
         expected ones.
         """
-        misses = ((key, miss.answer) for key, miss in self._misses.items())
+        misses = ((key, miss.answer) for key, miss in self._mismatches.items())
         return {key: answer.values for key, answer in misses if isinstance(answer, Records)}
 
     def _has_our_zone(self) -> bool:
@@ -352,7 +352,7 @@ class ServerWatch:
         If not, it may serve an unrelated zone of the same name, such as an internal view, and its
         different responses are no fault.
         """
-        if self._last_miss.silent or self._is_older:
+        if self._last_mismatch.silent or self._is_older:
             return True
         found = self.answers()
         return any(
@@ -370,7 +370,7 @@ class ServerWatch:
         ``reload_s`` is the time allowed for an auto-detected server to load the zone.
         ``is_new_here`` means that another server on this machine is up to date.
         """
-        if not self.missing or not self._misses or self.unreachable is not None:
+        if not self.missing or not self._mismatches or self.unreachable is not None:
             return None
         oldest = self._oldest()
         oldest_s = mono - oldest.applied_mono
@@ -379,9 +379,9 @@ class ServerWatch:
         # Describe the unexpected response for the alphabetically first RRset, so that the alert
         # text does not keep changing. If the server has since started or stopped responding,
         # describe the latest unexpected response instead.
-        miss = self._misses[min(self._misses)]
-        if miss.silent != self._last_miss.silent:
-            miss = self._last_miss
+        miss = self._mismatches[min(self._mismatches)]
+        if miss.silent != self._last_mismatch.silent:
+            miss = self._last_mismatch
         return ServerLag(
             server=str(self.server),
             silent=miss.silent,
@@ -390,7 +390,7 @@ class ServerWatch:
             count=len(self.missing),
             since_wall=oldest.applied_wall,
             overdue=oldest_s >= timeout_s,
-            other_view=self._other_view and not miss.silent,
+            other_view=self._is_other_view and not miss.silent,
             serials=None if miss.silent else self._serials,
             is_fault=not self.server.guessed or (oldest_s >= reload_s and self._has_our_zone()),
             is_here=self.is_own and not is_new_here,
@@ -400,7 +400,7 @@ class ServerWatch:
 
 SERVERS_S_MAX = 300.0
 """How long a zone's list of name servers is cached."""
-_SEARCH = Backoff(first_s=1.0, max_s=60.0, factor=2.0, jitter=0.2)
+_SERVER_LOOKUP_BACKOFF = Backoff(first_s=1.0, max_s=60.0, factor=2.0, jitter=0.2)
 
 Tell = Callable[[VerificationReport], None]
 Jitter = Callable[[], float]
@@ -435,10 +435,10 @@ class PropagationWatcher:
         self.reload_s = max(timeout_s, reload_s)
         self._serves: dict[str, dict[NameServer, bool]] = {}
         self._zones: dict[str, ZoneWatch] = {}
-        self._found: dict[str, tuple[ZoneServers, float]] = {}
+        self._zone_servers: dict[str, tuple[ZoneServers, float]] = {}
         self.views = SplitViewDetector(finder, exchange)
         self._nursery: trio.Nursery | None = None
-        self._tell: Tell | None = None
+        self._send_report: Tell | None = None
 
     def expect_nowait(self, zone: str, expected: Mapping[RRsetKey, ExpectedRRset]) -> None:
         """Replace the records expected in a zone; see `dnslb.ports.Verifier.expect_nowait`."""
@@ -477,7 +477,7 @@ class PropagationWatcher:
         return watch
 
     async def run(self, tell: Tell) -> None:
-        self._tell = tell
+        self._send_report = tell
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
             for watch in self._zones.values():
@@ -493,8 +493,8 @@ class PropagationWatcher:
     # ------------------------------------------------------------------- for the zones' watches
 
     def tell(self, sighting: VerificationReport) -> None:
-        assert self._tell is not None
-        self._tell(sighting)
+        assert self._send_report is not None
+        self._send_report(sighting)
 
     def watch_server(self, zone: str, server: NameServer, *, was_read: bool) -> ServerWatch:
         serves = self._serves.setdefault(zone, {})
@@ -514,7 +514,7 @@ class PropagationWatcher:
 
         Raises `NameServersUnknown` if the lookup fails and nothing is cached.
         """
-        known = self._found.get(zone)
+        known = self._zone_servers.get(zone)
         if known is not None and self.mono() < known[1] + SERVERS_S_MAX:
             return known[0]
         try:
@@ -523,7 +523,7 @@ class PropagationWatcher:
             if known is None:
                 raise
             found = known[0]
-        self._found[zone] = (found, self.mono())
+        self._zone_servers[zone] = (found, self.mono())
         return found
 
 
@@ -540,9 +540,9 @@ class ZoneWatch:
         self._expected: dict[RRsetKey, ExpectedRRset] = {}
         self.doubts: dict[RRsetKey, ExpectedRRset] = {}
         self._servers: dict[NameServer, ServerWatch] = {}
-        self._left_out: tuple[str, ...] = ()
-        self._told = VerificationReport(zone)
-        self._told_mono = float("-inf")
+        self._skipped_reasons: tuple[str, ...] = ()
+        self._last_report = VerificationReport(zone)
+        self._reported_mono = float("-inf")
         self._over = trio.Event()
         self.views = watch.views
 
@@ -587,7 +587,7 @@ class ZoneWatch:
         """Forget the last report, which the controller has discarded, so that the next one is sent
         in full.
         """
-        self._told = VerificationReport(self.zone)
+        self._last_report = VerificationReport(self.zone)
 
     def expect(self, expected: Mapping[RRsetKey, ExpectedRRset]) -> None:
         """Replace the written records that the name servers are expected to return.
@@ -629,7 +629,7 @@ class ZoneWatch:
             except NameServersUnknown as e:
                 self._report_state(VerificationReport(self.zone, unverified=str(e)))
             attempt += 1
-            with trio.move_on_after(_SEARCH.delay_s(attempt, self._watch.jitter())):
+            with trio.move_on_after(_SERVER_LOOKUP_BACKOFF.delay_s(attempt, self._watch.jitter())):
                 await self._over.wait()
         return None
 
@@ -638,7 +638,7 @@ class ZoneWatch:
         refreshed.
         """
         old, self._servers = self._servers, {}
-        self._left_out = found.left_out
+        self._skipped_reasons = found.left_out
         # If the primary name server has several addresses, they may be different machines, and the
         # zone was read from only one of them.
         has_one_key = sum(server.has_key for server in found.servers) == 1
@@ -693,7 +693,7 @@ class ZoneWatch:
             # Do not report an unusable name server on this machine if other servers serve the zone.
             if one.unreachable is not None and not (servers and one.server == HERE)
         ]
-        unasked = (*self._left_out, *(why for why, _ in cut_off))
+        unasked = (*self._skipped_reasons, *(why for why, _ in cut_off))
         watch = self._watch
         is_new_here = any(server.is_own and not server.missing for server in servers)
         lags = {
@@ -733,13 +733,13 @@ class ZoneWatch:
     def _report_state(
         self, state: VerificationReport, seen: tuple[ConfirmedRRset, ...] = ()
     ) -> None:
-        mono, told = self._watch.mono(), self._told
-        is_soon = told.answered and mono < self._told_mono + ANSWERED_S
+        mono, told = self._watch.mono(), self._last_report
+        is_soon = told.answered and mono < self._reported_mono + ANSWERED_S
         if is_soon and set(told.answered) < set(state.answered):
             # If the only change is that lagging servers returned further outdated addresses, report
             # it later. Each query can add such an address, and each report makes the controller run
             # a pass.
             state = replace(state, answered=told.answered)
-        if seen or state != self._told:
-            self._told, self._told_mono = state, mono
+        if seen or state != self._last_report:
+            self._last_report, self._reported_mono = state, mono
             self._watch.tell(replace(state, seen=seen))

@@ -33,7 +33,7 @@ SERVERS_MAX = 32
 LOOKUP_S_MAX = 10.0
 ASK_S_MAX = 2.0
 HERE = NameServer("127.0.0.1", name="this machine", guessed=True)
-_EXAMPLES = tuple(
+_DOCUMENTATION_NETWORKS = tuple(
     map(
         ipaddress.ip_network,
         ("192.0.2.0/24", "198.51.100.0/24", "203.0.113.0/24", "2001:db8::/32", "3fff::/20"),
@@ -41,8 +41,8 @@ _EXAMPLES = tuple(
 )
 """The address ranges reserved for documentation (RFC 5737, 3849 and 9637), which are never queried.
 """
-_FOR_EXAMPLES = "an address reserved for documentation"
-_NOTHING_THERE = frozenset({socket.EAI_NONAME, getattr(socket, "EAI_NODATA", socket.EAI_NONAME)})
+_DOCUMENTATION_REASON = "an address reserved for documentation"
+_NOT_FOUND_ERRNOS = frozenset({socket.EAI_NONAME, getattr(socket, "EAI_NODATA", socket.EAI_NONAME)})
 
 LookUp = Callable[[str], Awaitable[tuple[str, ...]]]
 
@@ -141,7 +141,8 @@ class ServerFinder:
             for address in addresses:
                 if _is_documentation_address(address):
                     left_out.append(
-                        f"{host} is skipped because it resolves to {address}, {_FOR_EXAMPLES}"
+                        f"{host} is skipped because it resolves to {address}, "
+                        f"{_DOCUMENTATION_REASON}"
                     )
                 else:
                     server = NameServer(address, self._port, host, guessed=True)
@@ -201,7 +202,8 @@ class ServerFinder:
             for address in addresses:
                 if not self._named and _is_documentation_address(address):
                     left_out.append(
-                        f"{host} is skipped because it resolves to {address}, {_FOR_EXAMPLES}"
+                        f"{host} is skipped because it resolves to {address}, "
+                        f"{_DOCUMENTATION_REASON}"
                     )
                     continue
                 place = address, port
@@ -247,7 +249,9 @@ class ServerFinder:
 def _is_documentation_address(address: str) -> bool:
     """Return whether the address is reserved for documentation and not assigned to this machine."""
     ip = ipaddress.ip_address(address)
-    return any(ip in network for network in _EXAMPLES) and not is_local_address(address)
+    return any(ip in network for network in _DOCUMENTATION_NETWORKS) and not is_local_address(
+        address
+    )
 
 
 def _is_address(host: str) -> bool:
@@ -286,7 +290,7 @@ async def resolve_addresses(host: str) -> tuple[str, ...]:
             f"the address of {host} could not be looked up within {LOOKUP_S_MAX:g} s"
         ) from e
     except socket.gaierror as e:
-        if e.errno in _NOTHING_THERE:
+        if e.errno in _NOT_FOUND_ERRNOS:
             return ()
         raise NameServersUnknown(
             f"the address of {host} could not be looked up: {e.strerror}"

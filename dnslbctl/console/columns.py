@@ -11,11 +11,11 @@ from dataclasses import dataclass
 from dnslbctl.console.rows import RowFormatter
 
 AGENT_COLUMNS_MAX = 8
-_ENDPOINT_MIN = 26
+_ENDPOINT_WIDTH_MIN = 26
 """The width of an indented endpoint such as `https://198.51.100.1:443`."""
-_WITHOUT_VOTES = 83
+_WIDTH_WITHOUT_VOTES = 83
 """The width that the endpoints pane needs for all columns except the agents' votes."""
-_MINUTES = ((15, 95), (10, 78), (6, 0))
+_HISTORY_MINUTES_BY_WIDTH = ((15, 95), (10, 78), (6, 0))
 """Pairs of (minutes of health history shown, minimum pane width)."""
 
 
@@ -77,10 +77,10 @@ _MEMBERS = (
 
 def _endpoint_columns(rows: RowFormatter, width: int) -> Sequence[Column]:
     agents = [agent["name"] for agent in rows.picture.agents]
-    rows.minutes = next(count for count, least in _MINUTES if width >= least)
+    rows.minutes = next(count for count, least in _HISTORY_MINUTES_BY_WIDTH if width >= least)
     heads = [_agent_heading(name, agents) for name in agents]
     votes = [Column(head, max(len(head), 6)) for head in heads]
-    room = width - _WITHOUT_VOTES - sum([column.width + 2 for column in votes])
+    room = width - _WIDTH_WITHOUT_VOTES - sum([column.width + 2 for column in votes])
     rows.per_agent = len(agents) <= AGENT_COLUMNS_MAX and room >= 0
     if not rows.per_agent:
         title = "vote" if len(agents) == 1 else "votes"
@@ -88,7 +88,7 @@ def _endpoint_columns(rows: RowFormatter, width: int) -> Sequence[Column]:
     title = f"down, {rows.minutes}m" if rows.minutes > 8 else f"{rows.minutes} min"
     history = [Column(title, rows.minutes, 2)] * rows.picture.tells_history
     return (
-        Column("endpoint", 0, least=_ENDPOINT_MIN),
+        Column("endpoint", 0, least=_ENDPOINT_WIDTH_MIN),
         Column("state", 13),
         *votes,
         *history,

@@ -28,8 +28,8 @@ _TOKEN = re.compile(
 Mode changes, pointer shapes (OSC 22) and clipboard writes (OSC 52) affect no cell and pass through.
 Hyperlinks (OSC 8) do affect cells, so they do not match.
 """
-_OTHER_SCREEN = "\x1b[?1049"
-_BRIDGED_MAX = 8
+_ALTERNATE_SCREEN = "\x1b[?1049"
+_RESENT_CELLS_MAX = 8
 """The longest run of unchanged cells that is resent, since a cursor move would cost as much."""
 
 _Cell = tuple[str, str]
@@ -55,7 +55,7 @@ class ShadowScreen:
 
         If `data` cannot be fully parsed, return it unchanged and invalidate the copy.
         """
-        if not self.is_known or _OTHER_SCREEN in data:
+        if not self.is_known or _ALTERNATE_SCREEN in data:
             self.is_known = True
             self._rows.clear()
             self._cursor = 0, 0
@@ -118,7 +118,7 @@ class ShadowScreen:
         differ = [i for i, cell in enumerate(cells) if cell != before[i]]
         first = last = differ[0]
         for i in differ:
-            if i > last + _BRIDGED_MAX:
+            if i > last + _RESENT_CELLS_MAX:
                 yield first, last + 1
                 first = i
             last = i

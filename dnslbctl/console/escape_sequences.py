@@ -15,7 +15,7 @@ from textual.message import Message
 LATE_S = 0.3
 """Seconds to wait for the rest of a sequence, on top of Textual's 0.1 s. This also delays `esc`."""
 _KEYS = {"A": "up", "B": "down", "C": "right", "D": "left", "H": "home", "F": "end"}
-_BEGINNINGS = ("\x1b", "\x1b[", "\x1bO")
+_SEQUENCE_PREFIXES = ("\x1b", "\x1b[", "\x1bO")
 
 
 class EscapeSequenceBuffer:
@@ -34,11 +34,11 @@ class EscapeSequenceBuffer:
         with self._lock:
             if isinstance(message, Key) and message.character:
                 text = "".join([str(key.character) for key in (*self._held, message)])
-                if text[:-1] in _BEGINNINGS[1:] and text[-1] in _KEYS:
+                if text[:-1] in _SEQUENCE_PREFIXES[1:] and text[-1] in _KEYS:
                     self._held.clear()
                     message = Key(_KEYS[text[-1]], None)
-                elif text in _BEGINNINGS or message.character == _BEGINNINGS[0]:
-                    if text not in _BEGINNINGS:
+                elif text in _SEQUENCE_PREFIXES or message.character == _SEQUENCE_PREFIXES[0]:
+                    if text not in _SEQUENCE_PREFIXES:
                         # The buffered key was a real escape key, so forward it. The new key may
                         # start another sequence.
                         self._flush()

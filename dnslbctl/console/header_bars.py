@@ -17,7 +17,7 @@ from dnslbctl.pages.headline import DRY_RUN, headline, is_health_unknown
 from dnslbctl.pages.overview import client_impact_banner
 from dnslbctl.quorum import is_reachability_unknown, is_unreachable
 
-_MEANWHILE = "Reconnecting; press x to troubleshoot."
+_RECONNECTING_HINT = "Reconnecting; press x to troubleshoot."
 
 
 @dataclass(frozen=True, slots=True)
@@ -160,10 +160,10 @@ def _condition_banner(rows: RowFormatter, trouble: Disconnection | None) -> Span
         why = sanitize(trouble.why)
         why += "" if why.endswith(("?", ".")) else "."
         if trouble.age_s is None:
-            return f"NO CONNECTION: {why} {_MEANWHILE}", "bad"
+            return f"NO CONNECTION: {why} {_RECONNECTING_HINT}", "bad"
         age = short_duration(trouble.age_s)
         text = f"NO CONNECTION: {why} Showing data from {age} ago;"
-        return f"{text} commands are disabled. {_MEANWHILE}", "bad"
+        return f"{text} commands are disabled. {_RECONNECTING_HINT}", "bad"
     status = rows.picture.status
     if status["role"] == "removed":
         return (

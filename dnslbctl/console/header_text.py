@@ -18,13 +18,13 @@ from dnslbctl.console.widgets.styled_text import GO
 Hint = tuple[str, str, str]
 """One entry of the key bar: key, label and action."""
 
-_MORE: tuple[Hint, ...] = (
+_MORE_HINTS: tuple[Hint, ...] = (
     ("/", "Filter", "filter"),
     (":", "More", "palette"),
     ("?", "Help", "help"),
     ("q", "Quit", "quit"),
 )
-_LAST: tuple[Hint, ...] = (("space", "Mark", "mark"), ("e", "Save as text", "save"))
+_OPTIONAL_HINTS: tuple[Hint, ...] = (("space", "Mark", "mark"), ("e", "Save as text", "save"))
 """Key hints that are shown only if there is room."""
 _HINTS: dict[str, tuple[Hint, ...]] = {
     "now": (("w", "Why", "why"), ("p", "Pause", "pause")),
@@ -49,8 +49,8 @@ _HINTS: dict[str, tuple[Hint, ...]] = {
     ),
     "events": (("w", "Why", "why"), ("p", "Pause", "pause")),
 }
-_OF_MARKED = ("drain", "force", "clear", "decide")
-_CHANGE_NOTHING = ("why",)
+_MULTISELECT_ACTIONS = ("drain", "force", "clear", "decide")
+_READ_ONLY_ACTIONS = ("why",)
 
 
 class BarRenderer:
@@ -124,17 +124,23 @@ class BarRenderer:
         """
         hints = _HINTS[pane] if pane != "members" or raft else ()
         if self._read_only:
-            hints = tuple(hint for hint in hints if hint[2] in _CHANGE_NOTHING)
+            hints = tuple(hint for hint in hints if hint[2] in _READ_ONLY_ACTIONS)
         if marked:
-            hints = tuple((k, f"{w} {marked}" if a in _OF_MARKED else w, a) for k, w, a in hints)
+            hints = tuple(
+                (k, f"{w} {marked}" if a in _MULTISELECT_ACTIONS else w, a) for k, w, a in hints
+            )
         if step:
             hints = (("x", step, "decide"), *(hint for hint in hints if hint[0] != "x"))
         if self._rows.picture.known and self._rows.picture.status["pauses"]:
             hints = tuple((k, "Resume" if a == "pause" else w, a) for k, w, a in hints)
         text = Text(no_wrap=True, overflow="crop")
-        last = _LAST if pane in ("endpoints", "changes") and not self._read_only else ()
-        for key, word, action in (*hints, *_MORE, *last):
-            off = not on and (key, word, action) not in _MORE and action not in ("why", "decide")
+        last = _OPTIONAL_HINTS if pane in ("endpoints", "changes") and not self._read_only else ()
+        for key, word, action in (*hints, *_MORE_HINTS, *last):
+            off = (
+                not on
+                and (key, word, action) not in _MORE_HINTS
+                and action not in ("why", "decide")
+            )
             before = text.copy()
             text.append(" ")
             self._append_clickable(text, key, "off" if off else "key", action)

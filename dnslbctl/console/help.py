@@ -7,7 +7,7 @@ from rich.text import Text
 from dnslbctl import sparkline
 from dnslbctl.console.styles import TextStyler
 
-_SEE = (
+_NAVIGATION_KEYS = (
     ("1 2 3 4 5", "Now, Endpoints, Members, Changes, Events"),
     ("tab  z", "next pane; zoom between one pane and all"),
     ("j k g G", "move down; move up; most urgent row; last row"),
@@ -20,7 +20,7 @@ _SEE = (
     (":  ctrl+p", "search all commands"),
     ("ctrl+z  q", "suspend; quit (also ctrl+c)"),
 )
-_ACT = (
+_COMMAND_KEYS = (
     ("x", "act on the alert, or show troubleshooting commands"),
     ("d  f  c", "drain; force up or down; clear the override"),
     ("space  v", "mark a row, or a range of rows, for d f c x"),
@@ -36,7 +36,7 @@ _MARKS = (
     ("held", "held", "held for approval, drained, forced"),
     ("unknown", "warn", "unknown: not treated as down; DNS is unchanged"),
 )
-_SIGNS = {
+_SYMBOLS = {
     "good": ("✓", "+"),
     "bad": ("✗", "x"),
     "warn": ("▲", "!"),
@@ -47,11 +47,16 @@ _SIGNS = {
 
 def help_text(ink: TextStyler) -> Text:
     text = Text()
-    _section(text, ink, "Navigation", _SEE)
-    _section(text, ink, "Commands (each shows a preview and its dnslbctl equivalent first)", _ACT)
+    _section(text, ink, "Navigation", _NAVIGATION_KEYS)
+    _section(
+        text,
+        ink,
+        "Commands (each shows a preview and its dnslbctl equivalent first)",
+        _COMMAND_KEYS,
+    )
     text.append("Symbols\n", ink.style("bold"))
     for name, tone, meaning in _MARKS:
-        sign = _SIGNS[name][0 if ink.unicode else 1]
+        sign = _SYMBOLS[name][0 if ink.unicode else 1]
         text.append(f"  {sign}           ", ink.style(tone))
         text.append(f"{meaning}\n")
     strip = sparkline.health((1, 0.5, 0, None), ink.unicode)

@@ -21,7 +21,7 @@ SORTS: dict[str, dict[str, str]] = {
     "changes": {PROBLEMS: "state", NAMES: "record", NEWEST: "when"},
 }
 """The sort orders of each pane, default first, and the column heading that selects each one."""
-_ENDED = ("published", "superseded")
+_FINISHED_STATES = ("published", "superseded")
 
 
 def matches(words: Sequence[str], text: str) -> bool:
@@ -101,7 +101,7 @@ def change_keys(picture: ViewModel, words: Sequence[str], sort: str) -> list[Has
     By default, held and failed changes come first, then those in progress, then finished ones,
     newest first.
     """
-    order = {state: place for place, state in enumerate((*OPEN, *_ENDED))}
+    order = {state: place for place, state in enumerate((*OPEN, *_FINISHED_STATES))}
     found = sorted(picture.newest_changes.values(), key=lambda c: c["created_at"], reverse=True)
     if sort == NAMES:
         found.sort(key=lambda c: (c["name"], c["type"]))

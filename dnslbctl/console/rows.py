@@ -31,9 +31,9 @@ Compare with these constants, not with string literals.
 REPAIR = "Troubleshoot"
 """The label of `x` for alerts that have no form, where it shows suggested shell commands."""
 ZONE_ERRORS = ("zone-error", "zone-errors")
-_UNNAMED = ("outage", "server-silent")
+_KINDS_WITHOUT_SUBJECT = ("outage", "server-silent")
 """Kinds of alert that are listed without their subject, because the message is enough."""
-_STEPS = {
+_NEXT_STEP_BY_KIND = {
     "released": RELEASE,
     "paused": RESUME,
     **dict.fromkeys(ZONE_ERRORS, SYNC),
@@ -81,7 +81,7 @@ class RowFormatter(RenderContext):
     def _alert_text(self, row: messages.Attention) -> str:
         """Return an alert's message, prefixed with its subject unless it already names it."""
         subject, sentence = self.subject_of(row), row["sentence"]
-        is_named = row["kind"] in _UNNAMED or subject in sentence.partition(": ")[0]
+        is_named = row["kind"] in _KINDS_WITHOUT_SUBJECT or subject in sentence.partition(": ")[0]
         return sentence if is_named else f"{subject}: {sentence}"
 
     def subject_of(self, row: messages.Attention) -> str:
@@ -106,8 +106,8 @@ class RowFormatter(RenderContext):
             # Offer troubleshooting instead of a sync, which would fail while the DNS server does
             # not respond.
             return REPAIR
-        if kind in _STEPS:
-            return _STEPS[kind]
+        if kind in _NEXT_STEP_BY_KIND:
+            return _NEXT_STEP_BY_KIND[kind]
         if row["severity"] != "info" or "command" in row["about"]:
             return REPAIR
         is_member = any(member["id"] == row["subject"] for member in self.picture.members)

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dnslbctl.display_terms import event_label
 from dnslbctl.output import Line, Terminal, clock, sanitize
 
-_SHOWN = ("seq", "at", "kind", "message")
+_SHOWN_FIELDS = ("seq", "at", "kind", "message")
 
 
 def event_line(event: Mapping[str, object], at: str, terminal: Terminal) -> str:
@@ -28,5 +28,7 @@ def event_lines(event: Mapping[str, object]) -> list[Line]:
         [(sanitize(event.get("at", "")), "dim"), (f"  {sanitize(event_label(event))}", "bold")],
         [(sanitize(event.get("message", "")), "")],
     ]
-    more = "  ".join(f"{name}={sanitize(v)}" for name, v in event.items() if name not in _SHOWN)
+    more = "  ".join(
+        f"{name}={sanitize(v)}" for name, v in event.items() if name not in _SHOWN_FIELDS
+    )
     return [*lines, [(more, "dim")]] if more else lines

@@ -30,9 +30,9 @@ from dnslbctl.pages.members import quorum_summary
 if TYPE_CHECKING:
     from dnslb.api import messages
 
-_WITH_STEP = frozenset({OUTAGE, "not-published"})
+_KINDS_WITH_NEXT_STEP = frozenset({OUTAGE, "not-published"})
 """Kinds of informational alerts that are shown in full, with their next step."""
-_SHOWN_ELSEWHERE = _WITH_STEP | {
+_SHOWN_ELSEWHERE = _KINDS_WITH_NEXT_STEP | {
     *("degraded", "paused", "dry-run"),
     *("site-overridden", "site-degraded"),
 }
@@ -53,7 +53,11 @@ def status_page(
     at = status["at"]
     lines = [*_status_head(status, members, terminal), ""]
     rows_told = root_cause_alerts(status)
-    urgent = [row for row in rows_told if row["severity"] != "info" or row["kind"] in _WITH_STEP]
+    urgent = [
+        row
+        for row in rows_told
+        if row["severity"] != "info" or row["kind"] in _KINDS_WITH_NEXT_STEP
+    ]
     if urgent:
         lines += [*alerts_page(urgent, at, terminal), ""]
     rows: list[Sequence[Cell]] = [_loadbalancer_counts(status)]

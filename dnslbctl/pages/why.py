@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from dnslb.api import messages
     from dnslbctl.viewmodel import BalancerModel
 
-_OPEN = ("held", "failed", "applying", "pending")
+_OPEN_STATES = ("held", "failed", "applying", "pending")
 _EARLIER_MAX = 8
 
 
@@ -68,7 +68,9 @@ def why_page(
         lines += paragraph(f"Note: {sanitize(note)}", terminal)
     lines.append("")
     lines += table(("", ""), _summary_rows(why, now, in_past=in_past), terminal)
-    under_way = [change for change in why["changes"] if change["state"] in _OPEN and not in_past]
+    under_way = [
+        change for change in why["changes"] if change["state"] in _OPEN_STATES and not in_past
+    ]
     if under_way:
         lines += ["", terminal.paint("changes in progress", "bold")]
         lines += changes_page(under_way, now, terminal)

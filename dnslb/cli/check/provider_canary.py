@@ -41,7 +41,7 @@ CLEAN_S_MAX = 90.0
 CLOSE_S_MAX = 1.0
 SETTLE_S = 1.0
 """The minimum time to wait for a write with an unknown outcome to take effect."""
-_PACE = Backoff(first_s=0.02, max_s=1.0, factor=1.5, jitter=0.0)
+_POLL_BACKOFF = Backoff(first_s=0.02, max_s=1.0, factor=1.5, jitter=0.0)
 _AGAIN = Backoff(first_s=0.5, max_s=10.0, jitter=0.0)
 
 
@@ -68,20 +68,20 @@ class CanaryTest:
         self._name = name
         self._key = RRsetKey(name, "A")
         self._zone = ""
-        self._tell_finding = tell
+        self._report_finding = tell
         self._token = FencingToken(config.owner_id or "", NOBODYS_EPOCH, 0, secrets.token_hex(8))
         # The ownership marker that this test created and must remove, if any.
-        self._taken: FencingToken | None = None
+        self._created_marker: FencingToken | None = None
         # Whether the test record may exist.
-        self._stands = False
+        self._record_may_exist = False
         # Whether the outcome of the last write is unknown.
-        self._unsure = False
+        self._is_outcome_unknown = False
         # Whether the TXT record of the condition probe may exist.
-        self._has_text = False
+        self._txt_may_exist = False
         self._is_zone_served = False
-        self._why_left = "it was interrupted"
-        self._work = trio.CancelScope()
-        self._cleaning = trio.CancelScope(shield=True)
+        self._cleanup_error = "it was interrupted"
+        self._work_scope = trio.CancelScope()
+        self._cleanup_scope = trio.CancelScope(shield=True)
         # The results for the JSON output; times are in seconds.
         self.measured: dict[str, Any] = {"name": name, "left": None}
 
@@ -94,18 +94,18 @@ class CanaryTest:
         async with trio.open_nursery() as nursery:
             await nursery.start(self._handle_signals)
             try:
-                with self._work:
+                with self._work_scope:
                     await self._take_token()
                     await self._measure(nursery)
             except DnslbError as error:
                 self._report("error", str(error))
             finally:
-                self._cleaning.deadline = self._mono() + CLEAN_S_MAX
-                with self._cleaning:
+                self._cleanup_scope.deadline = self._mono() + CLEAN_S_MAX
+                with self._cleanup_scope:
                     await self._clean()
                 self._report_cleanup()
             nursery.cancel_scope.cancel()
-        if self._work.cancelled_caught:
+        if self._work_scope.cancelled_caught:
             self._report("error", "the canary test was interrupted before it finished")
 
     async def _handle_signals(
@@ -118,7 +118,9 @@ class CanaryTest:
         with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
             task_status.started()
             async for _ in signals:
-                (self._cleaning if self._work.cancel_called else self._work).cancel()
+                (
+                    self._cleanup_scope if self._work_scope.cancel_called else self._work_scope
+                ).cancel()
 
     # ------------------------------------------------------------------------------ beforehand
 
@@ -162,7 +164,7 @@ class CanaryTest:
             return
         held = await fence.read(self._zone)
         if held is None:
-            self._taken = self._token
+            self._created_marker = self._token
             await fence.take(self._zone, self._token)
         elif held.owner_id != self._config.owner_id:
             raise DnslbError(
@@ -208,7 +210,7 @@ class CanaryTest:
         with trio.move_on_after(READABLE_S_MAX):
             while (rrset := await self._read()) is None:
                 attempt += 1
-                await trio.sleep(_PACE.delay_s(attempt, 0.0))
+                await trio.sleep(_POLL_BACKOFF.delay_s(attempt, 0.0))
         if rrset is None:
             self._report(
                 "error",
@@ -271,7 +273,7 @@ class CanaryTest:
         probe = self._publication.condition_probe
         if probe is None:
             return
-        self._has_text = True
+        self._txt_may_exist = True
         try:
             verdict, sentence = await probe.run(self._zone, self._name)
         except ProviderError as error:
@@ -338,7 +340,7 @@ class CanaryTest:
                 if isinstance(answer, Records) and answer.values == (ADDRESS,):
                     return self._mono() - began_mono, last
                 attempt += 1
-                await trio.sleep(_PACE.delay_s(attempt, 0.0))
+                await trio.sleep(_POLL_BACKOFF.delay_s(attempt, 0.0))
         return None, last
 
     # ------------------------------------------------------------------------ reads and writes
@@ -353,7 +355,7 @@ class CanaryTest:
 
     async def _delete(self) -> float:
         took_s = await self._write(None)
-        self._stands = self._unsure = False
+        self._record_may_exist = self._is_outcome_unknown = False
         return took_s
 
     async def _write(self, wanted: RRset | None, token: FencingToken | None = None) -> float:
@@ -392,13 +394,13 @@ class CanaryTest:
 
         From now on the record may exist, so cleanup must look for it.
         """
-        self._stands = self._unsure = True
+        self._record_may_exist = self._is_outcome_unknown = True
         try:
             yield
         except ProviderRefusal:
-            self._unsure = False
+            self._is_outcome_unknown = False
             raise
-        self._unsure = False
+        self._is_outcome_unknown = False
 
     # -------------------------------------------------------------------------------- cleaning
 
@@ -407,24 +409,24 @@ class CanaryTest:
         cancelled.
         """
         attempt = 0
-        while self._stands or self._has_text or self._taken is not None:
+        while self._record_may_exist or self._txt_may_exist or self._created_marker is not None:
             try:
-                if self._stands:
+                if self._record_may_exist:
                     await self._remove()
                 await self._remove_text()
                 await self._remove_own_marker()
             except ProviderError as error:
-                self._why_left = str(error)
+                self._cleanup_error = str(error)
                 attempt += 1
                 await trio.sleep(_AGAIN.delay_s(attempt, 0.0))
 
     async def _remove(self) -> None:
-        if (rrset := await self._read()) is None and self._unsure:
+        if (rrset := await self._read()) is None and self._is_outcome_unknown:
             # Wait before cleaning up, because an interrupted write may still take effect.
             await trio.sleep(max(SETTLE_S, self._provider.capabilities.write_s_max))
             rrset = await self._read()
         if rrset is None:
-            self._stands = False
+            self._record_may_exist = False
             return
         if self._publication.fence is not None:
             # Reread the ownership marker and use its token, because a daemon with our owner id may
@@ -436,16 +438,16 @@ class CanaryTest:
 
     async def _remove_text(self) -> None:
         probe = self._publication.condition_probe
-        if probe is not None and self._has_text:
+        if probe is not None and self._txt_may_exist:
             await probe.clean(self._zone, self._name)
-            self._has_text = False
+            self._txt_may_exist = False
 
     async def _remove_own_marker(self) -> None:
         fence = self._publication.fence
-        if fence is None or self._taken is None:
+        if fence is None or self._created_marker is None:
             return
         try:
-            await fence.reset(self._zone, only=self._taken)
+            await fence.reset(self._zone, only=self._created_marker)
         except ProviderConflict:
             # A daemon has claimed the marker in the meantime, so it must stay.
             self._report(
@@ -453,31 +455,31 @@ class CanaryTest:
                 f"the ownership marker of {self._zone} was not removed, because a running "
                 "dnslb has claimed the zone during the test",
             )
-        self._taken = None
+        self._created_marker = None
 
     def _report_cleanup(self) -> None:
-        if self._stands:
+        if self._record_may_exist:
             self.measured["left"] = self._name
             self._report(
                 "error",
-                f"the test record could not be removed ({self._why_left}), so {self._key} "
+                f"the test record could not be removed ({self._cleanup_error}), so {self._key} "
                 f"{ADDRESS} may be left in {self._zone}: remove it by hand",
             )
-        if self._has_text:
+        if self._txt_may_exist:
             self.measured["left"] = self._name
             self._report(
                 "error",
-                f"the cleanup failed ({self._why_left}), so a TXT record that starts with 'dnslb "
-                f"canary' may be left at {self._name}: remove it by hand",
+                f"the cleanup failed ({self._cleanup_error}), so a TXT record that starts with "
+                f"'dnslb canary' may be left at {self._name}: remove it by hand",
             )
-        if self._taken is not None:
+        if self._created_marker is not None:
             self._report(
                 "error",
                 f"the canary's ownership marker (epoch {NOBODYS_EPOCH}) may be left in "
                 f"{self._zone}. A running dnslb replaces it automatically. To remove it "
                 f"yourself, run 'dnslb fence reset {self._zone} --config FILE'",
             )
-        if not self._stands and not self._has_text and self._taken is None:
+        if not self._record_may_exist and not self._txt_may_exist and self._created_marker is None:
             self._report("ok", "the canary was cleaned up")
 
     # -------------------------------------------------------------------------------- telling
@@ -487,7 +489,7 @@ class CanaryTest:
         self._report(level, sentence)
 
     def _report(self, level: Level, sentence: str) -> None:
-        self._tell_finding(ProviderFinding(level, self._name, sentence))
+        self._report_finding(ProviderFinding(level, self._name, sentence))
 
     def _mono(self) -> float:
         return self._clock.now().mono

@@ -24,7 +24,7 @@ from dnslb.ports import Fence
 Level = Literal["ok", "info", "warning", "error"]
 SKEW_S_MAX = 2.0
 """The tolerated clock skew. HTTP and TSIG timestamps have a resolution of one second."""
-_NOBODYS_NAME = "canary.invalid"
+_PLACEHOLDER_NAME = "canary.invalid"
 """The name to look up if none is configured. It is in no zone (RFC 6761 6.4)."""
 _NO_ZONE = "the provider has no zone for it"
 
@@ -50,7 +50,7 @@ class ReadOnlyProviderCheck:
         self._config = config
         self._publication = publication
         self._provider = publication.provider
-        self._tell = tell
+        self._report_finding = tell
         self._policies = {lb.name: lb.policy for lb in config.loadbalancers}
         self._rrsets = {lb.name: failover_rrsets(lb) for lb in config.loadbalancers}
 
@@ -70,7 +70,7 @@ class ReadOnlyProviderCheck:
         """
         zones: dict[str, list[str]] = {}
         troubled: dict[str, list[str]] = {}
-        for name in names or [_NOBODYS_NAME]:
+        for name in names or [_PLACEHOLDER_NAME]:
             try:
                 zone = await self._provider.find_zone(name)
             except ProviderError as error:
@@ -83,14 +83,16 @@ class ReadOnlyProviderCheck:
         for sentence, about in troubled.items():
             if names and sentence == _NO_ZONE:
                 step = missing_zone_next_step(about[0], self._config.provider)
-                self._tell(ProviderFinding("error", _subject(about), f"{_NO_ZONE}: {step}"))
+                self._report_finding(
+                    ProviderFinding("error", _subject(about), f"{_NO_ZONE}: {step}")
+                )
             elif names:
-                self._tell(ProviderFinding("error", _subject(about), sentence))
+                self._report_finding(ProviderFinding("error", _subject(about), sentence))
             elif sentence != _NO_ZONE:
-                self._tell(ProviderFinding("error", self._config.provider_text, sentence))
+                self._report_finding(ProviderFinding("error", self._config.provider_text, sentence))
         if not names:
             sentence = "no load balancer is configured, so there are no zones to check"
-            self._tell(ProviderFinding("warning", self._config.provider_text, sentence))
+            self._report_finding(ProviderFinding("warning", self._config.provider_text, sentence))
         return zones
 
     def _report_fencing(self, capabilities: Capabilities) -> None:
@@ -100,7 +102,7 @@ class ReadOnlyProviderCheck:
                 "fenced: each write checks the ownership marker atomically, so a former leader "
                 "cannot change DNS"
             )
-            self._tell(ProviderFinding("ok", provider, sentence))
+            self._report_finding(ProviderFinding("ok", provider, sentence))
         elif capabilities.shared:
             marker = "is checked only before each write" if capabilities.marked else "is not used"
             sentence = (
@@ -108,14 +110,14 @@ class ReadOnlyProviderCheck:
                 "former leader can still write once after another has taken "
                 "over"
             )
-            self._tell(ProviderFinding("warning", provider, sentence))
+            self._report_finding(ProviderFinding("warning", provider, sentence))
 
     async def _check_zone(self, zone: str, names: list[str]) -> None:
         configured = frozenset(key for name in names for key in self._rrsets.get(name, ()))
         try:
             reading = await self._provider.read(zone, frozenset(names), configured=configured)
         except ProviderError as error:
-            self._tell(ProviderFinding("error", zone, str(error)))
+            self._report_finding(ProviderFinding("error", zone, str(error)))
             return
         blocked: set[str] = set()
         proxied = (lb for lb in self._config.loadbalancers if lb.name in reading.proxied)
@@ -123,34 +125,36 @@ class ReadOnlyProviderCheck:
         for blocker, some in names_by_blocker(blockers, reading.names).items():
             blocked.update(some)
             for name in some:
-                self._tell(ProviderFinding("error", name, f"cannot fail over: {blocker}"))
+                self._report_finding(ProviderFinding("error", name, f"cannot fail over: {blocker}"))
         names = [name for name in names if name not in blocked]
         for name in names:
-            self._tell(_existing_records_finding(reading, name, self._is_cname(name)))
+            self._report_finding(_existing_records_finding(reading, name, self._is_cname(name)))
             self._report_long_ttl(reading, name)
             if self._config.has_proxy and (
                 found := proxy_finding(reading, name, self._policies[name])
             ):
-                self._tell(ProviderFinding(found[0], name, found[1]))
+                self._report_finding(ProviderFinding(found[0], name, found[1]))
         if self._publication.fence is not None:
-            self._tell(
+            self._report_finding(
                 await check_marker_owner(self._publication.fence, zone, self._config.owner_id)
             )
         if names:
             await self._check_write_permission(zone, names)
             if finding := await check_untested_precondition(self._publication, zone):
-                self._tell(finding)
+                self._report_finding(finding)
 
     async def _check_write_permission(self, zone: str, names: list[str]) -> None:
         if self._publication.rehearse is None:
-            self._tell(_write_untested_finding(zone, is_marked=self._publication.fence is not None))
+            self._report_finding(
+                _write_untested_finding(zone, is_marked=self._publication.fence is not None)
+            )
             return
         try:
             sentence = await self._publication.rehearse(zone, names)
         except ProviderError as error:
-            self._tell(ProviderFinding("error", zone, str(error)))
+            self._report_finding(ProviderFinding("error", zone, str(error)))
         else:
-            self._tell(ProviderFinding("ok", zone, sentence))
+            self._report_finding(ProviderFinding("ok", zone, sentence))
 
     def _is_cname(self, name: str) -> bool:
         return RRsetKey(name, CNAME) in self._rrsets.get(name, ())
@@ -160,20 +164,22 @@ class ReadOnlyProviderCheck:
         rrsets = (reading.rrsets.get(RRsetKey(name, rtype)) for rtype in rtypes)
         ttl = max((rrset.ttl for rrset in rrsets if rrset), default=0)
         if slow := long_ttl(name, self._policies[name], ttl, self._provider.capabilities.ttl_min):
-            self._tell(ProviderFinding("info", name, slow.sentence.removeprefix(f"{name} ")))
+            self._report_finding(
+                ProviderFinding("info", name, slow.sentence.removeprefix(f"{name} "))
+            )
 
     def _report_clock_skew(self, skew_s: float) -> None:
         provider = self._config.provider_text
         if abs(skew_s) <= SKEW_S_MAX:
             sentence = f"clock skew is within {SKEW_S_MAX:g} s"
-            self._tell(ProviderFinding("ok", provider, sentence))
+            self._report_finding(ProviderFinding("ok", provider, sentence))
             return
         way = "ahead of" if skew_s > 0 else "behind"
         sentence = (
             f"the provider's clock is {abs(skew_s):.0f} s {way} this machine's: synchronize both "
             "with NTP"
         )
-        self._tell(ProviderFinding("warning", provider, sentence))
+        self._report_finding(ProviderFinding("warning", provider, sentence))
 
 
 async def check_untested_precondition(

@@ -28,7 +28,7 @@ LOOPBACK = "127.0.0.1"
 
 def find_startup_problems(config: Config) -> Iterator[Problem]:
     """Yield each problem that would make the daemon exit at startup, or disable a feature."""
-    for flag, work in _TRIALS:
+    for flag, work in _STARTUP_CHECKS:
         try:
             work(config)
         except DnslbError as error:
@@ -155,7 +155,7 @@ def _provider(config: Config) -> None:
             make_provider_bundle(one, Clock())
 
 
-_TRIALS: tuple[tuple[Flag[Any], Callable[[Config], None]], ...] = (
+_STARTUP_CHECKS: tuple[tuple[Flag[Any], Callable[[Config], None]], ...] = (
     (Config.state_dir, _state_directory),
     (Config.control_group, _control_group),
     (Config.listen, _metrics_host),

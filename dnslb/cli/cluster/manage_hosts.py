@@ -221,7 +221,7 @@ class _HostFileBuilder:
         self._directory = directory
         self._text, self._keys = read_shared_config(Path(hosts.settings))
         # When the most recently issued certificate expires.
-        self._ends: datetime | None = None
+        self._certificate_expires: datetime | None = None
 
     def check(self, names: Sequence[str]) -> None:
         """Raise `DnslbError` if the shared configuration is invalid, or if a host file for one of
@@ -263,14 +263,14 @@ class _HostFileBuilder:
             print(f"  {path}  for {name} at {where}")
         print(
             "Each file contains its host's private keys. The certificates expire on "
-            f"{self._ends:%F}."
+            f"{self._certificate_expires:%F}."
         )
 
     def _member_file(self, name: str, authority: CertificateAuthority) -> HostFile:
         address = self._hosts.members[name]
         host, _, _ = address.rpartition(":")
         pair = authority.issue_in_memory(CertificateRequest(name, "member", (host.strip("[]"),)))
-        self._ends = pair.ends
+        self._certificate_expires = pair.ends
         files = {f"{SECRETS}/{one}": content for one, content in self._keys.items()}
         files[f"{SECRETS}/ca.crt"] = authority.certificate
         files[f"{SECRETS}/raft.crt"], files[f"{SECRETS}/raft.key"] = pair.cert, pair.key
@@ -307,7 +307,7 @@ class _HostFileBuilder:
 
     def _agent_file(self, name: str, authority: CertificateAuthority) -> HostFile:
         pair = authority.issue_in_memory(CertificateRequest(name, "agent"))
-        self._ends = pair.ends
+        self._certificate_expires = pair.ends
         hosts = (address.rpartition(":")[0] for address in self._hosts.members.values())
         upstream = " ".join(f"-upstream https://{host}:{REPORT_PORT}" for host in hosts)
         files = {

@@ -115,7 +115,7 @@ class DemoOutput:
         self._out = out
         self._plain = plain
         fancy = not plain and (out.encoding or "").lower().startswith("utf")
-        self._act_mark, self._answer_mark = ("▶", "→") if fancy else (">", "->")
+        self._action_mark, self._result_mark = ("▶", "→") if fancy else (">", "->")
         columns = min(shutil.get_terminal_size().columns, _WIDTH_MAX)
         self._width = sys.maxsize if plain else max(40, columns)  # plain output is not wrapped
 
@@ -150,7 +150,7 @@ class DemoOutput:
     def print_step(self, title: str) -> None:
         """Print the heading of a scenario step."""
         self._print()
-        self._print_timed(title, _BOLD, self._act_mark)
+        self._print_timed(title, _BOLD, self._action_mark)
 
     def print_log_event(self, who: str, kind: str, message: str) -> None:
         """Print a log message from a member."""
@@ -167,7 +167,7 @@ class DemoOutput:
         shown = "  ".join(addresses) or "nothing"
         late = f"   ({after_s:.1f} s later)" if after_s is not None else ""
         self._print_timed(
-            f"{NAME} A  {shown}{late}", _GREEN if addresses else _RED, self._answer_mark
+            f"{NAME} A  {shown}{late}", _GREEN if addresses else _RED, self._result_mark
         )
 
     def print_summary(self, writes: int) -> None:

@@ -48,12 +48,12 @@ from dnslb.decide.explanations import NO_MAJORITY
 from dnslb.errors import DnslbError
 from dnslb.net.clock import mono_s
 
-_LOOK_S = 0.02
+_POLL_INTERVAL_S = 0.02
 REMOVALS_MAX = 40
-_TOLD = frozenset({"applied", "held", "write-failed", "zone-error", "frozen"})
-_SEEN = frozenset({"verdict", "agent"})
-"""The kinds of log events that are printed for the first member only; those in `_TOLD` are printed
-for every member.
+_ALL_MEMBER_EVENTS = frozenset({"applied", "held", "write-failed", "zone-error", "frozen"})
+_FIRST_MEMBER_EVENTS = frozenset({"verdict", "agent"})
+"""The kinds of log events that are printed for the first member only; those in `_ALL_MEMBER_EVENTS`
+are printed for every member.
 """
 USAGE = DEMO.usage
 
@@ -152,7 +152,7 @@ class _DemoObserver:
         seen: tuple[int, int] | None = None
         answered: tuple[str, ...] = ()
         while True:
-            await trio.sleep(_LOOK_S)
+            await trio.sleep(_POLL_INTERVAL_S)
             stat = self._demo.zone.stat()
             if (stat.st_mtime_ns, stat.st_ino) == seen:
                 continue
@@ -173,7 +173,11 @@ class _DemoObserver:
 
         All members see the same health changes, so printing each member's would repeat them.
         """
-        told = _TOLD | _SEEN if member is self._demo.members.all[0] else _TOLD
+        told = (
+            _ALL_MEMBER_EVENTS | _FIRST_MEMBER_EVENTS
+            if member is self._demo.members.all[0]
+            else _ALL_MEMBER_EVENTS
+        )
         async for entry in member.follow_log():
             fields = entry.get("fields")
             message = str(entry.get("msg"))

@@ -28,7 +28,7 @@ BLOCKS_DEEP_MAX = 50
 SESSION_KEY = Path("/run/named/session.key")
 SESSION_KEY_NAME = "local-ddns"
 _PRIMARY, _SECONDARY = ("primary", "master"), ("secondary", "slave")
-_EVERYWHERE = ("any", "localhost", "127.0.0.1", "0.0.0.0/0", "127.0.0.0/8")
+_INCLUDES_LOOPBACK = ("any", "localhost", "127.0.0.1", "0.0.0.0/0", "127.0.0.0/8")
 _END_WITH_BLOCK = ("acl", "key", "options", "view", "zone")
 _TOKEN = re.compile(
     r'\s+|/\*.*?\*/|//[^\n]*|\#[^\n]*|"((?:[^"\\]|\\.)*+)"|([{};])|((?!/\*)(?:(?!//)[^\s{};"#])+)',
@@ -278,5 +278,5 @@ def _query_address(options: Statement) -> tuple[str, int]:
         words = [*(word.lower() for word in one.words), ""]
         port = to_port(words[words.index("port") + 1], one.location) if "port" in words else usual
         hosts = [element.words[0] for element in one.block if element.words]
-        listens += [("127.0.0.1" if host in _EVERYWHERE else host, port) for host in hosts]
+        listens += [("127.0.0.1" if host in _INCLUDES_LOOPBACK else host, port) for host in hosts]
     return choose_query_address([one for one in listens if one[0] != "none"], usual)

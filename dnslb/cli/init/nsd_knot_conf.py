@@ -25,8 +25,17 @@ _NSD_CLAUSES = ("server", "verify", "key", "pattern", "zone", "tls-auth", "remot
 _NSD_WORD = re.compile(r"""\#.*|"([^"]*)"|'([^']*)'|([^\s"]+)|(")""")
 _KNOT_WORD = re.compile(r"""\#.*|"([^"]*)"|'([^']*)'|([^\s,\[\]"]+)|(")""")
 _BLANKS_BEFORE_COLON = re.compile(r"^([ \t-]*+[\w-]++)[ \t]+:(?!\S)")
-_ONE_VALUE = ("domain", "file", "storage", "name", "zonefile", "zonesdir", "zonelistfile", "port")
-_LISTENS = ("listen", "ip-address", "interface")
+_SINGLE_VALUE_KEYS = (
+    "domain",
+    "file",
+    "storage",
+    "name",
+    "zonefile",
+    "zonesdir",
+    "zonelistfile",
+    "port",
+)
+_LISTEN_KEYS = ("listen", "ip-address", "interface")
 _KNOT_FORMATTER = re.compile(r"%(?:([%s])|c\[(\d{1,3})(?:-(\d{1,3}))?\]|l\[(\d{1,3})\])")
 _KEYWORD = re.compile(r"([a-z][\w-]*):", re.IGNORECASE)
 
@@ -95,11 +104,15 @@ def _check_value(kind: str, key: str, word: str, count: int, place: str) -> None
 
     ``word`` is the value, and ``count`` is its position among the key's values, starting at 1.
     """
-    if kind in ("server", "zone", "template", "pattern") and key in _ONE_VALUE and count > 1:
+    if (
+        kind in ("server", "zone", "template", "pattern")
+        and key in _SINGLE_VALUE_KEYS
+        and count > 1
+    ):
         raise DnslbError(f"{place}: {key} takes one value; quote it if it contains spaces")
     if kind == "server" and key == "port":
         to_port(word, place)
-    if kind == "server" and key in _LISTENS and "@" in word and not word.startswith("/"):
+    if kind == "server" and key in _LISTEN_KEYS and "@" in word and not word.startswith("/"):
         to_port(word.partition("@")[2], place)
 
 

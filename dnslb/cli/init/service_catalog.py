@@ -25,7 +25,7 @@ UDP_ADVICE = (
 )
 LOGGED = "the server logs each check"
 MAY_BE_LOGGED = "the server may log each check"
-_SEES_SERVER = (
+_DEFAULT_COVERAGE = (
     "This detects a stopped or hung server, even behind a proxy that only forwards "
     "connections. It does not detect a failure of logins, of storage, or of a backend that "
     "the server uses later"
@@ -48,7 +48,7 @@ class ServiceCheck:
     host_header: str = ""
     status: int = 0
     """The status code that an HTTP check expects; 0 accepts any 2xx."""
-    coverage: str = _SEES_SERVER
+    coverage: str = _DEFAULT_COVERAGE
     """Sentences for the operator on which failures the check detects and which it misses."""
     is_usable: bool = True
     """False if dnslb has no way to check the service. ``coverage`` then says why."""

@@ -99,7 +99,7 @@ class WebProber:
         self._trust = TrustStore()
         self._limit = trio.CapacityLimiter(AT_ONCE_MAX)
         # One lock per server, so that the searches for its names do not all hit it at once.
-        self._turns: defaultdict[str, trio.Lock] = defaultdict(trio.Lock)
+        self._server_locks: defaultdict[str, trio.Lock] = defaultdict(trio.Lock)
 
     async def load_ca_certificates(self) -> None:
         """Load this machine's trusted CA certificates."""
@@ -184,7 +184,7 @@ class WebProber:
             http=HttpOptions(method, body="x"),
             proxy_protocol="v2",
         )
-        async with self._turns[address], self._limit:
+        async with self._server_locks[address], self._limit:
             with trio.move_on_after(REQUEST_S_MAX):
                 try:
                     answer = await send_request(monitor, first_target(monitor), self._trust, None)
@@ -203,7 +203,7 @@ class WebProber:
         bytes_max = SCRIPT_BYTES_MAX if path.endswith((".js", ".mjs")) else BODY_BYTES_MAX
         try:
             request = client.build_request(method, url, headers=headers, server_name=host)
-            async with self._turns[address], self._limit:
+            async with self._server_locks[address], self._limit:
                 return await client.send(request, s_max=REQUEST_S_MAX, bytes_max=bytes_max)
         except ResponseTooLarge as failure:
             return failure.partial or "error"

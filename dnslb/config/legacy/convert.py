@@ -198,7 +198,7 @@ class _Converter:
     """The parsed value of each flag by name, omitting invalid and empty ones."""
     names: dict[str, int] = field(default_factory=dict)
     """The line number of each load balancer, by name."""
-    _carried: int = 0
+    _comments_copied: int = 0
 
     def run(self) -> None:
         if self.file.root.entries is None:
@@ -505,9 +505,12 @@ class _Converter:
         """Return the operator's comments up to ``until_line`` that were not returned yet."""
         some = []
         comments = self.file.comments
-        while self._carried < len(comments) and comments[self._carried].line <= until_line:
-            some.append(_printable(comments[self._carried].text))
-            self._carried += 1
+        while (
+            self._comments_copied < len(comments)
+            and comments[self._comments_copied].line <= until_line
+        ):
+            some.append(_printable(comments[self._comments_copied].text))
+            self._comments_copied += 1
         return ["", *some] if some else []
 
     def _place(self, key: Node, line: int = 0) -> str:

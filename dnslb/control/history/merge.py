@@ -13,7 +13,7 @@ from dnslb.api.legacy_text import change_in_event
 from dnslb.model.status import LogEntry
 
 CLOCK_SKEW_S_MAX = 1.0
-_COMMON = frozenset({"agent", "elsewhere", "election", "verdict"})
+_DUPLICATED_KINDS = frozenset({"agent", "elsewhere", "election", "verdict"})
 """Event kinds that every member logs, and that must therefore be deduplicated."""
 _WRITE_S_MAX = 10.0
 
@@ -131,7 +131,8 @@ def merged_events(ours: MemberEvents, theirs: Mapping[str, MemberEvents]) -> lis
         found += (
             entry._replace(fields={**entry.fields, "member": name})
             for entry in one.events
-            if entry.kind not in _COMMON or not any(r.covers(entry.at_wall) for r in before)
+            if entry.kind not in _DUPLICATED_KINDS
+            or not any(r.covers(entry.at_wall) for r in before)
         )
         before.append(one)
     found.sort(key=lambda entry: entry.at_wall)

@@ -57,8 +57,8 @@ class DaemonOperations:
         self._status = status
         self._log = log
         self._clock = clock
-        self._tell = tell
-        self._look = look
+        self._post_event = tell
+        self._check_endpoints = look
         self._tickets = count(1)
         self._waiting: dict[int, tuple[trio.Event, list[RespondToCommand]]] = {}
         self.began_wall = clock.now().wall
@@ -96,7 +96,7 @@ class DaemonOperations:
             if command.kind == "clear":
                 # Check the endpoint before clearing its override. The server was probably restarted
                 # during maintenance, so earlier results are out of date.
-                await self._look(normalize_selector(command.subjects[0]))
+                await self._check_endpoints(normalize_selector(command.subjects[0]))
             if command.kind == "drain":
                 # Whether a drain is allowed depends on endpoint health, which is unknown just after
                 # startup.
@@ -196,7 +196,7 @@ class DaemonOperations:
         event, box = trio.Event(), list[RespondToCommand]()
         self._waiting[ticket] = (event, box)
         try:
-            self._tell(CommandReceived(ticket, command))
+            self._post_event(CommandReceived(ticket, command))
             await event.wait()
         finally:
             del self._waiting[ticket]

@@ -46,7 +46,7 @@ def is_settled(
         e.verdict.state == "up" for e in endpoints_awaiting_recovery(status, answer)
     ):
         return False
-    return all(_why_out_of_sync(status, name) != _UNDER_WAY for name in answer.lbs)
+    return all(_why_out_of_sync(status, name) != _IN_PROGRESS for name in answer.lbs)
 
 
 def endpoints_awaiting_recovery(status: Status, answer: RespondToCommand) -> Iterator[EndpointView]:
@@ -82,11 +82,11 @@ def describe_result(
             *(f"the records of {name} were deleted" for name in gone),
             *(
                 f"the records of {name} are not deleted yet: "
-                f"{_why_not_deleted(status, name) or _UNDER_WAY}"
+                f"{_why_not_deleted(status, name) or _IN_PROGRESS}"
                 for name in waiting
             ),
         )
-    if command.kind in _OVERRIDING and site_in(command.subjects[0]) is not None:
+    if command.kind in _OVERRIDE_COMMANDS and site_in(command.subjects[0]) is not None:
         return tuple(_describe_site(before, status, answer))
     return tuple(
         sentence
@@ -98,8 +98,8 @@ def describe_result(
 
 # ---------------------------------------------------------------------------------- addresses
 
-_UNDER_WAY = "the change is in progress"
-_OVERRIDING = ("drain", "force-up", "force-down", "clear")
+_IN_PROGRESS = "the change is in progress"
+_OVERRIDE_COMMANDS = ("drain", "force-up", "force-down", "clear")
 
 
 def _describe_address(before: Published, status: Status, name: str, address: str) -> str | None:
@@ -184,7 +184,7 @@ def _why_out_of_sync(status: Status, name: str) -> str | None:
         return status.gate
     if view.zone is None:
         return "dnslb has not found its zone at the provider"
-    return _why_left_alone(status, name) or _UNDER_WAY
+    return _why_left_alone(status, name) or _IN_PROGRESS
 
 
 def has_unconfirmed_write(status: Status, view: LoadBalancerView) -> bool:

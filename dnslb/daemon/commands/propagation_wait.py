@@ -21,7 +21,7 @@ from dnslb.model.proxying import PROXY_SETTLE_S
 from dnslb.model.records import RRsetKey
 from dnslb.model.status import ChangeView, LoadBalancerView, Status
 
-_LONGER_FOR = "drain it again with a longer --for"
+_LONGER_DRAIN_ADVICE = "drain it again with a longer --for"
 
 
 def why_blocked(status: Status, command: Command, answer: RespondToCommand) -> str | None:
@@ -36,7 +36,7 @@ def why_blocked(status: Status, command: Command, answer: RespondToCommand) -> s
             if (command.expires_wall or math.inf) <= status.at.wall:
                 return (
                     f"the drain of {address} at {view.name} expired before it had propagated: "
-                    f"{_LONGER_FOR}"
+                    f"{_LONGER_DRAIN_ADVICE}"
                 )
             return f"the drain of {address} at {view.name} was cleared by another command"
         is_in, is_wanted = address in (view.published or ()), address in view.desired
@@ -184,7 +184,7 @@ def why_too_late(
     if is_over:
         return (
             f"{late}. The drain expires before then, so the address may return to DNS: "
-            f"{_LONGER_FOR}"
+            f"{_LONGER_DRAIN_ADVICE}"
         )
     return f"{late}, after the timeout; wait until then, or use a longer --timeout"
 

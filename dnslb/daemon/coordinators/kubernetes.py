@@ -87,7 +87,7 @@ class KubernetesCoordinator(Coordinator):
         super().__init__(daemon, store, elector, cluster)
         self.own_alerts = frozenset((CALLS, STATE, STUCK, CONFIG_REFUSED, PROVIDER_UNREACHABLE))
         self.successors = self._successors = LeaseSuccessors(place, client, elector, daemon.probe)
-        self._serving = trio.CancelScope()
+        self._serve_scope = trio.CancelScope()
 
     def _lease(self) -> Lease | None:
         return self._elector.lease
@@ -109,11 +109,11 @@ class KubernetesCoordinator(Coordinator):
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
         task_status.started()
-        with self._serving:
+        with self._serve_scope:
             await self._successors.serve()
 
     def close_connections(self) -> None:
-        self._serving.cancel()
+        self._serve_scope.cancel()
 
     def reload(self, config: Config) -> None:
         """Raise an alert if this replica's own health checks are its only source of votes."""

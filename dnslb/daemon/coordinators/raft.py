@@ -44,9 +44,9 @@ class RaftCoordinator(Coordinator):
     ) -> None:
         raft = config.raft
         assert raft is not None
-        self._takes_part = not config.dry_run
+        self._is_participant = not config.dry_run
         self._member_scope = trio.CancelScope()
-        self._faulty = trio.CancelScope()
+        self._faulty_config_scope = trio.CancelScope()
         """The cancel scope of the task that keeps this member from leading while its configuration
         has an error. A successful reload cancels the scope.
         """
@@ -97,7 +97,7 @@ class RaftCoordinator(Coordinator):
             )
 
     async def open(self) -> None:
-        if self._takes_part:
+        if self._is_participant:
             await self._listener.open()
 
     async def serve(
@@ -105,7 +105,7 @@ class RaftCoordinator(Coordinator):
         handlers: ControlHandlers,
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
-        if not self._takes_part:
+        if not self._is_participant:
             await super().serve(handlers, task_status)
             return
         async with trio.open_nursery() as serving:
@@ -119,11 +119,11 @@ class RaftCoordinator(Coordinator):
                     task_status.started()
 
     async def _let_others_lead(self) -> None:
-        with self._faulty:
+        with self._faulty_config_scope:
             await self._member.yield_to_other_config()
 
     def reload(self, config: Config) -> None:
-        self._faulty.cancel()
+        self._faulty_config_scope.cancel()
         self._member.announce_config_digest(config.digest, partial(digest_parts, config))
 
     async def leave(self, *, clean: bool) -> None:
@@ -167,10 +167,10 @@ class RaftCoordinator(Coordinator):
         return await self._member.perform(command, timeout_s)
 
     async def read(self, path: str, parameters: Mapping[str, str]) -> bytes | None:
-        return await self._member.read(path, parameters) if self._takes_part else None
+        return await self._member.read(path, parameters) if self._is_participant else None
 
     async def read_members(self, path: str, parameters: Mapping[str, str]) -> MemberAnswers:
-        if not self._takes_part:
+        if not self._is_participant:
             return await super().read_members(path, parameters)
         return await self._member.read_members(path, parameters)
 

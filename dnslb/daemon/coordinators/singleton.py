@@ -35,16 +35,16 @@ class SingletonCoordinator(Coordinator):
     def __init__(self, config: Config, clock: Clock, daemon: DaemonServices) -> None:
         self._directory = StateDirectory(config.state_dir)
         self._store = StateFileStore(self._directory.path / STATE_NAME, clock, self._directory)
-        self._watch = StateDirectoryMonitor(
+        self._directory_monitor = StateDirectoryMonitor(
             self._directory, self._store, daemon.alerts, daemon.note, _RESTART_ADVICE
         )
-        self._watching = trio.CancelScope()
+        self._monitor_scope = trio.CancelScope()
         elector = SingletonElector(
             self._store, instance_id=config.instance_id, owner_id=config.owner_id or ""
         )
-        members = _OneMember(config.instance_id, config.election, elector, self._watch)
+        members = _OneMember(config.instance_id, config.election, elector, self._directory_monitor)
         super().__init__(
-            daemon, self._store, DirectoryGuardedElector(elector, self._watch), members
+            daemon, self._store, DirectoryGuardedElector(elector, self._directory_monitor), members
         )
         self.own_alerts = frozenset((STATE_DIRECTORY,))
 
@@ -54,21 +54,21 @@ class SingletonCoordinator(Coordinator):
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
         task_status.started()
-        with self._watching:
-            await self._watch.run()
+        with self._monitor_scope:
+            await self._directory_monitor.run()
 
     async def perform(self, command: Command, timeout_s: float) -> CommandReply:
-        await self._watch.require_durable()
+        await self._directory_monitor.require_durable()
         return await super().perform(command, timeout_s)
 
     async def leave(self, *, clean: bool) -> None:
         await super().leave(clean=clean)
-        await self._watch.check()
-        if clean and not self._watch.is_taken:
+        await self._directory_monitor.check()
+        if clean and not self._directory_monitor.is_taken:
             await self._store.record_clean_stop()
 
     def close_connections(self) -> None:
-        self._watching.cancel()
+        self._monitor_scope.cancel()
 
     async def aclose(self) -> None:
         self._directory.close()
@@ -85,7 +85,7 @@ class _OneMember:
         elector: SingletonElector,
         watch: StateDirectoryMonitor,
     ) -> None:
-        self._watch = watch
+        self._directory_monitor = watch
         self._instance_id = instance_id
         self._election = election
         self._elector = elector
@@ -98,7 +98,7 @@ class _OneMember:
         )
 
     def view(self) -> ClusterView:
-        lease = None if self._watch.is_taken else self._elector.lease
+        lease = None if self._directory_monitor.is_taken else self._elector.lease
         role: Role = "standby" if lease is None else "leader"
         leader = None if lease is None else (self._instance_id, "")
         member = MemberView(

@@ -39,10 +39,10 @@ class Follower:
     def __init__(self, probes: ProviderProbes, context: HandoverContext) -> None:
         self._probes = probes
         self._context = context
-        self._asked_mono = -math.inf
+        self._requested_mono = -math.inf
         self._handovers = 0
         """The leader's count of recent hand-overs, from its last request."""
-        self._silent_servers: Mapping[str, str] = {}
+        self._unreachable_servers: Mapping[str, str] = {}
         self._unreachable: dict[str, tuple[ProbeTarget, str]] = {}
         """The providers that this member could not reach when it gave up the leadership, each with
         its probe target and error.
@@ -71,7 +71,7 @@ class Follower:
         # clear the follower's alert.
         self._unreachable = {}
         self._update_alert()
-        asked_mono, self._asked_mono = self._asked_mono, -math.inf
+        asked_mono, self._requested_mono = self._requested_mono, -math.inf
         return self._handovers if mono_s() - asked_mono < INHERIT_S else None
 
     async def answer(self, request: ProbeRequest) -> ProbeReply:
@@ -84,7 +84,7 @@ class Follower:
         settings, targets, began_mono = self._context.settings(), request.targets, mono_s()
         if request.digest != settings.digest or not self._context.is_ready():
             return ProbeReply({})
-        self._asked_mono, self._handovers = began_mono, request.handovers
+        self._requested_mono, self._handovers = began_mono, request.handovers
         probes = self._probes.of(
             provider
             for provider, target in targets.items()
@@ -125,7 +125,7 @@ class Follower:
         ``errors`` has the error of each such provider. ``servers`` has, for each of them, the DNS
         server that did not respond, or "".
         """
-        self._silent_servers = servers
+        self._unreachable_servers = servers
         self._unreachable = {provider: (targets[provider], errors[provider]) for provider in errors}
         self._handed_over_mono = mono_s()
         self._update_alert()
@@ -136,7 +136,7 @@ class Follower:
             alerts.clear(PROVIDER_UNREACHABLE, instance)
             return
         why = unreachable({provider: error for provider, (_, error) in self._unreachable.items()})
-        servers = (self._silent_servers[provider] for provider in self._unreachable)
+        servers = (self._unreachable_servers[provider] for provider in self._unreachable)
         alerts.put(
             "warning",
             PROVIDER_UNREACHABLE,

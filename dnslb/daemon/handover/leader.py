@@ -57,7 +57,7 @@ class Handover:
         self.follower = Follower(self._probes, context)
         self._targets: dict[str, ProbeTarget] = {}
         """The probe target for each provider: a load balancer whose zone was read successfully."""
-        self._suspects: set[str] = set()
+        self._unresponsive_providers: set[str] = set()
         """Providers that have not responded since a call to them failed."""
         self._write_s: dict[str, float] = {}
         """The duration of the last successful write to each provider."""
@@ -110,10 +110,10 @@ class Handover:
             self._targets[provider] = target
         retry_after_s = result.retry_after_s if isinstance(result, Failure) else 0.0
         if retry_after_s is None:
-            self._suspects.add(provider)
+            self._unresponsive_providers.add(provider)
         elif probe is not None:
             probe.record_reached(retry_after_s)
-            self._suspects.discard(provider)
+            self._unresponsive_providers.discard(provider)
         return provider
 
     async def _lead(self) -> None:
@@ -154,7 +154,9 @@ class Handover:
         for provider, publication in self._context.publications.items():
             probe = self._probes.get(provider)
             is_quiet = probe is not None and now - probe.reached_mono >= POLL_S
-            if is_quiet and (publication.is_watched or provider in self._suspects | hanging):
+            if is_quiet and (
+                publication.is_watched or provider in self._unresponsive_providers | hanging
+            ):
                 due.add(provider)
         return due
 
@@ -201,7 +203,7 @@ class Handover:
         outage = policy.outages.get(provider)
         if probe.reached_mono >= (began_mono if outage is None else outage.since_mono):
             policy.record_success(provider, mono_s())
-            self._suspects.discard(provider)
+            self._unresponsive_providers.discard(provider)
             if probe.successes(began_mono):
                 self._targets[provider] = target
         elif provider in self._context.publications and (probe.is_running or probe.error):
@@ -209,7 +211,7 @@ class Handover:
                 # When the first provider becomes unreachable, probe all the others too. One fault
                 # often cuts off several providers, and dnslb would not notice that for a provider
                 # that it is not using.
-                self._suspects.update(self._context.publications)
+                self._unresponsive_providers.update(self._context.publications)
             policy.record_failure(provider, began_mono)
 
     async def _ask(self, targets: Mapping[str, ProbeTarget]) -> None:

@@ -23,7 +23,7 @@ many seconds.
 """
 REFUSED_S = 30.0
 """The pause after a refusal by a hosted service, which may lock an account that keeps trying."""
-_AT_ONCE_MAX = 4
+_CONCURRENCY_MAX = 4
 
 
 class ProviderProbe:
@@ -64,7 +64,7 @@ class ProviderProbe:
         now, cost = mono_s(), Cost(max(target.calls, 1))
         if self._nursery.cancel_scope.cancel_called:
             return
-        if self._running.value >= (_AT_ONCE_MAX if overlap else 1):
+        if self._running.value >= (_CONCURRENCY_MAX if overlap else 1):
             return
         if now < max(self._not_before_mono, self._budget.ready_mono(cost)):
             return

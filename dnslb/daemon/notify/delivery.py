@@ -36,7 +36,7 @@ RETRY_AFTER_S_MAX = 300.0
 """The cap on `Retry-After`, so that a wrong value cannot delay notifications for long."""
 PROBLEMS_MAX = 20
 """The maximum number of alerts listed in one notification; the rest are only counted."""
-_ANSWER_SHOWN_MAX = 200
+_RESPONSE_SHOWN_MAX = 200
 
 
 class DeliveryFailure(NamedTuple):
@@ -74,7 +74,7 @@ class WebhookClient:
             return DeliveryFailure(self._sentence(failure))
         if 200 <= answer.status <= 299:
             return None
-        said = answer.body[:_ANSWER_SHOWN_MAX].decode(errors="replace")
+        said = answer.body[:_RESPONSE_SHOWN_MAX].decode(errors="replace")
         said = "".join(c if c.isprintable() else " " for c in said)
         retry_after_s = _retry_after_s(answer.headers.get("retry-after", ""), wall)
         return DeliveryFailure(f"returned HTTP {answer.status} {said}".rstrip(), retry_after_s)
@@ -86,7 +86,7 @@ class WebhookClient:
         client = HttpClient(self._context, proxy=proxy_for(self._url))
         try:
             request = client.build_request(method, self._url, headers=headers, content=content)
-            return await client.send(request, s_max=ANSWER_S_MAX, bytes_max=_ANSWER_SHOWN_MAX)
+            return await client.send(request, s_max=ANSWER_S_MAX, bytes_max=_RESPONSE_SHOWN_MAX)
         except HttpFailure as failure:
             if failure.partial is None:
                 raise
@@ -121,7 +121,9 @@ class Delivery:
     def __init__(self, config: NotifyConfig, instance_id: str) -> None:
         self._config = config
         self._instance_id = instance_id
-        self._web = None if config.webhook is None else WebhookClient(config.webhook.reveal())
+        self._webhook_client = (
+            None if config.webhook is None else WebhookClient(config.webhook.reveal())
+        )
 
     async def deliver(self, message: Notification, wall: float) -> DeliveryFailure | None:
         """Send a notification; return None on success, or a failure whose ``why`` names the
@@ -129,17 +131,17 @@ class Delivery:
         """
         content = build_payload(message, self._instance_id, wall)
         body = encode(content)
-        if self._web is None:
+        if self._webhook_client is None:
             refused = await _run(self._config.command, content, body)
         else:
             headers = httpx.Headers({"Content-Type": "application/json"})
             headers.update({name: value.value for name, value in self._config.headers})
             if self._config.key is not None:
                 headers.update(signature(self._config.key, message.id, int(wall), body))
-            refused = await self._web.ask("POST", wall, headers=headers, content=body)
+            refused = await self._webhook_client.ask("POST", wall, headers=headers, content=body)
         if refused is None:
             return None
-        if self._web is not None:
+        if self._webhook_client is not None:
             await trio.to_thread.run_sync(self._reread_secrets)
         return refused._replace(why=f"{self._config.receiver} {refused.why}")
 
@@ -170,7 +172,7 @@ class Delivery:
         for one in config.secrets:
             mask_secret(one.reveal())
         self._config = config
-        self._web = WebhookClient(url.reveal())
+        self._webhook_client = WebhookClient(url.reveal())
 
 
 def build_payload(message: Notification, instance_id: str, wall: float) -> dict[str, object]:

@@ -111,10 +111,10 @@ class IncidentLog:
         # The incidents that have been notified. The caller must store them after each change: a
         # delivery, or an alert joining or leaving an incident.
         self.told = tuple(told)
-        self._ends_count_from = now.mono + START_S - GONE_S
+        self._resolve_not_before_mono = now.mono + START_S - GONE_S
         self._rows: Mapping[Key, StatusAlert] = {}
-        self._new: dict[Key, _PendingAlert] = {}
-        self._gone: dict[Key, float] = {}
+        self._pending_alerts: dict[Key, _PendingAlert] = {}
+        self._resolved_since_mono: dict[Key, float] = {}
         self._undelivered: Incident | None = None
         self._attempts: dict[str, int] = {}
         self._begun_at: dict[Severity, float] = {}
@@ -129,18 +129,18 @@ class IncidentLog:
                 p for p in self._undelivered.problems if _notified_severity(known, p[:2]) is None
             )
             self._undelivered = replace(self._undelivered, problems=untold) if untold else None
-        new = {k: seen for k, seen in self._new.items() if now.mono - seen.last < GONE_S}
+        new = {k: seen for k, seen in self._pending_alerts.items() if now.mono - seen.last < GONE_S}
         for key, row in rows.items():
             severity = _notified_severity(known, key)
             if severity is None or worst_severity((row.severity, severity)) != severity:
                 new[key] = _PendingAlert(new[key].first if key in new else now.mono, now.mono)
             else:
                 new.pop(key, None)
-        self._new = new
+        self._pending_alerts = new
         gone = [key for key in known if not self._lasts(key)]
-        since = max(now.mono, self._ends_count_from)
-        self._gone = {key: self._gone.get(key, since) for key in gone}
-        ended = {key for key, at in self._gone.items() if now.mono - at >= GONE_S}
+        since = max(now.mono, self._resolve_not_before_mono)
+        self._resolved_since_mono = {key: self._resolved_since_mono.get(key, since) for key in gone}
+        ended = {key for key, at in self._resolved_since_mono.items() if now.mono - at >= GONE_S}
         if ended:
             self.told = tuple(self._without(ended, incident) for incident in self.told)
 
@@ -247,7 +247,7 @@ class IncidentLog:
         incident that was already notified and has got worse.
         """
         known = self._known()
-        present = [key for key in self._new if key in self._rows]
+        present = [key for key in self._pending_alerts if key in self._rows]
         news = [key for key in present if _notified_severity(known, key) is None]
         if news and self._is_due(news, now) and self._may_begin(self._worst(news), now):
             return self._firing(self._undelivered, news, now)
@@ -271,7 +271,9 @@ class IncidentLog:
 
     def _is_due(self, keys: Sequence[Key], now: Now) -> bool:
         severity = self._worst(keys)
-        since = [self._new[key].first for key in keys if self._rows[key].severity == severity]
+        since = [
+            self._pending_alerts[key].first for key in keys if self._rows[key].severity == severity
+        ]
         if severity == "warning":
             return now.mono - min(since) >= WARNING_S
         return now.mono - max(since) >= CALM_S or now.mono - min(since) >= BURST_S_MAX

@@ -66,7 +66,7 @@ class EpochCheckingFence:
         self._memory = memory
         self._new_epoch = new_epoch
         self._alone_since = alone_since
-        self._met: set[str] = set()
+        self._checked_zones: set[str] = set()
 
     async def read(self, zone: str) -> FencingToken | None:
         return await self._fence.read(zone)
@@ -74,14 +74,14 @@ class EpochCheckingFence:
     async def take(
         self, zone: str, token: FencingToken, how: Takeover = Takeover()
     ) -> tuple[str, ...]:
-        if self._new_epoch and zone not in self._met:
+        if self._new_epoch and zone not in self._checked_zones:
             await self._raise_epoch_above_marker(zone, await self._fence.read(zone), token)
         elif not self._memory.knows_marker(zone):
             self._check(zone, await self._fence.read(zone), token)
         elif (since := self._alone_since()) is not None:
             _check_copy(zone, await self._fence.read(zone), token, since)
         listed = await self._fence.take(zone, token, how)
-        self._met.add(zone)
+        self._checked_zones.add(zone)
         try:
             await self._memory.record_marker(zone)
         except StoreError as error:

@@ -248,7 +248,7 @@ class DuplicateZoneFence:
         is_separate: dict[str, bool],
     ) -> None:
         self._fence = fence
-        self._looks = looks
+        self._zone_locks = looks
         self._is_shared = is_shared
         self._is_separate = is_separate
 
@@ -262,7 +262,7 @@ class DuplicateZoneFence:
         if self._is_separate.get(plain) or not self._is_shared(zone):
             self._is_separate.setdefault(plain, True)
             return await self._fence.take(zone, token, how)
-        async with self._looks[plain]:
+        async with self._zone_locks[plain]:
             if plain not in self._is_separate:
                 self._is_separate[plain] = await self._fence.read(zone) != token
             if not self._is_separate[plain]:

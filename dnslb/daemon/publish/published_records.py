@@ -29,7 +29,7 @@ class StatusPublishedRecords:
     ) -> None:
         self._status = status
         self._leads = leads
-        self._tell = tell
+        self._post_event = tell
         self._provider = provider
 
     def names(self) -> Collection[str]:
@@ -69,4 +69,4 @@ class StatusPublishedRecords:
         # Request a fresh read of the zone, unless the zone has an error: it is then already being
         # reread as soon as possible.
         if known is not None and not known.error:
-            self._tell(ZonesPossiblyChanged((known.name,)))
+            self._post_event(ZonesPossiblyChanged((known.name,)))

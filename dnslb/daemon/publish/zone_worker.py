@@ -76,10 +76,10 @@ class WriteGate:
         self._clock = clock
         self._margin_s = margin_s
         self._lease: Lease | None = None
-        self._under_way: dict[trio.CancelScope, WriteScope] = {}
+        self._writes_in_flight: dict[trio.CancelScope, WriteScope] = {}
         self._rest = trio.Event()
         self._rest.set()
-        self._barred: FencingToken | None = None
+        self._barred_token: FencingToken | None = None
         # Why all writes are blocked regardless of the lease (dry run, shutdown), or None.
         self.closed = closed
         # The active pauses, by scope.
@@ -94,14 +94,14 @@ class WriteGate:
     @property
     def under_way(self) -> int:
         """The number of writes that have passed the gate and are still in progress."""
-        return len(self._under_way)
+        return len(self._writes_in_flight)
 
     def set_lease(self, lease: Lease | None) -> None:
         """Record that the lease was acquired, renewed or lost, and cancel writes made under any
         other lease.
         """
         self._lease = lease
-        for scope, passage in self._under_way.items():
+        for scope, passage in self._writes_in_flight.items():
             if lease is None or lease.token != passage.token:
                 scope.cancel()
             else:
@@ -137,7 +137,7 @@ class WriteGate:
                 "not sent: the leadership changed after this update was planned (in term "
                 f"{token.term})"
             )
-        if lease.token == self._barred:
+        if lease.token == self._barred_token:
             return "not sent: the leadership is being handed over"
         if not lease.is_valid_at(self._clock.now().boot + self._margin_s):
             return (
@@ -169,13 +169,13 @@ class WriteGate:
         return WriteScope(self, scope, token, limit_mono)
 
     def _enter(self, passage: WriteScope) -> None:
-        self._under_way[passage.scope] = passage
+        self._writes_in_flight[passage.scope] = passage
         if self._rest.is_set():
             self._rest = trio.Event()
 
     def _leave(self, passage: WriteScope) -> None:
-        del self._under_way[passage.scope]
-        if not self._under_way:
+        del self._writes_in_flight[passage.scope]
+        if not self._writes_in_flight:
             self._rest.set()
 
     def _lease_end_mono(self, lease: Lease) -> float:
@@ -187,17 +187,17 @@ class WriteGate:
 
         Writes in progress continue.
         """
-        self._barred = token
+        self._barred_token = token
 
     async def wait_idle(self) -> None:
         """Wait until no write is in progress."""
         await trio.lowlevel.checkpoint()
-        while self._under_way:
+        while self._writes_in_flight:
             await self._rest.wait()
 
     def cancel_all(self) -> None:
         """Cancel all writes in progress. Each zone is left in either its old or its new state."""
-        for scope in self._under_way:
+        for scope in self._writes_in_flight:
             scope.cancel()
 
 
@@ -239,7 +239,7 @@ ZONES_AT_ONCE = 64
 There can be thousands of zones, so time spent queueing does not count towards their timeouts.
 """
 CLOSE_S_MAX = 1.0
-_RECALLED = "not sent: the change is no longer needed"
+_CANCELLED_MESSAGE = "not sent: the change is no longer needed"
 
 Job = ReadZone | ReadMarker | FencingToken | Plan
 Tell = Callable[[Event], None]
@@ -275,16 +275,16 @@ class JobLimiters:
     """
 
     def __init__(self, at_once: float = ZONES_AT_ONCE) -> None:
-        self._of_readings = trio.CapacityLimiter(at_once)
-        self._of_markers = trio.CapacityLimiter(at_once)
-        self._of_writes = trio.CapacityLimiter(at_once)
-        self._of_withdrawals = trio.CapacityLimiter(at_once)
+        self._read_limiter = trio.CapacityLimiter(at_once)
+        self._marker_limiter = trio.CapacityLimiter(at_once)
+        self._write_limiter = trio.CapacityLimiter(at_once)
+        self._withdrawal_limiter = trio.CapacityLimiter(at_once)
 
     def of(self, job: Job) -> trio.CapacityLimiter:
         if isinstance(job, Plan):
             withdraws = any(change.withdrawn for change in job.changes)
-            return self._of_withdrawals if withdraws else self._of_writes
-        return self._of_readings if isinstance(job, ReadZone) else self._of_markers
+            return self._withdrawal_limiter if withdraws else self._write_limiter
+        return self._read_limiter if isinstance(job, ReadZone) else self._marker_limiter
 
 
 @dataclass(frozen=True, slots=True)
@@ -334,15 +334,15 @@ class ZoneWorker:
         self._zone = zone
         self._context = context
         self._jobs: deque[Job] = deque()
-        self._wanted = trio.Event()
-        self._recalled = False
+        self._wakeup = trio.Event()
+        self._is_cancelled = False
         self._names: tuple[str, ...] = ()
         self._queueing: trio.CancelScope | None = None
 
     def read_nowait(self, wanted: ReadZone | ReadMarker) -> None:
         """Queue a read of the zone or of its ownership marker, after the jobs already queued."""
         self._jobs.append(wanted)
-        self._wanted.set()
+        self._wakeup.set()
 
     def take_fence_nowait(self, token: FencingToken, names: tuple[str, ...] = ()) -> None:
         """Queue a job that writes ``token`` and the list of ``names`` into the zone's ownership
@@ -350,7 +350,7 @@ class ZoneWorker:
         """
         self._names = names
         self._jobs.append(token)
-        self._wanted.set()
+        self._wakeup.set()
 
     def apply_nowait(self, plan: Plan) -> None:
         """Queue a plan for writing. Any earlier plan that is still queued is reported as
@@ -366,12 +366,12 @@ class ZoneWorker:
             self._queueing.cancel()
         else:
             self._jobs.append(plan)
-        self._wanted.set()
+        self._wakeup.set()
 
     def recall_nowait(self) -> None:
         """Cancel the zone's unsent plan, whether it is queued or already being prepared."""
-        self._clear_slot(_RECALLED)
-        self._recalled = True
+        self._clear_slot(_CANCELLED_MESSAGE)
+        self._is_cancelled = True
 
     def _clear_slot(self, why: str) -> None:
         for job in self._jobs:
@@ -398,8 +398,8 @@ class ZoneWorker:
         """Run the zone's queued jobs until cancelled."""
         while True:
             while not self._jobs:
-                self._wanted = trio.Event()
-                await self._wanted.wait()
+                self._wakeup = trio.Event()
+                await self._wakeup.wait()
             turns = self._context.turns.of(self._jobs[0])
             with trio.CancelScope() as self._queueing:
                 await turns.acquire()
@@ -416,7 +416,7 @@ class ZoneWorker:
 
     async def _do(self, job: Job) -> None:
         if isinstance(job, Plan):
-            self._recalled = False
+            self._is_cancelled = False
             began = self._context.clock.now().mono
             result = await self._write(job)
             self._end(job, result, self._context.clock.now().mono - began)
@@ -544,7 +544,7 @@ class ZoneWorker:
         return Failure("temporary", sentence, jitter=context.jitter())
 
     def _refuses(self, plan: Plan, token: FencingToken | None = None) -> str | None:
-        return _RECALLED if self._recalled else self._context.gate.refuses(plan, token)
+        return _CANCELLED_MESSAGE if self._is_cancelled else self._context.gate.refuses(plan, token)
 
     async def _send(
         self, plan: Plan, token: FencingToken, prepared: PreparedWrite, took_s: float
@@ -610,11 +610,11 @@ class ZoneFinder:
     def __init__(self, context: WorkerContext) -> None:
         self._context = context
         self._names: deque[str] = deque()
-        self._wanted = trio.Event()
+        self._wakeup = trio.Event()
 
     def find_nowait(self, names: Iterable[str]) -> None:
         self._names.extend(names)
-        self._wanted.set()
+        self._wakeup.set()
 
     async def run(self) -> None:
         """Look up queued names until cancelled."""
@@ -625,9 +625,9 @@ class ZoneFinder:
     async def _work(self) -> None:
         while True:
             while not self._names:
-                if self._wanted.is_set():
-                    self._wanted = trio.Event()
-                await self._wanted.wait()
+                if self._wakeup.is_set():
+                    self._wakeup = trio.Event()
+                await self._wakeup.wait()
             name = self._names.popleft()
             self._context.tell(ZoneLookupEnded(name, await self._find(name)))
             # Yield explicitly: a cached lookup never does, and there can be thousands of names.
@@ -666,7 +666,7 @@ class ZoneChangeForwarder:
         self._provider = provider
         self._status = status
         self._may_read = may_read
-        self._tell = tell
+        self._post_event = tell
         self._alerts = alerts
         self._tells = False
 
@@ -681,7 +681,7 @@ class ZoneChangeForwarder:
     def report_changed(self, zones: Collection[str]) -> None:
         if zones:
             known = self._status.value.zones
-            self._tell(
+            self._post_event(
                 ZonesPossiblyChanged(
                     tuple(qualify_if_known(z, self._provider, known) for z in zones)
                 )
@@ -713,7 +713,7 @@ class ZoneChangeForwarder:
         failing = [name for name, zone in zones.items() if zone.failures]
         mine = [name for name in failing if zones[name].provider == self._provider]
         if mine and self._may_read():
-            self._tell(ZonesPossiblyChanged(tuple(mine)))
+            self._post_event(ZonesPossiblyChanged(tuple(mine)))
 
 
 WRITE_S_MAX = 2.5

@@ -34,9 +34,9 @@ OUTAGE_GAP_S = 10.0
 """A failure within this many seconds of an outage's latest failure joins that outage."""
 OUTAGE_SPAN_S_MAX = 60.0
 """A failure more than this many seconds after an outage began starts a new outage."""
-_APPROVED_MAX = 100
+_APPROVE_IDS_MAX = 100
 """The maximum number of change ids that one ``dnslbctl approve`` command accepts."""
-_NAMED_MAX = 2
+_NAMES_SHOWN_MAX = 2
 """The maximum number of load balancers that an outage alert mentions by name."""
 _OUTAGE_ALERTS_MAX = 100
 """The maximum number of outages that get a summary alert, newest first.
@@ -143,9 +143,9 @@ class OutageGrouper:
     def __init__(self) -> None:
         # Incremented on every change, so that callers can cache the alerts.
         self.revision = 0
-        self._dead: dict[str, dict[str, _FailedAddress]] = {}
+        self._failed_addresses: dict[str, dict[str, _FailedAddress]] = {}
         self._views: dict[str, LoadBalancerView] = {}
-        self._total = 0
+        self._endpoint_count = 0
         self._outages: list[_Outage] = []
         """The current outages, sorted by the time of their first failure."""
         self._subjects: set[str] = set()
@@ -158,10 +158,12 @@ class OutageGrouper:
         if _change_key(before) == _change_key(view):
             return
         self.revision += 1
-        self._total += (0 if view is None else view.total) - (0 if before is None else before.total)
+        self._endpoint_count += (0 if view is None else view.total) - (
+            0 if before is None else before.total
+        )
         deaths = () if view is None else view.deaths
         is_read = view is not None and view.published is not None
-        known = self._dead.pop(name, {})
+        known = self._failed_addresses.pop(name, {})
         dead: dict[str, _FailedAddress] = {}
         losses: dict[_Outage, list[_AddressStatus]] = {}
         for death in deaths:
@@ -175,7 +177,7 @@ class OutageGrouper:
             loss = _AddressStatus(fate, death.site, death.address, death.endpoints)
             losses.setdefault(outage, []).append(loss)
         if dead:
-            self._dead[name] = dead
+            self._failed_addresses[name] = dead
         is_down = view is not None and view.state == "down"
         for outage in dict.fromkeys([*(one.outage for one in known.values()), *losses]):
             outage.put(name, losses.get(outage, []), down=is_down)
@@ -249,7 +251,7 @@ class OutageGrouper:
 
         If ``addresses`` is not empty, only outages of those addresses count.
         """
-        dead = self._dead.get(name, {})
+        dead = self._failed_addresses.get(name, {})
         found = [one.outage for a, one in dead.items() if not addresses or a in addresses]
         return max(found, key=_first).subject if found else None
 
@@ -262,7 +264,7 @@ class OutageGrouper:
         for question in held:
             if question.kind != "withdrawal" or question.dropped_by is not None:
                 continue
-            dead = self._dead.get(question.lb, {})
+            dead = self._failed_addresses.get(question.lb, {})
             for one in [dead[a] for a in question.addresses if a in dead]:
                 ours = waiting.setdefault(one.outage, _HeldWithdrawals())
                 if not ours.ids or ours.ids[-1] != question.id:
@@ -285,7 +287,7 @@ class OutageGrouper:
             if len(down) == 1:
                 sentence = f"{what}: {became}; {down[0]} is down"
             elif down:
-                which = explanations.join_limited(down, _NAMED_MAX)
+                which = explanations.join_limited(down, _NAMES_SHOWN_MAX)
                 sentence = f"{what}: {became}; {len(down)} names are down: {which}"
         elif down:
             sentence = f"{name} is down: {what}, {became}"
@@ -298,17 +300,18 @@ class OutageGrouper:
         if halved := [name for name in outage.names if self._views[name].families_lost]:
             (family,) = self._views[halved[0]].families_lost
             sentence += (
-                f"; no healthy {family} address for {explanations.join_limited(halved, _NAMED_MAX)}"
+                f"; no healthy {family} address for "
+                f"{explanations.join_limited(halved, _NAMES_SHOWN_MAX)}"
             )
-        mentioned = down[:_NAMED_MAX] if len(outage.names) > 1 else [name]
+        mentioned = down[:_NAMES_SHOWN_MAX] if len(outage.names) > 1 else [name]
         next_step, facts = _next_step(outage, waiting)
-        facts = facts._replace(names=tuple(dict.fromkeys([*mentioned, *halved[:_NAMED_MAX]])))
+        facts = facts._replace(names=tuple(dict.fromkeys([*mentioned, *halved[:_NAMES_SHOWN_MAX]])))
         return StatusAlert.new("info", OUTAGE, outage.subject, sentence, next_step, facts)
 
     def _describe_failures(self, outage: _Outage) -> str:
         """Describe which endpoints failed, e.g. ``12 of 40 endpoints failed together``."""
         seen, names = outage.first_mono > -math.inf, len(outage.names)
-        name, total = next(iter(outage.names)), self._total
+        name, total = next(iter(outage.names)), self._endpoint_count
         where = ""
         if names == 1:
             total = self._views[name].total
@@ -390,7 +393,7 @@ def _next_step(outage: _Outage, waiting: _HeldWithdrawals) -> tuple[str, AlertFa
     The advice is to approve the outage's held changes if it has any, and otherwise to investigate.
     """
     if waiting.ids:
-        ids, more = waiting.ids[:_APPROVED_MAX], len(waiting.ids) - _APPROVED_MAX
+        ids, more = waiting.ids[:_APPROVE_IDS_MAX], len(waiting.ids) - _APPROVE_IDS_MAX
         it = "it" if len(ids) == 1 else "them"
         step = legacy_text.approve_step(ids, f"or drop to reject {it}")
         return (

@@ -16,7 +16,7 @@ CAUSES_MAX = 10
 
 Without a limit, each of thousands of names could raise its own alert.
 """
-_RECHECK = "run dnslbctl sync to check again"
+_RECHECK_ADVICE = "run dnslbctl sync to check again"
 
 
 class ReadinessAlerts:
@@ -65,7 +65,7 @@ def _alerts(
         # blocked for different reasons, so the second alert gets a suffix.
         subject = f"{names[0]} AAAA" if names[0] in rows else names[0]
         rows[subject] = StatusAlert.new(
-            "critical", NOT_READY, subject, text, blocker.fix or _RECHECK
+            "critical", NOT_READY, subject, text, blocker.fix or _RECHECK_ADVICE
         )
     if rest := sorted({name for _, names in groups[CAUSES_MAX:] for name in names}):
         text = f"more names in zone {zone} cannot fail over: {join_limited(rest, 3)}"

@@ -48,8 +48,8 @@ _NO_EXPIRY_WARNING_S = 3600.0
 """An override or pause without an expiry becomes a warning after this many seconds."""
 _NO_EXPIRY_DRAIN_WARNING_S = 7 * 86400.0
 """A drain without an expiry becomes a warning only after a week, since long drains are normal."""
-_ENDS_SOON_SHARE = 0.1
-_ENDS_SOON_S_MIN, _ENDS_SOON_S_MAX = 45.0, 3600.0
+_EXPIRY_WARNING_SHARE = 0.1
+_EXPIRY_WARNING_S_MIN, _EXPIRY_WARNING_S_MAX = 45.0, 3600.0
 """The shortest and the longest time before an override's expiry during which an alert warns of it.
 
 The warning lasts for the final tenth of the override's duration, up to the maximum. If that tenth
@@ -60,9 +60,9 @@ _ZONE_CRITICAL_AFTER_S = 15.0
 """A provider failure that lasts this many seconds becomes critical, since no name in the zone can
 fail over. The delay only allows for the retries after a transient error.
 """
-_RESTORED_S = 3600.0
+_REVERT_ALERT_S = 3600.0
 """How long an alert stays listed after dnslb has reverted an external change."""
-_SYNC = "fix the error; dnslb retries automatically, or run dnslbctl sync to retry now"
+_SYNC_ADVICE = "fix the error; dnslb retries automatically, or run dnslbctl sync to retry now"
 
 
 def load_balancer_alerts(view: LoadBalancerView, settings: Settings) -> list[StatusAlert]:
@@ -359,7 +359,9 @@ def zone_failure_alerts(zone: ZoneState, provider: str, now: Now) -> list[Status
     if trouble.failures > 1:
         text += f" (failed {trouble.failures} times)"
     severity = _severity([trouble], now)
-    return [StatusAlert.new(severity, "zone-error", zone.name, text, _SYNC, _facts_of(trouble))]
+    return [
+        StatusAlert.new(severity, "zone-error", zone.name, text, _SYNC_ADVICE, _facts_of(trouble))
+    ]
 
 
 def _facts_of(trouble: FailureStreak) -> AlertFacts:
@@ -379,7 +381,12 @@ def provider_failure_alerts(
             severity, facts = _severity([oldest], now), _facts_of(oldest)
             rows.append(
                 StatusAlert.new(
-                    severity, ZONE_ERRORS, provider_alert_subject(provider), text, _SYNC, facts
+                    severity,
+                    ZONE_ERRORS,
+                    provider_alert_subject(provider),
+                    text,
+                    _SYNC_ADVICE,
+                    facts,
                 )
             )
     return rows
@@ -448,7 +455,7 @@ def zone_lookup_alerts(
             f"updated: {error}"
         )
         facts = _facts_of(troubles[names[0]])
-        rows.append(StatusAlert.new(severity, "zone-unknown", names[0], text, _SYNC, facts))
+        rows.append(StatusAlert.new(severity, "zone-unknown", names[0], text, _SYNC_ADVICE, facts))
     return rows
 
 
@@ -492,12 +499,15 @@ def released_name_alerts(
 def reverted_drift_alerts(restored: Iterable[ChangeView], now: Now) -> list[StatusAlert]:
     """Return an alert for each RRset where dnslb reverted an external change recently.
 
-    The alert stays for `_RESTORED_S`, so that operators who were not watching still see it.
+    The alert stays for `_REVERT_ALERT_S`, so that operators who were not watching still see it.
     """
     rows: dict[str, StatusAlert] = {}
     for change in restored:
         assert change.applied_wall is not None
-        if now.wall - change.applied_wall < _RESTORED_S and (key := str(change.key)) not in rows:
+        if (
+            now.wall - change.applied_wall < _REVERT_ALERT_S
+            and (key := str(change.key)) not in rows
+        ):
             edit = explanations.describe_external_edit(change.before, change.after, is_past=True)
             text = (
                 f"{key} was changed outside dnslb{edit}; "
@@ -552,8 +562,8 @@ def _warning_time_wall(order: Override | Pause) -> float:
     """
     if order.expires_wall is not None:
         length_s = order.expires_wall - order.created_wall
-        notice_s = min(_ENDS_SOON_S_MAX, _ENDS_SOON_SHARE * length_s)
-        return order.expires_wall - (notice_s if notice_s >= _ENDS_SOON_S_MIN else 0.0)
+        notice_s = min(_EXPIRY_WARNING_S_MAX, _EXPIRY_WARNING_SHARE * length_s)
+        return order.expires_wall - (notice_s if notice_s >= _EXPIRY_WARNING_S_MIN else 0.0)
     is_drain = isinstance(order, Override) and order.kind == "drain"
     return order.created_wall + (_NO_EXPIRY_DRAIN_WARNING_S if is_drain else _NO_EXPIRY_WARNING_S)
 

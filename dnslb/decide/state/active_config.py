@@ -19,7 +19,7 @@ from dnslb.model.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.stored_state import ConfigDigests
 
 _DIGEST_BYTES = 5
-_FALLBACK = -1
+_FALLBACK_PRIORITY = -1
 """The pseudo-priority under which fallback addresses are hashed."""
 
 
@@ -52,7 +52,7 @@ def load_balancer_digests(lb: LoadBalancer) -> bytes:
     options = (lb.visits.options_path,) if lb.visits.options_path else ()
     for server in lb.visits.servers:
         checks[server.address] += options
-    priorities = {**dict.fromkeys(lb.policy.fallback, _FALLBACK), **_priorities(listed)}
+    priorities = {**dict.fromkeys(lb.policy.fallback, _FALLBACK_PRIORITY), **_priorities(listed)}
     parts = {_digest(address, sorted(ids)) for address, ids in checks.items()}
     parts |= {_digest(address, priority) for address, priority in priorities.items()}
     sources = (_digest(lb.sources),) if lb.sources else ()
@@ -75,28 +75,28 @@ class _DigestComparison:
 
     def __init__(self, prints: bytes, ours: LoadBalancer) -> None:
         step = _DIGEST_BYTES
-        self._prints = {prints[i : i + step] for i in range(step, len(prints), step)}
+        self._fingerprints = {prints[i : i + step] for i in range(step, len(prints), step)}
         self._checks: dict[str, list[str]] = {}
-        fallback = dict.fromkeys(ours.policy.fallback, _FALLBACK)
+        fallback = dict.fromkeys(ours.policy.fallback, _FALLBACK_PRIORITY)
         self._priorities = {**fallback, **_priorities((*_configured_endpoints(ours), *ours.found))}
-        self._found = {endpoint.address for endpoint in ours.found}
-        self._found_alike = bool(ours.sources) and _digest(ours.sources) in self._prints
+        self._discovered_addresses = {endpoint.address for endpoint in ours.found}
+        self._has_same_sources = bool(ours.sources) and _digest(ours.sources) in self._fingerprints
         for endpoint in (*_configured_endpoints(ours), *ours.found):
             self._checks.setdefault(endpoint.address, []).append(endpoint.monitor.id)
 
     def has_same_monitors(self, address: str) -> bool:
         """Return whether the address has the same monitors in both configurations."""
-        if address in self._found:
-            return self._found_alike
+        if address in self._discovered_addresses:
+            return self._has_same_sources
         ids = self._checks.get(address)
-        return ids is not None and _digest(address, sorted(ids)) in self._prints
+        return ids is not None and _digest(address, sorted(ids)) in self._fingerprints
 
     def has_same_priority_and_monitors(self, address: str) -> bool:
         """Return whether the address has the same priority and monitors in both configurations."""
-        if address in self._found:
-            return self._found_alike
+        if address in self._discovered_addresses:
+            return self._has_same_sources
         priority = self._priorities.get(address)
-        if priority is None or _digest(address, priority) not in self._prints:
+        if priority is None or _digest(address, priority) not in self._fingerprints:
             return False
         return address not in self._checks or self.has_same_monitors(address)
 
@@ -144,15 +144,15 @@ class ActiveConfiguration:
 
     def __init__(self) -> None:
         self._digest = ""
-        self._printed: tuple[LoadBalancer, ...] = ()
+        self._digested_lbs: tuple[LoadBalancer, ...] = ()
         # The digest of each load balancer in this instance's configuration, by name.
-        self._mine: dict[str, bytes] = {}
-        self._agreed = ""
+        self._local_digests: dict[str, bytes] = {}
+        self._agreed_digest = ""
         self._stored = ConfigDigests()
-        self._looked_at: tuple[object, ...] = ()
+        self._last_basis: tuple[object, ...] = ()
         # The names for which this instance's configuration is to become the active one.
-        self._meant: set[str] = set()
-        self._faulty: set[str] = set()
+        self._names_to_activate: set[str] = set()
+        self._invalid_names: set[str] = set()
         """The load balancers that are invalid in this instance's configuration.
 
         They keep their previously active configuration.
@@ -168,37 +168,39 @@ class ActiveConfiguration:
         If this is the leader and its previous configuration of a load balancer was the active one,
         the new configuration becomes active without approval.
         """
-        before, stored = self._mine, self._stored.prints
+        before, stored = self._local_digests, self._stored.prints
         lbs = settings.loadbalancers if settings.digest else ()
-        self._faulty = {lb.name for lb in lbs if lb.fault}
+        self._invalid_names = {lb.name for lb in lbs if lb.fault}
         self._digest = settings.digest
-        if lbs is self._printed:
+        if lbs is self._digested_lbs:
             return
-        same = {lb.name for lb, old in zip(lbs, self._printed, strict=False) if lb is old}
-        self._mine = {
+        same = {lb.name for lb, old in zip(lbs, self._digested_lbs, strict=False) if lb is old}
+        self._local_digests = {
             lb.name: before[lb.name] if lb.name in same else load_balancer_digests(lb)
             for lb in lbs
             if not lb.fault
         }
-        self._printed = lbs
-        if leads and self._looked_at:
-            names = {*before, *self._mine}
-            self._meant |= {name for name in names if stored.get(name) == before.get(name)}
+        self._digested_lbs = lbs
+        if leads and self._last_basis:
+            names = {*before, *self._local_digests}
+            self._names_to_activate |= {
+                name for name in names if stored.get(name) == before.get(name)
+            }
 
     def set_agreed(self, digest: str) -> None:
         """Record the digest of the configuration that all voters share; "" if they differ."""
-        self._agreed = digest
+        self._agreed_digest = digest
 
     @property
     def is_agreed(self) -> bool:
         """Whether all voters have this instance's configuration."""
-        return self._agreed == self._digest
+        return self._agreed_digest == self._digest
 
     def on_lease_lost(self) -> None:
         """Discard the pending updates of the active configuration, because the next leader may
         activate its own configuration.
         """
-        self._looked_at, self._meant, self.due = (), set(), None
+        self._last_basis, self._names_to_activate, self.due = (), set(), None
 
     def refresh(self, stored: ConfigDigests, *, storable: bool) -> None:
         """Compare the stored active configuration with this instance's, and set ``due`` to any
@@ -208,19 +210,19 @@ class ActiveConfiguration:
         attempt to store an update. In that case the stored configuration stays active, and failover
         continues.
         """
-        basis = (stored, self._mine, self._agreed, storable)
-        if len(self._looked_at) and all(map(is_, basis, self._looked_at)):
+        basis = (stored, self._local_digests, self._agreed_digest, storable)
+        if len(self._last_basis) and all(map(is_, basis, self._last_basis)):
             return
-        self._looked_at, self._stored = basis, stored
+        self._last_basis, self._stored = basis, stored
         self.revision += 1
         self.due = None
         if not self._digest:
             return
-        if not stored.digest or self._agreed == self._digest:
-            self._meant = {*stored.prints, *self._mine}
-        due = self._with_ours(stored, self._meant)
+        if not stored.digest or self._agreed_digest == self._digest:
+            self._names_to_activate = {*stored.prints, *self._local_digests}
+        due = self._with_ours(stored, self._names_to_activate)
         if due == stored:
-            self._meant = set()
+            self._names_to_activate = set()
         elif storable:
             self.due = due
 
@@ -235,7 +237,7 @@ class ActiveConfiguration:
     def differs(self, name: str) -> bool:
         """Return whether the active configuration of this load balancer differs from ours."""
         in_force = self.current
-        return in_force is not None and in_force.prints.get(name) != self._mine.get(name)
+        return in_force is not None and in_force.prints.get(name) != self._local_digests.get(name)
 
     def allowed_part(self, d: RRsetDifference) -> RRsetDifference:
         """Return the RRset difference ``d`` without the changes that need configuration approval.
@@ -253,12 +255,12 @@ class ActiveConfiguration:
         """Return what the active configuration would be if this instance's version of ``names``
         were approved.
         """
-        return self._with_ours(self._stored, self._meant.union(names))
+        return self._with_ours(self._stored, self._names_to_activate.union(names))
 
     def _with_ours(self, base: ConfigDigests, names: set[str]) -> ConfigDigests:
-        names = names - self._faulty
+        names = names - self._invalid_names
         prints: Mapping[str, bytes] = {
             **{name: one for name, one in base.prints.items() if name not in names},
-            **{name: self._mine[name] for name in names & self._mine.keys()},
+            **{name: self._local_digests[name] for name in names & self._local_digests.keys()},
         }
-        return ConfigDigests(self._digest if prints == self._mine else base.digest, prints)
+        return ConfigDigests(self._digest if prints == self._local_digests else base.digest, prints)

@@ -39,8 +39,8 @@ from dnslb.model.stored_state import RecordAutoChecks
 RELEARN_S = 30.0
 """How long all servers must be down and respond differently before their check is replaced."""
 _RETRY_S = 5.0
-_NAMES_AT_ONCE = 100
-_NAMES_A_SECOND = 500.0
+_NAMES_PER_BATCH = 100
+_NAMES_PER_S = 500.0
 
 
 class DetectionProblem(NamedTuple):
@@ -65,36 +65,38 @@ class CheckDetector:
         # The names whose entry in ``notes`` changed; the status builder clears this set.
         self.renoted: set[str] = set()
         # The load balancers whose detection is incomplete.
-        self._open: dict[str, LoadBalancer] = {}
+        self._incomplete: dict[str, LoadBalancer] = {}
         self._configured: frozenset[str] = frozenset()
         # The path that the page check of each configured name requests.
         self._paths: dict[str, str] = {}
         self._quorum = 1
         # Detected checks that are not stored yet.
-        self._news: dict[str, StoredAutoCheck] = {}
+        self._unstored_checks: dict[str, StoredAutoCheck] = {}
         # The candidate check of each name whose responses changed, and when it was first seen.
-        self._turning: dict[str, tuple[AutoCheck, float]] = {}
+        self._candidate_checks: dict[str, tuple[AutoCheck, float]] = {}
         self._ticket: int | None = None
         self._not_before_mono = float("-inf")
         self._proposed: dict[str, StoredAutoCheck | None] = {}
         # Why the last commit failed; "" if it succeeded.
-        self._refusal = ""
-        self._heard: list[tuple[bytes, Mapping[int, Reason]]] = []
+        self._commit_error = ""
+        self._last_results: list[tuple[bytes, Mapping[int, Reason]]] = []
 
     def configure(self, settings: Settings) -> None:
         """Use new settings, which must already include the stored checks."""
         lbs = [lb for lb in settings.loadbalancers if lb.visits.servers]
         self._paths = {lb.name: lb.visits.servers[0].monitor.path for lb in lbs}
         self._configured = frozenset(self._paths)
-        self._open = {
+        self._incomplete = {
             lb.name: lb
             for lb in lbs
             if lb.name not in self.in_force or lb.visits.asked or lb.visits.unseen
         }
         self._quorum = settings.quorum
-        self._heard = []
-        self._turning = {n: way for n, way in self._turning.items() if n in self._configured}
-        self._news.clear()
+        self._last_results = []
+        self._candidate_checks = {
+            n: way for n, way in self._candidate_checks.items() if n in self._configured
+        }
+        self._unstored_checks.clear()
         for name in self.notes.keys() - self._configured:
             self._set_problem(name, None)
 
@@ -119,15 +121,15 @@ class CheckDetector:
             return
         names = self._configured.intersection(evaluated)
         heard = [(votes, report.reasons) for votes, report in details.fresh]
-        if heard != self._heard:
-            self._heard = heard
-            names = names.union(self._open)
-        for name in sorted(names.union(self._turning)):
+        if heard != self._last_results:
+            self._last_results = heard
+            names = names.union(self._incomplete)
+        for name in sorted(names.union(self._candidate_checks)):
             note = self._detect_one(balancers[name], details, now)
-            if name in self._news and self._refusal:
+            if name in self._unstored_checks and self._commit_error:
                 text = f"cannot save the auto-detected check of {name}"
                 note = DetectionProblem(
-                    f"{text}, so DNS is unchanged: {self._refusal}", STORE_NEXT_STEP
+                    f"{text}, so DNS is unchanged: {self._commit_error}", STORE_NEXT_STEP
                 )
             self._set_problem(name, note)
 
@@ -163,14 +165,14 @@ class CheckDetector:
                     f"{text} they have kept responding for {RELEARN_S:g} s", "no action needed"
                 )
             if way is not None and (known is None or way.protocol != "tcp"):
-                self._news[lb.name] = _to_detected_check(way, seen)
+                self._unstored_checks[lb.name] = _to_detected_check(way, seen)
             elif known is not None:
                 self._record_first_pass(balancer, known)
             if way is not None and way.protocol != "tcp":
                 return None
             return _no_page_problem(lb.name, seen, known)
         if balancer.living:
-            self._turning.pop(lb.name, None)
+            self._candidate_checks.pop(lb.name, None)
             self._record_first_pass(balancer, known)
             return _never_passed_problem(balancer, details)
         if lb.visits.asked:
@@ -182,7 +184,7 @@ class CheckDetector:
         alive = [a for a in balancer.lb.visits.unseen if balancer.dampers[a].state == "up"]
         if alive:
             lived = tuple(sorted({*known.lived, *alive}))
-            self._news[balancer.lb.name] = known._replace(lived=lived)
+            self._unstored_checks[balancer.lb.name] = known._replace(lived=lived)
 
     def _agreed_responses(self, lb: LoadBalancer, details: VoteDetails) -> list[DetectionResult]:
         """Return the majority's result for each HTTP check of the load balancer's servers.
@@ -210,19 +212,19 @@ class CheckDetector:
         """
         way = detect_check(seen)
         if way is None or is_weaker(way, old) or not works_for_majority(way, seen):
-            self._turning.pop(lb.name, None)
+            self._candidate_checks.pop(lb.name, None)
             return
         if self._is_stable(lb.name, way, now):
-            self._news[lb.name] = _to_detected_check(way, seen)
+            self._unstored_checks[lb.name] = _to_detected_check(way, seen)
 
     def _is_stable(self, name: str, way: AutoCheck | None, now: Now) -> bool:
         """Return whether detection has given the same new check for at least `RELEARN_S`."""
         if way is None:
-            self._turning.pop(name, None)
+            self._candidate_checks.pop(name, None)
             return False
-        if self._turning.get(name, (None, 0.0))[0] != way:
-            self._turning[name] = way, now.mono
-        return now.mono >= self._turning[name][1] + RELEARN_S
+        if self._candidate_checks.get(name, (None, 0.0))[0] != way:
+            self._candidate_checks[name] = way, now.mono
+        return now.mono >= self._candidate_checks[name][1] + RELEARN_S
 
     def next_due(self, now: Now) -> float | None:
         """Return the next time at which a changed check becomes stable or a failed commit may be
@@ -230,7 +232,7 @@ class CheckDetector:
 
         A newly detected check is stable once it has stayed the same for `RELEARN_S`.
         """
-        due = [since_mono + RELEARN_S for _, since_mono in self._turning.values()]
+        due = [since_mono + RELEARN_S for _, since_mono in self._candidate_checks.values()]
         due.append(self._not_before_mono)
         return min((at for at in due if at > now.mono), default=None)
 
@@ -239,7 +241,7 @@ class CheckDetector:
 
         A dry run uses this to apply new checks without storing them.
         """
-        news, self._news = self._news, {}
+        news, self._unstored_checks = self._unstored_checks, {}
         return {**self.in_force, **news}
 
     def propose(self, store: StoreClient, now: Now) -> list[Commit]:
@@ -250,17 +252,19 @@ class CheckDetector:
         if self._ticket is not None or now.mono < self._not_before_mono:
             return []
         changes: dict[str, StoredAutoCheck | None] = {
-            name: known for name, known in self._news.items() if self.in_force.get(name) != known
+            name: known
+            for name, known in self._unstored_checks.items()
+            if self.in_force.get(name) != known
         }
         changes |= dict.fromkeys(self.in_force.keys() - self._configured)
-        self._news.clear()
+        self._unstored_checks.clear()
         if not changes:
             return []
         commit = store.propose_change(RecordAutoChecks(changes))
         self._ticket, self._proposed = commit.ticket, changes
         # Limit the rate: each commit rebuilds the settings, which is slow with thousands of names.
-        many = max(0, len(self._configured) - _NAMES_AT_ONCE)
-        self._not_before_mono = now.mono + many / _NAMES_A_SECOND
+        many = max(0, len(self._configured) - _NAMES_PER_BATCH)
+        self._not_before_mono = now.mono + many / _NAMES_PER_S
         return [commit]
 
     def on_committed(self, ticket: int) -> dict[str, str]:
@@ -271,7 +275,7 @@ class CheckDetector:
         """
         if self._ticket != ticket:
             return {}
-        self._ticket, self._refusal = None, ""
+        self._ticket, self._commit_error = None, ""
         changes, self._proposed = self._proposed, {}
         return {
             name: describe_check(name, known.way, self._paths.get(name, "/"))
@@ -288,7 +292,7 @@ class CheckDetector:
         """
         if self._ticket != ticket:
             return False
-        self._ticket, self._refusal, self._heard = None, sentence, []
+        self._ticket, self._commit_error, self._last_results = None, sentence, []
         self._not_before_mono = now.mono + _RETRY_S
         return True
 

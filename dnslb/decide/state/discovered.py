@@ -9,7 +9,7 @@ from dnslb.model.discovery import DiscoveredTargets, Target, discovery_sources
 from dnslb.model.instant import Now
 from dnslb.model.stored_state import RecordDiscovered
 
-_FOUND_RETRY_S = 5.0
+_COMMIT_RETRY_S = 5.0
 
 
 class DiscoveredEndpoints:
@@ -22,14 +22,14 @@ class DiscoveredEndpoints:
     def __init__(self) -> None:
         # The stored endpoints, by discovery source.
         self.in_force: DiscoveredTargets = {}
-        self._news: dict[str, tuple[Target, ...]] = {}
+        self._unstored_targets: dict[str, tuple[Target, ...]] = {}
         self._compared_with: Settings | None = None
         self._ticket: int | None = None
         self._not_before_mono = float("-inf")
 
     def add(self, found: DiscoveredTargets) -> None:
         """Queue the latest results of one or more discovery sources for storing."""
-        self._news.update(found)
+        self._unstored_targets.update(found)
 
     def adopt(self, found: DiscoveredTargets) -> bool:
         """Put the stored endpoints into effect, and return whether they changed."""
@@ -38,7 +38,7 @@ class DiscoveredEndpoints:
 
     def on_lease_lost(self) -> None:
         """Drop unstored results; the next leader runs its own discovery."""
-        self._news.clear()
+        self._unstored_targets.clear()
 
     def propose(self, settings: Settings, store: StoreClient, now: Now) -> list[Commit]:
         """Return a state commit with newly discovered endpoints, or [] if none is needed now.
@@ -46,18 +46,18 @@ class DiscoveredEndpoints:
         The commit also removes the stored results of discovery sources that are no longer
         configured.
         """
-        if not self._news and settings is self._compared_with:
+        if not self._unstored_targets and settings is self._compared_with:
             return []
         if self._ticket is not None or now.mono < self._not_before_mono:
             return []
         self._compared_with, places = settings, discovery_sources(settings.loadbalancers)
         changes: dict[str, tuple[Target, ...] | None] = {
             place: targets
-            for place, targets in self._news.items()
+            for place, targets in self._unstored_targets.items()
             if place in places and self.in_force.get(place) != targets
         }
         changes |= dict.fromkeys(self.in_force.keys() - places)
-        self._news.clear()
+        self._unstored_targets.clear()
         if not changes:
             return []
         commit = store.propose_change(RecordDiscovered(changes))
@@ -75,5 +75,5 @@ class DiscoveredEndpoints:
         self._ticket = None
         if failed is not None:
             self._compared_with = None
-            self._not_before_mono = failed.mono + _FOUND_RETRY_S
+            self._not_before_mono = failed.mono + _COMMIT_RETRY_S
         return True

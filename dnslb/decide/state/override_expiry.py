@@ -37,9 +37,9 @@ class OverrideExpiry:
 
     def __init__(self) -> None:
         self._last: Now | None = None
-        self._steady_boot = 0.0
+        self._clock_trusted_boot = 0.0
         self._operator = OperatorState()
-        self._ends_boot: dict[_Period, float] = {}
+        self._expires_boot: dict[_Period, float] = {}
 
     def detect_clock_step(self, now: Now) -> float:
         """Return by how many seconds the wall clock was stepped since the last call, or 0."""
@@ -47,7 +47,7 @@ class OverrideExpiry:
         jump_s = 0.0 if last is None else (now.wall - last.wall) - (now.boot - last.boot)
         if last is not None and abs(jump_s) < JUMP_S_MIN:
             return 0.0
-        self._steady_boot = now.boot + CLOCK_TRUST_DELAY_S
+        self._clock_trusted_boot = now.boot + CLOCK_TRUST_DELAY_S
         return jump_s
 
     def adopt(self, operator: OperatorState, now: Now, *, first: bool) -> None:
@@ -59,20 +59,22 @@ class OverrideExpiry:
         if operator.overrides is before.overrides and operator.pauses is before.pauses:
             return
         known, orders = set(_periods(before)), set(_periods(operator))
-        self._ends_boot = {one: at for one, at in self._ends_boot.items() if one in orders}
+        self._expires_boot = {one: at for one, at in self._expires_boot.items() if one in orders}
         for created_wall, expires_wall in orders - known if not first else ():
             given_s, left_s = expires_wall - created_wall, expires_wall - now.wall
             # Another member may have set the creation and expiry times, and its clock may differ
             # from ours. If the remaining time is not between zero and the full duration, use the
             # full duration.
             lasts_s = left_s if 0 < left_s < given_s else given_s
-            self._ends_boot[created_wall, expires_wall] = now.boot + lasts_s - _TOLERANCE_S
+            self._expires_boot[created_wall, expires_wall] = now.boot + lasts_s - _TOLERANCE_S
 
     def remaining_s(self, order: OverrideOrPause, now: Now) -> float | None:
         """Return the seconds until an override or pause expires, or None if it never does."""
         if order.expires_wall is None:
             return None
-        at_boot = self._ends_boot.get((order.created_wall, order.expires_wall), self._steady_boot)
+        at_boot = self._expires_boot.get(
+            (order.created_wall, order.expires_wall), self._clock_trusted_boot
+        )
         return max(order.expires_wall - now.wall, at_boot - now.boot, 0.0)
 
 

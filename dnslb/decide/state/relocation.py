@@ -46,11 +46,11 @@ class RelocatedOwnership:
         self._store = store
         self._journal = journal
         # The zones whose ownership marker is being read.
-        self._asked: set[str] = set()
+        self._marker_reads_in_flight: set[str] = set()
         # For each zone whose records turned out not to be owned by dnslb, the version of the
         # decisions that records this. The zone's ownership marker may be written only after that
         # version is stored.
-        self._judged: dict[str, int] = {}
+        self._not_owned_versions: dict[str, int] = {}
         # Maps each name that an ownership marker lists, but that is no longer configured, to its
         # zone. The entry is removed once the name's records have been read.
         self.left_behind: dict[str, str] = {}
@@ -67,9 +67,11 @@ class RelocatedOwnership:
         """
         decisions, zones = self._store.decisions, self._zones
         # A dry run need not wait for a commit: it stores nothing and claims no marker.
-        settled = [z for z, v in self._judged.items() if decisions.committed >= v or not leads]
+        settled = [
+            z for z, v in self._not_owned_versions.items() if decisions.committed >= v or not leads
+        ]
         for name in settled:
-            del self._judged[name]
+            del self._not_owned_versions[name]
             zones.to_ask.add(name)
         due = []
         for name in zones.to_ask:
@@ -79,15 +81,19 @@ class RelocatedOwnership:
             if not self._settings.provider_of(name).capabilities.marked:
                 zone.in_doubt = False
                 continue
-            zone.in_doubt = unknown or name in self._judged
-            if unknown and name not in self._asked and now.mono >= zone.not_before_mono:
+            zone.in_doubt = unknown or name in self._not_owned_versions
+            if (
+                unknown
+                and name not in self._marker_reads_in_flight
+                and now.mono >= zone.not_before_mono
+            ):
                 due.append(name)
-        self._asked.update(due)
+        self._marker_reads_in_flight.update(due)
         return [ReadMarker(name) for name in sorted(due)]
 
     def record_marker(self, event: MarkerRead, now: Now) -> frozenset[str]:
         """Decide a zone's ownership from its marker, and return the names to evaluate again."""
-        self._asked.discard(event.zone)
+        self._marker_reads_in_flight.discard(event.zone)
         zone = self._zones.by_name.get(event.zone)
         if zone is None or zone.name not in self._store.decisions.zones_with_unknown_ownership:
             return frozenset()
@@ -109,7 +115,9 @@ class RelocatedOwnership:
         )
         self._resolve_ownership(zone, known if ours else frozenset(), now)
         if not ours:
-            self._judged[zone.name] = self._store.awaited_version = self._store.decisions.version
+            self._not_owned_versions[zone.name] = self._store.awaited_version = (
+                self._store.decisions.version
+            )
         return self._zones.names_in(zone.name)
 
     def record_listed_names(self, zone: ZoneState, names: Iterable[str]) -> None:

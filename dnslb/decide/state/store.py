@@ -52,18 +52,18 @@ _RETRY_S = 1.0
 _RETRY_S_MAX = 60.0
 
 # Each commit encodes all decisions, which is slow with thousands of zones. Commits that no DNS
-# write is waiting for are therefore limited: to `_NOT_AWAITED_MAX` commits per `_NOT_AWAITED_S`
-# seconds, and to 10% of the elapsed time.
-_NOT_AWAITED_MAX = 8
-_NOT_AWAITED_S = 2.0
-_NOT_AWAITED_REST = 10.0
-_NOT_AWAITED_REST_S_MAX = 10.0
+# write is waiting for are therefore limited: to `_BACKGROUND_COMMITS_MAX` commits per
+# `_BACKGROUND_WINDOW_S` seconds, and to 10% of the elapsed time.
+_BACKGROUND_COMMITS_MAX = 8
+_BACKGROUND_WINDOW_S = 2.0
+_BACKGROUND_PAUSE_FACTOR = 10.0
+_BACKGROUND_PAUSE_S_MAX = 10.0
 
 # While more DNS writes are expected, pause between commits, so that committing takes at most 20% of
 # the elapsed time.
-_APART_S = 0.05
-_APART_REST = 5.0
-_APART_S_MAX = 2.0
+_COMMIT_PAUSE_S_MIN = 0.05
+_COMMIT_PAUSE_FACTOR = 5.0
+_COMMIT_PAUSE_S_MAX = 2.0
 
 
 class WriteAheadState:
@@ -89,13 +89,13 @@ class WriteAheadState:
         self._configured = self._settings = Settings()
         # Where each zone's owned records were written (provider, server, account and owner id). The
         # key `PLACE_OF_ALL` has the default.
-        self._places: dict[str, str] = {}
-        self._places_changed: dict[str, str] = {}
-        self._naming: dict[str, ZoneHolder] = {}
-        self._naming_changed: dict[str, ZoneHolder | None] = {}
+        self._zone_locations: dict[str, str] = {}
+        self._zone_locations_changed: dict[str, str] = {}
+        self._zone_holders: dict[str, ZoneHolder] = {}
+        self._zone_holders_changed: dict[str, ZoneHolder | None] = {}
         # By zone, the RRsets whose ownership is in doubt, because they were written to a different
         # server or account, or under another owner id.
-        self._aside: dict[str, dict[RRsetKey, OwnedRRset]] = {}
+        self._ownership_in_doubt: dict[str, dict[RRsetKey, OwnedRRset]] = {}
         self._guard_version = self.guard.version
         self.version = 0
         # Incremented when the set of owned names may have changed.
@@ -116,7 +116,9 @@ class WriteAheadState:
         """Return all names that have owned records, including those written to a previous server or
         account.
         """
-        return {key.name for keys in (self._owned, *self._aside.values()) for key in keys}
+        return {
+            key.name for keys in (self._owned, *self._ownership_in_doubt.values()) for key in keys
+        }
 
     @property
     def settings(self) -> Settings:
@@ -127,7 +129,7 @@ class WriteAheadState:
 
     def load(self, checkpoint: Checkpoint, guard_age_s: float, now: Now, *, leads: bool) -> None:
         """Replace all decisions with those in a stored checkpoint."""
-        if checkpoint.places != self._places or checkpoint.naming != self._naming:
+        if checkpoint.places != self._zone_locations or checkpoint.naming != self._zone_holders:
             self._settings = self._settings.with_provider_naming(
                 checkpoint.naming, checkpoint.places
             )
@@ -135,13 +137,13 @@ class WriteAheadState:
         self.emptied.update(key.name for key in self._owned.keys() - checkpoint.owned.keys())
         self._owned = dict(checkpoint.owned)
         self.remembered = RecordMemory(self._owned)
-        self._places = dict(checkpoint.places)
-        self._naming = dict(checkpoint.naming)
-        self._aside = {}
+        self._zone_locations = dict(checkpoint.places)
+        self._zone_holders = dict(checkpoint.naming)
+        self._ownership_in_doubt = {}
         self.guard.restore(checkpoint.guard, guard_age_s, now)
         self._changed.clear()
-        self._places_changed.clear()
-        self._naming_changed.clear()
+        self._zone_locations_changed.clear()
+        self._zone_holders_changed.clear()
         self._guard_version = self.guard.version
         self.committed = self.version
         self._set_aside_relocated(leads)
@@ -157,15 +159,15 @@ class WriteAheadState:
         self._configured = settings
         before, self._settings = (
             self._settings,
-            settings.with_provider_naming(self._naming, self._places),
+            settings.with_provider_naming(self._zone_holders, self._zone_locations),
         )
         if settings.providers == before.providers:
             return
-        for entries in self._aside.values():
+        for entries in self._ownership_in_doubt.values():
             for key, owned in entries.items():
                 self._owned.setdefault(key, owned)
             self.names_revision += 1
-        self._aside = {}
+        self._ownership_in_doubt = {}
         self._set_aside_relocated(leads)
 
     @property
@@ -189,19 +191,19 @@ class WriteAheadState:
         if not (leads or self._settings.dry_run):
             return
         naming = self._settings.naming
-        if not usual or not (self._owned or self._places or self._naming or naming):
+        if not usual or not (self._owned or self._zone_locations or self._zone_holders or naming):
             return
-        is_all_usual = self._places == {PLACE_OF_ALL: usual} and not self._naming
+        is_all_usual = self._zone_locations == {PLACE_OF_ALL: usual} and not self._zone_holders
         if is_all_usual and not self._settings.are_zones_shared_out:
             return
-        before = self._places.get(PLACE_OF_ALL, "")
+        before = self._zone_locations.get(PLACE_OF_ALL, "")
         places = {PLACE_OF_ALL: usual}
-        ended = {} if naming else self._naming
+        ended = {} if naming else self._zone_holders
         for key, owned in list(self._owned.items()):
             here = self._location_of(owned.zone)
             # Older releases did not store where a record was written, so assume the current server
             # and account.
-            place = self._places.get(owned.zone, before) or here
+            place = self._zone_locations.get(owned.zone, before) or here
             holder = of_closest_zone(plain_name(owned.zone), ended) if ended else None
             if place != here and holder is not None and holder.is_final:
                 # Stop owning this record. The zone had several named providers, and now has a
@@ -214,31 +216,35 @@ class WriteAheadState:
             if place not in ("", usual):
                 places[owned.zone] = place
             if place != here:
-                self._aside.setdefault(owned.zone, {})[key] = self._owned.pop(key)
+                self._ownership_in_doubt.setdefault(owned.zone, {})[key] = self._owned.pop(key)
                 self.names_revision += 1
         self._record_locations(places, dict(naming))
 
     def _record_locations(self, places: dict[str, str], naming: dict[str, ZoneHolder]) -> None:
-        changed = dict.fromkeys(self._places.keys() - places.keys(), "")
-        changed |= {zone: p for zone, p in places.items() if self._places.get(zone) != p}
-        holders: dict[str, ZoneHolder | None] = dict.fromkeys(self._naming.keys() - naming.keys())
-        holders |= {zone: one for zone, one in naming.items() if self._naming.get(zone) != one}
+        changed = dict.fromkeys(self._zone_locations.keys() - places.keys(), "")
+        changed |= {zone: p for zone, p in places.items() if self._zone_locations.get(zone) != p}
+        holders: dict[str, ZoneHolder | None] = dict.fromkeys(
+            self._zone_holders.keys() - naming.keys()
+        )
+        holders |= {
+            zone: one for zone, one in naming.items() if self._zone_holders.get(zone) != one
+        }
         if changed or holders:
-            self._places, self._naming = places, naming
-            self._places_changed |= changed
-            self._naming_changed |= holders
+            self._zone_locations, self._zone_holders = places, naming
+            self._zone_locations_changed |= changed
+            self._zone_holders_changed |= holders
             self.version += 1
 
     def _record_current_location(self, zone: str) -> None:
         here = self._location_of(zone)
         place = "" if here == self._default_location else here
-        if self._places.get(zone, "") == place:
+        if self._zone_locations.get(zone, "") == place:
             return
         if place:
-            self._places[zone] = place
+            self._zone_locations[zone] = place
         else:
-            del self._places[zone]
-        self._places_changed[zone] = place
+            del self._zone_locations[zone]
+        self._zone_locations_changed[zone] = place
         self.version += 1
 
     def resend_missing_locations(self, stored: Checkpoint) -> None:
@@ -247,22 +253,24 @@ class WriteAheadState:
         A location is the server, account and owner id that a zone's records were written to.
         Locations can be missing because members on an older release drop these fields.
         """
-        if stored.places != self._places:
-            missing = {zone: p for zone, p in self._places.items() if stored.places.get(zone) != p}
-            self._places_changed = {**missing, **self._places_changed}
-        holders = {z: one for z, one in self._naming.items() if stored.naming.get(z) != one}
-        self._naming_changed = {**holders, **self._naming_changed}
+        if stored.places != self._zone_locations:
+            missing = {
+                zone: p for zone, p in self._zone_locations.items() if stored.places.get(zone) != p
+            }
+            self._zone_locations_changed = {**missing, **self._zone_locations_changed}
+        holders = {z: one for z, one in self._zone_holders.items() if stored.naming.get(z) != one}
+        self._zone_holders_changed = {**holders, **self._zone_holders_changed}
 
     @property
     def zones_with_unknown_ownership(self) -> AbstractSet[str]:
         """The zones whose server, account or owner id changed, and whose records may no longer be
         ours.
         """
-        return self._aside.keys()
+        return self._ownership_in_doubt.keys()
 
     def set_aside_rrsets(self, zone: str) -> Mapping[RRsetKey, OwnedRRset]:
         """Return the zone's RRsets that were owned at its previous server, account or owner id."""
-        return self._aside.get(zone, {})
+        return self._ownership_in_doubt.get(zone, {})
 
     def resolve_ownership(self, zone: str, ours: AbstractSet[RRsetKey]) -> None:
         """Settle ownership after a zone's server, account or owner id has changed.
@@ -270,7 +278,7 @@ class WriteAheadState:
         Of the RRsets that were owned before, those in ``ours`` are owned again, and the others are
         forgotten.
         """
-        for key, owned in self._aside.pop(zone, {}).items():
+        for key, owned in self._ownership_in_doubt.pop(zone, {}).items():
             if key in self._owned:
                 continue  # The RRset has meanwhile been recorded as owned in another zone.
             if key in ours:
@@ -294,12 +302,12 @@ class WriteAheadState:
         else:
             self._owned[key] = owned
         self._changed[key] = owned
-        if (usual := self._default_location) and not (self._places or self._naming):
+        if (usual := self._default_location) and not (self._zone_locations or self._zone_holders):
             self._record_locations({PLACE_OF_ALL: usual}, {})
         if (
             owned is not None
-            and owned.zone not in self._aside
-            and self._places.get(owned.zone, usual) != self._location_of(owned.zone)
+            and owned.zone not in self._ownership_in_doubt
+            and self._zone_locations.get(owned.zone, usual) != self._location_of(owned.zone)
         ):
             self._record_current_location(owned.zone)
         self.version += 1
@@ -345,19 +353,22 @@ class WriteAheadState:
         """
         guard = self.guard.to_stored(flaps, now)
         record = RecordDecisions(
-            dict(self._changed), guard, dict(self._places_changed), dict(self._naming_changed)
+            dict(self._changed),
+            guard,
+            dict(self._zone_locations_changed),
+            dict(self._zone_holders_changed),
         )
         self._changed.clear()
-        self._places_changed.clear()
-        self._naming_changed.clear()
+        self._zone_locations_changed.clear()
+        self._zone_holders_changed.clear()
         return record
 
     def retry(self, record: RecordDecisions) -> None:
         """Queue the changes of a failed commit again, so that the next commit includes them."""
         for key, owned in record.owned.items():
             self._changed.setdefault(key, owned)
-        self._places_changed = {**record.places, **self._places_changed}
-        self._naming_changed = {**record.naming, **self._naming_changed}
+        self._zone_locations_changed = {**record.places, **self._zone_locations_changed}
+        self._zone_holders_changed = {**record.naming, **self._zone_holders_changed}
 
 
 class CommandResult(NamedTuple):
@@ -410,27 +421,27 @@ class StoreClient:
         self._state = StoredState()
         self._composed_mono = 0.0
         self._proposed_mono = float("-inf")
-        self._put_off_until_mono = float("-inf")
+        self._deferred_until_mono = float("-inf")
         # How many seconds the state store took to commit the controller's latest decisions.
-        self._took_s = 0.0
+        self._commit_duration_s = 0.0
         # A zone's ownership marker may be claimed only after the decisions up to this version
         # number are durably stored.
         self.awaited_version = 0
         self._flaps: Mapping[Member, Flaps] = {}
-        self._taking_over = False
-        self._tickets = 0
-        self._record: _PendingCommit | None = None
+        self._is_taking_over = False
+        self._last_ticket = 0
+        self._pending_commit: _PendingCommit | None = None
         self._commands: dict[int, tuple[int, Command, AcceptedCommand]] = {}
         self._releases_composed_mono: dict[int, float] = {}
-        self._upkeep: tuple[int, RemoveSettledEntries] | None = None
-        self._precedent: int | None = None
-        self._precedent_backoff = RetryBackoff(_RETRY_S, _RETRY_S_MAX)
+        self._pending_cleanup: tuple[int, RemoveSettledEntries] | None = None
+        self._active_config_ticket: int | None = None
+        self._active_config_backoff = RetryBackoff(_RETRY_S, _RETRY_S_MAX)
         self._backoff = RetryBackoff(_RETRY_S, _RETRY_S_MAX)
-        self._not_awaited: deque[float] = deque(maxlen=_NOT_AWAITED_MAX)
+        self._background_commits_mono: deque[float] = deque(maxlen=_BACKGROUND_COMMITS_MAX)
         # The ids of used approvals, and the names whose requested deletion is complete. Both still
         # have to be removed from the stored state.
         self._spent_ids: set[str] = set()
-        self._spent_names: set[str] = set()
+        self._finished_deletions: set[str] = set()
         self._operator = self._state.operator
 
     @property
@@ -460,7 +471,7 @@ class StoreClient:
         operator = state.operator
         if self._inherited:
             operator = SetOverrides(self._inherited).apply(operator)
-        spent = RemoveSettledEntries(tuple(self._spent_ids), tuple(self._spent_names))
+        spent = RemoveSettledEntries(tuple(self._spent_ids), tuple(self._finished_deletions))
         self._operator = spent.apply(operator) if spent != RemoveSettledEntries() else operator
 
     def _inherit(self) -> None:
@@ -481,7 +492,7 @@ class StoreClient:
         if force or not self.loaded:
             self._flaps = state.checkpoint.guard.flaps
             self.decisions.load(state.checkpoint, guard_age_s, now, leads=not force)
-            self._taking_over = False
+            self._is_taking_over = False
         self.loaded = True
 
     def use_settings(self, settings: Settings) -> set[str]:
@@ -507,7 +518,7 @@ class StoreClient:
         """
         self.error = None
         self._backoff.reset()
-        self._taking_over = True
+        self._is_taking_over = True
         self.finish_takeover(now)
 
     def finish_takeover(self, now: Now) -> bool:
@@ -517,9 +528,9 @@ class StoreClient:
         Returns whether they were loaded. Nothing happens while a commit of decisions is still in
         flight.
         """
-        if not (self._taking_over and self.loaded and self._record is None):
+        if not (self._is_taking_over and self.loaded and self._pending_commit is None):
             return False
-        self._taking_over = False
+        self._is_taking_over = False
         self.decisions.load(self._state.checkpoint, self.guard_age_s(now), now, leads=True)
         self._flaps = self._state.checkpoint.guard.flaps
         return True
@@ -529,7 +540,7 @@ class StoreClient:
         """Whether this instance has loaded the latest stored decisions, and so may start planning
         DNS changes.
         """
-        return self.loaded and not self._taking_over
+        return self.loaded and not self._is_taking_over
 
     def pop_flaps(self) -> Mapping[Member, Flaps]:
         """Return the stored flap histories, so that the caller can restore them.
@@ -573,7 +584,7 @@ class StoreClient:
         ``flapped`` has the balancers that may have flap history to store.
         """
         changes = accepted.changes
-        if self._inherited and self._upkeep is None and not self._commands:
+        if self._inherited and self._pending_cleanup is None and not self._commands:
             # Store the inherited overrides first. Otherwise an override that this command clears
             # would be inherited again.
             changes = (SetOverrides(self._inherited), *changes)
@@ -588,13 +599,13 @@ class StoreClient:
             if isinstance(change, Approve):
                 self._spent_ids.difference_update(a.held_id for a in change.approvals)
             elif isinstance(change, RequestDeletion):
-                self._spent_names.discard(change.name)
+                self._finished_deletions.discard(change.name)
         self._commands[commit.ticket] = (ticket, command, accepted)
         return commit
 
     def _commit(self, changes: tuple[StateChange, ...]) -> Commit:
-        self._tickets += 1
-        return Commit(self._tickets, changes)
+        self._last_ticket += 1
+        return Commit(self._last_ticket, changes)
 
     def propose_change(self, change: StateChange) -> Commit:
         """Return a commit of one change whose result the caller tracks by its ticket."""
@@ -614,40 +625,43 @@ class StoreClient:
         store.
         """
         decisions = self.decisions
-        if self._record is not None or decisions.version == decisions.committed:
+        if self._pending_commit is not None or decisions.version == decisions.committed:
             return None
         if now.mono < self._backoff.until_mono:
             return None
         if not awaited and self.awaited_version <= decisions.committed:
             if now.mono < self._batch_until_mono:
                 return None
-            self._not_awaited.append(now.mono)
+            self._background_commits_mono.append(now.mono)
         elif more and now.mono < self._proposed_mono + self._commit_spacing_s:
-            self._put_off_until_mono = self._proposed_mono + self._commit_spacing_s
+            self._deferred_until_mono = self._proposed_mono + self._commit_spacing_s
             return None
         self._proposed_mono = now.mono
         record = decisions.to_record(_collect_flap_history(balancers, now), now)
         commit = self._commit((record,))
-        self._record = _PendingCommit(commit.ticket, record, decisions.version, now.mono)
+        self._pending_commit = _PendingCommit(commit.ticket, record, decisions.version, now.mono)
         return commit
 
     @property
     def _commit_spacing_s(self) -> float:
         """The minimum time between two commits while more writes are expected."""
-        return min(max(_APART_S, _APART_REST * self._took_s), _APART_S_MAX)
+        return min(
+            max(_COMMIT_PAUSE_S_MIN, _COMMIT_PAUSE_FACTOR * self._commit_duration_s),
+            _COMMIT_PAUSE_S_MAX,
+        )
 
     @property
     def _batch_until_mono(self) -> float:
         """The earliest time for the next commit that no write is waiting for."""
-        rest_s = min(_NOT_AWAITED_REST * self._took_s, _NOT_AWAITED_REST_S_MAX)
+        rest_s = min(_BACKGROUND_PAUSE_FACTOR * self._commit_duration_s, _BACKGROUND_PAUSE_S_MAX)
         rested_mono = self._proposed_mono + rest_s
-        if len(self._not_awaited) < _NOT_AWAITED_MAX:
+        if len(self._background_commits_mono) < _BACKGROUND_COMMITS_MAX:
             return rested_mono
-        return max(rested_mono, self._not_awaited[0] + _NOT_AWAITED_S)
+        return max(rested_mono, self._background_commits_mono[0] + _BACKGROUND_WINDOW_S)
 
     def can_store_configuration(self, now: Now) -> bool:
         """Return whether the back-off for storing the active configuration has ended."""
-        return now.mono >= self._precedent_backoff.until_mono
+        return now.mono >= self._active_config_backoff.until_mono
 
     def propose_configuration(self, due: ConfigDigests | None, now: Now) -> Commit | None:
         """Return a commit that makes ``due`` the active configuration, or None if no commit is
@@ -656,31 +670,35 @@ class StoreClient:
         The configuration has its own commit because members on an older release cannot apply it. If
         the commit fails for that reason, failover decisions can still be stored.
         """
-        if due is None or self._precedent is not None or not self.can_store_configuration(now):
+        if (
+            due is None
+            or self._active_config_ticket is not None
+            or not self.can_store_configuration(now)
+        ):
             return None
         commit = self._commit((ActivateConfig(due),))
-        self._precedent = commit.ticket
+        self._active_config_ticket = commit.ticket
         return commit
 
     def on_committed(self, ticket: int, state: StoredState, now: Now) -> CommandResult | None:
         """Record a successful commit, and return the result of its command, if it had one."""
-        if self._upkeep is not None and self._upkeep[0] == ticket:
-            self._spent_ids.difference_update(self._upkeep[1].held_ids)
-            self._spent_names.difference_update(self._upkeep[1].names)
-            self._upkeep = None
-        if self._precedent == ticket:
-            self._precedent = None
-            self._precedent_backoff.reset()
+        if self._pending_cleanup is not None and self._pending_cleanup[0] == ticket:
+            self._spent_ids.difference_update(self._pending_cleanup[1].held_ids)
+            self._finished_deletions.difference_update(self._pending_cleanup[1].names)
+            self._pending_cleanup = None
+        if self._active_config_ticket == ticket:
+            self._active_config_ticket = None
+            self._active_config_backoff.reset()
         self._set_state(state)
         self.ends.adopt(state.operator, now, first=False)
         self.error = None
         self._backoff.reset()
-        if self._record is not None and self._record.ticket == ticket:
-            self.decisions.committed = self._record.version
+        if self._pending_commit is not None and self._pending_commit.ticket == ticket:
+            self.decisions.committed = self._pending_commit.version
             self.decisions.resend_missing_locations(state.checkpoint)
-            self._composed_mono = self._record.composed_mono
-            self._took_s = now.mono - self._record.composed_mono
-            self._record = None
+            self._composed_mono = self._pending_commit.composed_mono
+            self._commit_duration_s = now.mono - self._pending_commit.composed_mono
+            self._pending_commit = None
         self._composed_mono = self._releases_composed_mono.pop(ticket, self._composed_mono)
         waiting = self._commands.pop(ticket, None)
         return None if waiting is None else CommandResult(*waiting, None)
@@ -690,14 +708,14 @@ class StoreClient:
     ) -> CommandResult | None:
         """Record a failed commit, and return the result of the command that it carried, if any."""
         self._releases_composed_mono.pop(ticket, None)
-        if self._record is not None and self._record.ticket == ticket:
-            self.decisions.retry(self._record.record)
-            self._record = None
-        if self._upkeep is not None and self._upkeep[0] == ticket:
-            self._upkeep = None
-        if self._precedent == ticket:
-            self._precedent = None
-            self._precedent_backoff.record_failure(now.mono)
+        if self._pending_commit is not None and self._pending_commit.ticket == ticket:
+            self.decisions.retry(self._pending_commit.record)
+            self._pending_commit = None
+        if self._pending_cleanup is not None and self._pending_cleanup[0] == ticket:
+            self._pending_cleanup = None
+        if self._active_config_ticket == ticket:
+            self._active_config_ticket = None
+            self._active_config_backoff.record_failure(now.mono)
             return None
         self.error = sentence
         self._backoff.record_failure(now.mono)
@@ -714,7 +732,7 @@ class StoreClient:
         ids, done = set(held_ids), set(names)
         if ids or done:
             self._spent_ids |= ids
-            self._spent_names |= done
+            self._finished_deletions |= done
             self._set_state(self._state)
 
     def _can_clean_up(self, now: Now) -> bool:
@@ -723,7 +741,11 @@ class StoreClient:
         It must wait for commands in flight, or it could undo one: for example, by removing an
         expired override that has just been renewed.
         """
-        return self._upkeep is None and not self._commands and now.mono >= self._backoff.until_mono
+        return (
+            self._pending_cleanup is None
+            and not self._commands
+            and now.mono >= self._backoff.until_mono
+        )
 
     def propose_cleanup(self, lapsed: Iterable[str], now: Now) -> list[Action]:
         """Return a housekeeping commit for the state store, or [] if none is needed now.
@@ -744,12 +766,12 @@ class StoreClient:
         if scopes := tuple(s for s, p in operator.pauses.items() if left_s(p, now) == 0):
             changes.append(ClearPauses(scopes))
         self._spent_ids &= operator.approvals.keys() | operator.dropped.keys()
-        self._spent_names &= operator.deletions.keys()
+        self._finished_deletions &= operator.deletions.keys()
         ids = self._spent_ids.union(lapsed)
         ids |= {
             i for i, a in operator.approvals.items() if _is_approval_expired(a.created_wall, now)
         }
-        settled = RemoveSettledEntries(tuple(sorted(ids)), tuple(sorted(self._spent_names)))
+        settled = RemoveSettledEntries(tuple(sorted(ids)), tuple(sorted(self._finished_deletions)))
         # A failed operator command is not retried, so nothing else may show that the state store
         # has recovered from an error. Commit an empty change to find out.
         must_probe = self.error is not None and decisions.version == decisions.committed
@@ -758,7 +780,7 @@ class StoreClient:
         if not changes:
             return []
         commit = self._commit(tuple(changes))
-        self._upkeep = (commit.ticket, settled)
+        self._pending_cleanup = (commit.ticket, settled)
         return [commit]
 
     def next_due(self, now: Now) -> float | None:
@@ -775,9 +797,9 @@ class StoreClient:
             due = []
         waits = (
             self._backoff.until_mono,
-            self._precedent_backoff.until_mono,
+            self._active_config_backoff.until_mono,
             self._batch_until_mono,
-            self._put_off_until_mono,
+            self._deferred_until_mono,
         )
         due += [at for at in waits if at > now.mono]
         return min(due, default=None)

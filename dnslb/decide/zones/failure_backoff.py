@@ -123,10 +123,10 @@ class RefusalQuarantine:
         self._has_accepted = False
         # The maximum number of RRsets per write while batches are being halved to find a refused
         # RRset; None at other times.
-        self._at_most: int | None = None
+        self._batch_size_max: int | None = None
         self._refused: dict[RRsetKey, _RefusedRRset] = {}
         self._blockers: Mapping[RRsetKey, Blocker] = {}
-        self._disproved: set[Blocker] = set()
+        self._disproved_blockers: set[Blocker] = set()
         """The problems that the readiness check reported, but that a successful write has shown not
         to exist.
 
@@ -143,8 +143,8 @@ class RefusalQuarantine:
         if not self._blockers.keys() <= blockers.keys():
             self.retry()
         self._blockers = blockers
-        if self._disproved:
-            self._disproved.intersection_update(blockers.values())
+        if self._disproved_blockers:
+            self._disproved_blockers.intersection_update(blockers.values())
 
     def is_explained_by_blocker(self, changes: Collection[Change], failure: Failure) -> bool:
         """Return whether a problem that the readiness check found earlier explains this failed
@@ -158,7 +158,7 @@ class RefusalQuarantine:
 
     def _blockers_of(self, changes: Iterable[Change]) -> set[Blocker]:
         found = (self._blockers.get(change.key) for change in changes)
-        return {one for one in found if one is not None and one not in self._disproved}
+        return {one for one in found if one is not None and one not in self._disproved_blockers}
 
     def select(
         self, changes: Sequence[Change], now: Now, skipped: Collection[str] = ()
@@ -177,8 +177,8 @@ class RefusalQuarantine:
             rtype = min((unit.rtype for unit in sound), default="")
             sound = [unit for unit in sound if unit.rtype == rtype]
         if len(sound) < 2:
-            self._at_most = None
-        if self._at_most is not None:
+            self._batch_size_max = None
+        if self._batch_size_max is not None:
             # While batches are being halved to find the RRset that the provider refuses, send
             # withdrawals first. If they were mixed with thousands of additions, the halving could
             # delay them by a dozen writes.
@@ -188,7 +188,7 @@ class RefusalQuarantine:
         due += blocked - self._refused.keys()
         if waiting := {one for one, until in self._blocked_until_mono.items() if now.mono < until}:
             due = [unit for unit in due if waiting.isdisjoint(self._blockers_of(units[unit]))]
-        chosen = sound[: self._at_most] or sorted(due, key=self._last_tried)[:1]
+        chosen = sound[: self._batch_size_max] or sorted(due, key=self._last_tried)[:1]
         return [change for unit in chosen for change in units[unit]]
 
     def _last_tried(self, unit: RRsetKey) -> tuple[float, RRsetKey]:
@@ -205,12 +205,12 @@ class RefusalQuarantine:
         units = _group_into_write_units(changes)
         if len(units) != 1:
             if not self._is_split and len({unit.rtype for unit in units}) > 1:
-                self._is_split, self._at_most = True, None
+                self._is_split, self._batch_size_max = True, None
                 return True
-            may_go_on = self._has_accepted or self._at_most is not None
-            self._has_accepted, self._at_most = False, len(units) // 2
+            may_go_on = self._has_accepted or self._batch_size_max is not None
+            self._has_accepted, self._batch_size_max = False, len(units) // 2
             return may_go_on
-        self._at_most = None
+        self._batch_size_max = None
         (unit,) = units
         before = self._refused.get(unit)
         trouble = add_failure(before.trouble if before else None, failure, now)
@@ -235,7 +235,7 @@ class RefusalQuarantine:
         if self._blockers:
             # A test write does not modify the RRset, so its success does not disprove a problem
             # that the readiness check found.
-            self._disproved |= self._blockers_of(c for c in changes if not c.renews)
+            self._disproved_blockers |= self._blockers_of(c for c in changes if not c.renews)
         units = _group_into_write_units(changes)
         if self._refused.keys() & units.keys():
             self.retain_only(self._refused.keys() - units.keys())

@@ -22,14 +22,14 @@ WAITS_FOR_BUDGET = (
     "the record was changed outside dnslb, and will be restored later: dnslb keeps non-urgent "
     "requests within half of the provider's rate limit"
 )
-_GRANT_S = 10.0
+_GRANT_LIFETIME_S = 10.0
 _SCAN_RESERVE = 0.5
 """The share of the rate limit's burst allowance that periodic zone scans leave unused.
 
 The reserve lets dnslb reread a zone promptly when its records may have been deleted. Under a daily
 rate limit, that read would otherwise wait for minutes.
 """
-_SEARCH_SHARE = 0.25
+_LOOKUP_SHARE = 0.25
 """The share of the budget for repeated lookups of zones that the provider does not have."""
 
 
@@ -90,7 +90,7 @@ class _ProviderBudget:
 
     def _grant(self, zone: str, kind: RoutineWork, cost: Cost, mono: float) -> None:
         self.budget.spend(cost, mono)
-        self.grants[zone, kind] = _Grant(cost, mono + _GRANT_S)
+        self.grants[zone, kind] = _Grant(cost, mono + _GRANT_LIFETIME_S)
 
     def request_grant(self, zone: str, kind: RoutineWork, cost: Cost, mono: float) -> Cost | None:
         """Request rate limit budget for a zone; return the amount granted, or None if it has to
@@ -237,7 +237,7 @@ class RateLimitPacer:
     def search_interval_s(self, name: str) -> float:
         """Return the minimum time between two lookups of a zone that does not exist."""
         account = self._account(name)
-        return 0.0 if account is None else account.budget.interval_s(Cost(1)) / _SEARCH_SHARE
+        return 0.0 if account is None else account.budget.interval_s(Cost(1)) / _LOOKUP_SHARE
 
     def record_searches(self, names: Collection[str], mono: float) -> None:
         """Charge repeated zone lookups for these names, at one call per provider."""

@@ -33,7 +33,7 @@ from dnslb.model.records import (
 
 _UNSERVED_RETRY_S = 30.0
 """How often to repeat the lookup for a name whose zone does not exist."""
-_SEARCH_S_MAX = 1.0
+_LOOKUP_WAIT_S_MAX = 1.0
 """How long a read waits for pending zone lookups, so that one read covers all of a zone's names.
 
 If the lookups take longer, the zone is read at this interval for the names found so far.
@@ -102,19 +102,19 @@ class ZoneRegistry:
         # The zone that contains each tracked DNS name.
         self.of_owner: dict[str, str] = {}
         # The tracked DNS names in each zone.
-        self._members: dict[str, set[str]] = {}
-        self._searches: dict[str, _ZoneLookup] = {}
-        self._search_due_mono = float("inf")
+        self._names_by_zone: dict[str, set[str]] = {}
+        self._lookups: dict[str, _ZoneLookup] = {}
+        self._lookup_due_mono = float("inf")
         self._settings = Settings()
-        self._contacts: dict[str, _ProviderState] = {}
+        self._provider_states: dict[str, _ProviderState] = {}
         # The names whose lookup failed or found no zone.
-        self._unfound: set[str] = set()
+        self._names_without_zone: set[str] = set()
         # The lookup errors that have been logged since the last success.
-        self._told: set[str] = set()
-        # When this instance last became the writer. ``_is_calm`` is true if no other instance had a
-        # DNS write in flight at that time.
-        self._alone_since_mono = float("-inf")
-        self._is_calm = False
+        self._logged_errors: set[str] = set()
+        # When this instance last became the writer. ``_is_clean_takeover`` is true if no other
+        # instance had a DNS write in flight at that time.
+        self._writer_since_mono = float("-inf")
+        self._is_clean_takeover = False
         # The zones that changed, came due or were removed; the controller's next pass processes
         # only these zones.
         self.news: set[str] = set()
@@ -172,13 +172,15 @@ class ZoneRegistry:
 
     def _provider_state(self, name: str) -> _ProviderState:
         """Return the state of the provider that serves this name or zone."""
-        return self._contacts.setdefault(self._settings.provider_of(name).name, _ProviderState())
+        return self._provider_states.setdefault(
+            self._settings.provider_of(name).name, _ProviderState()
+        )
 
     def begin_pass(self, mono: float) -> None:
         """Start a controller pass by queueing the zones whose timers are due."""
         self.news.update(self._due.pop_due(mono), self.pacing.issue_grants(mono))
         self.to_ask |= self.news
-        for contact in self._contacts.values():
+        for contact in self._provider_states.values():
             self.to_ask.update(contact.waiting.pop_due(mono if contact.searches else NEVER))
 
     def end_pass(self, mono: float) -> None:
@@ -210,15 +212,15 @@ class ZoneRegistry:
     def track_names(self, names: Iterable[str]) -> None:
         """Set the owner names to track, starting lookups for new ones and forgetting all others."""
         wanted = set(names)
-        for name in [n for n in self._searches if n not in wanted]:
+        for name in [n for n in self._lookups if n not in wanted]:
             self._remove_lookup(name)
         misplaced = {n for n, zone in self.of_owner.items() if not self.may_be_in(n, zone)}
         for name in (self.of_owner.keys() - wanted) | misplaced:
-            self._members[self.of_owner.pop(name)].discard(name)
-        for name in wanted - self.of_owner.keys() - self._searches.keys():
-            self._searches[name] = _ZoneLookup()
+            self._names_by_zone[self.of_owner.pop(name)].discard(name)
+        for name in wanted - self.of_owner.keys() - self._lookups.keys():
+            self._lookups[name] = _ZoneLookup()
         self._drop_empty()
-        self._search_due_mono = float("-inf")
+        self._lookup_due_mono = float("-inf")
 
     def may_be_in(self, name: str, zone: str) -> bool:
         """Return whether ``zone`` belongs to the provider that is responsible for ``name``.
@@ -236,9 +238,9 @@ class ZoneRegistry:
     def repeat_lookups(self, names: Iterable[str]) -> None:
         """Look up the zones of these names again; each keeps its zone until another is found."""
         for name in names:
-            if name in self.of_owner and name not in self._searches:
-                self._searches[name] = _ZoneLookup()
-                self._search_due_mono = float("-inf")
+            if name in self.of_owner and name not in self._lookups:
+                self._lookups[name] = _ZoneLookup()
+                self._lookup_due_mono = float("-inf")
 
     def recheck_zone_after_refusal(self, zone: str, failure: Failure) -> None:
         """After a zone-wide refusal, check whether the zone still exists.
@@ -253,12 +255,12 @@ class ZoneRegistry:
         self._remove_lookup(name)
         before = self.of_owner.get(name)
         if before is not None and before != zone:
-            self._members[before].discard(name)
+            self._names_by_zone[before].discard(name)
             self.by_name[before].forget(name)
             self.news.add(before)
             self._drop_empty()
         self.of_owner[name] = zone
-        self._members.setdefault(zone, set()).add(name)
+        self._names_by_zone.setdefault(zone, set()).add(name)
         if zone not in self.by_name:
             self.by_name[zone] = ZoneState(zone, read_after_mono=self._read_after_mono(zone))
         if before is not None and before != zone:
@@ -266,9 +268,9 @@ class ZoneRegistry:
         self.news.add(zone)
 
     def _remove_lookup(self, name: str) -> None:
-        if (search := self._searches.pop(name, None)) is not None:
+        if (search := self._lookups.pop(name, None)) is not None:
             self._finish_lookup_request(search)
-            self._unfound.discard(name)
+            self._names_without_zone.discard(name)
 
     def _finish_lookup_request(self, search: _ZoneLookup) -> None:
         if search.asked is not None:
@@ -276,9 +278,9 @@ class ZoneRegistry:
             search.asked = None
 
     def _drop_empty(self) -> None:
-        for zone in [z for z, owners in self._members.items() if not owners]:
+        for zone in [z for z, owners in self._names_by_zone.items() if not owners]:
             if not self.by_name[zone].outstanding:
-                del self._members[zone], self.by_name[zone]
+                del self._names_by_zone[zone], self.by_name[zone]
                 self.pacing.forget(zone)
                 self.news.add(zone)
 
@@ -315,12 +317,12 @@ class ZoneRegistry:
         Each error is logged once until a lookup succeeds, because thousands of names can fail for
         the same reason.
         """
-        search = self._searches.get(name)
+        search = self._lookups.get(name)
         if search is None:
             return False
         self._finish_lookup_request(search)
         if not isinstance(result, Failure):
-            self._told.clear()
+            self._logged_errors.clear()
         if isinstance(result, str):
             before = self.of_owner.get(name)
             self.assign_name(name, result)
@@ -334,7 +336,7 @@ class ZoneRegistry:
             return False
         if result is not None and self._defer_lookup(search, result, now):
             return False
-        self._unfound.add(name)
+        self._names_without_zone.add(name)
         if result is None:
             search.missing, search.trouble = True, None
             wait_s = max(_UNSERVED_RETRY_S, self.pacing.search_interval_s(name))
@@ -343,10 +345,10 @@ class ZoneRegistry:
             search.missing, search.trouble = False, add_failure(search.trouble, result, now)
             self._record_outage_failure(name, search.trouble, result)
             search.not_before_mono = now.mono + backoff_s(search.trouble.failures, result)
-        self._search_due_mono = min(self._search_due_mono, search.not_before_mono)
-        if result is None or result.sentence in self._told:
+        self._lookup_due_mono = min(self._lookup_due_mono, search.not_before_mono)
+        if result is None or result.sentence in self._logged_errors:
             return False
-        self._told.add(result.sentence)
+        self._logged_errors.add(result.sentence)
         return True
 
     def _defer_lookup(self, search: _ZoneLookup, failure: Failure, now: Now) -> bool:
@@ -359,7 +361,7 @@ class ZoneRegistry:
         if search.was_deferred or search.trouble or wait_s is None or wait_s > _DEFERRAL_S_MAX:
             return False
         search.was_deferred, search.not_before_mono = True, now.mono + wait_s
-        self._search_due_mono = min(self._search_due_mono, search.not_before_mono)
+        self._lookup_due_mono = min(self._lookup_due_mono, search.not_before_mono)
         return True
 
     def record_provider_result(
@@ -380,9 +382,9 @@ class ZoneRegistry:
             if (other := self.by_name.get(name)) is not None:
                 other.not_before_mono = float("-inf")
                 self.news.add(name)
-            if (search := self._searches.get(name)) is not None:
+            if (search := self._lookups.get(name)) is not None:
                 search.not_before_mono = float("-inf")
-                self._search_due_mono = float("-inf")
+                self._lookup_due_mono = float("-inf")
 
     def _record_outage_failure(
         self, name: str, trouble: FailureStreak | None, failure: Failure
@@ -393,19 +395,19 @@ class ZoneRegistry:
 
     def names_without_zone(self) -> list[str]:
         """Return the names for which the provider reports that it has no zone."""
-        return [name for name in sorted(self._unfound) if self._searches[name].missing]
+        return [name for name in sorted(self._names_without_zone) if self._lookups[name].missing]
 
     def failing_lookups(self) -> dict[str, FailureStreak]:
         """Return the names whose zone lookup is failing, with their failures."""
-        found = ((name, self._searches[name].trouble) for name in sorted(self._unfound))
+        found = ((name, self._lookups[name].trouble) for name in sorted(self._names_without_zone))
         return {name: trouble for name, trouble in found if trouble is not None}
 
     def names_in(self, zone: str) -> frozenset[str]:
-        return frozenset(self._members.get(zone, ()))
+        return frozenset(self._names_by_zone.get(zone, ()))
 
     def has_any(self, zone: str, names: WorkQueue) -> bool:
         """Return whether any of ``names`` is in ``zone``."""
-        return names.has_any(self._members.get(zone, frozenset()))
+        return names.has_any(self._names_by_zone.get(zone, frozenset()))
 
     def has_addresses(self, name: str) -> bool:
         """Return whether ``name`` is known to have address records that could be withdrawn."""
@@ -425,24 +427,24 @@ class ZoneRegistry:
             self.to_ask |= self._paused
             self._paused, self._pauses = set(), scopes
         actions: list[Action] = []
-        if now.mono >= self._search_due_mono:
+        if now.mono >= self._lookup_due_mono:
             names = [
                 n
-                for n, s in self._searches.items()
+                for n, s in self._lookups.items()
                 if s.asked is None and now.mono >= s.not_before_mono
             ]
             # Look up new names first, grouped by zone, so that each zone is read and written once.
             names.sort(key=lambda n: (n in self.of_owner, n.split(".")[::-1]))
             for name in names:
-                self._searches[name].asked = contact = self._provider_state(name)
+                self._lookups[name].asked = contact = self._provider_state(name)
                 contact.searches += 1
-                contact.read_from_mono = now.mono + _SEARCH_S_MAX
+                contact.read_from_mono = now.mono + _LOOKUP_WAIT_S_MAX
             if names:
                 actions.append(FindZones(tuple(names)))
-                repeated = [name for name in names if self._searches[name].missing]
+                repeated = [name for name in names if self._lookups[name].missing]
                 self.pacing.record_searches(repeated, now.mono)
-            self._search_due_mono = min(
-                (s.not_before_mono for s in self._searches.values() if s.asked is None),
+            self._lookup_due_mono = min(
+                (s.not_before_mono for s in self._lookups.values() if s.asked is None),
                 default=float("inf"),
             )
         to_ask, self.to_ask = sorted(self.to_ask), set()
@@ -450,7 +452,7 @@ class ZoneRegistry:
             if len(actions) >= _REQUESTS_PER_PASS:
                 self.to_ask.update(to_ask[i:])
                 break
-            zone, members = self.by_name.get(name), self._members.get(name)
+            zone, members = self.by_name.get(name), self._names_by_zone.get(name)
             if zone is None or zone.in_doubt or not members:
                 continue
             marked = settings.provider_of(name).capabilities.marked
@@ -510,7 +512,7 @@ class ZoneRegistry:
         if not contact.searches or (zone.stale and zone.read_mono is not None):
             return float("-inf")
         last_mono = float("-inf") if zone.read_mono is None else zone.read_mono
-        return max(contact.read_from_mono, last_mono + _SEARCH_S_MAX)
+        return max(contact.read_from_mono, last_mono + _LOOKUP_WAIT_S_MAX)
 
     def _read_after_mono(self, zone: str) -> float:
         """Return the time after which the previous lease holder can have no write in flight.
@@ -518,8 +520,8 @@ class ZoneRegistry:
         See `safety.md` 2.4.
         """
         capabilities = self._settings.provider_of(zone).capabilities
-        calm = capabilities.fenced or self._is_calm
-        return self._alone_since_mono + (0.0 if calm else capabilities.write_s_max)
+        calm = capabilities.fenced or self._is_clean_takeover
+        return self._writer_since_mono + (0.0 if calm else capabilities.write_s_max)
 
     def invalidate(self, zones: Collection[str], clean: bool, mono: float) -> None:
         """Schedule a new ownership marker claim and a new read for each of ``zones``.
@@ -527,15 +529,15 @@ class ZoneRegistry:
         Call this after the leader, or a zone's server, account or owner id, has changed. ``clean``
         means that no other instance had a write in flight.
         """
-        self._alone_since_mono, self._is_calm = mono, clean
+        self._writer_since_mono, self._is_clean_takeover = mono, clean
         self.news.update(zones)
         for name in zones:
             # The zone is missing if its provider was removed.
             if (zone := self.by_name.get(name)) is not None:
                 zone.on_lease_acquired(self._read_after_mono(name))
-        for search in self._searches.values():
+        for search in self._lookups.values():
             search.not_before_mono = float("-inf")
-        self._search_due_mono = float("-inf")
+        self._lookup_due_mono = float("-inf")
 
     def on_lease_lost(self) -> None:
         """Clear the provider failures of the zones that changed in this controller pass.
@@ -570,9 +572,9 @@ class ZoneRegistry:
                 zone.quarantine.retry()
                 self.news.add(zone.name)
         self.repeat_lookups(self.of_owner)
-        for search in self._searches.values():
+        for search in self._lookups.values():
             search.not_before_mono = float("-inf")
-        self._search_due_mono = float("-inf")
+        self._lookup_due_mono = float("-inf")
 
     def not_served_reason(self, name: str) -> str:
         """Return why DNS does not serve the records published at ``name``; "" if no reason is
@@ -580,7 +582,7 @@ class ZoneRegistry:
         """
         zone = self.by_name.get(self.of_owner.get(name, ""))
         if zone is None:
-            search = self._searches.get(name)
+            search = self._lookups.get(name)
             if search is not None and search.trouble is not None:
                 return f"zone lookup failed: {search.trouble.error.rstrip('.')}"
             return "the provider has no zone for it" if search and search.missing else ""
@@ -649,7 +651,7 @@ class ZoneRegistry:
 
     def next_due(self, mono: float) -> float:
         due = [self._due.soonest, self.pacing.due_mono]
-        due += [contact.waiting.soonest for contact in self._contacts.values()]
-        if self._search_due_mono > mono:
-            due.append(self._search_due_mono)
+        due += [contact.waiting.soonest for contact in self._provider_states.values()]
+        if self._lookup_due_mono > mono:
+            due.append(self._lookup_due_mono)
         return min(due, default=float("inf"))

@@ -14,20 +14,20 @@ class DueTimes:
     """A due time for each key, on any clock, with a heap to find the due keys quickly."""
 
     def __init__(self) -> None:
-        self._at: dict[str, float] = {}
+        self._due_times: dict[str, float] = {}
         self._heap: list[tuple[float, str]] = []
 
     def put(self, key: str, at: float) -> None:
         """Set the due time of ``key``; infinity removes it."""
-        if self._at.get(key, NEVER) == at:
+        if self._due_times.get(key, NEVER) == at:
             return
         if at == NEVER:
-            del self._at[key]
+            del self._due_times[key]
             return
-        self._at[key] = at
+        self._due_times[key] = at
         heapq.heappush(self._heap, (at, key))
-        if len(self._heap) > 2 * len(self._at) + _STALE_MAX:
-            self._heap = [(at, key) for key, at in self._at.items()]
+        if len(self._heap) > 2 * len(self._due_times) + _STALE_MAX:
+            self._heap = [(at, key) for key, at in self._due_times.items()]
             heapq.heapify(self._heap)
 
     def pop_due(self, until: float) -> list[str]:
@@ -35,20 +35,20 @@ class DueTimes:
         due: list[str] = []
         while self._heap and self._heap[0][0] <= until:
             at, key = heapq.heappop(self._heap)
-            if self._at.get(key) == at:
-                del self._at[key]
+            if self._due_times.get(key) == at:
+                del self._due_times[key]
                 due.append(key)
         return due
 
     @property
     def soonest(self) -> float:
         """The earliest due time; infinity if there is none."""
-        while self._heap and self._at.get(self._heap[0][1]) != self._heap[0][0]:
+        while self._heap and self._due_times.get(self._heap[0][1]) != self._heap[0][0]:
             heapq.heappop(self._heap)
         return self._heap[0][0] if self._heap else NEVER
 
     def clear(self) -> None:
-        self._at.clear()
+        self._due_times.clear()
         self._heap.clear()
 
 

@@ -33,7 +33,7 @@ from dnslb.model.records import (
 from dnslb.model.status import ZoneView
 from dnslb.model.wildcards import Wildcard
 
-_UNANSWERED_MAX = 4
+_UNCONFIRMED_WRITES_MAX = 4
 """How many earlier writes with an unknown outcome are remembered per RRset.
 
 A small number is enough, because only a few writes can be in flight at once.
@@ -337,7 +337,7 @@ class ZoneState:
         for id_, (key, addresses) in approvals.items():
             used.setdefault(key, {})[id_] = addresses
         for change in plan.changes:
-            earlier = self.unanswered.get(change.key, [])[-_UNANSWERED_MAX:]
+            earlier = self.unanswered.get(change.key, [])[-_UNCONFIRMED_WRITES_MAX:]
             newest = UnconfirmedWrite(change, plan.id, used.get(change.key, {}))
             self.unanswered[change.key] = [*earlier, newest]
 

@@ -109,7 +109,7 @@ class KubernetesObjects(Protocol):
         """
 
 
-_TEMPORARY = frozenset({408, 410, 500, 502, 503, 504})
+_RETRYABLE_STATUSES = frozenset({408, 410, 500, 502, 503, 504})
 """HTTP statuses worth retrying. 410 means that a watch's resource version has expired."""
 
 Verb = Literal["get", "list", "watch", "create", "update"]
@@ -357,7 +357,7 @@ def raise_failure(call: ApiRequest, answer: ApiResponse) -> NoReturn:
         raise KubernetesConflict(what)
     if status == 429:
         raise KubernetesThrottled(what, parse_retry_after(answer.retry_after))
-    if status in _TEMPORARY or status >= 500:
+    if status in _RETRYABLE_STATUSES or status >= 500:
         # A write that timed out in the API server's etcd has usually been applied anyway.
         raise (KubernetesOutcomeUnknown if call.writes else KubernetesTemporary)(what)
     if status == 403 and call.writes and not _is_denied_by_rbac(call, answer.body):

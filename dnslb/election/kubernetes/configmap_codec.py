@@ -33,7 +33,7 @@ PACKED = "state.json.xz"
 STATE_BYTES_MAX = 1024 * 1024
 """The API server's limit on the total size of a ConfigMap's values."""
 UNPACKED_BYTES_MAX = 64 * 1024 * 1024
-_XZ = [{"id": lzma.FILTER_LZMA2, "preset": 1, "dict_size": 16 * 1024 * 1024}]
+_XZ_FILTERS = [{"id": lzma.FILTER_LZMA2, "preset": 1, "dict_size": 16 * 1024 * 1024}]
 """The xz compression settings.
 
 The dictionary is large because the same DNS names recur megabytes apart in the state, far beyond
@@ -187,7 +187,7 @@ def _in_whole_seconds(saved: SavedState, *, with_flaps: bool = True) -> SavedSta
 
 
 def _compress(saved: SavedState) -> str:
-    return base64.b64encode(lzma.compress(to_bytes(saved), filters=_XZ)).decode()
+    return base64.b64encode(lzma.compress(to_bytes(saved), filters=_XZ_FILTERS)).decode()
 
 
 def _decompress(text: str, where: str, way_out: str) -> bytes:

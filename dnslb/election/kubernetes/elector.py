@@ -130,8 +130,8 @@ class KubernetesElector:
         self._published: Lease | None = None
         self._claimed: tuple[str, int] | None = None
         self._epoch = 0
-        self._woken = trio.Event()
-        self._to_claim = trio.Event()
+        self._wakeup = trio.Event()
+        self._claim_needed = trio.Event()
         self._turned = trio.Event()
         self._failures = 0
         self._call: trio.CancelScope | None = None
@@ -186,8 +186,8 @@ class KubernetesElector:
         ends_at = math.inf if holding is None else holding.good_until
         wait_s = min(until_boot - now.boot, ends_at - now.boot, SLEEP_S_MAX)
         with trio.move_on_after(max(wait_s, STEP_S)):
-            await self._woken.wait()
-        self._woken = trio.Event()
+            await self._wakeup.wait()
+        self._wakeup = trio.Event()
 
     def _now(self) -> Now:
         """Return the time, dropping the lease if the wall clock jumped (`safety.md` 1.1)."""
@@ -198,7 +198,7 @@ class KubernetesElector:
         return now
 
     def _wake(self) -> None:
-        self._woken.set()
+        self._wakeup.set()
 
     # ------------------------------------------------------------------------ what is public
 
@@ -210,7 +210,7 @@ class KubernetesElector:
             self._claimed = None
             self._context.term_store.end_term()
         if holding is not None and not claimed:
-            self._to_claim.set()
+            self._claim_needed.set()
         lease = self._to_lease(holding) if holding is not None and claimed else None
         if self._publish is not None and lease != self._published:
             self._published = lease
@@ -224,8 +224,8 @@ class KubernetesElector:
     async def _claim_state_loop(self) -> None:
         """Claim the stored state after each acquisition, before any write happens in that term."""
         while True:
-            await self._to_claim.wait()
-            self._to_claim = trio.Event()
+            await self._claim_needed.wait()
+            self._claim_needed = trio.Event()
             holding = self._contest.tenure_at(self._clock.now().boot)
             if holding is None or self._claimed == (holding.uid, holding.term):
                 continue

@@ -14,13 +14,13 @@ from dnslb.errors import (
     StoreImmutable,
 )
 
-_CREDENTIALS = "check the credentials in the kubeconfig or service account"
-_ROLE = (
+_CREDENTIALS_ADVICE = "check the credentials in the kubeconfig or service account"
+_ROLE_ADVICE = (
     "compare dnslb's Role with docs/install/kubernetes.md: kubectl describe role,rolebinding -n "
     "{namespace}"
 )
-_REFUSED = {None: _CREDENTIALS, 401: _CREDENTIALS, 403: _ROLE}
-_OTHERWISE_REFUSED = "check the namespace {namespace} and the API server's error message"
+_ADVICE_BY_STATUS = {None: _CREDENTIALS_ADVICE, 401: _CREDENTIALS_ADVICE, 403: _ROLE_ADVICE}
+_DEFAULT_ADVICE = "check the namespace {namespace} and the API server's error message"
 
 
 def next_step(error: DnslbError, namespace: str) -> str:
@@ -39,7 +39,7 @@ def next_step(error: DnslbError, namespace: str) -> str:
                 "with the same state"
             )
         case KubernetesRefusal(status=status):
-            return _REFUSED.get(status, _OTHERWISE_REFUSED).format(namespace=namespace)
+            return _ADVICE_BY_STATUS.get(status, _DEFAULT_ADVICE).format(namespace=namespace)
         case KubernetesThrottled():
             return "check the load on the API server"
         case KubernetesTemporary():

@@ -233,13 +233,13 @@ class LeaseElection:
         self.trouble: str | None = None
         self._jitter = jitter
         self._object: KubernetesObject | None = None
-        self._must_look = True
+        self._must_read = True
         # When the Lease's current version was first observed, on the boot clock.
         self.changed_at = -math.inf
         # When the observed Lease expires, so that we may acquire it.
         self._free_at = -math.inf
         # No request is sent before this time (backoff).
-        self._again_at = -math.inf
+        self._retry_at = -math.inf
         self._renew_at = -math.inf
         self._conflicts = 0
         self._own_writes: tuple[_OwnLeaseUpdate, ...] = ()
@@ -247,7 +247,7 @@ class LeaseElection:
         self._holding: LeaseTenure | None = None
         # The boot time of the last clock jump. Lease renewals sent before it grant no right to
         # write.
-        self._counts_from = -math.inf
+        self._clock_jump_boot = -math.inf
         # After giving up the Lease: the boot time from which to compete for it again. Otherwise
         # None.
         self._candidate_from: float | None = None
@@ -299,7 +299,7 @@ class LeaseElection:
         if self._holding is None:
             self._observe(found, record, now.boot)
         elif not self._is_own_term(found, record):
-            self._must_look = True
+            self._must_read = True
 
     def _is_own_term(self, found: KubernetesObject | None, record: LeaseRecord | None) -> bool:
         """Return whether ``found`` is the Lease of the term that this instance holds.
@@ -319,7 +319,7 @@ class LeaseElection:
         Raises `InvalidValue` if the Lease is malformed.
         """
         record = None if found is None else from_spec(found.payload)
-        self._must_look = False
+        self._must_read = False
         if not self._is_ours(found, record):
             self._holding = None
             # Forget our unconfirmed writes that were based on another version of the Lease: they
@@ -373,13 +373,13 @@ class LeaseElection:
     def next_call(self, now: Now) -> NextCall:
         """Return the next request to send, or a `Wait`. Call again after every event or timeout."""
         at, self.trouble = now.boot, None
-        if at < self._again_at:
-            return Wait(self._again_at)
+        if at < self._retry_at:
+            return Wait(self._retry_at)
         if self._candidate_from is not None:
             if at < self._candidate_from:
                 return self._next_call_leaving(now)
             self._candidate_from, self._own_writes, self._may_release = None, (), False
-        if self._must_look:
+        if self._must_read:
             return ReadLease(self._request_timeout_s(at))
         record = self.record
         if record is None:
@@ -398,7 +398,7 @@ class LeaseElection:
     def _next_call_leaving(self, now: Now) -> NextCall:
         assert self._candidate_from is not None
         if self._may_release and self._own_writes:
-            if self._must_look:
+            if self._must_read:
                 return ReadLease(self._request_timeout_s(now.boot))
             if self.is_ours:
                 assert self.record is not None
@@ -447,7 +447,7 @@ class LeaseElection:
         if existing is not None and (answer.uid != existing.uid or record != sent.write.record):
             # The API server's response differs from the Lease that we sent, so do not count the
             # update as a renewal. Read the Lease again.
-            self._must_look = True
+            self._must_read = True
             return
         self._observe(answer, record, now.boot)
         match sent.write.step:
@@ -463,15 +463,15 @@ class LeaseElection:
                 self._own_writes = ()
 
     def _good_until(self, sent_at: float) -> float:
-        return sent_at + self.timing.deadline_s if sent_at >= self._counts_from else -math.inf
+        return sent_at + self.timing.deadline_s if sent_at >= self._clock_jump_boot else -math.inf
 
     def on_conflict(self, now: Now) -> None:
         """Process a write that was rejected because the Lease had changed or was deleted."""
-        self._sent, self._must_look = None, True
+        self._sent, self._must_read = None, True
         # Reread at once after the first conflict, and back off if conflicts repeat.
         pause_s = PAUSE_S_MIN * self._conflicts
         self._conflicts += 1
-        self._again_at = now.boot + min(pause_s, self.timing.retry_s)
+        self._retry_at = now.boot + min(pause_s, self.timing.retry_s)
 
     def on_failure(self, now: Now, *, unknown: bool = False, retry_after_s: float = 0.0) -> None:
         """Process a failed read or write, and schedule a new read of the Lease.
@@ -480,7 +480,7 @@ class LeaseElection:
         delay that the server asked for.
         """
         sent, self._sent = self._sent, None
-        self._must_look = True
+        self._must_read = True
         if sent is not None and unknown and sent.write.step in ("acquire", "renew"):
             existing = sent.write.existing
             assert existing is not None
@@ -494,16 +494,16 @@ class LeaseElection:
         if self._candidate_from is not None and self._may_release:
             pause_s = 0.0
         pause_s = max(pause_s, PAUSE_S_MIN, min(retry_after_s, PAUSE_S_MAX))
-        self._again_at = now.boot + pause_s
+        self._retry_at = now.boot + pause_s
 
     # ------------------------------------------------------------------------------ giving it up
 
     def invalidate_tenure(self, now: Now) -> None:
         """Revoke the right to write, as after a clock jump, until a new renewal succeeds."""
-        self._counts_from = now.boot
+        self._clock_jump_boot = now.boot
         if self._holding is not None:
             self._holding = replace(self._holding, good_until=-math.inf)
-        self._renew_at = self._again_at = -math.inf
+        self._renew_at = self._retry_at = -math.inf
 
     def give_up(self, candidate_from: float, successor: str = "") -> None:
         """Give up the right to write DNS at once, and do not try to acquire the Lease before
@@ -519,7 +519,7 @@ class LeaseElection:
     def allow_release(self) -> None:
         """Allow the Lease to be released, now that no DNS write is in flight any more."""
         self._may_release = self._candidate_from is not None
-        self._again_at = -math.inf
+        self._retry_at = -math.inf
 
     @property
     def has_left(self) -> bool:

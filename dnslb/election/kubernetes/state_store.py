@@ -80,7 +80,7 @@ HAND_OVER_AFTER_S = 10.0
 LOST_ALERT_S = 3600.0
 """How long the lost-state alert stays active; dnslb cannot detect when it has been handled."""
 NOTICE, LOST = "kubernetes-state", "kubernetes-state-lost"
-_STAYS = "DNS is not updated"
+_DNS_NOT_UPDATED = "DNS is not updated"
 _RETRY_BACKOFF = Backoff(first_s=0.5, max_s=30.0)
 
 _Loss = Literal["deleted", "emptied", "damaged", "replaced"]
@@ -149,10 +149,10 @@ class KubernetesStateStore:
         self._newest_epoch = newest_epoch
         self._note = note
         self._hand_over = hand_over
-        self._where = f"The ConfigMap {namespace}/{name}"
-        self._turn = trio.Lock()
+        self._description = f"The ConfigMap {namespace}/{name}"
+        self._lock = trio.Lock()
         self._loaded = trio.Event()
-        self._woken = trio.Event()
+        self._wakeup = trio.Event()
         self._began_without_state = trio.Event()
         self._publish: PublishState | None = None
         self._published: StoredState | None = None
@@ -162,7 +162,7 @@ class KubernetesStateStore:
         # The ConfigMap versions that we recently wrote. The watch reports them too,
         # possibly late, and they must not be mistaken for external changes.
         self._own_versions: deque[tuple[str, str] | None] = deque(maxlen=16)
-        self._has_news = False
+        self._has_watch_event = False
         self._probe_at = math.inf
         self._failing_since: float | None = None
         self._alert: _Alert | None = None
@@ -187,15 +187,17 @@ class KubernetesStateStore:
         failures = 0
         while True:
             try:
-                async with self._turn:
+                async with self._lock:
                     await self._read()
                     self._publish_if_changed()
                 self._set_alert(None)
                 return
             except KubernetesError as error:
                 failures += 1
-                sentence = f"{self._where} cannot be read: {error}"
-                step = self._next_step(error, f"{_STAYS} unless another instance is the leader")
+                sentence = f"{self._description} cannot be read: {error}"
+                step = self._next_step(
+                    error, f"{_DNS_NOT_UPDATED} unless another instance is the leader"
+                )
                 self._set_alert(("critical", sentence, step))
             await trio.sleep(_RETRY_BACKOFF.delay_s(failures, random.random()))
 
@@ -210,13 +212,13 @@ class KubernetesStateStore:
                         self._set_alert(self._alert)
                         # Wait for any write in progress, so that the event for that write is
                         # recognized as ours.
-                        async with self._turn:
+                        async with self._lock:
                             known = (version_of(self._seen.found), *self._own_versions)
                             if version_of(found) not in known:
                                 self._check_soon()
             except KubernetesError as error:
                 failures += 1
-                sentence = f"{self._where} cannot be watched: {error}"
+                sentence = f"{self._description} cannot be watched: {error}"
                 step = self._next_step(
                     error, f"until this is fixed, dnslb polls the ConfigMap every {RETRY_S:g} s"
                 )
@@ -226,8 +228,8 @@ class KubernetesStateStore:
             await trio.sleep(_RETRY_BACKOFF.delay_s(max(1, failures), random.random()))
 
     def _check_soon(self) -> None:
-        self._has_news = True
-        self._woken.set()
+        self._has_watch_event = True
+        self._wakeup.set()
 
     @property
     def _seen(self) -> _LastSeen:
@@ -250,15 +252,17 @@ class KubernetesStateStore:
             is_polling = self._failing_since is not None or self._watch_alert is not None
             due = self._clock.now().mono + RETRY_S if is_polling else self._probe_at
             with trio.move_on_at(due):
-                await self._woken.wait()
-            self._woken = trio.Event()
-            if not (is_polling or self._has_news or self._clock.now().mono >= self._probe_at):
+                await self._wakeup.wait()
+            self._wakeup = trio.Event()
+            if not (
+                is_polling or self._has_watch_event or self._clock.now().mono >= self._probe_at
+            ):
                 continue
-            self._has_news = False
+            self._has_watch_event = False
             if self._claim is None:
                 self._probe_at = math.inf
             try:
-                async with self._turn:
+                async with self._lock:
                     was_rewritten = await self._check()
             except _Superseded:
                 # This instance has lost the Lease. The elector will notice that too, and end the
@@ -308,7 +312,7 @@ class KubernetesStateStore:
 
     def _probe_soon(self) -> None:
         self._probe_at = min(self._probe_at, self._clock.now().mono + RETRY_S)
-        self._woken.set()
+        self._wakeup.set()
 
     def _postpone_probe(self) -> None:
         self._probe_at = self._clock.now().mono + PROBE_EVERY_S if self._claim else math.inf
@@ -323,7 +327,11 @@ class KubernetesStateStore:
         if self._claim is None:
             if isinstance(error, StoreError):
                 self._set_alert(
-                    ("critical", str(error), self._next_step(error, f"{_STAYS} until then"))
+                    (
+                        "critical",
+                        str(error),
+                        self._next_step(error, f"{_DNS_NOT_UPDATED} until then"),
+                    )
                 )
             else:
                 step = self._next_step(
@@ -331,12 +339,12 @@ class KubernetesStateStore:
                     "DNS is not affected now, because this instance is not the leader; it "
                     "will read the ConfigMap again when it takes over",
                 )
-                self._set_alert(("warning", f"{self._where} cannot be read: {error}", step))
+                self._set_alert(("warning", f"{self._description} cannot be read: {error}", step))
             return
         problem = f"was {loss} and cannot be rewritten" if loss else "cannot be updated"
         sentence = (
-            f"{self._where} {problem}, so drain, force and pause commands are rejected and "
-            f"{_STAYS}: {error}"
+            f"{self._description} {problem}, so drain, force and pause commands are rejected and "
+            f"{_DNS_NOT_UPDATED}: {error}"
         )
         meanwhile = "dnslb keeps retrying"
         if loss:
@@ -377,7 +385,7 @@ class KubernetesStateStore:
         Raises `StoreError` if the ConfigMap is unreadable and this instance must not overwrite it.
         """
         try:
-            stored = decode_configmap(found, self._where, self._namespace)
+            stored = decode_configmap(found, self._description, self._namespace)
         except StoreError:
             # Overwrite an unreadable ConfigMap only as the leader that claimed it; otherwise its
             # data may be newer than ours. If it has none of our keys, it belongs to another
@@ -407,7 +415,7 @@ class KubernetesStateStore:
             or not str(lease.payload.get("holderIdentity")).endswith(f"_{claim.nonce}")
         ):
             raise _Superseded(
-                f"{self._where} is unchanged: this instance no longer holds the Lease; "
+                f"{self._description} is unchanged: this instance no longer holds the Lease; "
                 "`dnslbctl status` shows the leader."
             )
 
@@ -416,7 +424,7 @@ class KubernetesStateStore:
     async def begin_term(self, lease_uid: str, term: int, nonce: str) -> int:
         await self._loaded.wait()
         claim, newest = Claim(lease_uid, term, nonce), None
-        async with self._turn:
+        async with self._lock:
             with self._as_store_error("cannot be claimed"):
                 for _ in range(CONFLICTS_MAX):
                     seen = await self._read()
@@ -438,11 +446,13 @@ class KubernetesStateStore:
                         self._began_without_state.set()
                     self._claim, self._failing_since = claim, None
                     self._postpone_probe()
-                    self._woken.set()
+                    self._wakeup.set()
                     self._set_alert(None)
                     self._publish_if_changed()
                     return saved.epoch
-        raise StoreError(f"{self._where} cannot be claimed: another client keeps changing it.")
+        raise StoreError(
+            f"{self._description} cannot be claimed: another client keeps changing it."
+        )
 
     def end_term(self) -> None:
         self._claim, self._probe_at = None, math.inf
@@ -452,7 +462,7 @@ class KubernetesStateStore:
     # --------------------------------------------------------------------------------- proposing
 
     async def propose(self, changes: tuple[StateChange, ...]) -> StoredState:
-        async with self._turn:
+        async with self._lock:
             claim, remaining_s = self._require_claim()
             with trio.move_on_after(remaining_s), self._as_store_error("is unchanged"):
                 for _ in range(CONFLICTS_MAX):
@@ -473,11 +483,13 @@ class KubernetesStateStore:
                     self._failing_since = None
                     self._set_alert(None)
                     return saved.state
-                raise StoreError(f"{self._where} is unchanged: another client keeps changing it.")
+                raise StoreError(
+                    f"{self._description} is unchanged: another client keeps changing it."
+                )
             self._probe_soon()
             raise StoreUncertain(
-                f"{self._where} may or may not have been updated: this instance lost the Lease "
-                "before the API server responded."
+                f"{self._description} may or may not have been updated: this instance lost the "
+                "Lease before the API server responded."
             )
 
     def _require_claim(self) -> tuple[Claim, float]:
@@ -523,22 +535,24 @@ class KubernetesStateStore:
         self._own_versions.append(version_of(found))
         self._postpone_probe()
         if seen.loss is not None:
-            self._note("state-rewritten", f"{self._where} was {seen.loss}; rewritten from memory")
+            self._note(
+                "state-rewritten", f"{self._description} was {seen.loss}; rewritten from memory"
+            )
 
     def _refuse_immutable(self, found: KubernetesObject) -> None:
         if is_immutable(found):
-            raise StoreImmutable(f"{self._where} is immutable.", self._name)
+            raise StoreImmutable(f"{self._description} is immutable.", self._name)
 
     async def _encoded(self, kept: ClaimedState) -> Payload:
         if len(kept.saved.state.checkpoint.owned) <= ENCODED_HERE_MAX:
-            return encode_configmap(kept, self._where)
+            return encode_configmap(kept, self._description)
         return await trio.to_thread.run_sync(
-            encode_configmap, kept, self._where, abandon_on_cancel=True
+            encode_configmap, kept, self._description, abandon_on_cancel=True
         )
 
     async def _read_back(self, data: object, error: KubernetesOutcomeUnknown) -> KubernetesObject:
         """Return the ConfigMap if an unconfirmed write was applied, or raise `StoreUncertain`."""
-        sentence = f"{self._where} may or may not have been updated: {error}"
+        sentence = f"{self._description} may or may not have been updated: {error}"
         with trio.move_on_after(READ_BACK_S_MAX):
             try:
                 found = await self._objects.read(ObjectKind.CONFIG_MAP, self._name)
@@ -553,7 +567,7 @@ class KubernetesStateStore:
         try:
             yield
         except KubernetesError as error:
-            raise StoreError(f"{self._where} {outcome}: {error}") from error
+            raise StoreError(f"{self._description} {outcome}: {error}") from error
 
     # ------------------------------------------------------------------------------------ alerts
 
@@ -566,7 +580,7 @@ class KubernetesStateStore:
         """
         await self._began_without_state.wait()
         sentence = (
-            f"{self._where} was missing or empty when this instance became the leader, "
+            f"{self._description} was missing or empty when this instance became the leader, "
             "although this installation has written DNS before, so any earlier overrides "
             "(drain, force, pause) are lost"
         )

@@ -53,7 +53,7 @@ class MembershipChanges:
     def __init__(self, node: RaftNode, clock: Clock) -> None:
         self._node = node
         self._clock = clock
-        self._turn = trio.Lock()
+        self._lock = trio.Lock()
         # The ids of the members that are catching up before their promotion to voter.
         self.staged: frozenset[str] = frozenset()
 
@@ -74,7 +74,7 @@ class MembershipChanges:
         vote, promotes it once it has caught up. If nothing has to change, the current
         configuration's index is returned.
         """
-        async with self._turn:
+        async with self._lock:
             await self._check_preconditions(previous_index)
             before = self._configuration.find(member_id)
             if before is not None and before.suffrage == "voter" and suffrage == "nonvoter":
@@ -188,7 +188,7 @@ class MembershipChanges:
 
     async def demote(self, member_id: str, *, previous_index: int = 0) -> int:
         """Make a voter a non-voter, which still receives the log."""
-        async with self._turn:
+        async with self._lock:
             await self._check_preconditions(previous_index)
             before = self._require_member(member_id)
             if before.suffrage == "nonvoter":
@@ -199,7 +199,7 @@ class MembershipChanges:
 
     async def remove(self, member_id: str, *, previous_index: int = 0) -> int:
         """Remove a member from the cluster. Does nothing if it was already removed."""
-        async with self._turn:
+        async with self._lock:
             await self._check_preconditions(previous_index)
             node = self._node
             was_there = member_id in node.removed_members or node.member.journal.had_member(
@@ -213,7 +213,7 @@ class MembershipChanges:
 
     async def raise_epoch(self, wanted: int) -> None:
         """Raise the cluster's epoch to ``wanted``, if it is lower."""
-        async with self._turn:
+        async with self._lock:
             await self._check_preconditions(0)
             if self._configuration.epoch < wanted:
                 await self._change(replace(self._configuration, epoch=wanted))
@@ -331,7 +331,7 @@ class AsyncOperations:
     """
 
     def __init__(self) -> None:
-        self._kept: dict[str, _Operation] = {}
+        self._operations_by_token: dict[str, _Operation] = {}
         self._nursery: trio.Nursery | None = None
 
     async def run(self) -> None:
@@ -346,13 +346,13 @@ class AsyncOperations:
         Raises `CommandRefused` if there are too many.
         """
         self._prune()
-        if self._nursery is None or len(self._kept) >= KEPT_MAX:
+        if self._nursery is None or len(self._operations_by_token) >= KEPT_MAX:
             raise CommandRefused(
                 f"Too many raft commands ({KEPT_MAX}) are running or have stored results. Try "
                 "again later, or discard finished ones with `dnslbctl raft forget TOKEN`."
             )
         token = secrets.token_hex(8)
-        one = self._kept[token] = _Operation(what, mono_s())
+        one = self._operations_by_token[token] = _Operation(what, mono_s())
         self._nursery.start_soon(self._run_operation, one, work)
         return token
 
@@ -368,11 +368,11 @@ class AsyncOperations:
 
     def has_token(self, token: str) -> bool:
         """Return whether this member issued the token and still has its operation."""
-        return token in self._kept
+        return token in self._operations_by_token
 
     async def wait(self, token: str) -> ClusterReply:
         """Wait for an operation's result. Raises `CommandRefused` if it failed or is unknown."""
-        one = self._kept.get(token)
+        one = self._operations_by_token.get(token)
         if one is None:
             raise CommandRefused(
                 f"unknown operation token {token[:40]!r}. A token is valid only on the member "
@@ -391,20 +391,20 @@ class AsyncOperations:
 
         Raises `CommandRefused` if it is unknown or still running.
         """
-        one = self._kept.get(token)
+        one = self._operations_by_token.get(token)
         if one is None:
             raise CommandRefused(f"unknown operation token {token[:40]!r}")
         if not one.over.is_set():
             raise CommandRefused(
                 f"{one.what} is still running; wait for it first with `dnslbctl raft await {token}`"
             )
-        del self._kept[token]
+        del self._operations_by_token[token]
 
     def _prune(self) -> None:
         now = mono_s()
-        for token, one in list(self._kept.items()):
+        for token, one in list(self._operations_by_token.items()):
             if one.over.is_set() and now > one.begun_at + KEPT_S:
-                del self._kept[token]
+                del self._operations_by_token[token]
 
 
 # -------------------------------------------------------------------------- raftadmin commands
@@ -453,7 +453,7 @@ class RaftCommands:
     note: EventRecorder
     stop: Callable[[], None]
     """Asks the daemon to shut down."""
-    _stopping: bool = field(default=False, init=False)
+    _is_stopping: bool = field(default=False, init=False)
 
     def __post_init__(self) -> None:
         self._changes: Mapping[str, Callable[[ClusterCommand], Awaitable[ClusterReply]]] = {
@@ -622,7 +622,7 @@ class RaftCommands:
 
     async def _shutdown(self, command: ClusterCommand) -> ClusterReply:
         self.note("shutdown", f"shutdown requested by {command.by}", by=command.by)
-        self._stopping = True
+        self._is_stopping = True
 
         async def stop() -> ClusterReply:
             await trio.sleep(SHUTDOWN_AFTER_S)
@@ -693,7 +693,7 @@ class RaftCommands:
 
     def _state(self) -> ClusterReply:
         state = _STATES.get(self.node.member.role, "FOLLOWER")
-        state = "SHUTDOWN" if self._stopping else state
+        state = "SHUTDOWN" if self._is_stopping else state
         return ClusterReply((f"state: {state}",), {"state": state})
 
     def _stats(self) -> ClusterReply:

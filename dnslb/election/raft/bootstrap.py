@@ -64,18 +64,18 @@ class ClusterBootstrap:
         me = node.member.id
         self._others = {one: at for one, at in first_members.items() if one != me}
         self.is_planned = me in first_members
-        self._is_founder = may_found and me == min(first_members, default=None)
+        self._is_bootstrap_member = may_found and me == min(first_members, default=None)
         self._address = first_members.get(me, "")
-        self._missing: dict[str, str] = {}
-        self._elsewhere: dict[str, tuple[float, str]] = {}
-        self._met: dict[str, Hello] = {}
+        self._missing_peer_reasons: dict[str, str] = {}
+        self._peers_with_cluster_id: dict[str, tuple[float, str]] = {}
+        self._peer_hellos: dict[str, Hello] = {}
 
     async def run(self) -> None:
         """Take part in the bootstrap, and return once the cluster is allowed to write."""
         member = self._node.member
         while self.is_planned and not member.configuration.cluster_id:
             await self._probe_all()
-            if self._is_founder and len(self._met) == len(self._others):
+            if self._is_bootstrap_member and len(self._peer_hellos) == len(self._others):
                 self._node.bootstrap(self._first_configuration())
             await trio.sleep(PROBE_INTERVAL_S)
         while not member.has_begun:
@@ -87,32 +87,32 @@ class ClusterBootstrap:
 
     async def _probe_all(self) -> None:
         """Probe all other initial members concurrently for their identities."""
-        self._met = {}
+        self._peer_hellos = {}
         async with trio.open_nursery() as nursery:
             for one, address in self._others.items():
                 nursery.start_soon(self._probe_member, one, address)
 
     async def _probe_member(self, peer: str, address: str) -> None:
-        since, _ = self._elsewhere.pop(peer, (self._clock.now().mono, ""))
+        since, _ = self._peers_with_cluster_id.pop(peer, (self._clock.now().mono, ""))
         try:
             hello = await self._node.transport.probe(peer, address)
         except CommandRefused as refused:
-            self._missing[peer] = str(refused).removesuffix(".")
+            self._missing_peer_reasons[peer] = str(refused).removesuffix(".")
             return
         if not may_join(hello.command_version, self._node.member.settings.command_version):
-            self._missing[peer] = f"{peer} runs an older dnslb version"
+            self._missing_peer_reasons[peer] = f"{peer} runs an older dnslb version"
             return
-        self._missing.pop(peer, None)
+        self._missing_peer_reasons.pop(peer, None)
         if hello.cluster_id:
-            self._elsewhere[peer] = since, hello.cluster_id
+            self._peers_with_cluster_id[peer] = since, hello.cluster_id
         else:
-            self._met[peer] = hello
+            self._peer_hellos[peer] = hello
 
     def _first_configuration(self) -> RaftConfiguration:
         incarnation = self._node.member.journal.incarnation
         us = RaftServer(self._node.member.id, self._address, "voter", incarnation)
         others = (
-            RaftServer(one, address, "nonvoter", self._met[one].incarnation)
+            RaftServer(one, address, "nonvoter", self._peer_hellos[one].incarnation)
             for one, address in self._others.items()
         )
         return RaftConfiguration(
@@ -143,14 +143,14 @@ class ClusterBootstrap:
             names = [one.id for one in self._nonvoters()]
             is_founding = member.configuration.epoch == BOOTSTRAP_EPOCH
             return alert_text.bootstrap_incomplete_alert(names) if is_founding and names else None
-        if self._elsewhere:
-            there = min(self._elsewhere)
-            since, cluster_id = self._elsewhere[there]
+        if self._peers_with_cluster_id:
+            there = min(self._peers_with_cluster_id)
+            since, cluster_id = self._peers_with_cluster_id[there]
             if self._clock.now().mono < since + OTHER_CLUSTER_GRACE_S:
                 return None
             return alert_text.missed_bootstrap_alert(member.id, self._address, there, cluster_id)
         return (
-            alert_text.bootstrap_unreachable_alert(member.id, self._missing)
-            if self._missing
+            alert_text.bootstrap_unreachable_alert(member.id, self._missing_peer_reasons)
+            if self._missing_peer_reasons
             else None
         )

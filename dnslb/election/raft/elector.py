@@ -62,17 +62,17 @@ class RaftElector:
         self._note = note
         self._publish: PublishLease | None = None
         self._published: Lease | None = None
-        self._losses: deque[float] = deque(maxlen=UNSTEADY_LOSSES)
-        self._lacking_at = math.inf
+        self._lease_loss_times: deque[float] = deque(maxlen=UNSTEADY_LOSSES)
+        self._no_lease_since_mono = math.inf
         self._last_token: FencingToken | None = None
         # The term in which this leader resigned, or -1.
-        self._given_up = -1
+        self._resigned_term = -1
         # If this leader has given up its lease, the time at which it also gives up the Raft
         # leadership, so that a new term can start.
-        self._again_at = math.inf
+        self._step_down_at = math.inf
         self._resignations = ResignationBackoff()
-        self._sleep = trio.CancelScope()
-        self._transfer = trio.Lock()
+        self._sleep_scope = trio.CancelScope()
+        self._transfer_lock = trio.Lock()
 
     @property
     def _member(self) -> RaftMember:
@@ -83,21 +83,23 @@ class RaftElector:
         lease = self._lease()
         if self._publish is not None and lease != self._published:
             if lease is None and self._is_leader_in(self._member.term):
-                self._losses.append(self._clock.now().mono)
+                self._lease_loss_times.append(self._clock.now().mono)
             self._published = lease
             self._publish(lease)
-        if self._given_up >= 0 and self._member.term != self._given_up:
-            self._given_up, self._again_at = -1, math.inf
-        if lease is not None or self._member.role != "leader" or self._given_up >= 0:
-            self._lacking_at = math.inf
-        elif self._lacking_at == math.inf:
-            self._lacking_at = self._clock.now().mono
+        if self._resigned_term >= 0 and self._member.term != self._resigned_term:
+            self._resigned_term, self._step_down_at = -1, math.inf
+        if lease is not None or self._member.role != "leader" or self._resigned_term >= 0:
+            self._no_lease_since_mono = math.inf
+        elif self._no_lease_since_mono == math.inf:
+            self._no_lease_since_mono = self._clock.now().mono
 
     def is_lease_unstable(self) -> bool:
         """Return whether this leader often lacks a lease because its quorum is too slow."""
-        now, losses = self._clock.now().mono, self._losses
+        now, losses = self._clock.now().mono, self._lease_loss_times
         is_often = len(losses) == UNSTEADY_LOSSES and now - losses[0] < UNSTEADY_S
-        return self._member.role == "leader" and (is_often or now - self._lacking_at > LACKING_S)
+        return self._member.role == "leader" and (
+            is_often or now - self._no_lease_since_mono > LACKING_S
+        )
 
     def _lease(self) -> Lease | None:
         """Return the current lease, and schedule a wake-up for when it starts or expires."""
@@ -105,14 +107,14 @@ class RaftElector:
         span = member.lease()
         due_boot = math.inf
         lease = None
-        if span is not None and member.term != self._given_up:
+        if span is not None and member.term != self._resigned_term:
             if span.holds(now.boot):
                 token = self._token(member)
                 lease = Lease(member.id, token, span.ends_at)
                 due_boot = span.ends_at
             elif now.boot < span.begins_at:
                 due_boot = span.begins_at
-        self._sleep.deadline = min(now.mono + (due_boot - now.boot), self._again_at)
+        self._sleep_scope.deadline = min(now.mono + (due_boot - now.boot), self._step_down_at)
         return lease
 
     def _token(self, member: RaftMember) -> FencingToken:
@@ -130,12 +132,12 @@ class RaftElector:
     async def run(self, publish_lease: PublishLease) -> None:
         self._publish = publish_lease
         while True:
-            self._sleep = trio.CancelScope()
+            self._sleep_scope = trio.CancelScope()
             self.after_event()
-            with self._sleep:
+            with self._sleep_scope:
                 await trio.sleep_forever()
-            if self._clock.now().mono >= self._again_at:
-                self._again_at = math.inf
+            if self._clock.now().mono >= self._step_down_at:
+                self._step_down_at = math.inf
                 self._node.step_down()
 
     async def wait_lease(self) -> None:
@@ -143,7 +145,7 @@ class RaftElector:
         await trio.lowlevel.checkpoint()
         with trio.move_on_after(LEASE_WAIT_S_MAX):
             while self._published is None and self._is_leader_in(self._member.term):
-                if self._member.term == self._given_up:
+                if self._member.term == self._resigned_term:
                     return
                 await self._node.wait_event()
 
@@ -154,11 +156,11 @@ class RaftElector:
         """
         await trio.lowlevel.checkpoint()
         member, now = self._member, self._clock.now()
-        if member.role != "leader" or self._given_up == member.term:
+        if member.role != "leader" or self._resigned_term == member.term:
             return
         pause_s, text = self._resignations.add(reason, now.mono)
         # Until the backoff ends, this member stays the leader, but without a lease.
-        self._given_up, self._again_at = member.term, now.mono + pause_s
+        self._resigned_term, self._step_down_at = member.term, now.mono + pause_s
         self._note("resigned", text, term=member.term)
         self.after_event()
 
@@ -190,7 +192,7 @@ class RaftElector:
         If ``target`` is None, the most up-to-date voter is chosen. Raises `CommandRefused` if the
         transfer fails; either this member or another one may then be the leader.
         """
-        async with self._transfer:
+        async with self._transfer_lock:
             return await self._hand_over(target)
 
     async def _hand_over(self, target: str | None) -> tuple[str, int]:

@@ -81,10 +81,10 @@ class LeaderForwarding:
         self._node = node
         self._leader = leader
         self._note = note
-        self._too_long: set[type[PeerMessage]] = set()
+        self._oversized_types: set[type[PeerMessage]] = set()
         self._tickets = count(1)
         self._waiting: dict[int, _PendingRequest] = {}
-        self._under_way = 0
+        self._in_flight_count = 0
         self._nursery: trio.Nursery | None = None
 
     async def run(self) -> None:
@@ -228,8 +228,8 @@ class LeaderForwarding:
         data = peers.to_bytes(message)
         if len(data) <= PEER_PAYLOAD_BYTES_MAX:
             self._node.transport.send(peer, PeerPayload(data))
-        elif type(message) not in self._too_long:
-            self._too_long.add(type(message))
+        elif type(message) not in self._oversized_types:
+            self._oversized_types.add(type(message))
             tag = message.__struct_config__.tag
             text = (
                 f"dropped a message of type {tag} to another member: {len(data)} bytes exceeds the "
@@ -247,18 +247,18 @@ class LeaderForwarding:
                     request.answer = request.answer or message
                     request.event.set()
             case RaftCommandRequest() | OperatorCommandRequest() | ReadRequest():
-                if self._nursery is None or self._under_way >= UNDER_WAY_MAX:
+                if self._nursery is None or self._in_flight_count >= UNDER_WAY_MAX:
                     busy = f"{UNDER_WAY_MAX} commands are already in progress; try again"
                     self.send(peer, LeaderReply(message.ticket, refusal=busy))
                     return
-                self._under_way += 1
+                self._in_flight_count += 1
                 self._nursery.start_soon(self._serve, peer, message)
 
     async def _serve(self, peer: str, ask: LeaderRequest) -> None:
         try:
             self.send(peer, await self._handle_request(ask))
         finally:
-            self._under_way -= 1
+            self._in_flight_count -= 1
 
     async def _handle_request(self, ask: LeaderRequest) -> LeaderReply:
         member = self._node.member

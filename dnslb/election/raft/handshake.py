@@ -392,13 +392,13 @@ class CloneDetector:
     def __init__(self, directory: RunHistory, streams: PeerStreams) -> None:
         self._directory = directory
         self._streams = streams
-        self._waits_for_silent = True
+        self._waits_for_unresponsive = True
         # Each peer's objection to this process; None if it accepted us or is unreachable.
-        self._answers: dict[str, str | None] = {}
+        self._peer_objections: dict[str, str | None] = {}
         self._contests = 0
         self._changed = trio.Event()
         self._meetings: Counter[tuple[str, str]] = Counter()
-        self._copies: deque[str] = deque(maxlen=COPIES_MAX)
+        self._cloned_run_ids: deque[str] = deque(maxlen=COPIES_MAX)
 
     async def run(self) -> None:
         """Limit the time for which this process waits for voters to confirm that it is not a clone.
@@ -410,7 +410,7 @@ class CloneDetector:
             contests = self._contests
             await trio.sleep(ADMISSION_S)
             if contests == self._contests:
-                self._waits_for_silent = False
+                self._waits_for_unresponsive = False
                 self.wake()
             while contests == self._contests:
                 await self._changed.wait()
@@ -423,25 +423,25 @@ class CloneDetector:
 
         While there is an objection, this process does not participate in the cluster.
         """
-        return next(filter(None, self._answers.values()), None)
+        return next(filter(None, self._peer_objections.values()), None)
 
     def mark_unreachable(self, peer: str) -> None:
         """Stop waiting for an unreachable peer to confirm that this process is not a clone.
 
         If the peer has already accepted or rejected this process, that result still counts.
         """
-        self._answers.setdefault(peer, None)
+        self._peer_objections.setdefault(peer, None)
         self.wake()
 
     def forget_verdict(self, peer: str) -> None:
         """Discard the result of the peer's check of whether this process is a clone."""
-        self._answers.pop(peer, None)
+        self._peer_objections.pop(peer, None)
         self.wake()
 
     def _record_answer(self, peer: str, objection: str | None) -> None:
         if self._directory.identity().configuration.find(peer) is None:
             return
-        self._answers[peer] = objection
+        self._peer_objections[peer] = objection
         self.wake()
         if objection is not None:
             self._streams.hang_up_all()
@@ -458,16 +458,16 @@ class CloneDetector:
         by all voters at the same time.
         """
         self._contests += 1
-        if self._answers.get(peer) is None:
-            self._answers.pop(peer, None)
-        self._waits_for_silent = True
+        if self._peer_objections.get(peer) is None:
+            self._peer_objections.pop(peer, None)
+        self._waits_for_unresponsive = True
         self.wake()
 
     async def _wait_admission(self) -> bool:
         """Wait until this process may participate; return False if a peer objects."""
         contests = self._contests
         while self.objection is None and contests == self._contests:
-            if not self._waits_for_silent or self._have_all_answered():
+            if not self._waits_for_unresponsive or self._have_all_answered():
                 return True
             await self._changed.wait()
         return False
@@ -475,7 +475,7 @@ class CloneDetector:
     def _have_all_answered(self) -> bool:
         us = self._directory.identity()
         return all(
-            one in self._answers or self._streams.is_connected(one)
+            one in self._peer_objections or self._streams.is_connected(one)
             for one in us.configuration.voters - {us.id}
         )
 
@@ -595,14 +595,14 @@ class CloneDetector:
         sending a new run id within `PROOF_S`.
         """
         known = self._accepted_run(peer)
-        if run in self._copies or known in ("", run) or not self._streams.challenge(peer):
-            return run in self._copies
+        if run in self._cloned_run_ids or known in ("", run) or not self._streams.challenge(peer):
+            return run in self._cloned_run_ids
         with trio.move_on_after(PROOF_S):
             while self._accepted_run(peer) == known and self._streams.is_connected(peer):
                 await self._changed.wait()
         if self._accepted_run(peer) == known:
             return False
-        self._copies.append(run)
+        self._cloned_run_ids.append(run)
         return True
 
     def _accepted_run(self, peer: str) -> str:

@@ -149,11 +149,11 @@ class RaftElection:
         is_new = not self._journal.hard_state.cluster_id
         left = last_stopped_sibling(options.directory) if is_new else None
         founds = options.bootstrap or options.me.id == min(options.first_members, default="")
-        self._beside = left and StoppedSibling(left, founds)
+        self._stopped_sibling = left and StoppedSibling(left, founds)
         if not options.bootstrap:
             return
-        if self._beside is not None:
-            self._around.note("notice", self._beside.why_not_bootstrapped(options.me.id))
+        if self._stopped_sibling is not None:
+            self._around.note("notice", self._stopped_sibling.why_not_bootstrapped(options.me.id))
             return
         done = bootstrap_cluster(
             self._journal,
@@ -209,8 +209,12 @@ class RaftElection:
         self._forwarding = LeaderForwarding(self.node, self, around.note)
         self.successors = RaftSuccessors(self.node, self._forwarding, self.elector, around.probe)
         send = self._forwarding.send
-        self._first_start = ClusterBootstrap(
-            self.node, self._membership, clock, options.first_members, may_found=not self._beside
+        self._cluster_bootstrap = ClusterBootstrap(
+            self.node,
+            self._membership,
+            clock,
+            options.first_members,
+            may_found=not self._stopped_sibling,
         )
         self._removals = RemovalNotices(self.node, clock, around.note, send)
         self._commands = RaftCommands(
@@ -233,7 +237,7 @@ class RaftElection:
         self._version = options.me.version
         self._connected: frozenset[str] = frozenset()
         self._agreed: tuple[str, tuple[str, ...]] = ("", ())
-        self._in_force = RaftConfiguration()
+        self._active_configuration = RaftConfiguration()
         self.voters: tuple[str, ...] = ()
         self._update_voters()
 
@@ -246,8 +250,8 @@ class RaftElection:
             self._around.note,
             self._forwarding,
             self._removals,
-            self._first_start,
-            beside=self._beside,
+            self._cluster_bootstrap,
+            beside=self._stopped_sibling,
             dry_run=options.dry_run,
             is_unsteady=self.elector.is_lease_unstable,
         )
@@ -270,7 +274,7 @@ class RaftElection:
             nursery.start_soon(self.status.run, self._around.alerts)
             nursery.start_soon(self.status.poll_peers)
             await nursery.start(self.node.run)
-            nursery.start_soon(self._first_start.run)
+            nursery.start_soon(self._cluster_bootstrap.run)
             nursery.start_soon(self.watch.run)
             nursery.start_soon(hand_over_on_directory_conflict, self.watch, self.node, self.elector)
             self._after_event()
@@ -322,9 +326,9 @@ class RaftElection:
         """Refresh ``voters`` from the committed configuration, and return whether they changed."""
         member, before = self.node.member, self.voters
         _, configuration = member.journal.configuration_at(member.commit)
-        if configuration is self._in_force:
+        if configuration is self._active_configuration:
             return False
-        self._in_force = configuration
+        self._active_configuration = configuration
         self.voters = tuple(sorted(configuration.voters))
         return self.voters != before
 

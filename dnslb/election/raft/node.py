@@ -113,14 +113,14 @@ class RaftNode:
         self._proposals_ready = trio.Event()
         self._waiting: dict[int, _Proposal] = {}
         self._versions: dict[str, int] = {}
-        self._heard: dict[str, float] = {}
+        self._last_seen_mono: dict[str, float] = {}
         self._disconnecting: dict[str, float] = {}
         # For each removed member's id, who removed it and when. Quoted if that member reconnects.
         self.removed_members: dict[str, str] = {}
-        self._dialled: RaftConfiguration | None = None
+        self._dialled_configuration: RaftConfiguration | None = None
         self._awaited: trio.Event | None = None
         self._snapshot_wanted = trio.lowlevel.ParkingLot()
-        self._sleep = trio.CancelScope()
+        self._sleep_scope = trio.CancelScope()
         self._last = clock.now()
         self._renewal_at = self._last.mono + RENEWAL_S
         self._renewed_at_index = member.journal.last
@@ -142,9 +142,9 @@ class RaftNode:
     async def _tick(self) -> None:
         """Call `RaftMember.tick` at each deadline, which any event may reschedule."""
         while True:
-            with self._sleep:
+            with self._sleep_scope:
                 await trio.sleep_forever()
-            due, self._sleep = self._sleep.deadline, trio.CancelScope()
+            due, self._sleep_scope = self._sleep_scope.deadline, trio.CancelScope()
             if self._clock.now().mono >= due:
                 self._execute_effects(self.member.tick(self._now()))
             if self._last.mono >= self._renewal_at:
@@ -168,7 +168,7 @@ class RaftNode:
 
     def _schedule_tick(self) -> None:
         due, latest = self.member.deadline() + TICK_DELAY_S, self._last.mono + IDLE_S_MAX
-        self._sleep.deadline = min(due, latest)
+        self._sleep_scope.deadline = min(due, latest)
 
     def _now(self) -> Now:
         """Return the time, dropping the lease if the wall clock jumped (`safety.md` 1.1)."""
@@ -185,8 +185,8 @@ class RaftNode:
             proposal = self._waiting.pop(finished.ticket, None)
             if proposal is not None:
                 proposal.end(finished)
-        if self._dialled is not None:
-            if self._dialled is not self.member.configuration:
+        if self._dialled_configuration is not None:
+            if self._dialled_configuration is not self.member.configuration:
                 self._dial_members()
             self._disconnect_removed()
         if self._awaited is not None:
@@ -212,8 +212,8 @@ class RaftNode:
 
     def _dial_members(self) -> None:
         """Tell the transport to stay connected to every other member of the configuration."""
-        self._dialled = self.member.configuration
-        members = self._dialled.members
+        self._dialled_configuration = self.member.configuration
+        members = self._dialled_configuration.members
         self.transport.set_peers(
             {
                 one.id: self._moved.get(one.address, one.address)
@@ -373,7 +373,7 @@ class RaftNode:
 
     def heard_at(self, peer: str) -> float | None:
         """Return when the peer last sent a message on the current connection, on trio's clock."""
-        return self._heard.get(peer)
+        return self._last_seen_mono.get(peer)
 
     # ------------------------------ `transport.TransportHandler` and `handshake.RunHistory`
 
@@ -402,11 +402,11 @@ class RaftNode:
         self._execute_effects(self.member.connected(peer, self._now(), run=accepted))
 
     def disconnected(self, peer: str) -> None:
-        self._heard.pop(peer, None)
+        self._last_seen_mono.pop(peer, None)
         self._execute_effects(self.member.disconnected(peer, self._now()))
 
     def receive(self, peer: str, message: Message) -> None:
-        self._heard[peer] = self._clock.now().mono
+        self._last_seen_mono[peer] = self._clock.now().mono
         if isinstance(message, PeerPayload):
             self._on_peer_message(peer, message.data)
             return

@@ -80,7 +80,7 @@ class PeerPoller:
 
     def __init__(self, me: str, ask: Ask) -> None:
         self._me = me
-        self._ask = ask
+        self._query_peer = ask
         self._differences: dict[tuple[str, str, str], str] = {}
         # The local alerts of each connected member.
         self.alerts: dict[str, tuple[Alert, ...]] = {}
@@ -108,15 +108,15 @@ class PeerPoller:
         # Do not remember a failure, so that the next poll asks again. The cause may be a timeout,
         # rather than an older release that does not know the query.
         with suppress(CommandRefused, msgspec.MsgspecError):
-            self._features[peer] = _features(await self._ask(peer, FEATURES))
+            self._features[peer] = _features(await self._query_peer(peer, FEATURES))
 
     async def _poll_peer(self, peer: str, theirs: str, ours: str) -> None:
         # Ignore a rejected query or a malformed response; older releases produce both.
         with suppress(CommandRefused, msgspec.MsgspecError):
-            self.alerts[peer] = _alerts(await self._ask(peer, ALERTS))
+            self.alerts[peer] = _alerts(await self._query_peer(peer, ALERTS))
             if theirs == ours or (peer, theirs, ours) in self._differences:
                 return
-            parts = _parts(await self._ask(peer, CONFIGURATION))
+            parts = _parts(await self._query_peer(peer, CONFIGURATION))
             mine = await trio.to_thread.run_sync(self.parts)
             known = {k: told for k, told in self._differences.items() if k[0] != peer}
             self._differences = {

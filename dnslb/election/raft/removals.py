@@ -36,7 +36,7 @@ class RemovalNotices:
         self._clock = clock
         self._note = note
         self._send = send
-        self._ours: tuple[float, str] | None = None
+        self._own_removal: tuple[float, str] | None = None
 
     def announce(self, member_id: str, by: str, index: int) -> None:
         """Notify all peers that this leader removed a member for the operator ``by``."""
@@ -72,7 +72,7 @@ class RemovalNotices:
 
     def _mark_self_removed(self, sentence: str) -> None:
         is_news = self.own_removal_message is None
-        self._ours = (self._clock.now().mono, sentence)
+        self._own_removal = (self._clock.now().mono, sentence)
         if is_news:
             self._note("membership", sentence)
 
@@ -83,11 +83,11 @@ class RemovalNotices:
         The notice is cleared once a leader contacts this member again.
         """
         member = self._node.member
-        if self._ours is None:
+        if self._own_removal is None:
             return None
         heard_at = member.last_contact_at
-        if member.role == "leader" or (heard_at is not None and heard_at > self._ours[0]):
-            self._ours = None
+        if member.role == "leader" or (heard_at is not None and heard_at > self._own_removal[0]):
+            self._own_removal = None
             self._node.removed_members.pop(member.id, None)
             return None
-        return self._ours[1]
+        return self._own_removal[1]

@@ -52,7 +52,7 @@ create table snapshot (
     one integer primary key check (one = 1), content blob not null, digest integer not null
 ) strict;
 """
-_RUNS = """
+_RUNS_SCHEMA = """
 create table if not exists runs (
     run text primary key, digest integer not null
 ) strict, without rowid;
@@ -92,7 +92,7 @@ class SqliteStore:
 
     def __init__(self, directory: Path) -> None:
         self.path = directory / DATABASE_NAME
-        self._broken: str | None = None
+        self._fatal_error: str | None = None
         self._open()
 
     def _open(self) -> None:
@@ -109,14 +109,14 @@ class SqliteStore:
             raise
         self._accepted = dict(self._stored.accepted)
         self._stamps = self._read_stamps()
-        self._was_disturbed = False
+        self._was_changed_externally = False
 
     def load(self) -> StoredMember:
         """Return the contents of the database as of when it was opened."""
         return self._stored
 
     def close(self) -> None:
-        self._broken = self._broken or "it is closed"
+        self._fatal_error = self._fatal_error or "it is closed"
         self._database.close()
 
     # ------------------------------------------------------------------------------- opening
@@ -147,7 +147,7 @@ class SqliteStore:
                 raise StoreError(f"{self.path} is another program's database: {_advice()}")
             [version] = ask("pragma user_version").fetchone()
             if version == FORMAT:
-                for statement in filter(str.strip, _RUNS.split(";")):
+                for statement in filter(str.strip, _RUNS_SCHEMA.split(";")):
                     ask(statement)
             ask("commit")
 
@@ -237,7 +237,7 @@ class SqliteStore:
 
     def is_in_place(self) -> bool:
         """Return whether the path still holds the open database, unmodified by others."""
-        return not self._was_disturbed and self._read_stamps() == self._stamps
+        return not self._was_changed_externally and self._read_stamps() == self._stamps
 
     def is_replaced(self) -> bool:
         """Return whether a different database file is now at the path."""
@@ -277,20 +277,20 @@ class SqliteStore:
             raise StoreError(f"{self.path} cannot be written: {e.strerror}.") from e
         # SQLite detects that its file has moved, so closing it does not touch the new database.
         self._database.close()
-        self._broken = "it could not be opened after it was rewritten"
+        self._fatal_error = "it could not be opened after it was rewritten"
         self._open()
-        self._broken = None
+        self._fatal_error = None
         return kept
 
     # ------------------------------------------------------------------------------- writing
 
     def commit(self, batch: WriteBatch) -> None:
-        if self._broken is not None:
+        if self._fatal_error is not None:
             raise StoreError(
-                f"The Raft store {self.path} no longer accepts writes: {self._broken}."
+                f"The Raft store {self.path} no longer accepts writes: {self._fatal_error}."
             )
         ask = self._database.execute
-        self._was_disturbed = not self.is_in_place()
+        self._was_changed_externally = not self.is_in_place()
         try:
             ask("begin immediate")
             if batch.snapshot is not None:
@@ -324,7 +324,7 @@ class SqliteStore:
             self._accepted.update(batch.accepted)
             self._note_own_write()
         except sqlite3.Error as e:
-            self._broken = str(e)
+            self._fatal_error = str(e)
             with contextlib.suppress(sqlite3.Error):
                 ask("rollback")
             raise StoreError(
@@ -339,7 +339,7 @@ class SqliteStore:
         Also records whether one of the files was deleted or replaced since the previous call.
         """
         before, self._stamps = self._stamps, self._read_stamps()
-        self._was_disturbed |= any(
+        self._was_changed_externally |= any(
             old is not None and (new is None or new.inode != old.inode)
             for old, new in zip(before, self._stamps, strict=True)
         )

@@ -44,7 +44,7 @@ ROWS_MAX = 2000
 
 A member needs about 20 ms to apply that many.
 """
-_OTHERS = ""
+_OTHER_BALANCERS_KEY = ""
 """The withdrawal guard stores an address count per load balancer.
 
 The counts of all load balancers without a recent withdrawal are added up and stored under this one
@@ -124,10 +124,10 @@ class DecisionStep(Struct, frozen=True, array_like=True, forbid_unknown_fields=T
         if old is None or self.anew:
             old = WithdrawalWindow(self.window_age_s - self.anchor_age_s, {})
         base = {**old.base, **self.base}
-        base.pop(_OTHERS, None)
+        base.pop(_OTHER_BALANCERS_KEY, None)
         others = self.published - sum(base.values())
         if others > 0:
-            base[_OTHERS] = others
+            base[_OTHER_BALANCERS_KEY] = others
         return WithdrawalWindow(old.age_s, base, old.withdrawn | self.withdrawn.keys())
 
     def split(self, wall: float) -> Iterator[DecisionStep]:
@@ -155,14 +155,14 @@ def diff_decisions(record: RecordDecisions, old: GuardMemory, *, since_wall: flo
     """
     new, window = record.guard, record.guard.window
     past_s = _anchor_age_s(old, new)
-    named = {lb: n for lb, n in window.base.items() if lb != _OTHERS} if window else {}
+    named = {lb: n for lb, n in window.base.items() if lb != _OTHER_BALANCERS_KEY} if window else {}
     before = old.window
     anew = (
         before is None
         or window is None
         or not _is_older(before.age_s, window.age_s, past_s)
         or not before.withdrawn <= window.withdrawn
-        or not before.base.keys() - {_OTHERS} <= named.keys()
+        or not before.base.keys() - {_OTHER_BALANCERS_KEY} <= named.keys()
     )
     known, gone = (before.base, before.withdrawn) if before and not anew else ({}, frozenset())
     return DecisionStep(

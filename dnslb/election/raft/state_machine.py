@@ -132,7 +132,7 @@ KNOWN_TO_ALL = 2
 The leader can propose such commands without waiting for each member to announce its version. A
 member that was just added therefore never keeps the leader from storing the active configuration.
 """
-_SINCE = {
+_MIN_VERSION_BY_KIND = {
     "decided": DELTA_SINCE,
     "found": DELTA_SINCE,
     "incidents": DELTA_SINCE,
@@ -216,7 +216,7 @@ def _required_version(change: ReplicatedChange) -> int:
             change.places or change.naming or change.guard.lost or change.guard.kept_out
         )
         return DELTA_SINCE if has_new_fields else 1
-    return _SINCE.get(_NAMES[type(_encode_change(change))], 1)
+    return _MIN_VERSION_BY_KIND.get(_NAMES[type(_encode_change(change))], 1)
 
 
 def without_new_fields(changes: tuple[ReplicatedChange, ...]) -> tuple[ReplicatedChange, ...]:
@@ -248,9 +248,9 @@ def commands_for_older_members(
         yield plain
         return
     guard = record.guard
-    if not _fits_in_entry(guard, leaves=_ROOM):
+    if not _fits_in_entry(guard, leaves=_RESERVED_BYTES):
         guard = replace(guard, flaps={})
-    if guard.window and not _fits_in_entry(guard, leaves=_ROOM):
+    if guard.window and not _fits_in_entry(guard, leaves=_RESERVED_BYTES):
         total = {"": sum(guard.window.base.values())}
         guard = replace(guard, window=replace(guard.window, base=total))
     waiting = [dict(record.owned)]
@@ -264,7 +264,7 @@ def commands_for_older_members(
             waiting += [dict(islice(rows, len(owned) // 2)), dict(rows)]
 
 
-_ROOM = COMMAND_BYTES_MAX // 4
+_RESERVED_BYTES = COMMAND_BYTES_MAX // 4
 """The bytes to leave free for owned records in a Raft command that also contains the withdrawal
 guard's state.
 """
@@ -430,7 +430,7 @@ class RaftStateStore:
         self._clock = clock
         self._nonce = nonce
         self._publish: PublishState | None = None
-        self._seen = 0
+        self._seen_version = 0
         self._lost_track = False
         self._composed = 0
         self._composed_boot = 0.0
@@ -469,15 +469,15 @@ class RaftStateStore:
         """
         self._update_guard_age()
         machine = self._machine
-        if machine.version == self._seen or self._publish is None:
+        if machine.version == self._seen_version or self._publish is None:
             return
-        self._seen = machine.version
+        self._seen_version = machine.version
         if machine.by != self._nonce or self._lost_track:
             self._publish(machine.state, self._guard_age_s)
 
     async def run(self, publish_state: PublishState) -> None:
         self._publish = publish_state
-        self._seen = self._machine.version
+        self._seen_version = self._machine.version
         publish_state(self._machine.state, self._guard_age_s)
         await trio.sleep_forever()
 

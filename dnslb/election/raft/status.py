@@ -125,7 +125,7 @@ class PeerLiveness:
         self._send = send
         self._progress: dict[str, MemberProgress] = {}
         self._progress_from, self._progress_at, self._progress_last = "", 0.0, 0
-        self._reached: dict[str, ReachablePeersMessage] = {}
+        self._reachable_by_peer: dict[str, ReachablePeersMessage] = {}
 
     @property
     def lost_after_s(self) -> float:
@@ -163,16 +163,18 @@ class PeerLiveness:
         self._progress_at = self._clock.now().mono
 
     def receive_reachable(self, peer: str, reached: ReachablePeersMessage) -> None:
-        self._reached[peer] = reached
+        self._reachable_by_peer[peer] = reached
 
     def disconnected(self, peer: str) -> None:
-        self._reached.pop(peer, None)
+        self._reachable_by_peer.pop(peer, None)
 
     def peers_reaching(self, name: str) -> tuple[str, ...]:
         """Return the other members that report being in contact with the member ``name``."""
         heard = self.responsive_peers()
         return tuple(
-            peer for peer, one in self._reached.items() if peer in heard and name in one.ids
+            peer
+            for peer, one in self._reachable_by_peer.items()
+            if peer in heard and name in one.ids
         )
 
     def responsive_peers(self) -> set[str]:
@@ -193,7 +195,7 @@ class PeerLiveness:
         """Return the pairs of voters that are known not to reach each other."""
         member, heard = self._node.member, self.responsive_peers()
         said: dict[str, Collection[str]] = {
-            peer: reached.ids for peer, reached in self._reached.items() if peer in heard
+            peer: reached.ids for peer, reached in self._reachable_by_peer.items() if peer in heard
         }
         said[member.id] = heard
         return disconnected_pairs(member.configuration.voters, said)
@@ -270,7 +272,7 @@ WAITING, LEADERLESS, SILENT, REFUSED, DIGEST, ADDRESS, REMOVED, RESERVE, COPY, U
     *("config-differs", "raft-address", "raft-removed", "raft-no-reserve", "raft-copy"),
     "raft-slow",
 )
-_AlertRows = dict[tuple[str, str], AlertText]
+_AlertsByKey = dict[tuple[str, str], AlertText]
 """Alerts, keyed by kind and subject."""
 
 
@@ -335,22 +337,22 @@ class ClusterStatus:
         self._send = forwarding.send
         self.liveness = PeerLiveness(node, clock, forwarding.send)
         self.inquiries = PeerPoller(me.id, forwarding.query_member)
-        self._leader_alerts: tuple[str, _AlertRows] = ("", {})
+        self._leader_alerts: tuple[str, _AlertsByKey] = ("", {})
         # For each peer, the alerts last sent to it, and whether their `AlertFacts` were sent too.
         self._sent_alerts: dict[str, tuple[tuple[StatusAlert, ...], bool]] = {}
         # This member's own alerts. While it is the leader, the other members show them too.
         self.alerts: Sequence[StatusAlert] = ()
         self._software: dict[str, SoftwareInfoMessage] = {}
         self._refusals: dict[str, tuple[float, ConnectionFailure]] = {}
-        self._copies: dict[str, tuple[float, str]] = {}
+        self._clone_failures: dict[str, tuple[float, str]] = {}
         self._members: set[str] = set()
         self._last_seen: tuple[Role, int, str | None] | None = None
-        self._told_leader = (0, "")
+        self._logged_leader = (0, "")
         self._terms: deque[int] = deque(maxlen=int(TERMS_S / UPDATE_INTERVAL_S))
         self._leader_lost_at = clock.now().mono
         self._leader_since = clock.now().mono
-        self._reserve_missing_at = clock.now().mono
-        self._shown: dict[str, set[str]] = {}
+        self._no_tolerance_since = clock.now().mono
+        self._firing_subjects: dict[str, set[str]] = {}
         # For each unreachable member, the alert that was last shown about it.
         self._unreachable: dict[str, AlertText] = {}
         # The digest of this member's dnslb configuration; a reload may change it.
@@ -393,7 +395,7 @@ class ClusterStatus:
         """
         now = self._clock.now().mono
         if failure.copy:
-            self._copies[peer] = (now, failure.sentence)
+            self._clone_failures[peer] = (now, failure.sentence)
             return
         at, before = self._refusals.get(peer, (-math.inf, failure))
         if before.spoken and not failure.spoken and now - at <= REFUSED_S:
@@ -493,8 +495,8 @@ class ClusterStatus:
         if before is not None and before[0] == "waiting" and role != "waiting":
             cluster = member.configuration.cluster_id
             self._note("membership", f"{member.id} (this member) joined the cluster {cluster}")
-        if leader is not None and (term, leader) != self._told_leader:
-            self._told_leader = (term, leader)
+        if leader is not None and (term, leader) != self._logged_leader:
+            self._logged_leader = (term, leader)
             self._leader_since = self._clock.now().mono
             us = " (this member)" if role == "leader" else ""
             text = f"{leader}{us} is now the leader (term {term})"
@@ -520,7 +522,7 @@ class ClusterStatus:
 
     def _update_alerts(self, alerts: Alerts) -> None:
         member, now = self._node.member, self._clock.now().mono
-        me, rows = self._me, _AlertRows()
+        me, rows = self._me, _AlertsByKey()
         if (objection := self._node.transport.runs.objection) is not None:
             sentence = (
                 "this process is running on an outdated copy of the state directory of "
@@ -572,15 +574,15 @@ class ClusterStatus:
                 self._step_to_new_address(ours.address),
                 NO_FACTS if member.leader is None else self._facts_to_add,
             )
-        for kind in {*self._shown, *(kind for kind, _ in rows)}:
+        for kind in {*self._firing_subjects, *(kind for kind, _ in rows)}:
             current = {subject for row, subject in rows if row == kind}
-            for subject in self._shown.get(kind, set()) - current:
+            for subject in self._firing_subjects.get(kind, set()) - current:
                 alerts.clear(kind, subject)
-            self._shown[kind] = current
+            self._firing_subjects[kind] = current
         for (kind, subject), (severity, sentence, step, facts) in rows.items():
             alerts.put(severity, kind, subject, sentence, step, facts)
 
-    def _keep_unresolved_member_alerts(self, rows: _AlertRows, now: float) -> None:
+    def _keep_unresolved_member_alerts(self, rows: _AlertsByKey, now: float) -> None:
         """Keep the alerts about unreachable members while no leader can confirm or resolve them.
 
         Only a leader raises them, and a new one only after `SILENT_S`. Dropping them in between
@@ -640,13 +642,15 @@ class ClusterStatus:
         before = f"{alert_text.RAFT} leadership_transfer; then " if hands_over else ""
         return f"{before}{self._command_to_add}"
 
-    def _add_member_alerts(self, rows: _AlertRows, now: float) -> None:
+    def _add_member_alerts(self, rows: _AlertsByKey, now: float) -> None:
         member = self._node.member
         self._refusals = {
             peer: known for peer, known in self._refusals.items() if now - known[0] <= REFUSED_S
         }
-        self._copies = {
-            peer: known for peer, known in self._copies.items() if now - known[0] <= REFUSED_S
+        self._clone_failures = {
+            peer: known
+            for peer, known in self._clone_failures.items()
+            if now - known[0] <= REFUSED_S
         }
         members = {one.id for one in member.configuration.members}
         for gone in self._members - members:
@@ -678,10 +682,10 @@ class ClusterStatus:
                     failure.network_error or "no response",
                     self._me.id,
                     heard_by=self.liveness.peers_reaching(one.id),
-                    copy_runs=one.id in self._copies,
+                    copy_runs=one.id in self._clone_failures,
                     known_step=failure.step,
                 )
-        for peer, (_, sentence) in self._copies.items():
+        for peer, (_, sentence) in self._clone_failures.items():
             step = (
                 f"stop the clone, and leave the real {peer} running. Do not use remove_server, "
                 f"which would remove the real {peer}"
@@ -712,7 +716,7 @@ class ClusterStatus:
             "give both members the same configuration, then run dnslbctl reload on each",
         )
 
-    def _add_failure_tolerance_alert(self, rows: _AlertRows, now: float) -> None:
+    def _add_failure_tolerance_alert(self, rows: _AlertsByKey, now: float) -> None:
         """Add an alert if the failure of one particular voter would cost the cluster its quorum.
 
         Only the leader has the information to determine this.
@@ -723,8 +727,8 @@ class ClusterStatus:
         needed = irreplaceable_voters(voters, unreached)
         # A cluster with two voters always depends on both, so an alert would add nothing.
         if member.role != "leader" or len(voters) < 3 or not needed:
-            self._reserve_missing_at = now
-        elif now - self._reserve_missing_at > RESERVE_S:
+            self._no_tolerance_since = now
+        elif now - self._no_tolerance_since > RESERVE_S:
             pairs = sorted(" and ".join(sorted(pair)) for pair in unreached)
             rows[RESERVE, "cluster"] = alert_text.no_failure_tolerance_alert(
                 needed, len(voters), majority(len(voters)), pairs
@@ -735,7 +739,7 @@ class ClusterStatus:
 
     def _leaderless_s(self) -> float:
         """Return how long the cluster may be without a leader before an alert fires."""
-        _, leader = self._told_leader
+        _, leader = self._logged_leader
         needed = majority(len(self._node.member.configuration.voters))
         is_hopeless = leader and len(self._connected_voters()) < needed
         return QUORUMLESS_S if is_hopeless else LEADERLESS_S

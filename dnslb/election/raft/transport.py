@@ -187,7 +187,7 @@ class Transport:
         self._nursery: trio.Nursery | None = None
         self._streams: dict[str, _PeerStream] = {}
         self._dialling: dict[str, tuple[str, trio.CancelScope]] = {}
-        self._greetings = ConnectionSlots(GREETINGS_MAX, GREETINGS_EACH_MAX)
+        self._handshake_slots = ConnectionSlots(GREETINGS_MAX, GREETINGS_EACH_MAX)
         self.runs = CloneDetector(handler, self)
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
@@ -396,7 +396,7 @@ class Transport:
         hello: Hello | None = None
         run: str | None = None
         try:
-            with self._greetings.occupy(read_peer(stream).owner):
+            with self._handshake_slots.occupy(read_peer(stream).owner):
                 with trio.move_on_after(GREETING_S):
                     hello = await self._answer_greeting(stream, reader, begun)
                 if hello is not None and hello.purpose == "probe":

@@ -10,7 +10,7 @@ import trio
 
 RECORDS_FEW = 100
 """Up to this many records can be processed in less than a millisecond."""
-_LINE = trio.lowlevel.RunVar[trio.Lock]("line")
+_PARSE_LOCK = trio.lowlevel.RunVar[trio.Lock]("line")
 
 
 async def wait_turn(records: int) -> None:
@@ -21,7 +21,7 @@ async def wait_turn(records: int) -> None:
     """
     if records <= RECORDS_FEW:
         return
-    line = _LINE.get(trio.Lock())
-    _LINE.set(line)
+    line = _PARSE_LOCK.get(trio.Lock())
+    _PARSE_LOCK.set(line)
     async with line:
         pass  # Passing through the lock admits one caller per event loop iteration.

@@ -118,7 +118,7 @@ class RecordTracker(Generic[T]):
         is_dead: Callable[[T], bool] = lambda record: False,
     ) -> None:
         self._ask = ask
-        self._seen = {record: _PresenceStats() for record in known}
+        self._presence = {record: _PresenceStats() for record in known}
         self._clock = clock
         self._is_dead = is_dead
         self.due_mono = float("-inf")
@@ -128,7 +128,7 @@ class RecordTracker(Generic[T]):
 
     @property
     def known(self) -> tuple[T, ...]:
-        return tuple(record for record, seen in self._seen.items() if not seen.has_left)
+        return tuple(record for record, seen in self._presence.items() if not seen.has_left)
 
     async def records(self) -> tuple[T, ...]:
         """Return all known records, querying again first if the last response has expired."""
@@ -151,24 +151,24 @@ class RecordTracker(Generic[T]):
     def _add(self, answer: LookupResult[T]) -> None:
         records = set(answer.records)
         for record in answer.records:
-            self._seen.setdefault(record, _PresenceStats())
-        for record, seen in self._seen.items():
+            self._presence.setdefault(record, _PresenceStats())
+        for record, seen in self._presence.items():
             if record in records or rtype_of(str(record)) != answer.failed:
                 seen.note(record in records)
-        usual = _omission_probability(self._seen.values())
-        for record, seen in self._seen.items():
+        usual = _omission_probability(self._presence.values())
+        for record, seen in self._presence.items():
             if seen.missing >= MISSED_MIN and not seen.has_left:
                 chance = max(usual, _omission_probability([seen])) ** seen.missing
                 seen.has_left = chance < CHANCE or self._is_dead(record)
-        missing = [seen for seen in self._seen.values() if seen.missing and not seen.has_left]
+        missing = [seen for seen in self._presence.values() if seen.missing and not seen.has_left]
         room = max(RECORDS_MAX - len(records), 0)
         for seen in sorted(missing, key=lambda one: one.missing)[room:]:
             seen.has_left = True
         # Keep the statistics of a record for a while after it is considered removed. If the record
         # reappears, that shows that the server sometimes omits records that still exist.
-        self._seen = {
+        self._presence = {
             record: seen
-            for record, seen in self._seen.items()
+            for record, seen in self._presence.items()
             if not seen.has_left or seen.missing < REMEMBERED
         }
 

@@ -67,9 +67,9 @@ class SystemResolver:
     """
 
     def __init__(self, conf: ResolvConf | None = None, port: int = 53) -> None:
-        self._given = conf
+        self._explicit_conf = conf
         self._port = port
-        self._meant = ""
+        self._last_resolved_name = ""
         """The full name, after applying the resolv.conf search list, for which a lookup last found
         records.
         """
@@ -80,7 +80,7 @@ class SystemResolver:
         Also raises `LookupFailed` for an unroutable address, which some resolvers return for
         blocked names.
         """
-        conf = self._given or read_resolv_conf()
+        conf = self._explicit_conf or read_resolv_conf()
 
         async def find(candidate: str) -> LookupResult[str]:
             return await self._find_addresses(conf, candidate)
@@ -103,14 +103,16 @@ class SystemResolver:
 
         Search domains and ``/etc/hosts`` do not apply. Raises `LookupFailed` like `find_addresses`.
         """
-        return await self._find_addresses(self._given or read_resolv_conf(), name.removesuffix("."))
+        return await self._find_addresses(
+            self._explicit_conf or read_resolv_conf(), name.removesuffix(".")
+        )
 
     async def find_aliases(self, name: str) -> tuple[str, ...]:
         """Return the chain of CNAME targets from ``name``, queried link by link, even in a loop.
 
         Raises `LookupFailed`.
         """
-        conf, chain = self._given or read_resolv_conf(), [name.removesuffix(".")]
+        conf, chain = self._explicit_conf or read_resolv_conf(), [name.removesuffix(".")]
         while len(chain) <= ALIASES_MAX and chain[-1] not in chain[:-1]:
             if (answer := await self._query(conf, chain[-1], "CNAME", (_EDNS,))) is None:
                 break
@@ -145,7 +147,7 @@ class SystemResolver:
         return LookupResult(records, min(ttls), "".join(errors), chain)
 
     async def find_services(self, name: str) -> LookupResult[SrvRecord]:
-        conf = self._given or read_resolv_conf()
+        conf = self._explicit_conf or read_resolv_conf()
 
         async def find(candidate: str) -> LookupResult[SrvRecord]:
             # Try TCP first: SRV responses are large, and over UDP Consul silently omits records
@@ -165,7 +167,7 @@ class SystemResolver:
 
         Raises `LookupFailed`.
         """
-        conf = self._given or read_resolv_conf()
+        conf = self._explicit_conf or read_resolv_conf()
         answer = await self._query(conf, zone, "NS", (_EDNS, _PLAIN))
         return () if answer is None else tuple(map(decode_name, answer.rdatas))
 
@@ -174,7 +176,7 @@ class SystemResolver:
 
         CNAME targets are ignored. Raises `LookupFailed`.
         """
-        conf = self._given or read_resolv_conf()
+        conf = self._explicit_conf or read_resolv_conf()
         zone = name
         while zone:
             answer = await self._query(conf, zone, "NS", (_EDNS, _PLAIN))
@@ -195,13 +197,13 @@ class SystemResolver:
             try:
                 found = await find(candidate)
             except LookupFailed as error:
-                if candidate == self._meant:
+                if candidate == self._last_resolved_name:
                     # Do not try the next search domain, which could yield someone else's host.
                     raise
                 failure = error
                 continue
             if found.records:
-                self._meant = candidate
+                self._last_resolved_name = candidate
                 return found
             answer = found
         if failure is not None:

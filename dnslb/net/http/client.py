@@ -267,9 +267,9 @@ class HttpExchange:
         self._has_connected = self._is_sent = False
         self._streams: list[Any] = []
         self._response: httpx.Response | None = None
-        self._pieces: AsyncIterator[bytes]
-        self._rest = bytearray()
-        self._looked_at = 0
+        self._chunks: AsyncIterator[bytes]
+        self._buffer = bytearray()
+        self._scanned_bytes = 0
 
     @property
     def partial(self) -> ClientResponse | None:
@@ -278,7 +278,7 @@ class HttpExchange:
         """
         if self._response is None:
             return None
-        return ClientResponse(self.status, self.headers, bytes(self._rest))
+        return ClientResponse(self.status, self.headers, bytes(self._buffer))
 
     def failure(
         self, kind: type[HttpFailure], sentence: str, *, by_proxy: bool = False
@@ -292,34 +292,34 @@ class HttpExchange:
             response = await client.send(self._request, stream=True)
         self.status = response.status_code
         self.headers = {name.lower(): value for name, value in response.headers.items()}
-        self._pieces = response.aiter_raw()
+        self._chunks = response.aiter_raw()
         self._response = response
 
     async def read_all(self) -> ClientResponse:
         """Read the rest of the body, and return the response with all unconsumed data."""
         while await self._receive():
             pass
-        return ClientResponse(self.status, self.headers, bytes(self._rest))
+        return ClientResponse(self.status, self.headers, bytes(self._buffer))
 
     async def read_line(self) -> bytes | None:
         """Read the next line and return it without the newline, or None at the end of the body."""
-        while (end := self._rest.find(b"\n", self._looked_at)) < 0:
-            self._looked_at = len(self._rest)
+        while (end := self._buffer.find(b"\n", self._scanned_bytes)) < 0:
+            self._scanned_bytes = len(self._buffer)
             if not await self._receive():
                 return None
-        line = bytes(self._rest[:end])
-        del self._rest[: end + 1]
-        self._looked_at = 0
+        line = bytes(self._buffer[:end])
+        del self._buffer[: end + 1]
+        self._scanned_bytes = 0
         return line
 
     async def _receive(self) -> bool:
         """Buffer the next chunk of the body. Return False at the end of the body."""
         with self._translated():
-            piece = await anext(self._pieces, None)
+            piece = await anext(self._chunks, None)
         if piece is None:
             return False
-        self._rest += piece
-        if len(self._rest) > self._bytes_max:
+        self._buffer += piece
+        if len(self._buffer) > self._bytes_max:
             raise self.failure(ResponseTooLarge, f"the response exceeds {self._bytes_max} bytes")
         return True
 
@@ -334,7 +334,7 @@ class HttpExchange:
         # read would block.
         with trio.CancelScope() as scope, suppress(httpx.HTTPError, httpx.StreamError):
             scope.cancel()
-            while await anext(self._pieces, None) is not None:
+            while await anext(self._chunks, None) is not None:
                 pass
         await self._response.aclose()
 
@@ -369,8 +369,8 @@ class HttpExchange:
         except httpx.TimeoutException as error:
             limit_s = self._request.extensions["timeout"]["connect"]
             raise self.failure(HttpFailure, f"no connection within {limit_s:g} s") from error
-        except _FAILURES as error:
-            is_stale = not self._has_connected and isinstance(error, _ENDS)
+        except _REQUEST_ERRORS as error:
+            is_stale = not self._has_connected and isinstance(error, _DISCONNECT_ERRORS)
             tls = self._request.url.scheme == "https"
             raise self.failure(
                 _StaleConnection if is_stale else HttpFailure,
@@ -380,11 +380,11 @@ class HttpExchange:
 
 
 # The exceptions that an httpx request can raise. UnicodeError means an unencodable host name.
-_FAILURES = (httpx.HTTPError, httpx.InvalidURL, httpx.StreamError, UnicodeError)
-_ENDS = (httpx.ReadError, httpx.WriteError, httpx.RemoteProtocolError)
-_HANG_UPS = frozenset({None, errno.ECONNRESET, errno.EPIPE, errno.ECONNABORTED})
+_REQUEST_ERRORS = (httpx.HTTPError, httpx.InvalidURL, httpx.StreamError, UnicodeError)
+_DISCONNECT_ERRORS = (httpx.ReadError, httpx.WriteError, httpx.RemoteProtocolError)
+_DISCONNECT_ERRNOS = frozenset({None, errno.ECONNRESET, errno.EPIPE, errno.ECONNABORTED})
 # Phrases in h11's and httpcore's errors that mean that the peer closed the connection.
-_CUT_OFF = ("disconnected", "peer closed connection")
+_DISCONNECT_PHRASES = ("disconnected", "peer closed connection")
 _LENGTH_MAX = 200
 
 
@@ -404,12 +404,14 @@ def _describe_error(error: Exception, tls: bool, shows_certificate: bool) -> str
                 return describe_handshake_error(error)
         elif isinstance(cause, socket.gaierror):
             return "the host name cannot be resolved"
-        elif isinstance(cause, OSError) and cause.errno not in _HANG_UPS:
+        elif isinstance(cause, OSError) and cause.errno not in _DISCONNECT_ERRNOS:
             return os.strerror(cause.errno or 0).lower()
     if tls and isinstance(error, httpx.ConnectError):
         why = "; it may have rejected our certificate" if shows_certificate else ""
         return f"{describe_handshake_error(error)}{why}"
-    if not isinstance(error, httpx.RemoteProtocolError) or any(w in str(error) for w in _CUT_OFF):
+    if not isinstance(error, httpx.RemoteProtocolError) or any(
+        w in str(error) for w in _DISCONNECT_PHRASES
+    ):
         if tls and shows_certificate:
             return describe_early_disconnect()
         why = "" if tls else "; it may expect https"

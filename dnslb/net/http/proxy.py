@@ -13,9 +13,9 @@ from urllib.request import getproxies
 
 from dnslb.errors import ConfigError
 
-_UPPER = ("HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY", "NO_PROXY")
-VARIABLES = (*_UPPER, *map(str.lower, _UPPER))
-_PORTS = {"http": 80, "https": 443}
+_UPPERCASE_VARIABLES = ("HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY", "NO_PROXY")
+VARIABLES = (*_UPPERCASE_VARIABLES, *map(str.lower, _UPPERCASE_VARIABLES))
+_DEFAULT_PORTS = {"http": 80, "https": 443}
 _SCHEMES = ("http", "https", "socks5", "socks5h")
 
 
@@ -44,7 +44,7 @@ def _parse_url(url: str) -> tuple[str, str, int]:
     try:
         place = urlsplit(url)
         if place.hostname:
-            return place.scheme, place.hostname, place.port or _PORTS[place.scheme]
+            return place.scheme, place.hostname, place.port or _DEFAULT_PORTS[place.scheme]
     except (ValueError, KeyError):
         pass
     raise ConfigError("expected a URL such as https://host/path")

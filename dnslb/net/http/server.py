@@ -31,8 +31,10 @@ from dnslb.net.http.server_connection import (
 from dnslb.net.listeners import PeerIdentity, read_peer
 from dnslb.net.tls import describe_handshake_error
 
-_GONE = (trio.BrokenResourceError, trio.ClosedResourceError)
-_BUSY = b"HTTP/1.1 503 Service Unavailable\r\nconnection: close\r\ncontent-length: 0\r\n\r\n"
+_CLOSED_ERRORS = (trio.BrokenResourceError, trio.ClosedResourceError)
+_BUSY_RESPONSE = (
+    b"HTTP/1.1 503 Service Unavailable\r\nconnection: close\r\ncontent-length: 0\r\n\r\n"
+)
 
 
 class HttpServer:
@@ -145,7 +147,7 @@ class HttpServer:
                 await stream.do_handshake()
                 client.peer = peer or read_peer(stream)
                 done = True
-        except (*_GONE, OSError) as error:
+        except (*_CLOSED_ERRORS, OSError) as error:
             client.report_rejection(
                 RejectionReason.HANDSHAKE_FAILED, describe_handshake_error(error)
             )
@@ -205,12 +207,12 @@ async def _reject_busy(stream: trio.abc.Stream) -> None:
     A TLS connection is closed without a response.
     """
     if not isinstance(stream, trio.SSLStream):
-        with trio.move_on_after(1), contextlib.suppress(*_GONE):
-            await stream.send_all(_BUSY)
+        with trio.move_on_after(1), contextlib.suppress(*_CLOSED_ERRORS):
+            await stream.send_all(_BUSY_RESPONSE)
     await trio.aclose_forcefully(stream)
 
 
 async def _close(stream: trio.abc.Stream, limit_s: float) -> None:
     """Close the stream cleanly, so that a TLS client knows that the response was not truncated."""
-    with trio.move_on_after(limit_s), contextlib.suppress(*_GONE):
+    with trio.move_on_after(limit_s), contextlib.suppress(*_CLOSED_ERRORS):
         await stream.aclose()

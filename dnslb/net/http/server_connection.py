@@ -151,7 +151,7 @@ class ClientState:
         self.whole = trio.CancelScope()
         """The cancel scope of the whole connection. Shutdown gives it a deadline."""
         self.idle_since: float | None = None
-        self._idle: trio.CancelScope | None = None
+        self._idle_scope: trio.CancelScope | None = None
 
     @contextlib.contextmanager
     def idling(self, limit_s: float) -> Iterator[trio.CancelScope]:
@@ -161,19 +161,19 @@ class ClientState:
         """
         now = mono_s()
         with trio.CancelScope(deadline=now + limit_s) as scope:
-            self._idle, self.idle_since = scope, now
+            self._idle_scope, self.idle_since = scope, now
             if self.service.closing.is_set():
                 scope.cancel()
             try:
                 yield scope
             finally:
-                self._idle = self.idle_since = None
+                self._idle_scope = self.idle_since = None
 
     def end_idle(self) -> None:
         """Close the connection if it is idle, and stop counting it as idle."""
-        if self._idle is not None:
-            self._idle.cancel()
-            self._idle = self.idle_since = None
+        if self._idle_scope is not None:
+            self._idle_scope.cancel()
+            self._idle_scope = self.idle_since = None
 
     def report_rejection(self, kind: RejectionReason, sentence: str) -> None:
         """Count and report a rejection."""
@@ -299,8 +299,8 @@ class HttpServerConnection:
             h11.SERVER, max_incomplete_event_size=self._limits.header_bytes_max
         )
         self._body_bytes = 0
-        self._first = True
-        self._refused = False
+        self._is_first_request = True
+        self._is_refused = False
         if received:
             self._h11.receive_data(received)
 
@@ -309,7 +309,7 @@ class HttpServerConnection:
         try:
             while await self._exchange():
                 self._h11.start_next_cycle()
-            if self._refused or self._h11.trailing_data[0]:
+            if self._is_refused or self._h11.trailing_data[0]:
                 await self._linger()
         except Disconnected as error:
             if error.args:
@@ -339,9 +339,9 @@ class HttpServerConnection:
     async def _wait_first_byte(self) -> bool:
         """Wait for the next request to start. Return False if the connection ends first."""
         if self._h11.trailing_data[0]:
-            self._first = False
+            self._is_first_request = False
             return not self._service.closing.is_set()
-        first, self._first = self._first, False
+        first, self._is_first_request = self._is_first_request, False
         limit_s = self._limits.header_s if first else self._limits.idle_s
         asked = False
         try:
@@ -581,7 +581,7 @@ class HttpServerConnection:
         """Report a rejection, and send the error response unless a response has already started."""
         self._visit.report_rejection(refusal.kind, str(refusal))
         self._release_body()
-        self._refused = True
+        self._is_refused = True
         if self._h11.our_state not in {h11.IDLE, h11.SEND_RESPONSE}:
             return
         text = f"{refusal}\n".encode()

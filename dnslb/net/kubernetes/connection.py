@@ -58,11 +58,11 @@ from dnslb.net.tls import trust_as_curl_does
 log = logging.getLogger("dnslb.election.kubernetes.api_server")
 
 SERVICE_ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
-_POD = "The service account of this pod"
+_POD_CREDENTIALS_LABEL = "The service account of this pod"
 CONNECT_S_MAX = 5.0
 WATCH_S = 60
 """The server-side timeout of a watch. The next watch resumes where this one ended."""
-_SILENCE_S_MAX = WATCH_S + 15.0
+_IDLE_S_MAX = WATCH_S + 15.0
 _POOL_SIZE = 12
 """The number of idle connections to keep: one for each thread of an `ApiSession`."""
 _CHUNK_BYTES = 64 * 1024
@@ -159,10 +159,12 @@ class ApiServerConnection:
         outside_pod: str = "Outside a pod, set --k8s-kubeconfig.",
     ) -> None:
         self._kubeconfig = kubeconfig
-        self._where = f"The kubeconfig {kubeconfig}" if kubeconfig else _POD
+        self._credentials_label = (
+            f"The kubeconfig {kubeconfig}" if kubeconfig else _POD_CREDENTIALS_LABEL
+        )
         self._outside_pod = outside_pod
         self._lock = threading.Lock()
-        self._trouble = ""
+        self._last_plugin_error = ""
         try:
             with captured_root_log() as words:
                 if kubeconfig is None:
@@ -184,7 +186,8 @@ class ApiServerConnection:
             # and its 403 would misleadingly blame the Role. Plain http is exempt, because it is
             # only used with a proxy that adds its own credentials.
             raise ConfigError(
-                f"{self._where} provided no credentials. {credentials_advice(kubeconfig, words)}"
+                f"{self._credentials_label} provided no credentials. "
+                f"{credentials_advice(kubeconfig, words)}"
             )
         self._warn_plugin_failure(words)
 
@@ -225,7 +228,7 @@ class ApiServerConnection:
             # The headers arrived within the caller's deadline; from here on, long idle periods are
             # normal.
             if isinstance(connection := response.connection, _SocketKeeper):
-                connection.set_read_timeout(_SILENCE_S_MAX)
+                connection.set_read_timeout(_IDLE_S_MAX)
             stream = WatchLines(call, response)
             cancellable.on_abandon(stream.close)
             return stream
@@ -275,22 +278,26 @@ class ApiServerConnection:
 
         Each distinct failure is logged once, because the plugin is run for every request.
         """
-        if self._kubeconfig and words and (why := describe_plugin_failure(words)) != self._trouble:
-            self._trouble = why
+        if (
+            self._kubeconfig
+            and words
+            and (why := describe_plugin_failure(words)) != self._last_plugin_error
+        ):
+            self._last_plugin_error = why
             log.warning(
                 "%s could not refresh its credentials; trying the existing ones. %s",
-                self._where,
+                self._credentials_label,
                 credentials_advice(self._kubeconfig, words),
             )
 
     def _config_error_message(self, error: Exception) -> str:
         if self._kubeconfig and is_about_plugin(said := str(error)):
             return (
-                f"{self._where} provided no credentials. "
+                f"{self._credentials_label} provided no credentials. "
                 f"{credentials_advice(self._kubeconfig, [said])}"
             )
         hint = "" if self._kubeconfig else f" {self._outside_pod}"
-        return f"{self._where} cannot be used: {_describe_config_error(error)}{hint}"
+        return f"{self._credentials_label} cannot be used: {_describe_config_error(error)}{hint}"
 
 
 class _SocketKeeper(HTTPConnection):
@@ -301,18 +308,18 @@ class _SocketKeeper(HTTPConnection):
     it.
     """
 
-    _answering: socket.socket | None = None
+    _response_socket: socket.socket | None = None
 
     # The return type matches urllib3's own override of this method.
     def getresponse(self) -> urllib3.HTTPResponse:  # type: ignore[override]
-        self._answering = self.sock
+        self._response_socket = self.sock
         return super().getresponse()
 
     def set_read_timeout(self, seconds: float) -> None:
         """Set the read timeout for the rest of the current response."""
         # A response without a body ends with its headers, so the socket may already be closed.
-        if self._answering is not None and self._answering.fileno() >= 0:
-            self._answering.settimeout(seconds)
+        if self._response_socket is not None and self._response_socket.fileno() >= 0:
+            self._response_socket.settimeout(seconds)
 
 
 class _CurlTrustConnection(HTTPSConnection):
@@ -348,7 +355,7 @@ class WatchLines:
     def __init__(self, call: Request, response: urllib3.BaseHTTPResponse) -> None:
         self._call = call
         self._response = response
-        self._rest = b""
+        self._buffer = b""
         self._lock = threading.Lock()
         self._is_read = False
         self._is_closed = False
@@ -372,8 +379,8 @@ class WatchLines:
 
     def _read(self) -> list[bytes] | None:
         while chunk := self._response.read1(_CHUNK_BYTES, decode_content=False):
-            *lines, self._rest = (self._rest + chunk).split(b"\n")
-            if len(self._rest) > BYTES_MAX:
+            *lines, self._buffer = (self._buffer + chunk).split(b"\n")
+            if len(self._buffer) > BYTES_MAX:
                 raise KubernetesInvalidResponse(
                     f"The response to the {self._call} contains a line that exceeds the size limit."
                 )

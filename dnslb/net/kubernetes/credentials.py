@@ -15,9 +15,9 @@ from pathlib import Path
 
 from dnslb.net.kubernetes.api import one_line
 
-_ENDED = re.compile(r"(?:exec|cmd-path): process returned (-?\d+)")
+_EXIT_STATUS = re.compile(r"(?:exec|cmd-path): process returned (-?\d+)")
 _NOT_STARTED = re.compile(r"\[Errno \d+\] ([A-Za-z ]+)")
-_BY_HAND = "Run it manually, with the same user, arguments and environment as dnslb"
+_RUN_MANUALLY_ADVICE = "Run it manually, with the same user, arguments and environment as dnslb"
 
 
 class _RootLogCapture(threading.local):
@@ -55,7 +55,7 @@ def describe_plugin_failure(words: list[str]) -> str:
     if not words:
         return ""
     text = words[-1]
-    if ended := _ENDED.match(text):
+    if ended := _EXIT_STATUS.match(text):
         return f"it exited with {ended[1]}"
     if not_started := _NOT_STARTED.match(text):
         return f"it could not be started ({not_started[1].strip()})"
@@ -73,7 +73,10 @@ def credentials_advice(kubeconfig: Path, words: list[str]) -> str:
     why = describe_plugin_failure(words)
     if command := _command(user):
         became = f": {why}" if why else ""
-        return f"Its credential plugin {command} failed{became}. {_BY_HAND}, and check its output."
+        return (
+            f"Its credential plugin {command} failed{became}. {_RUN_MANUALLY_ADVICE}, and check "
+            "its output."
+        )
     if "exec" in user:
         return "It configures a credential plugin (`exec`) without a `command`."
     if "auth-provider" in user:

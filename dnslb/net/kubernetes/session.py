@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 CALLS_MAX = 8
 """The limit on threads making API calls, including those whose caller was cancelled."""
 WATCHES_MAX = 4
-_LASTING_S = 5.0
+_HEALTHY_WATCH_S_MIN = 5.0
 """A watch that ends within this many seconds counts as failed, not as timed out normally."""
 
 
@@ -42,7 +42,7 @@ class ApiSession:
     def __init__(self, connect: Callable[[], ApiServerConnection]) -> None:
         self._connect = connect
         self._connection: ApiServerConnection | None = None
-        self._loading = trio.Lock()
+        self._load_lock = trio.Lock()
         self._calls = trio.CapacityLimiter(CALLS_MAX)
         self._watches = trio.CapacityLimiter(WATCHES_MAX)
 
@@ -53,7 +53,7 @@ class ApiSession:
 
     async def connected(self) -> ApiServerConnection:
         """Return the connection, loading its configuration if necessary. Raises `ConfigError`."""
-        async with self._loading:
+        async with self._load_lock:
             if self._connection is None:
                 self._connection = await run_in_thread(
                     self._connect, self._calls, cancellable_call()
@@ -124,7 +124,7 @@ class WatchStream:
     @property
     def is_long_lived(self) -> bool:
         """Whether the stream has been open long enough for its end to count as a normal timeout."""
-        return mono_s() - self._since >= _LASTING_S
+        return mono_s() - self._since >= _HEALTHY_WATCH_S_MIN
 
     async def next_line(self) -> bytes | None:
         """Return the next event as JSON, or None at the end of the stream."""

@@ -186,7 +186,7 @@ class BulkWriteScheduler:
         self._work_on = work_on
         self._readings = readings
         self._waiting: dict[QueuedZoneWrite, None] = {}
-        self._some = trio.Event()
+        self._not_empty = trio.Event()
         self._size = ZONES_FIRST
         self._is_running = False
         self._refusal = refusal
@@ -205,7 +205,7 @@ class BulkWriteScheduler:
             write, None if known is None else PendingEdits(known, write.edits(known))
         )
         self._waiting[member] = None
-        self._some.set()
+        self._not_empty.set()
         try:
             await member.called.wait()
         except BaseException:
@@ -225,8 +225,8 @@ class BulkWriteScheduler:
         try:
             while True:
                 while not self._waiting:
-                    self._some = trio.Event()
-                    await self._some.wait()
+                    self._not_empty = trio.Event()
+                    await self._not_empty.wait()
                 await self._dispatch_batch()
         finally:
             self._is_running = False
@@ -346,8 +346,8 @@ class BulkRequest:
         self._session = session
         self._readings = readings
         self._awaited = set(members)
-        self._here: list[QueuedZoneWrite] = []
-        self._all_here = trio.Event()
+        self._arrived: list[QueuedZoneWrite] = []
+        self._all_arrived = trio.Event()
         self._errors: Mapping[str, ProviderError | None] = {}
         self.ended = trio.Event()
         # The number of zones that the request carried; 0 until it is sent.
@@ -365,8 +365,8 @@ class BulkRequest:
         """
         self._awaited.discard(member)
         if not self._awaited:
-            self._all_here.set()
-            if not self._here:
+            self._all_arrived.set()
+            if not self._arrived:
                 self.ended.set()
 
     async def send(self, member: QueuedZoneWrite) -> None:
@@ -380,9 +380,9 @@ class BulkRequest:
                 f"The update of {member.write.zone} was not sent: it was ready too late for "
                 "the current bulk request to AutoDNS, and will be retried."
             )
-        self._here.append(member)
+        self._arrived.append(member)
         self.stop_waiting_for(member)
-        if self._here[0] is member:
+        if self._arrived[0] is member:
             await self._send()
         else:
             await self.ended.wait()
@@ -396,14 +396,14 @@ class BulkRequest:
         )
         try:
             with trio.move_on_after(PASS_S_MAX):
-                await self._all_here.wait()
-            self.sent = len(self._here)
+                await self._all_arrived.wait()
+            self.sent = len(self._arrived)
             began_mono = mono_s()
             self._errors = await self._exchange()
             self.took_s = mono_s() - began_mono
         finally:
             self.ended.set()
-        for member in self._here:
+        for member in self._arrived:
             # Read back only changes to records. A write of the ownership marker is verified by
             # the controller's next read of the zone.
             if self._errors[member.write.zone] is None and isinstance(member.write, PlanWrite):
@@ -412,12 +412,12 @@ class BulkRequest:
     async def _exchange(self) -> Mapping[str, ProviderError | None]:
         """Send the bulk request, and return each zone's error (None if accepted)."""
         changes = []
-        for member in self._here:
+        for member in self._arrived:
             assert member.compared is not None
             self._readings.invalidate(member.write.zone)
             changes.append(member.compared)
         what = f"updating {len(changes)} zones"
-        ctid = self._session.purpose = self._here[0].write.purpose
+        ctid = self._session.purpose = self._arrived[0].write.purpose
         try:
             answer = await self._session.patch(PATH, what, bulk_body(changes), several=True)
         except CredentialsRejected as error:
@@ -432,13 +432,13 @@ class BulkRequest:
         except ProviderError as error:
             self.is_unknown = isinstance(error, OutcomeUnknown)
             return self._error_for_all_zones(error)
-        zones = [member.write.zone for member in self._here]
+        zones = [member.write.zone for member in self._arrived]
         fields = {"zones": len(zones), "stid": answer.stid, "ctid": ctid}
         log.info("AutoDNS responded to the bulk request %s", what, extra={"fields": fields})
         return bulk_errors(answer, zones)
 
     def _error_for_all_zones(self, error: ProviderError) -> Mapping[str, ProviderError | None]:
-        return {member.write.zone: copy(error) for member in self._here}
+        return {member.write.zone: copy(error) for member in self._arrived}
 
 
 class BatchedWrite:

@@ -96,8 +96,8 @@ class AutoDnsRateLimiter:
         self.calls_per_s = calls_per_s
         self._interval_s = 1.0 / calls_per_s
         self._due_mono = -1.0
-        self._out: Permit | None = None
-        self._lapses_mono = 0.0
+        self._active_permit: Permit | None = None
+        self._permit_expires_mono = 0.0
         self._waiting: list[_Ticket] = []
         self._numbers = itertools.count()
 
@@ -113,9 +113,9 @@ class AutoDnsRateLimiter:
                 with trio.CancelScope(deadline=free_mono):
                     await ticket.woken.wait()
                 ticket.woken = trio.Event()
-            self._out = Permit(self)
-            self._lapses_mono = mono_s() + LAPSE_S
-            return self._out
+            self._active_permit = Permit(self)
+            self._permit_expires_mono = mono_s() + LAPSE_S
+            return self._active_permit
         finally:
             self._waiting.remove(ticket)
             heapq.heapify(self._waiting)
@@ -137,14 +137,22 @@ class AutoDnsRateLimiter:
         """
         if self._waiting[0] is not ticket:
             return float("inf")
-        return self._due_mono if self._out is None else max(self._due_mono, self._lapses_mono)
+        return (
+            self._due_mono
+            if self._active_permit is None
+            else max(self._due_mono, self._permit_expires_mono)
+        )
 
     def _wake_next(self) -> None:
         if self._waiting:
             self._waiting[0].woken.set()
 
     def _use(self, permit: Permit) -> bool:
-        if permit is not self._out or permit.is_in_use or mono_s() >= self._lapses_mono:
+        if (
+            permit is not self._active_permit
+            or permit.is_in_use
+            or mono_s() >= self._permit_expires_mono
+        ):
             return False
         permit.is_in_use = True
         self.pause_for(self._interval_s)
@@ -154,6 +162,6 @@ class AutoDnsRateLimiter:
         if permit.is_in_use:
             permit.is_in_use = False
             self.pause_for(self._interval_s)
-        if permit is self._out:
-            self._out = None
+        if permit is self._active_permit:
+            self._active_permit = None
             self._wake_next()

@@ -22,7 +22,7 @@ from dnslb.errors import (
 )
 
 RECORD_MISSING, RECORD_PRESENT = "EF02021", "EF02022"
-_STALE = frozenset({RECORD_MISSING, RECORD_PRESENT})
+_STALE_READ_CODES = frozenset({RECORD_MISSING, RECORD_PRESENT})
 _ADVICE = {
     "EF01000": "a value is missing or invalid; a wrong --autodns-context can also cause this error",
     RECORD_MISSING: "a record to be removed does not exist",
@@ -173,7 +173,7 @@ def error_for_write(answer: AutoDnsResponse, what: str) -> ProviderError | None:
             f"AutoDNS returned an invalid response while {what} ({answer}). The "
             "outcome is unknown; the zone will be read again."
         )
-    if answer.details & _STALE:
+    if answer.details & _STALE_READ_CODES:
         return ProviderConflict(
             f"AutoDNS reported a conflict while {what}: {_advice(answer)} ({answer}). "
             "The zone has changed since it was read, and will be read again."

@@ -26,11 +26,11 @@ Raw = Mapping[str, object]
 PAGE = 1000
 SETTLED_S = 5.0
 """The minimum age of a zone's modification timestamp before it is used to detect changes."""
-_AT_NAME = frozenset({"CNAME", "ALIAS", "PROCEED", "PROCEED_MUC", "A", "AAAA"})
-_BELOW_NAME = frozenset({"NS", "DNAME"})
+_TYPES_BLOCKING_NAME = frozenset({"CNAME", "ALIAS", "PROCEED", "PROCEED_MUC", "A", "AAAA"})
+_TYPES_BLOCKING_SUBTREE = frozenset({"NS", "DNAME"})
 """Record types that keep dnslb from writing if they appear in a zone's raw zone file lines ("free
-text"). `_AT_NAME` types block the record's own name, and `_BELOW_NAME` types block the names below
-it.
+text"). `_TYPES_BLOCKING_NAME` types block the record's own name, and `_TYPES_BLOCKING_SUBTREE`
+types block the names below it.
 """
 
 
@@ -296,8 +296,8 @@ class _ZoneParser:
                 is_below = owner != self._zone and is_within(name, owner)
                 if (
                     is_any
-                    or (name == owner and not _AT_NAME.isdisjoint(types))
-                    or (is_below and not _BELOW_NAME.isdisjoint(types))
+                    or (name == owner and not _TYPES_BLOCKING_NAME.isdisjoint(types))
+                    or (is_below and not _TYPES_BLOCKING_SUBTREE.isdisjoint(types))
                 ):
                     self.refused[name] = Blocker(
                         f"{name} is affected by a free-text entry of {self._zone} at AutoDNS "

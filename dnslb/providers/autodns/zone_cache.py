@@ -54,19 +54,19 @@ class ZoneCache:
         self._work_on = work_on
         # The host names of each zone's name servers, as of its last read.
         self.name_servers: dict[str, tuple[str, ...]] = {}
-        self._known: dict[str, ZoneSnapshot] = {}
+        self._snapshots: dict[str, ZoneSnapshot] = {}
         self._read_mono: dict[str, float] = {}
         self._compared_mono = float("-inf")
         # A write counter for each zone, to detect a write that overlaps a read.
-        self._writes: dict[str, int] = {}
+        self._write_counts: dict[str, int] = {}
         self._names: dict[str, frozenset[str]] = {}
         self._unconfirmed: dict[str, PlanWrite] = {}
         # The zones that may have changed and must be read again, as an ordered set.
-        self._doubted: dict[str, None] = {}
-        self._some = trio.Event()
+        self._stale_zones: dict[str, None] = {}
+        self._wakeup = trio.Event()
         self._listed_mono = float("-inf")
         self._is_watching = False
-        self._routine = RoutineBudget(HALF_LIMITS)
+        self._routine_budget = RoutineBudget(HALF_LIMITS)
 
     @property
     def unconfirmed_count(self) -> int:
@@ -79,14 +79,14 @@ class ZoneCache:
         self, zone: str, names: frozenset[str], token: FencingToken
     ) -> ZoneSnapshot | None:
         """Return the cached snapshot if it covers ``names`` and has our ``token``, else None."""
-        view = self._known.get(zone)
+        view = self._snapshots.get(zone)
         return None if view is None or not names <= view.names or view.token != token else view
 
     def snapshot_for_scan(self, zone: str, names: frozenset[str]) -> ZoneSnapshot | None:
         """Return the zone's cached snapshot, or None if it lacks some of ``names`` or if AutoDNS
         has not been polled for changes recently.
         """
-        view = self._known.get(zone)
+        view = self._snapshots.get(zone)
         if not self._is_watching or view is None or not names <= view.names:
             return None
         return view if mono_s() - self._compared_mono <= COMPARED_S_MAX else None
@@ -104,27 +104,27 @@ class ZoneCache:
         read: Callable[[str, frozenset[str]], Awaitable[ZoneSnapshot]],
     ) -> ZoneSnapshot:
         """Read the zone with ``read`` and cache the result, unless a write overlapped the read."""
-        writes = self._writes.get(zone, 0)
+        writes = self._write_counts.get(zone, 0)
         view = await read(zone, names | self._names.get(zone, frozenset()))
         self.name_servers[zone] = metadata_of(view.contents).name_servers
-        if writes == self._writes.get(zone, 0):
-            self._known[zone] = view
+        if writes == self._write_counts.get(zone, 0):
+            self._snapshots[zone] = view
             self._read_mono[zone] = mono_s()
             self._unconfirmed.pop(zone, None)
-            self._doubted.pop(zone, None)
+            self._stale_zones.pop(zone, None)
         return view
 
     def invalidate(self, zone: str) -> None:
         """Invalidate the snapshot and any running read of a zone that is about to be written."""
-        self._writes[zone] = self._writes.get(zone, 0) + 1
-        self._known.pop(zone, None)
+        self._write_counts[zone] = self._write_counts.get(zone, 0) + 1
+        self._snapshots.pop(zone, None)
         self._unconfirmed.pop(zone, None)
-        self._doubted.pop(zone, None)
+        self._stale_zones.pop(zone, None)
 
     def schedule_read_back(self, write: PlanWrite) -> None:
         """Schedule a read-back for a write that AutoDNS has accepted."""
         self._unconfirmed[write.zone] = write
-        self._some.set()
+        self._wakeup.set()
 
     # -------------------------------------------------------------------------- the background
 
@@ -138,22 +138,24 @@ class ZoneCache:
         try:
             while True:
                 if mono_s() - self._listed_mono >= LIST_EVERY_S and news.zones():
-                    self._routine.spend(_ONE_CALL, mono_s())
+                    self._routine_budget.spend(_ONE_CALL, mono_s())
                     await self._poll_zone_list()
-                ready_mono = self._routine.ready_mono(_ONE_CALL) if self._doubted else math.inf
+                ready_mono = (
+                    self._routine_budget.ready_mono(_ONE_CALL) if self._stale_zones else math.inf
+                )
                 if self._unconfirmed:
                     await self._recheck_zone(
                         next(iter(self._unconfirmed)), RequestPriority.CHANGE, news
                     )
                 elif ready_mono <= mono_s():
-                    self._routine.spend(_ONE_CALL, mono_s())
+                    self._routine_budget.spend(_ONE_CALL, mono_s())
                     await self._recheck_zone(
-                        next(iter(self._doubted)), RequestPriority.ROUTINE, news
+                        next(iter(self._stale_zones)), RequestPriority.ROUTINE, news
                     )
                 else:
-                    self._some = trio.Event()
+                    self._wakeup = trio.Event()
                     with trio.move_on_at(min(ready_mono, mono_s() + LIST_EVERY_S)):
-                        await self._some.wait()
+                        await self._wakeup.wait()
         finally:
             self._is_watching = False
 
@@ -168,18 +170,18 @@ class ZoneCache:
             )
             return
         self._compared_mono = self._listed_mono
-        for zone, view in self._known.items():
+        for zone, view in self._snapshots.items():
             is_due = self._listed_mono - self._read_mono[zone] > WHOLE_S_MAX
             as_read = metadata_of(view.contents).updated
             if is_due or not as_read or updated.get(zone) != as_read:
-                self._doubted.setdefault(zone)
+                self._stale_zones.setdefault(zone)
 
     async def _recheck_zone(
         self, zone: str, urgency: RequestPriority, news: ZoneChangeListener
     ) -> None:
         """Read ``zone`` again, and notify the controller if it is not in the expected state."""
-        write, before = self._unconfirmed.get(zone), self._known.get(zone)
-        writes = self._writes.get(zone, 0)
+        write, before = self._unconfirmed.get(zone), self._snapshots.get(zone)
+        writes = self._write_counts.get(zone, 0)
         if zone in news.zones():
             why = "it has changed since it was last read"
             try:
@@ -191,7 +193,7 @@ class ZoneCache:
                     return
             except ProviderError as error:
                 why = str(error)
-            if writes != self._writes.get(zone, 0):
+            if writes != self._write_counts.get(zone, 0):
                 return  # Our own write overlapped this read, so the result proves nothing.
             log.warning("reading %s again: %s", zone, why)
             news.report_changed((zone,))
@@ -199,7 +201,7 @@ class ZoneCache:
         # The instance that took over reads the zone itself.
         if self._unconfirmed.get(zone) is write:
             self._unconfirmed.pop(zone, None)
-        self._doubted.pop(zone, None)
+        self._stale_zones.pop(zone, None)
 
 
 def _comparable_state(view: ZoneSnapshot) -> tuple[object, ...]:

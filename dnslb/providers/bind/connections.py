@@ -174,7 +174,7 @@ class DnsServerClient:
         self.on_move: Callable[[], None] = lambda: None
         self._read_key = read_key
         self.updates = trio.CapacityLimiter(UPDATES_MAX)
-        self._queries = trio.CapacityLimiter(QUERIES_MAX)
+        self._query_limiter = trio.CapacityLimiter(QUERIES_MAX)
         self._clock = clock or Clock()
         self._connect = connect or _connect_tcp
         self._idle: deque[DnsConnection] = deque()
@@ -256,12 +256,12 @@ class DnsServerClient:
 
     async def query(self, write: Write) -> DnsResponse:
         """Send a query, or an update that changes nothing, and return the verified response."""
-        async with self._queries, self.checkout() as checkout:
+        async with self._query_limiter, self.checkout() as checkout:
             return await checkout.query(write)
 
     async def query_all(self, writes: Sequence[Write]) -> list[DnsResponse]:
         """Pipeline up to `PIPELINE_MAX` queries, and return their verified responses in order."""
-        async with self._queries, self.checkout() as checkout:
+        async with self._query_limiter, self.checkout() as checkout:
             return await checkout.query_all(writes)
 
     def checkout(self) -> ConnectionCheckout:

@@ -37,12 +37,12 @@ Denied RRsets that the search does not reach are reported once the first ones ha
 """
 # A permission probe asks the server to delete these records. That changes nothing, because they
 # never exist: they are documentation addresses, an invalid name and an invalid ownership marker.
-_NOWHERE = {
+_NONEXISTENT_RECORDS = {
     "A": address_rdata("192.0.2.255"),
     "AAAA": address_rdata("2001:db8::ffff"),
     "CNAME": value_rdata("CNAME", "dnslb.invalid."),
 }
-_NO_MARKER = text_rdata("dnslb asks whether it may write here")
+_NONEXISTENT_MARKER = text_rdata("dnslb asks whether it may write here")
 
 
 async def denied_rrsets(
@@ -94,7 +94,7 @@ def _denial_blocker(link: DnsServerClient, zone: str, name: str, rtypes: Sequenc
 async def _is_denied(link: DnsServerClient, zone: str, keys: Sequence[RRsetKey]) -> bool:
     update = DynamicUpdate(zone)
     for name, rtype in keys:
-        update.delete_record(name, rtype, _NOWHERE[rtype])
+        update.delete_record(name, rtype, _NONEXISTENT_RECORDS[rtype])
     return await _refusal(link, zone, update) is not None
 
 
@@ -138,12 +138,12 @@ async def _probe_marker(
     link: DnsServerClient, zone: str, names: Sequence[str]
 ) -> ProviderError | None:
     update = DynamicUpdate(zone)
-    update.delete_record(marker_name(zone), "TXT", _NO_MARKER)
+    update.delete_record(marker_name(zone), "TXT", _NONEXISTENT_MARKER)
     return await _send_probe(link, zone, update, names, marked=True)
 
 
 async def _check_names(link: DnsServerClient, zone: str, names: Sequence[str]) -> None:
-    for rtype, rdata in _NOWHERE.items():
+    for rtype, rdata in _NONEXISTENT_RECORDS.items():
         update = DynamicUpdate(zone)
         for name in names:
             update.delete_record(name, rtype, rdata)

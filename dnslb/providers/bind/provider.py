@@ -124,9 +124,11 @@ class Rfc2136Provider:
         self._link = DnsServerClient(PrimaryServer(*server, key), self._clock, connect, read_key)
         self._link.on_move = self._clear_caches
         self._reader = PrimaryZoneReader(self._link)
-        self._watch = SoaPoller(self._link, self._clock)
-        self._markers = ZoneSigningMonitor(self._link, self._reader, self._clock)
-        fence = Rfc2136Fence(self._link, self._reader, self._watch, self._markers.expect)
+        self._soa_poller = SoaPoller(self._link, self._clock)
+        self._signing_monitor = ZoneSigningMonitor(self._link, self._reader, self._clock)
+        fence = Rfc2136Fence(
+            self._link, self._reader, self._soa_poller, self._signing_monitor.expect
+        )
         self._fence = fence if ownership else None
         self._capabilities = Capabilities(
             fenced=ownership,
@@ -140,7 +142,7 @@ class Rfc2136Provider:
             probes_rrsets=True,
         )
         # By zone: the names that belonged to another zone at their last read, with the reason.
-        self._elsewhere: dict[str, dict[str, str]] = {}
+        self._names_in_other_zones: dict[str, dict[str, str]] = {}
         self._no_transfer: dict[str, float] = {}
         self._denied: dict[str, dict[RRsetKey, Blocker]] = {}
 
@@ -150,11 +152,11 @@ class Rfc2136Provider:
 
     def _clear_caches(self) -> None:
         """Discard everything that was cached about the previous server."""
-        self._elsewhere.clear()
+        self._names_in_other_zones.clear()
         self._no_transfer.clear()
         self._denied.clear()
-        self._markers.forget()
-        self._watch.reset()
+        self._signing_monitor.forget()
+        self._soa_poller.reset()
 
     @property
     def capabilities(self) -> Capabilities:
@@ -188,7 +190,7 @@ class Rfc2136Provider:
         """
         aliased = cname_names(configured)
         async with self._link.guard_server_switch():
-            observed = self._watch.pop_cached_records(zone, names) or await self._read_records(
+            observed = self._soa_poller.pop_cached_records(zone, names) or await self._read_records(
                 zone, names, aliased
             )
             rrsets, cnames, elsewhere = {}, {}, {}
@@ -211,9 +213,9 @@ class Rfc2136Provider:
             blockers = await self._denied_of(zone, written)
             absent = names.difference(cnames, elsewhere, (key.name for key in rrsets))
             wildcards = await WildcardFinder(self._link, self._reader, zone).find(absent)
-        if (unserved := self._markers.blocker(zone)) is not None:
+        if (unserved := self._signing_monitor.blocker(zone)) is not None:
             blockers = block_names(names, unserved) | blockers
-        known = self._elsewhere.setdefault(zone, {})
+        known = self._names_in_other_zones.setdefault(zone, {})
         for name in names & known.keys():
             del known[name]
         known.update(elsewhere)
@@ -251,7 +253,7 @@ class Rfc2136Provider:
         self, zone: str, names: frozenset[str], aliased: frozenset[str]
     ) -> ObservedRecords:
         # Do not poll the CNAME names: an SOA query for one returns the CNAME, without the serial.
-        await self._watch.record_baseline(zone, names - aliased)
+        await self._soa_poller.record_baseline(zone, names - aliased)
         rtypes = dict.fromkeys(sorted(names), ADDRESS_TYPES)
         observed = await self._read_by_transfer(zone, rtypes)
         if observed is None:
@@ -293,7 +295,7 @@ class Rfc2136Provider:
                 f"An update of {plan.zone} was not sent: it has {len(plan.changes)} changes, "
                 f"and the limit is {BATCH_MAX}."
             )
-        elsewhere = self._elsewhere.get(plan.zone, {})
+        elsewhere = self._names_in_other_zones.get(plan.zone, {})
         for change in plan.changes:
             if why := elsewhere.get(change.key.name):
                 # The name belongs to another zone. BIND would accept the update, but keep answering
@@ -330,8 +332,8 @@ class Rfc2136Provider:
     async def watch(self, news: ZoneChangeListener) -> None:
         """Poll for external zone changes and report them to ``news``, until cancelled."""
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._markers.run, news)
-            await self._watch.run(news)
+            nursery.start_soon(self._signing_monitor.run, news)
+            await self._soa_poller.run(news)
 
     @property
     def signer(self) -> Signer | None:
@@ -375,8 +377,8 @@ class PreparedUpdate:
         self._token = token
         self._checkout: ConnectionCheckout | None = None
         self._requests: list[DnsRequest] = []
-        self._unrehearsed: DynamicUpdate | None = None
-        self._has_place = False
+        self._update_without_dry_run: DynamicUpdate | None = None
+        self._has_slot = False
 
     async def prepare(self) -> None:
         """Wait until the limit on concurrent updates allows another, take a connection, and sign
@@ -388,11 +390,11 @@ class PreparedUpdate:
         try:
             async with self._link.guard_server_switch():
                 await self._link.updates.acquire_on_behalf_of(self)
-                self._has_place = True
+                self._has_slot = True
                 self._checkout = self._link.checkout()
                 await self._checkout.open()
                 if len(updates) == 1 and self._checkout.is_lively:
-                    self._unrehearsed = updates[0]
+                    self._update_without_dry_run = updates[0]
                 else:
                     for update in updates:
                         await self._dry_run(self._checkout, update)
@@ -416,10 +418,10 @@ class PreparedUpdate:
         for done, request in enumerate(requests):
             try:
                 answer = await self._checkout.send_update(request)
-                if self._unrehearsed is not None and answer.rcode != dns.rcode.NOERROR:
+                if self._update_without_dry_run is not None and answer.rcode != dns.rcode.NOERROR:
                     # The server rejected the update and changed nothing. A dry run shows whether it
                     # refuses all updates to the zone or only these records.
-                    await self._dry_run(self._checkout, self._unrehearsed)
+                    await self._dry_run(self._checkout, self._update_without_dry_run)
                 await self._raise_for_rcode(answer.rcode, rehearsed=True)
             except FenceLost:
                 raise
@@ -518,8 +520,8 @@ class PreparedUpdate:
 
     async def aclose(self) -> None:
         """Release the update slot and the connection. Safe to call more than once."""
-        if self._has_place:
-            self._has_place = False
+        if self._has_slot:
+            self._has_slot = False
             self._link.updates.release_on_behalf_of(self)
         checkout, self._checkout = self._checkout, None
         if checkout is not None:

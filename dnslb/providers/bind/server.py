@@ -32,7 +32,9 @@ ALGORITHMS = ("hmac-sha256", "hmac-sha384", "hmac-sha512")
 FILE_BYTES_MAX = 65_536
 NAMES_LISTED_MAX = 5
 _ADVICE = "generate a key with 'tsig-keygen -a hmac-sha256 dnslb-key'"
-_ALONE = "move dnslb's key into its own file, and include that in the server's configuration"
+_OWN_FILE_ADVICE = (
+    "move dnslb's key into its own file, and include that in the server's configuration"
+)
 _COMMENT = re.compile(r'("[^"\n]*")|/\*.*?\*/|//[^\n]*|\#[^\n]*', re.DOTALL)
 _TOKEN = re.compile(r'\s*(?:"([^"\n]*)"|([{};])|([^\s{};"]+))')
 _KNOT_KEYS = re.compile(r"^key:[^\n]*\n((?:[ \t#-][^\n]*\n|\n)*)", re.MULTILINE)
@@ -100,7 +102,7 @@ def parse_key(text: str) -> TsigKey:
     tokens = _tokens(_COMMENT.sub(lambda found: found[1] or " ", text))
     keys = [statement for statement in _statements(tokens) if statement[0] == "key"]
     if len(keys) > 1:
-        raise ConfigError(f"expected exactly one key, found {len(keys)}: {_ALONE}")
+        raise ConfigError(f"expected exactly one key, found {len(keys)}: {_OWN_FILE_ADVICE}")
     if keys:
         tokens = keys[0]
     if tokens[:1] != ["key"] or tokens[2:3] != ["{"]:
@@ -131,7 +133,7 @@ def _parse_knot_key(text: str) -> TsigKey:
     given = dict(fields)
     if len(fields) != 3 or len(given) != 3:
         raise ConfigError(
-            f"expected exactly one key, with an id, an algorithm and a secret: {_ALONE}"
+            f"expected exactly one key, with an id, an algorithm and a secret: {_OWN_FILE_ADVICE}"
         )
     return _to_key(given["id"], given["algorithm"], given["secret"])
 

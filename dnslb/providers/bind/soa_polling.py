@@ -182,13 +182,13 @@ class SoaPoller:
         self._clock = clock
         self._zones: dict[str, WatchedZone] = {}
         self._others = self._all_names()
-        self._news: ZoneChangeListener | None = None
+        self._change_listener: ZoneChangeListener | None = None
 
     def reset(self) -> None:
         """Discard all state after a server switch, and have every zone read again."""
         self._zones.clear()
-        if self._news is not None:
-            self._news.report_changed(self._news.zones())
+        if self._change_listener is not None:
+            self._change_listener.report_changed(self._change_listener.zones())
 
     async def record_baseline(self, zone: str, names: Collection[str]) -> None:
         """Record the zone's serial before a read, so that any later change is detected.
@@ -196,7 +196,7 @@ class SoaPoller:
         Raises `ProviderError` if the query fails.
         """
         look = self.baseline_poll(zone, names)
-        if self._news is not None and look.watched.serial is None:
+        if self._change_listener is not None and look.watched.serial is None:
             await self._poll([look])
 
     def baseline_poll(self, zone: str, names: Collection[str]) -> SoaPoll:
@@ -229,7 +229,7 @@ class SoaPoller:
 
     async def run(self, news: ZoneChangeListener) -> None:
         """Poll the zones and report changes and outages to ``news``, until cancelled."""
-        self._news = news
+        self._change_listener = news
         failures, answered_mono = 0, self._clock.now().mono
         while True:
             began_mono = self._clock.now().mono

@@ -20,7 +20,9 @@ from dnslb.net.dns.wire import (
 )
 
 _POINTER_MAX = 0x3FFF
-_TSIG_ROOM = 400  # Bytes reserved for the TSIG record: key name, algorithm, MAC and fixed fields.
+_TSIG_RESERVED_BYTES = (
+    400  # Bytes reserved for the TSIG record: key name, algorithm, MAC and fixed fields.
+)
 
 
 class MessageTooLarge(ValueError):
@@ -110,7 +112,7 @@ class DynamicUpdate:
                 names.write(name)
                 names.out += RECORD.pack(rtype, rclass, ttl, len(rdata))
                 names.out += rdata
-        if len(names.out) > MESSAGE_BYTES_MAX - _TSIG_ROOM:
+        if len(names.out) > MESSAGE_BYTES_MAX - _TSIG_RESERVED_BYTES:
             raise MessageTooLarge(f"{len(names.out)} bytes")
         return bytes(names.out)
 
@@ -129,15 +131,15 @@ class _CompressingBuffer:
     def __init__(self, zone: str) -> None:
         self.out = bytearray()
         self._zone = zone
-        self._places: dict[str, int] = {}
+        self._name_offsets: dict[str, int] = {}
 
     def write(self, name: str) -> None:
-        place = self._places.get(name)
+        place = self._name_offsets.get(name)
         if place is not None:
             self.out += (0xC000 | place).to_bytes(2, "big")
             return
         if len(self.out) <= _POINTER_MAX:
-            self._places[name] = len(self.out)
+            self._name_offsets[name] = len(self.out)
         zone = self._zone
         if name != zone and name.endswith("." + zone):
             self.out += encode_name(name[: -len(zone) - 1])[:-1]

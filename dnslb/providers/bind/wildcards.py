@@ -21,7 +21,7 @@ from dnslb.providers.bind.reader import NAMES_AT_ONCE, PrimaryZoneReader
 from dnslb.providers.bind.server import query_error
 from dnslb.providers.bind.update_messages import Prerequisite
 
-_ASKED_TYPES = ("ANY", "A", "AAAA", "MX", "TXT", "SRV", "HTTPS", "CAA")
+_QUERY_TYPES = ("ANY", "A", "AAAA", "MX", "TXT", "SRV", "HTTPS", "CAA")
 """The types to query at a wildcard. ANY is not enough: some servers return one RRset (RFC 8482)."""
 
 
@@ -49,7 +49,7 @@ class WildcardFinder:
                 served.setdefault(owner, []).append(name)
         found: dict[str, Wildcard] = {}
         for owner, below in served.items():
-            answers = await self._query_types([(owner, rtype) for rtype in _ASKED_TYPES])
+            answers = await self._query_types([(owner, rtype) for rtype in _QUERY_TYPES])
             wildcard = Wildcard(owner, tuple(sorted(set().union(*answers))))
             rtype = next((one for one in wildcard.rtypes if one in RTYPES), "ANY")
             answers = await self._query_types([(name, rtype) for name in below])

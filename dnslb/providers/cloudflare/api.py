@@ -16,7 +16,7 @@ from dnslb.net.http.client import ClientResponse
 from dnslb.providers.http_api import DENIED, Diagnosis, JsonApi, is_denied
 
 RECORDS_PER_PAGE, ZONES_PER_PAGE = 5000, 50
-_CONFLICTS = frozenset({81044, 81053, 81054, 81057, 81058})
+_CONFLICT_CODES = frozenset({81044, 81053, 81054, 81057, 81058})
 """The error codes for a record that no longer exists, or that collides with an existing one."""
 _MALFORMED_TOKEN = frozenset({6003, 9106, 10001})
 """The error codes with which HTTP status 400 reports that the token is not recognized."""
@@ -97,7 +97,7 @@ def diagnose(response: ClientResponse) -> Diagnosis:
     if first.code in _MALFORMED_TOKEN:
         advice = "set cloudflare-token to an API token; the Global API Key does not work"
         return found._replace(kind="denied", advice=advice)
-    return found._replace(kind="conflict") if first.code in _CONFLICTS else found
+    return found._replace(kind="conflict") if first.code in _CONFLICT_CODES else found
 
 
 def _needs(permission: str) -> dict[int, str]:

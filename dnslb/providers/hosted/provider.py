@@ -68,13 +68,13 @@ class HostedProvider(ServiceProvider):
         )
         self.hosted = HostedService(api)
         self.condition_probe = BatchConditionProbe(api)
-        self._turns = trio.CapacityLimiter(WRITES_AT_ONCE)
+        self._write_limiter = trio.CapacityLimiter(WRITES_AT_ONCE)
         super().__init__(self.hosted, owner_id, capabilities, clock=clock)
 
     async def prepare_write(self, write: ZoneWrite) -> PreparedWrite:
         """Wait for a free write slot. `send_now` reads the zone later, after the lease check."""
-        prepared = _PreparedBatch(self, write, self._turns)
-        await self._turns.acquire_on_behalf_of(prepared)
+        prepared = _PreparedBatch(self, write, self._write_limiter)
+        await self._write_limiter.acquire_on_behalf_of(prepared)
         return prepared
 
     async def send_now(self, write: ZoneWrite) -> WriteReceipt:
@@ -157,14 +157,14 @@ class _PreparedBatch:
     ) -> None:
         self._provider = provider
         self._write = write
-        self._turns: trio.CapacityLimiter | None = turns
+        self._write_limiter: trio.CapacityLimiter | None = turns
 
     async def send(self) -> WriteReceipt:
         with urgent_calls():
             return await self._provider.send_now(self._write)
 
     async def aclose(self) -> None:
-        turns, self._turns = self._turns, None
+        turns, self._write_limiter = self._write_limiter, None
         if turns is not None:
             turns.release_on_behalf_of(self)
         await trio.lowlevel.checkpoint()

@@ -57,11 +57,11 @@ class HostedReader:
         self._api = api
         self._zone = zone
         self._marker = marker_name(zone)
-        self._remembered: dict[str, _NameRecords] = {}
+        self._cached_records: dict[str, _NameRecords] = {}
 
     def forget(self) -> None:
         """Drop the remembered records, so that the next read fetches every name."""
-        self._remembered = {}
+        self._cached_records = {}
 
     async def read_all(self, names: Collection[str]) -> tuple[ZoneContents, int]:
         """Fetch all ``names``, and find the wildcards that answer for those without records."""
@@ -87,7 +87,7 @@ class HostedReader:
 
         The ``required`` names and names that are not cached are always fetched.
         """
-        wanted, remembered = frozenset(names), self._remembered
+        wanted, remembered = frozenset(names), self._cached_records
         fetched = await self._fetch(frozenset(required) | (wanted - remembered.keys()), wanted)
         return self._contents(wanted, fetched, remembered), fetched.calls
 
@@ -141,7 +141,7 @@ class HostedReader:
         self, wanted: frozenset[str], fetched: _Fetched, remembered: dict[str, _NameRecords]
     ) -> ZoneContents:
         found = {name: fetched.names.get(name) or remembered[name] for name in sorted(wanted)}
-        self._remembered |= found
+        self._cached_records |= found
         records = [record for one in found.values() for record in one.records]
         return ZoneContents(
             records,

@@ -34,7 +34,7 @@ _UNAUTHORIZED = (
     "nocredentials",
     "invalidcredential",
 )
-_CALLED_WRONGLY = (TypeError, ValueError, KeyError, AttributeError)
+_BAD_CALL_ERRORS = (TypeError, ValueError, KeyError, AttributeError)
 
 
 class ProviderClassError(Exception):
@@ -165,7 +165,7 @@ def construct(kind: Any, name: str, instance_id: str, settings: Mapping[str, Any
         with convert_provider_errors(f"{name} failed to initialize"):
             return kind(instance_id, **settings)
     except ProviderClassError as error:
-        if isinstance(error.__cause__, _CALLED_WRONGLY):
+        if isinstance(error.__cause__, _BAD_CALL_ERRORS):
             sentence = f"{name} rejected its settings in [octodns]"
             raise ProviderClassError(
                 TaskFailure("refused", sentence, error.failed.detail)
@@ -193,7 +193,7 @@ GUESSED_LENGTH_MIN = 4
 
 Shorter values, such as the region "us", are left visible.
 """
-_SHOWN = re.compile(
+_NON_SECRET_KEY = re.compile(
     r"(.*_)?(host|hostname|server|directory|path|file|extension|region|endpoint|port|backend"
     r"|project|environment|email|algorithm|mode|name|group|timeout|ttl|interval|retries|limit|size)"
 )
@@ -225,7 +225,7 @@ def _possible_secrets(value: object, key: str) -> Iterator[str]:
     """Yield the values in a nested setting that might be secrets, judging by their keys."""
     match value:
         case str():
-            if not _SHOWN.fullmatch(key):
+            if not _NON_SECRET_KEY.fullmatch(key):
                 yield value
         case Mapping():
             for inner_key, inner in value.items():
@@ -233,5 +233,5 @@ def _possible_secrets(value: object, key: str) -> Iterator[str]:
         case list() | tuple():
             for inner in value:
                 yield from _possible_secrets(inner, key)
-        case int() | float() if not isinstance(value, bool) and not _SHOWN.fullmatch(key):
+        case int() | float() if not isinstance(value, bool) and not _NON_SECRET_KEY.fullmatch(key):
             yield str(value)

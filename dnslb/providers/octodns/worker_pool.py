@@ -74,9 +74,9 @@ class Worker:
         self._input, self._output, self._errors = process.stdin, process.stdout, process.stderr
         self._scrub = scrub
         self._received = bytearray()
-        self._said = bytearray()
-        self._is_cut = False
-        self._heard_all = trio.Event()
+        self._stderr_tail = bytearray()
+        self._is_truncated = False
+        self._stderr_closed = trio.Event()
 
     @classmethod
     async def start(cls, scrub: SecretScrubber) -> Worker:
@@ -185,18 +185,18 @@ class Worker:
     async def _collect_stderr(self) -> None:
         """Collect the tail of the worker's stderr, which usually has the cause of a crash."""
         while more := await self._errors.receive_some(65_536):
-            self._said += more
-            if len(self._said) > SAID_BYTES_MAX:
-                del self._said[: len(self._said) - SAID_BYTES_MAX]
-                self._is_cut = True
-        self._heard_all.set()
+            self._stderr_tail += more
+            if len(self._stderr_tail) > SAID_BYTES_MAX:
+                del self._stderr_tail[: len(self._stderr_tail) - SAID_BYTES_MAX]
+                self._is_truncated = True
+        self._stderr_closed.set()
 
     async def _describe_exit(self) -> str:
         if len(self._received) > LINE_BYTES_MAX:
             return "sent a response that exceeds the size limit"
         with trio.move_on_after(CLOSE_S_MAX):
             code = await self._process.wait()
-            await self._heard_all.wait()
+            await self._stderr_closed.wait()
             if code == -signal.SIGALRM:
                 return "timed out and was killed"
             how = f"was killed by signal {-code}" if code < 0 else f"exited with code {code}"
@@ -207,8 +207,8 @@ class Worker:
 
     def _last_stderr_line(self) -> str:
         """Return the last line of the worker's stderr, redacted and truncated."""
-        said = self._said.decode(errors="replace")
-        lines = self._scrub(said, is_cut=self._is_cut).strip().splitlines()
+        said = self._stderr_tail.decode(errors="replace")
+        lines = self._scrub(said, is_cut=self._is_truncated).strip().splitlines()
         return to_single_line(lines[-1] if lines else "", SAID_SHOWN_MAX).rstrip(".")
 
 
@@ -260,7 +260,7 @@ class WorkerJob:
     def __init__(self, pool: WorkerPool) -> None:
         self._pool = pool
         self._worker: Worker | None = None
-        self._has_place = False
+        self._has_slot = False
 
     async def __aenter__(self) -> Self:
         await trio.lowlevel.checkpoint()
@@ -294,13 +294,13 @@ class WorkerJob:
             if worker is not None:
                 await worker.aclose()
         finally:
-            if self._has_place:
-                self._has_place = False
+            if self._has_slot:
+                self._has_slot = False
                 self._pool.places.release_on_behalf_of(self)
 
     async def _start(self) -> Worker:
         await self._pool.places.acquire_on_behalf_of(self)
-        self._has_place = True
+        self._has_slot = True
         self._worker = worker = await Worker.start(self._pool.scrub)
         await worker.send_provider_class(self._pool.provider)
         return worker

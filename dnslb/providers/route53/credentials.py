@@ -115,7 +115,7 @@ class AwsCredentials:
         self._file = file
         self._mask = mask
         self._issued: _Issued | None = None
-        self._first = trio.Lock()
+        self._first_lookup_lock = trio.Lock()
         self._threads = trio.CapacityLimiter(THREADS_MAX)
 
     async def sign(self, method: str, url: str, body: bytes) -> Authorization:
@@ -150,7 +150,7 @@ class AwsCredentials:
         with trio.move_on_after(FETCH_S_MAX):
             if self._issued is not None:
                 return await self._fetch_in_thread()
-            async with self._first:  # Concurrent first requests share one search.
+            async with self._first_lookup_lock:  # Concurrent first requests share one search.
                 return await self._fetch_in_thread()
         raise ProviderTemporary(
             f"Getting AWS credentials took longer than {FETCH_S_MAX:g} s, so Route 53 was not "

@@ -49,7 +49,12 @@ Route 53 allows 1,000 values and 32,000 characters; the difference is reserved f
 marker.
 """
 TTL_MAX = 2**31 - 1
-_IMPOSSIBLE = {"A": "192.0.2.0", "AAAA": "2001:db8::", "CNAME": "invalid.", "TXT": '"invalid"'}
+_NONEXISTENT_VALUES = {
+    "A": "192.0.2.0",
+    "AAAA": "2001:db8::",
+    "CNAME": "invalid.",
+    "TXT": '"invalid"',
+}
 """Values that, together with `TTL_MAX`, match no real record set."""
 _CREDENTIAL_ADVICE = {
     "InvalidClientTokenId": "check the AWS access key ID, and the session token if there is one",
@@ -102,7 +107,7 @@ class Route53Api:
         """The hosted zones by name. A name with several is ambiguous and is never written."""
         self._zone_ids = zone_ids
         # By zone name: the hosted zone in use, with its size as of the last complete read.
-        self._used: dict[str, HostedZone] = {}
+        self._hosted_zones: dict[str, HostedZone] = {}
         self._name_servers: dict[str, tuple[str, ...]] = {}
         self._http = http_api.HttpApi(
             self.name,
@@ -169,7 +174,7 @@ class Route53Api:
         zones: dict[str, list[HostedZone]] = {}
         for one in listed:
             zones.setdefault(one.name, []).append(one)
-        for name, used in self._used.items():
+        for name, used in self._hosted_zones.items():
             same = [one for one in zones.get(name, ()) if one.id == used.id]
             if same and len(zones[name]) > 1:
                 # Someone has created a second hosted zone with this name. Keep using the first, so
@@ -195,9 +200,9 @@ class Route53Api:
             )
         if len(found) > 1:
             raise ProviderRefusal(f"{_ambiguity(found)} Until then, none of them is updated.")
-        if zone not in self._used or self._used[zone].id != found[0].id:
-            self._used[zone] = found[0]
-        return self._used[zone]
+        if zone not in self._hosted_zones or self._hosted_zones[zone].id != found[0].id:
+            self._hosted_zones[zone] = found[0]
+        return self._hosted_zones[zone]
 
     async def calls_to_read_zone(self, zone: str) -> int:
         used = await self.hosted_zone(zone)
@@ -222,7 +227,7 @@ class Route53Api:
         sets, _, calls = await self._record_sets(await self.hosted_zone(zone))
         if not any((one.name, one.rtype) == (zone, "SOA") for one in sets):
             raise self._http.invalid_response(f"reading {zone}", "the SOA record is missing")
-        self._used[zone] = self._used[zone]._replace(size=len(sets))
+        self._hosted_zones[zone] = self._hosted_zones[zone]._replace(size=len(sets))
         return _listing(sets, calls)
 
     async def read_name(self, zone: str, name: str) -> Listing:
@@ -277,7 +282,9 @@ class Route53Api:
         The request deletes records that do not exist. Route 53 rejects it as invalid, but only
         after IAM has allowed it.
         """
-        sets = [RecordSet(name, rtype, TTL_MAX, (_IMPOSSIBLE[rtype],)) for name, rtype in keys]
+        sets = [
+            RecordSet(name, rtype, TTL_MAX, (_NONEXISTENT_VALUES[rtype],)) for name, rtype in keys
+        ]
         try:
             await self._change(zone, f"testing the permission to update {zone}", sets)
         except ProviderError as error:

@@ -35,14 +35,16 @@ AT_ONCE_MAX = 2
 TIMEOUT_S = 10.0
 # Matches the source and line prefix of a BIND error message, so that it can be removed. For
 # $GENERATE the prefix contains a memory address, which differs between runs.
-_PLACE = re.compile(r"^(?:dns_\w+: |zone \S+: |\$GENERATE: )?(?:buffer-\w+:\d+: )?(?::(\d+): )?")
+_LOCATION_PREFIX = re.compile(
+    r"^(?:dns_\w+: |zone \S+: |\$GENERATE: )?(?:buffer-\w+:\d+: )?(?::(\d+): )?"
+)
 _NO_REASON = re.compile(
     r"loading from master file|not loaded due to errors|loaded serial|OK$"
     # The remaining patterns match warnings, which do not stop a zone from loading.
     r"|.*(?:/(?:MX|SRV) '| GLUE |SPF)"
 )
 # Matches errors that named.conf can turn off: check-names, check-integrity and the max-* limits.
-_BY_SETTING = re.compile(
+_CONFIGURABLE_ERROR = re.compile(
     r".*(?:\((?:check-names|max-records-per-type|max-types-per-name)\)|has no address records)"
 )
 # Matches the errors that BIND and our parser report for gdnsd's DYNA/DYNC records and MAX/MIN TTLs.
@@ -63,7 +65,7 @@ class ZoneError(NamedTuple):
         """Whether the zone may load despite this error, with non-default BIND options or with
         gdnsd.
         """
-        return any(pattern.match(self.reason) for pattern in (_BY_SETTING, _GDNSD))
+        return any(pattern.match(self.reason) for pattern in (_CONFIGURABLE_ERROR, _GDNSD))
 
     def __str__(self) -> str:
         return f"line {self.line}: {self.reason}" if self.line else self.reason
@@ -73,7 +75,7 @@ def _errors_in(lines: Iterable[str], path: str) -> list[ZoneError]:
     """Extract the distinct errors for the file ``path`` from the output of BIND's tools."""
     found: dict[str, ZoneError] = {}
     for line in (line.replace(path, "") for line in lines):
-        place = _PLACE.match(line)
+        place = _LOCATION_PREFIX.match(line)
         assert place is not None
         reason = line[place.end() :].strip()
         if reason and not _NO_REASON.match(reason):
@@ -130,8 +132,8 @@ class NewZoneFileCheck:
 
     def __init__(self) -> None:
         self._limiter = trio.CapacityLimiter(AT_ONCE_MAX)
-        self._bunches: dict[Path, _CheckBatch] = {}
-        self._one_bunch = trio.Lock()
+        self._batches: dict[Path, _CheckBatch] = {}
+        self._batch_lock = trio.Lock()
 
     @cached_property
     def _program(self) -> str | None:
@@ -161,13 +163,13 @@ class NewZoneFileCheck:
 
         Also returns False if no other file was waiting, in which case the file was not checked.
         """
-        if (waiting := self._bunches.get(directory)) is not None and zone not in waiting.files:
+        if (waiting := self._batches.get(directory)) is not None and zone not in waiting.files:
             waiting.files[zone] = file
             await waiting.done.wait()
             return zone in waiting.loaded
-        bunch = self._bunches[directory] = _CheckBatch({zone: file})
+        bunch = self._batches[directory] = _CheckBatch({zone: file})
         try:
-            async with self._one_bunch, self._limiter:
+            async with self._batch_lock, self._limiter:
                 self._close_batch(directory, bunch)
                 if (
                     len(bunch.files) > 1
@@ -179,7 +181,7 @@ class NewZoneFileCheck:
                     )
                     ended = await _run(command, TIMEOUT_S, stderr=subprocess.DEVNULL, stdin=text)
                     lines = ended.stdout.decode(errors="replace").splitlines() if ended else []
-                    verdicts = filter(None, map(_VERDICT.match, lines))
+                    verdicts = filter(None, map(_RESULT_LINE.match, lines))
                     bunch.loaded = frozenset(v[1] for v in verdicts if v[2] == "loaded serial")
         finally:
             self._close_batch(directory, bunch)
@@ -188,8 +190,8 @@ class NewZoneFileCheck:
 
     def _close_batch(self, directory: Path, bunch: _CheckBatch) -> None:
         """Stop adding files to ``bunch``, so that the next file starts a new batch."""
-        if self._bunches.get(directory) is bunch:
-            del self._bunches[directory]
+        if self._batches.get(directory) is bunch:
+            del self._batches[directory]
 
     async def _errors(
         self, zone: str, file: Path, directory: Path, any_name: bool
@@ -213,7 +215,7 @@ OWN_BYTES_MAX = 256 * 1024
 This much takes it 0.3 s in a thread.
 """
 IDLE_TIMEOUT_S = 60.0
-_VERDICT = re.compile(r"^zone (\S+)/IN: (loaded serial|not loaded)")
+_RESULT_LINE = re.compile(r"^zone (\S+)/IN: (loaded serial|not loaded)")
 
 
 class FileVersion(NamedTuple):
@@ -323,7 +325,7 @@ def _errors_by_zone(text: str, files: Mapping[str, FileVersion]) -> dict[str, li
     lines: list[str] = []
     for line in text.splitlines():
         lines.append(line)
-        verdict = _VERDICT.match(line)
+        verdict = _RESULT_LINE.match(line)
         if verdict is None:
             continue
         if (file := files.get(verdict[1])) is not None:
@@ -372,12 +374,12 @@ class BrokenFileMonitor:
     ) -> None:
         self._zones = zones
         self._check = BackgroundZoneFileCheck()
-        self._look = look
-        self._ask = ask
+        self._read_files = look
+        self._query_servers = ask
         self._clock = clock
         # The zones that other threads have queued for a check. The event loop assigns their due
         # times, because trio's clock cannot be read from another thread.
-        self._new: dict[str, int | None] = {}
+        self._queued_zones: dict[str, int | None] = {}
         self._due_mono: dict[str, float] = {}
         # Each zone's serial before the last external edit. A name server that still returns this
         # serial has not loaded the edited file.
@@ -386,16 +388,16 @@ class BrokenFileMonitor:
         # errors were added to the file, so serving it does not prove that the file loads.
         self._first_serial: dict[str, int | None] = {}
         self._rows: dict[str, _AlertText] = {}
-        self._shown: set[str] = set()
-        self._rests_until_mono = -math.inf
-        self._judging = trio.CancelScope()
+        self._firing_subjects: set[str] = set()
+        self._paused_until_mono = -math.inf
+        self._check_scope = trio.CancelScope()
 
     def schedule_check(self, zone: str, serial_before: int | None) -> None:
         """Schedule a check for a file that was read for the first time or changed externally.
 
         ``serial_before`` is its serial before the change. May be called from any thread.
         """
-        self._new[zone] = serial_before
+        self._queued_zones[zone] = serial_before
 
     def note_first_serial(self, zone: str, serial: int | None) -> None:
         """Record the serial that a zone file has when dnslb first reads it.
@@ -408,12 +410,12 @@ class BrokenFileMonitor:
 
     def schedule_recheck(self, zone: str) -> None:
         """Schedule a check for a file that was rewritten with the same content. Thread-safe."""
-        self._new.setdefault(zone, self._serial_before.get(zone))
+        self._queued_zones.setdefault(zone, self._serial_before.get(zone))
 
     def pause_for_write(self) -> None:
         """Cancel any running check and pause checking, because a zone is being written."""
-        self._rests_until_mono = self._clock.now().mono + REST_S
-        self._judging.cancel()
+        self._paused_until_mono = self._clock.now().mono + REST_S
+        self._check_scope.cancel()
 
     async def run(self, alerts: Alerts) -> None:
         """Check the scheduled files and update the alerts until cancelled."""
@@ -422,7 +424,7 @@ class BrokenFileMonitor:
             await trio.sleep(pause_s)
             began_mono = self._clock.now().mono
             if due := self._due_zones():
-                with trio.CancelScope() as self._judging:
+                with trio.CancelScope() as self._check_scope:
                     await self._check_zones(due)
             self._update_alerts(alerts)
             taken_s = self._clock.now().mono - began_mono
@@ -430,23 +432,23 @@ class BrokenFileMonitor:
 
     def _due_zones(self) -> list[str]:
         mono = self._clock.now().mono
-        while self._new:
-            zone, before = self._new.popitem()
+        while self._queued_zones:
+            zone, before = self._queued_zones.popitem()
             self._serial_before[zone] = before
             # Check recently edited files first.
             self._due_mono[zone] = mono if before is None else -math.inf
-        if mono < self._rests_until_mono:
+        if mono < self._paused_until_mono:
             return []
         ours = self._zones()
         due = [zone for zone, at in self._due_mono.items() if at <= mono and zone in ours]
         return sorted(due, key=self._due_mono.__getitem__)[:FILES_MAX]
 
     async def _check_zones(self, zones: Sequence[str]) -> None:
-        files = _select_batch(await self._look(zones), self._check.bytes_max)
+        files = _select_batch(await self._read_files(zones), self._check.bytes_max)
         if not files:
             return
         found = await self._check.errors(files)
-        now = await self._look(tuple(files))
+        now = await self._read_files(tuple(files))
         for zone, file in files.items():
             errors = found.get(zone)
             if errors is not None and now.get(zone) != file:
@@ -469,9 +471,9 @@ class BrokenFileMonitor:
             error.depends_on_settings for error in errors
         ):
             self._serial_before[zone] = self._first_serial.get(zone, serial)
-        if self._ask is None or serial in (None, self._serial_before[zone]):
+        if self._query_servers is None or serial in (None, self._serial_before[zone]):
             return False
-        return any(one.serial == serial for one in await self._ask(zone))
+        return any(one.serial == serial for one in await self._query_servers(zone))
 
     def _alert_for(self, zone: str, path: Path, errors: list[ZoneError]) -> _AlertText:
         first = min(errors, key=lambda error: error.depends_on_settings)
@@ -485,7 +487,7 @@ class BrokenFileMonitor:
             "zone at their next restart, if not sooner"
         )
         step = f"{first.cure or 'correct the file'}, then reload the zone"
-        may_be_told = self._ask is None and first.depends_on_settings
+        may_be_told = self._query_servers is None and first.depends_on_settings
         if may_be_told:
             sentence = (
                 f"named cannot load {path} with its default settings: {first}{more}. If your "
@@ -515,11 +517,11 @@ class BrokenFileMonitor:
                 "fix the zone files named in the other alerts first; dnslb will then report "
                 "the remaining files",
             )
-        for subject in self._shown - rows.keys():
+        for subject in self._firing_subjects - rows.keys():
             alerts.clear(KIND, subject)
         for subject, row in rows.items():
             alerts.put(row.severity, KIND, subject, row.sentence, row.next_step)
-        self._shown = set(rows)
+        self._firing_subjects = set(rows)
 
 
 def _select_batch(files: dict[str, FileVersion], bytes_max: int) -> dict[str, FileVersion]:

@@ -49,10 +49,10 @@ _PERMANENT_ERRNOS = frozenset(
         errno.ENAMETOOLONG,
     }
 )
-_LEFT_OVER = ".dnslb-"
-_LEFT_OVER_AGE_S = 600.0
+_TEMP_FILE_MARK = ".dnslb-"
+_STALE_TEMP_FILE_AGE_S = 600.0
 # These extended attributes need privileges to set, so a failure to copy them is ignored.
-_GUARDED_ATTRIBUTES = ("security.", "trusted.")
+_PRIVILEGED_XATTRS = ("security.", "trusted.")
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,12 +109,16 @@ class ZoneFileLocator:
 
     def __init__(self, directory: Path, named: Mapping[str, Path] | None = None) -> None:
         self._directory = directory
-        self._named = dict(named or {})
-        self._found: dict[str, Path] = {}
+        self._configured_paths = dict(named or {})
+        self._discovered_paths: dict[str, Path] = {}
 
     def path(self, zone: str) -> Path:
         """Return the zone's last known file, or its default path, without accessing the disk."""
-        return self._named.get(zone) or self._found.get(zone) or self._directory / f"{zone}.zone"
+        return (
+            self._configured_paths.get(zone)
+            or self._discovered_paths.get(zone)
+            or self._directory / f"{zone}.zone"
+        )
 
     def find(self, zone: str) -> Path:
         """Look up the zone's file on disk and return its path, or the default path if it has none.
@@ -136,7 +140,9 @@ class ZoneFileLocator:
         """Return the first of ``zones`` that has a file, and remember that file's path."""
         with _convert_os_errors(f"The directory {self._directory}"):
             for zone in zones:
-                if zone in self._named or self._remember_file(zone, self._candidate_files(zone)):
+                if zone in self._configured_paths or self._remember_file(
+                    zone, self._candidate_files(zone)
+                ):
                     return zone
             # Fall back to file names with capital letters, which needs a slower directory listing.
             capitals: dict[str, list[str]] = {}
@@ -148,7 +154,7 @@ class ZoneFileLocator:
                 if self._remember_file(zone, files):
                     return zone
         for zone in zones:
-            self._found.pop(zone, None)
+            self._discovered_paths.pop(zone, None)
         return None
 
     def _candidate_files(self, zone: str) -> list[str]:
@@ -164,7 +170,7 @@ class ZoneFileLocator:
                 f"({' and '.join(files)}): select one with --file-zones."
             )
         if files:
-            self._found[zone] = self._directory / files[0]
+            self._discovered_paths[zone] = self._directory / files[0]
         return bool(files)
 
 
@@ -234,7 +240,7 @@ def write_temp_file(snapshot: FileSnapshot, data: bytes) -> Path:
     target = snapshot.target
     with _convert_os_errors(f"The new version of {snapshot.path}"):
         status = _replaceable_status(snapshot)
-        beside = target.with_name(f".{target.name}{_LEFT_OVER}{secrets.token_hex(6)}")
+        beside = target.with_name(f".{target.name}{_TEMP_FILE_MARK}{secrets.token_hex(6)}")
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
         descriptor = os.open(beside, flags, 0o600)
         try:
@@ -353,9 +359,9 @@ def replace_if_unchanged(beside: Path, snapshot: FileSnapshot, data: bytes) -> F
 def remove_stale_temp_files(directory: Path) -> None:
     """Delete stale temporary files that killed dnslb processes left in ``directory``."""
     with _convert_os_errors(f"The directory {directory}"):
-        before = os.stat(directory).st_mtime - _LEFT_OVER_AGE_S
+        before = os.stat(directory).st_mtime - _STALE_TEMP_FILE_AGE_S
         with os.scandir(directory) as found:
-            left = [f.path for f in found if f.name[0] == "." and _LEFT_OVER in f.name]
+            left = [f.path for f in found if f.name[0] == "." and _TEMP_FILE_MARK in f.name]
     for path in left:
         with contextlib.suppress(OSError):
             if os.stat(path).st_mtime < before:
@@ -406,7 +412,7 @@ def _copy_attributes(snapshot: FileSnapshot, status: os.stat_result, descriptor:
             value = os.getxattr(snapshot.target, name)
             os.setxattr(descriptor, name, value)
         except OSError as e:
-            if not name.startswith(_GUARDED_ATTRIBUTES):
+            if not name.startswith(_PRIVILEGED_XATTRS):
                 raise ProviderRefusal(
                     f"Cannot preserve the extended attribute {name} of {snapshot.path}: "
                     f"{e.strerror}."
@@ -443,7 +449,7 @@ def _convert_os_errors(subject: str, if_missing: str = "") -> Iterator[None]:
 _HEADER = struct.Struct(">16sIIII")
 _FORMATS = (b";BIND LOG V9\n", b";BIND LOG V9.2\n")
 # Matches the start of a zone file dumped by BIND, in "relative" or "full" style (masterdump.c).
-_DUMPED = re.compile(r"\$ORIGIN \.\n\$TTL \d+\t; |\S+\.\t+ +\d+ IN SOA\t")
+_BIND_DUMP_START = re.compile(r"\$ORIGIN \.\n\$TTL \d+\t; |\S+\.\t+ +\d+ IN SOA\t")
 
 
 def last_serial(journal: Path) -> int | None:
@@ -483,7 +489,7 @@ def reject_dynamic_zone(path: Path, journal: Path, head: str, serial: int | None
             f"{found} that cannot be read ({e.strerror}), so dnslb cannot tell whether the "
             f"zone is dynamic. Make the journal readable for the dnslb user. {advice}"
         ) from e
-    if last is None or serial is None or _DUMPED.match(head):
+    if last is None or serial is None or _BIND_DUMP_START.match(head):
         raise ProviderRefusal(
             f"{found}, so the zone appears to be dynamic: named rewrites this file itself, and "
             f"dnslb cannot safely edit it. {advice}"
@@ -508,20 +514,20 @@ class DirectorySync:
     """Makes renames durable, batching them so that one directory fsync covers many renames."""
 
     def __init__(self) -> None:
-        self._open: dict[Path, _Sync] = {}
-        self._turns: dict[Path, trio.Lock] = {}
+        self._pending_syncs: dict[Path, _Sync] = {}
+        self._locks: dict[Path, trio.Lock] = {}
 
     async def sync(self, directory: Path) -> None:
         """Wait for an fsync of ``directory`` that starts after this call. Raises `OSError`.
 
         It cannot be cancelled, because the renamed file is already in place.
         """
-        batch = self._open.setdefault(directory, _Sync())
+        batch = self._pending_syncs.setdefault(directory, _Sync())
         with trio.CancelScope(shield=True):
-            async with self._turns.setdefault(directory, trio.Lock()):
+            async with self._locks.setdefault(directory, trio.Lock()):
                 # The first task to get here runs one fsync for all tasks in the batch.
                 if not batch.has_ended:
-                    del self._open[directory]
+                    del self._pending_syncs[directory]
                     try:
                         await trio.to_thread.run_sync(sync_directory, directory)
                     except OSError as e:
@@ -560,9 +566,9 @@ class ZoneFileWatcher:
         self, in_thread: Callable[[Callable[[], Found]], Awaitable[Found]], look: Look, clock: Clock
     ) -> None:
         self._in_thread = in_thread
-        self._look = look
+        self._get_signatures = look
         self._clock = clock
-        self._told: Found = {}
+        self._reported_signatures: Found = {}
 
     async def run(self, news: ZoneChangeListener) -> None:
         changed: Found = {}
@@ -572,16 +578,18 @@ class ZoneFileWatcher:
             began = self._clock.now().mono
             before, zones = changed, tuple(news.zones())
             changed = await self._in_thread(partial(self._changed, zones))
-            self._told = {zone: s for zone, s in self._told.items() if zone in changed}
+            self._reported_signatures = {
+                zone: s for zone, s in self._reported_signatures.items() if zone in changed
+            }
             quiet = [
                 zone
                 for zone, signatures in changed.items()
-                if before.get(zone) == signatures != self._told.get(zone)
+                if before.get(zone) == signatures != self._reported_signatures.get(zone)
             ]
-            self._told.update({zone: changed[zone] for zone in quiet})
+            self._reported_signatures.update({zone: changed[zone] for zone in quiet})
             news.report_changed(quiet)
             pause_s = max(LOOK_S, (self._clock.now().mono - began) / LOOK_SHARE_MAX)
 
     def _changed(self, zones: Collection[str]) -> Found:
-        looks = ((zone, *self._look(zone)) for zone in zones)
+        looks = ((zone, *self._get_signatures(zone)) for zone in zones)
         return {zone: now for zone, now, then in looks if now != then}

@@ -170,7 +170,7 @@ class ZoneTextEditor:
         found = (i for i, entry in enumerate(zone.entries) if entry.stated_ttl == DEFAULT_TTL)
         self.ttl_from = next(found, len(zone.entries))
         """The index of the entry with the first $TTL directive."""
-        self._made_by = {(made.owner, made.rtype): made.by for made in reversed(zone.made)}
+        self._generated_by = {(made.owner, made.rtype): made.by for made in reversed(zone.made)}
 
     def check_file(self) -> None:
         """Raise `ProviderRefusal` if the file is signed, or its serial cannot be incremented."""
@@ -223,7 +223,7 @@ class ZoneTextEditor:
             )
             fix = "delete that record, or remove the name from the configuration"
             raise WriteBlocked(Blocker(cause, fix))
-        if (by := self._made_by.get(key)) is not None:
+        if (by := self._generated_by.get(key)) is not None:
             article, what = ("a", CNAME) if key.rtype == CNAME else ("an", "address")
             cause = f"{article} {what} in {place} comes from {by}, which dnslb cannot edit"
             fix = f"remove the {what} there, and add it as a regular record to the zone file"
@@ -275,7 +275,7 @@ class _LineEdits:
         self.tail: list[ZoneFileEntry] = []
         self._line_of = editor.line_of
         self._ttl_from = editor.ttl_from
-        self._stretches: list[tuple[int, int, list[ZoneFileEntry]]] = []
+        self._replaced_ranges: list[tuple[int, int, list[ZoneFileEntry]]] = []
         """The result of `preserve_inheritance`: ranges of entry indexes, each with its replacement
         entries.
         """
@@ -366,14 +366,14 @@ class _LineEdits:
             if position >= done:
                 stretch: list[ZoneFileEntry] = []
                 done = self._fix_inheritance_from(position, stretch)
-                self._stretches.append((position, done, stretch))
+                self._replaced_ranges.append((position, done, stretch))
 
     def edited_entries(self) -> tuple[ZoneFileEntry, ...]:
         """Return the entries of the new file, after `preserve_inheritance`."""
         entries = self.zone.entries
         settled: list[ZoneFileEntry] = []
         done = 0
-        for start, end, stretch in self._stretches:
+        for start, end, stretch in self._replaced_ranges:
             settled += entries[done:start]
             settled += stretch
             done = end

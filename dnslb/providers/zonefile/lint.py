@@ -14,7 +14,7 @@ from dnslb.providers.zonefile.edit import RECORDS_MAX, TYPES_MAX
 from dnslb.providers.zonefile.parser import ADDRESS_TYPES, Include, ZoneFileEntry, parse_all
 
 _TYPE = re.compile(r"[A-Za-z][0-9A-Za-z-]*")
-_BESIDE_CNAME = frozenset({"CNAME", "RRSIG", "NSEC", "SIG", "KEY", "NXT"})
+_ALLOWED_WITH_CNAME = frozenset({"CNAME", "RRSIG", "NSEC", "SIG", "KEY", "NXT"})
 
 
 def find_zone_errors(
@@ -82,7 +82,7 @@ def _entry_error(entry: ZoneFileEntry, aliases: set[str]) -> str | None:
         return None
     if not _TYPE.fullmatch(entry.rtype):
         return f"expected a record type such as A, found {entry.rtype!r}"
-    if entry.owner in aliases and entry.rtype not in _BESIDE_CNAME:
+    if entry.owner in aliases and entry.rtype not in _ALLOWED_WITH_CNAME:
         return f"{entry.owner} has a CNAME and other records"
     if entry.rtype in ADDRESS_TYPES and not entry.value.startswith("\\#"):
         kind = ipaddress.IPv4Address if entry.rtype == "A" else ipaddress.IPv6Address

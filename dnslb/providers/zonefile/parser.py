@@ -29,7 +29,7 @@ rather than from this entry.
 
 _CUT_TYPES = frozenset({"NS", "DNAME"})
 _SIGNED_TYPES = frozenset({"RRSIG", "NSEC", "NSEC3", "ZONEMD"})
-_LOOKED_AT = _CUT_TYPES | _SIGNED_TYPES | {"SOA", "TYPE2", "TYPE6", "TYPE39"}
+_INSPECTED_TYPES = _CUT_TYPES | _SIGNED_TYPES | {"SOA", "TYPE2", "TYPE6", "TYPE39"}
 _MADE_TYPES = frozenset({"A", "AAAA", "CNAME"})
 _GENERIC_TYPES = {
     "TYPE1": "A",
@@ -261,10 +261,10 @@ class _Scan:
         self._text = ""
         self._after_generate = False
         # The fields below describe the current block of unmanaged text, which is copied unchanged.
-        self._from = 0
+        self._block_start = 0
         self._has_records = False
-        self._borrowed_ttl: int | None = None
-        self._stated_ttl: int | None = None
+        self._inherited_ttl: int | None = None
+        self._explicit_ttl: int | None = None
 
     def read(self, text: str) -> None:
         """Scan the whole ``text``, appending to ``entries``."""
@@ -295,7 +295,7 @@ class _Scan:
                     else:
                         owner = (name if name[-1] == "." else name + suffix).lower()
                     is_ours = owner in wanted
-                if is_ours or self.may_borrow or notes_owners or rtype.upper() in _LOOKED_AT:
+                if is_ours or self.may_borrow or notes_owners or rtype.upper() in _INSPECTED_TYPES:
                     self.owner = owner
                     ttl = first_ttl or second_ttl
                     self._add_record(found.start(), found.end(), ttl, rtype, found.end(4))
@@ -399,7 +399,7 @@ class _Scan:
                 stated,
             )
         )
-        self._from = end
+        self._block_start = end
         self._has_records = False
 
     def _check_owner(self, start: int) -> None:
@@ -430,25 +430,25 @@ class _Scan:
         return None, own
 
     def _track_skipped_ttl(self, borrowed: int | None, stated: int | None) -> None:
-        if self._borrowed_ttl is None and self._stated_ttl is None:
-            self._borrowed_ttl = borrowed
-        self._stated_ttl = self._stated_ttl if stated is None else stated
+        if self._inherited_ttl is None and self._explicit_ttl is None:
+            self._inherited_ttl = borrowed
+        self._explicit_ttl = self._explicit_ttl if stated is None else stated
 
     def _flush_text_block(self, end: int) -> None:
-        if end > self._from:
+        if end > self._block_start:
             kind: Literal["others", "gap"] = "others" if self._has_records else "gap"
-            stated = self._stated_ttl if self.may_borrow else DEFAULT_TTL
+            stated = self._explicit_ttl if self.may_borrow else DEFAULT_TTL
             self.entries.append(
                 ZoneFileEntry(
-                    self._text[self._from : end],
+                    self._text[self._block_start : end],
                     kind,
                     origin=self._origin[:-1],
-                    borrowed_ttl=self._borrowed_ttl,
+                    borrowed_ttl=self._inherited_ttl,
                     stated_ttl=stated,
                 )
             )
-        self._from, self._has_records = end, False
-        self._borrowed_ttl = self._stated_ttl = None
+        self._block_start, self._has_records = end, False
+        self._inherited_ttl = self._explicit_ttl = None
 
     def _value(self, start: int, rtype: str, words: list[str]) -> str:
         if rtype == "SOA":
@@ -654,7 +654,7 @@ def _to_value(rtype: str, words: list[str]) -> str:
 
 GENERATED_MAX = 65_536
 _RANGE = re.compile(r"(\d{1,10})-(\d{1,10})(?:/(\d{1,10}))?")
-_PLACE = re.compile(
+_GENERATE_PLACEHOLDER = re.compile(
     r"(\\.|\$\$)|\$(?:(?!\{)|\{([-+]?\d{1,9})(?:,(\d{1,2})(?:,([doxXnN]))?)?\})|(\$)", re.DOTALL
 )
 
@@ -706,4 +706,4 @@ def _fill_template(template: str, number: int) -> str:
             return nibbles + (".0" * width)[: max(0, width - len(nibbles))]
         return f"{number + offset:0{width}{form}}"
 
-    return _PLACE.sub(fill, template)
+    return _GENERATE_PLACEHOLDER.sub(fill, template)

@@ -14,9 +14,9 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-_READS_ALL = 1 << 1 | 1 << 2
+_DAC_BYPASS_CAPS = 1 << 1 | 1 << 2
 """The capabilities that bypass file permissions: CAP_DAC_OVERRIDE and CAP_DAC_READ_SEARCH."""
-_ACCESS_LIST = "system.posix_acl_access"
+_ACL_XATTR = "system.posix_acl_access"
 
 
 class NamedProcess(NamedTuple):
@@ -47,7 +47,7 @@ def running_named_processes(processes: Path = Path("/proc")) -> Iterator[NamedPr
             about = {
                 key: value.split() for key, _, value in (line.partition(":") for line in lines)
             }
-            if len(about["NSpid"]) == 1 and not int(about["CapEff"][0], 16) & _READS_ALL:
+            if len(about["NSpid"]) == 1 and not int(about["CapEff"][0], 16) & _DAC_BYPASS_CAPS:
                 # The fourth Uid and Gid fields are the ids used for file system access.
                 groups = frozenset(map(int, [about["Gid"][3], *about["Groups"]]))
                 yield NamedProcess(int(about["Uid"][3]), groups)
@@ -79,4 +79,4 @@ def _has_permission(server: NamedProcess, path: Path, right: int) -> bool:
         right <<= 6
     elif status.st_gid in server.groups:
         right <<= 3
-    return bool(status.st_mode & right) or _ACCESS_LIST in os.listxattr(path)
+    return bool(status.st_mode & right) or _ACL_XATTR in os.listxattr(path)

@@ -187,22 +187,24 @@ class ZoneFileProvider:
             timeout_s=verify_timeout_s,
             dry_run=dry_run,
         )
-        self._news: ZoneChangeListener | None = None
-        self._known: dict[str, _CachedFile] = {}
-        self._tried: dict[str, _ReadinessResult] = {}
+        self._change_listener: ZoneChangeListener | None = None
+        self._cached_files: dict[str, _CachedFile] = {}
+        self._readiness_results: dict[str, _ReadinessResult] = {}
         self._check = NewZoneFileCheck()
-        self._served = None if ask is None else ZoneLoadCheck(ask, self._clock)
-        self._loaded = None if ask is None else self._watch_loading(ask)
-        self._refusals = RollbackAlerts(self._clock)
-        self._broken = BrokenFileMonitor(self._zones, self._file_versions, ask, self._clock)
-        self._ignored = StaleSerialMonitor(
+        self._load_check = None if ask is None else ZoneLoadCheck(ask, self._clock)
+        self._load_monitor = None if ask is None else self._watch_loading(ask)
+        self._rollback_alerts = RollbackAlerts(self._clock)
+        self._broken_file_monitor = BrokenFileMonitor(
+            self._zones, self._file_versions, ask, self._clock
+        )
+        self._stale_serial_monitor = StaleSerialMonitor(
             self._zones, self._blocking_serial, self._path, self._clock
         )
         # For each zone, the risky changes (new or deleted RRsets, new TTLs) that a name server has
         # loaded since the last external edit, and is thus known to accept.
-        self._proven: dict[str, frozenset[RiskyChange]] = {}
+        self._proven_changes: dict[str, frozenset[RiskyChange]] = {}
         self._to_review: dict[str, PreparedZoneFile] = {}
-        self._swept: set[Path] = set()
+        self._cleaned_directories: set[Path] = set()
         self._replacing: set[str] = set()
         self._unreadable: set[str] = set()
         # The zones whose file was edited externally, where the edit has so far been read only to
@@ -213,7 +215,7 @@ class ZoneFileProvider:
         # loop. Writing gets more threads, because the disk syncs many files as fast as one.
         # Hundreds of threads would starve the event loop.
         self._readers = trio.CapacityLimiter(2)
-        self._revising = threading.Semaphore(2)
+        self._edit_semaphore = threading.Semaphore(2)
         self._writers = trio.CapacityLimiter(32)
         self._syncs = DirectorySync()
         # Zone lookups get their own thread, so that they do not queue behind reads.
@@ -280,7 +282,7 @@ class ZoneFileProvider:
         ``token`` is unused: files have no fencing, so only the state directory's lock and the write
         gate protect them.
         """
-        self._broken.pause_for_write()
+        self._broken_file_monitor.pause_for_write()
         wall = self._clock.now().wall
         # Edit the text and write the temporary file in one thread call, since handing work to a
         # thread costs as much as either step.
@@ -295,7 +297,7 @@ class ZoneFileProvider:
         return prepared
 
     def _write_temp_file(self, plan: Plan, wall: float) -> PreparedZoneFile:
-        with self._revising:
+        with self._edit_semaphore:
             marker = ReloadMarker.at(wall) if self._is_test_write(plan) else None
             new = (
                 self._apply_plan(plan, wall)
@@ -328,7 +330,7 @@ class ZoneFileProvider:
         return self._parse(known.snapshot, with_marker(raised, marker, ttl), zone, raised.names)
 
     def _probed_file(self, zone: str) -> ProbedFile | None:
-        known = self._known.get(zone)
+        known = self._cached_files.get(zone)
         if known is None or not can_hold_marker(known.text):
             return None
         return ProbedFile(self._path(zone), marker_in(known.text), self._versions.serials(zone))
@@ -340,12 +342,12 @@ class ZoneFileProvider:
         that.
         """
         zone = write.plan.zone
-        write.risky = risky_changes(write.plan) - self._proven.get(zone, frozenset())
+        write.risky = risky_changes(write.plan) - self._proven_changes.get(zone, frozenset())
         if not write.risky:
             return
         assert write.beside is not None
         old, directory = write.known.snapshot.target, write.known.directory
-        lifted = unenforced_bind_limits(self._known[zone].text.text, write.plan.changes)
+        lifted = unenforced_bind_limits(self._cached_files[zone].text.text, write.plan.changes)
         lifted |= self._versions.disabled_limits(zone)
         complaint = await self._check.find_new_error(
             zone, write.beside, old, directory, any_name=CHECK_NAMES in lifted
@@ -355,9 +357,13 @@ class ZoneFileProvider:
                 f"named-checkzone rejects {self._path(zone)} with this change, so it was not "
                 f"written: {complaint}"
             )
-        serial = serial_of(self._known[zone].text)
-        if serial is not None and self._served is not None and self._reloads.command is not None:
-            write.judges = await self._served.up_to_date_local_servers(zone, serial)
+        serial = serial_of(self._cached_files[zone].text)
+        if (
+            serial is not None
+            and self._load_check is not None
+            and self._reloads.command is not None
+        ):
+            write.judges = await self._load_check.up_to_date_local_servers(zone, serial)
 
     async def review(self, plan: Plan) -> Rollback | None:
         """Verify that a name server loaded ``plan`` after its write; if not, return a rollback."""
@@ -366,35 +372,37 @@ class ZoneFileProvider:
         if write is None:
             return None
         serial = serial_of(write.known.text)
-        if write.judges and self._served is not None and serial is not None:
-            why = await self._served.wait_until_loaded(zone, serial, len(write.data), write.judges)
+        if write.judges and self._load_check is not None and serial is not None:
+            why = await self._load_check.wait_until_loaded(
+                zone, serial, len(write.data), write.judges
+            )
             if why is not None:
                 names = ", ".join(sorted({key.name for key, _ in write.risky})[:3])
                 sentence = (
                     f"The name server did not load {self._path(zone)} after the change to "
                     f"{names}, so dnslb is rolling back that change: {why}."
                 )
-                self._refusals.put(zone, write.risky, sentence)
+                self._rollback_alerts.put(zone, write.risky, sentence)
                 return rollback_plan(plan, sentence)
-            self._refusals.clear(zone, write.risky)
-        self._proven[zone] = self._proven.get(zone, frozenset()) | write.risky
+            self._rollback_alerts.clear(zone, write.risky)
+        self._proven_changes[zone] = self._proven_changes.get(zone, frozenset()) | write.risky
         return None
 
     async def run(self, alerts: Alerts) -> None:
         """Retry failed reload commands and maintain the zone file alerts, until cancelled."""
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._refusals.run, alerts)
-            nursery.start_soon(self._broken.run, alerts)
-            nursery.start_soon(self._ignored.run, alerts)
+            nursery.start_soon(self._rollback_alerts.run, alerts)
+            nursery.start_soon(self._broken_file_monitor.run, alerts)
+            nursery.start_soon(self._stale_serial_monitor.run, alerts)
             nursery.start_soon(self._reloads.run, alerts)
             nursery.start_soon(self._versions.run)
             nursery.start_soon(self._probe.run, alerts)
-            if self._loaded is not None:
-                nursery.start_soon(self._loaded.run, alerts)
+            if self._load_monitor is not None:
+                nursery.start_soon(self._load_monitor.run, alerts)
 
     async def watch(self, news: ZoneChangeListener) -> None:
         """Report external changes to the zone files to ``news``, until cancelled."""
-        self._news = news
+        self._change_listener = news
         self._probe.set_listener(news)
         async with trio.open_nursery() as nursery:
             files = ZoneFileWatcher(self._in_thread, self._watched_signatures, self._clock)
@@ -434,7 +442,7 @@ class ZoneFileProvider:
 
     def _zones(self) -> Collection[str]:
         """Return the zones that this instance currently manages."""
-        return () if self._news is None else self._news.zones()
+        return () if self._change_listener is None else self._change_listener.zones()
 
     async def _in_thread(self, work: Callable[[], T]) -> T:
         return await trio.to_thread.run_sync(work, limiter=self._readers)
@@ -443,14 +451,14 @@ class ZoneFileProvider:
         return self._files.path(zone)
 
     def _digest_of(self, zone: str) -> str | None:
-        known = self._known.get(zone)
+        known = self._cached_files.get(zone)
         return None if known is None else known.digest
 
     def _find_zone(self, name: str, wall: float) -> str | None:
         zone = self._files.zone_of(name)
         if zone is None:
             return None
-        known = self._known.get(zone)
+        known = self._cached_files.get(zone)
         if known is None or not known.snapshot.is_unmodified():
             if known is not None:
                 self._unread.add(zone)
@@ -478,13 +486,13 @@ class ZoneFileProvider:
             self._unreadable.add(zone)
             raise
         self._unreadable.discard(zone)
-        known = self._known.get(zone)
+        known = self._cached_files.get(zone)
         if known is not None and known.matches(snapshot):
             if known.snapshot.signature != snapshot.signature:
-                self._broken.schedule_recheck(zone)
+                self._broken_file_monitor.schedule_recheck(zone)
             self._reject_dynamic_zone(snapshot, known.text)
             if names <= known.text.names and not (parsed and known.derived):
-                known = self._known[zone] = replace(known, snapshot=snapshot)
+                known = self._cached_files[zone] = replace(known, snapshot=snapshot)
                 return known
             names |= known.text.names
         else:
@@ -494,16 +502,18 @@ class ZoneFileProvider:
                     "for it to stop changing before reading it.",
                     QUIET_S,
                 )
-            self._proven.pop(zone, None)
-            self._broken.schedule_check(zone, None if known is None else serial_of(known.text))
+            self._proven_changes.pop(zone, None)
+            self._broken_file_monitor.schedule_check(
+                zone, None if known is None else serial_of(known.text)
+            )
         known = self._parse(snapshot, data.decode("latin-1"), zone, names)
         self._versions.load()
-        if zone not in self._known and (serial := serial_of(known.text)) is not None:
+        if zone not in self._cached_files and (serial := serial_of(known.text)) is not None:
             unproven = self._versions.unproven_serial(zone, serial, known.digest)
-            self._broken.note_first_serial(zone, unproven)
+            self._broken_file_monitor.note_first_serial(zone, unproven)
         self._record_version(known, OTHERS_S)
         self._reject_dynamic_zone(snapshot, known.text)
-        self._known[zone] = known
+        self._cached_files[zone] = known
         return known
 
     def _read_uncached(self, zone: str, names: frozenset[str]) -> ZoneText:
@@ -539,15 +549,15 @@ class ZoneFileProvider:
         serial = serial_of(known.text)
         if serial is None:
             return
-        if self._loaded is not None:
-            self._loaded.expect(known.text.zone, serial, loaded_within_s)
+        if self._load_monitor is not None:
+            self._load_monitor.expect(known.text.zone, serial, loaded_within_s)
         self._versions.record_version(known.text.zone, serial, known.digest)
 
     def _blocking_serial(self, zone: str) -> int | None:
         """If secondaries would ignore the current zone file because its serial is not newer than
         theirs, return the serial that they may have; otherwise None.
         """
-        known = self._known.get(zone)
+        known = self._cached_files.get(zone)
         serial = None if known is None else serial_of(known.text)
         if known is None or serial is None:
             return None
@@ -560,7 +570,7 @@ class ZoneFileProvider:
         """
         if zone in self._replacing:
             return (), ()
-        known = self._known.get(zone)
+        known = self._cached_files.get(zone)
         if known is None:
             return (disk.signature_of(self._path(zone)),), None
         included = tuple(disk.signature_of(file.path) for file in known.included)
@@ -584,7 +594,7 @@ class ZoneFileProvider:
 
     def _version(self, zone: str) -> FileVersion | None:
         """Return the current state of the zone's file, or None while it is being replaced."""
-        known, path = self._known.get(zone), self._path(zone)
+        known, path = self._cached_files.get(zone), self._path(zone)
         now, then = self._file_signatures(zone)
         if not now:
             return None
@@ -627,9 +637,11 @@ class ZoneFileProvider:
         that the file can be replaced on disk runs every time.
         """
         zone, digest = known.text.zone, known.digest
-        tried = self._tried.get(zone)
+        tried = self._readiness_results.get(zone)
         if tried is None or (tried.digest, tried.names) != (digest, names):
-            tried = self._tried[zone] = _ReadinessResult(digest, names, text_blockers(editor))
+            tried = self._readiness_results[zone] = _ReadinessResult(
+                digest, names, text_blockers(editor)
+            )
         try:
             disk.check_replaceable(known.snapshot)
         except ProviderError as error:
@@ -664,8 +676,8 @@ class ZoneFileProvider:
                     "so the file was left unchanged. Put each record of the load "
                     "balancer on its own line, with an explicit name and TTL."
                 )
-        if (directory := known.snapshot.target.parent) not in self._swept:
-            self._swept.add(directory)
+        if (directory := known.snapshot.target.parent) not in self._cleaned_directories:
+            self._cleaned_directories.add(directory)
             disk.remove_stale_temp_files(directory)
         return new
 
@@ -687,7 +699,7 @@ class ZoneFileProvider:
     async def replace(self, write: PreparedZoneFile) -> WriteReceipt:
         """Install a prepared zone file and reload the zone. Called by `PreparedZoneFile.send`."""
         zone = write.plan.zone
-        self._broken.pause_for_write()
+        self._broken_file_monitor.pause_for_write()
         self._replacing.add(zone)
         try:
             snapshot = await trio.to_thread.run_sync(
@@ -695,9 +707,9 @@ class ZoneFileProvider:
             )
             write.beside = None
             await self._make_durable(snapshot)
-            known = self._known[zone] = replace(write.known, snapshot=snapshot)
+            known = self._cached_files[zone] = replace(write.known, snapshot=snapshot)
         except OutcomeUnknown:
-            self._known.pop(zone, None)
+            self._cached_files.pop(zone, None)
             raise
         finally:
             self._replacing.discard(zone)

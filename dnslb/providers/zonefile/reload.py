@@ -117,27 +117,27 @@ class ReloadQueue:
         self._file_of = file_of
         self._digest_of = digest_of
         self._versions = versions
-        self._open: dict[str, _Batch] = {}
+        self._open_batches: dict[str, _Batch] = {}
         # Zones whose latest file may not be loaded yet, each with the batch that should reload it.
         self._due: dict[str, _Batch] = {}
         self._failed: dict[str, str] = {}
         self._left: dict[str, None] = {}
         self._caught_up: set[str] = set()
-        self._news = trio.Event()
+        self._wakeup = trio.Event()
         self.set_command(command)
 
     def set_command(self, command: ReloadCommand | None) -> None:
         """Switch to another reload command. `catch_up` then runs it once for each zone."""
         self.command = command
-        self._turns = trio.Semaphore(
+        self._reload_semaphore = trio.Semaphore(
             1 if command is None or command.reloads_all_zones else AT_ONCE_MAX
         )
-        self._open.clear()
+        self._open_batches.clear()
         self._caught_up.clear()
         if command is None:
             self._due.clear()
             self._failed.clear()
-            self._news.set()
+            self._wakeup.set()
 
     async def reload(self, zone: str) -> str | None:
         """Wait for a reload that starts after this call; return its error message or None.
@@ -148,21 +148,21 @@ class ReloadQueue:
             self._failed.pop(zone, None)
             return None
         key = "" if self.command.reloads_all_zones else zone
-        batch = self._open.setdefault(key, _Batch(self.command))
+        batch = self._open_batches.setdefault(key, _Batch(self.command))
         batch.zones.append(zone)
         self._due[zone] = batch
         try:
-            async with self._turns:
+            async with self._reload_semaphore:
                 # The first task in the batch runs the reload command for all of them. If that task
                 # is cancelled, the next one takes over.
                 if not batch.has_ended:
-                    if self._open.get(key) is batch:
-                        del self._open[key]
+                    if self._open_batches.get(key) is batch:
+                        del self._open_batches[key]
                     await self._run(batch)
         finally:
             if not batch.has_ended:
                 self._left[zone] = None
-                self._news.set()
+                self._wakeup.set()
         return batch.failure
 
     async def _run(self, batch: _Batch) -> None:
@@ -180,7 +180,7 @@ class ReloadQueue:
                 del self._due[zone]
             if proof := loaded[zone]:
                 self._versions.record_reload(zone, proof)
-        self._news.set()
+        self._wakeup.set()
 
     def _reload_digest(self, command: ReloadCommand, zone: str) -> str | None:
         """Return a hash of the zone's content and the command; None if the content is unknown."""
@@ -230,8 +230,8 @@ class ReloadQueue:
             wait_s = _AGAIN.delay_s(attempt, random.random()) if attempt else math.inf
             with trio.move_on_after(wait_s) as waiting:
                 while bool(self._failed) == bool(attempt) and not self._left:
-                    self._news = trio.Event()
-                    await self._news.wait()
+                    self._wakeup = trio.Event()
+                    await self._wakeup.wait()
             if waiting.cancelled_caught:
                 await self._try_again()
 

@@ -105,12 +105,12 @@ class ReloadProbe:
         timeout_s: float = 0.0,
         dry_run: bool = False,
     ) -> None:
-        self._ask = ask
+        self._query_servers = ask
         self._file_of = file_of
         self._clock = clock
         self._dry_run = dry_run
         self._tests: dict[str, _Test] = {}
-        self._news: ZoneChangeListener | None = None
+        self._change_listener: ZoneChangeListener | None = None
         self.command = command
         self.load_s_max = max(timeout_s, LOAD_S_MIN)
 
@@ -149,22 +149,22 @@ class ReloadProbe:
         servers do not serve that record.
         """
         file = self._file_of(zone)
-        if self._ask is not None and file is not None and file.marker is not None:
-            servers = await self._ask(zone, marker_owner(zone))
+        if self._query_servers is not None and file is not None and file.marker is not None:
+            servers = await self._query_servers(zone, marker_owner(zone))
             if self._is_overdue(file.marker, servers):
                 raise WriteBlocked(self._not_loaded_blocker(zone, file))
-        return _caveat(self.command, is_tested=self._ask is not None)
+        return _caveat(self.command, is_tested=self._query_servers is not None)
 
     def set_listener(self, news: ZoneChangeListener) -> None:
         """Set the listener that supplies the zones for the reload test, and is notified when a
         zone's test result changes.
         """
-        self._news = news
+        self._change_listener = news
 
     async def run(self, alerts: Alerts) -> None:
         """Test in the background that name servers reload each zone file, until cancelled."""
         limiter = trio.CapacityLimiter(QUERIES_AT_ONCE)
-        while self._ask is not None:
+        while self._query_servers is not None:
             await trio.sleep(TICK_S)
             async with trio.open_nursery() as nursery:
                 for zone in self._due_zones():
@@ -173,7 +173,7 @@ class ReloadProbe:
 
     def _due_zones(self) -> list[str]:
         mono, before = self._clock.now().mono, self._tests
-        zones = () if self._news is None else self._news.zones()
+        zones = () if self._change_listener is None else self._change_listener.zones()
         self._tests = {zone: before.get(zone) or _Test(mono) for zone in zones}
         due = [(zone, test) for zone, test in self._tests.items() if test.due_mono <= mono]
         # Put zones that were never tested first, so that retries for zones without a name server
@@ -184,12 +184,12 @@ class ReloadProbe:
         return written + untested[:STARTS_PER_TICK]
 
     async def _step(self, zone: str, test: _Test, limiter: trio.CapacityLimiter) -> None:
-        assert self._ask is not None
+        assert self._query_servers is not None
         if (file := self._file_of(zone)) is None:
             test.due_mono = self._clock.now().mono
             return
         async with limiter:
-            servers = await self._ask(zone, marker_owner(zone))
+            servers = await self._query_servers(zone, marker_owner(zone))
         before = self.wants_write(zone), test.blocker
         if test.stage is _Stage.UNTESTED:
             self._start(zone, test, file, servers)
@@ -234,8 +234,8 @@ class ReloadProbe:
         return is_old and bool(servers) and not _is_served(marker, servers)
 
     def _reread(self, *zones: str) -> None:
-        if self._news is not None:
-            self._news.report_changed(zones)
+        if self._change_listener is not None:
+            self._change_listener.report_changed(zones)
 
     def _not_loaded_blocker(self, zone: str, file: ProbedFile) -> Blocker:
         cause = (

@@ -52,14 +52,14 @@ class ZoneLoadCheck:
     """
 
     def __init__(self, ask: Ask, clock: Clock) -> None:
-        self._ask = ask
+        self._query_servers = ask
         self._clock = clock
 
     async def up_to_date_local_servers(self, zone: str, serial: int) -> Serials:
         """Return the serial of each local server that has loaded the file with ``serial``."""
         return {
             one.server: one.serial
-            for one in await self._ask(zone)
+            for one in await self._query_servers(zone)
             if one.serial is not None
             and not is_newer_serial(serial, one.serial)
             and is_local_address(one.address)
@@ -78,7 +78,7 @@ class ZoneLoadCheck:
         end_mono = self._clock.now().mono + LOAD_S_MAX + size / LOAD_BYTES_PER_S
         attempt = 0
         while True:
-            answers = await self._ask(zone)
+            answers = await self._query_servers(zone)
             if any(_has_loaded(one, serial, judges) for one in answers):
                 return None
             if self._clock.now().mono >= end_mono:
@@ -203,22 +203,22 @@ class LoadedSerialMonitor:
         clock: Clock,
     ) -> None:
         self._zones = zones
-        self._ask = ask
+        self._query_servers = ask
         self._file_of = file_of
         self._waits = waits
         self._clock = clock
         self._due: dict[str, _Due] = {}
-        self._expected: dict[str, int] = {}
-        self._told: set[str] = set()
+        self._expected_serials: dict[str, int] = {}
+        self._alerted_zones: set[str] = set()
         # The expected serials that other threads have queued. The event loop assigns their due
         # times, because trio's clock cannot be read from another thread.
-        self._new: dict[str, tuple[int, float]] = {}
+        self._queued_serials: dict[str, tuple[int, float]] = {}
 
     def expect(self, zone: str, serial: int, within_s: float) -> None:
         """Expect servers to load ``serial`` within ``within_s`` seconds. Thread-safe."""
-        if self._expected.get(zone) != serial:
-            self._expected[zone] = serial
-            self._new[zone] = serial, within_s
+        if self._expected_serials.get(zone) != serial:
+            self._expected_serials[zone] = serial
+            self._queued_serials[zone] = serial, within_s
 
     async def run(self, alerts: Alerts) -> None:
         """Check the expected serials until cancelled, rechecking zones that are not loaded."""
@@ -226,13 +226,13 @@ class LoadedSerialMonitor:
         while True:
             await trio.sleep(LOOK_S)
             mono = self._clock.now().mono
-            while self._new:
-                zone, (serial, within_s) = self._new.popitem()
+            while self._queued_serials:
+                zone, (serial, within_s) = self._queued_serials.popitem()
                 # If the zone has an alert, check immediately so that it clears without delay.
-                wait_s = 0.0 if zone in self._told else within_s
+                wait_s = 0.0 if zone in self._alerted_zones else within_s
                 self._due[zone] = _Due(serial, mono + wait_s)
             ours = self._zones()
-            for zone in [zone for zone in self._told if zone not in ours]:
+            for zone in [zone for zone in self._alerted_zones if zone not in ours]:
                 self._clear(zone, alerts)
             async with trio.open_nursery() as nursery:
                 for zone, due in list(self._due.items()):
@@ -243,7 +243,7 @@ class LoadedSerialMonitor:
         self, zone: str, due: _Due, alerts: Alerts, limiter: trio.CapacityLimiter
     ) -> None:
         async with limiter:
-            answers = await self._ask(zone)
+            answers = await self._query_servers(zone)
         if self._due.get(zone) != due:
             return  # The file changed during the query, so the result is outdated.
         late = next((one for one in answers if one.speaks and is_local_address(one.address)), None)
@@ -260,7 +260,7 @@ class LoadedSerialMonitor:
         if self._waits(zone):
             self._clear(zone, alerts)
         else:
-            self._told.add(zone)
+            self._alerted_zones.add(zone)
             file = self._file_of(zone)
             alerts.put(
                 "critical",
@@ -274,5 +274,5 @@ class LoadedSerialMonitor:
             )
 
     def _clear(self, zone: str, alerts: Alerts) -> None:
-        self._told.discard(zone)
+        self._alerted_zones.discard(zone)
         alerts.clear(NOT_LOADED, zone)

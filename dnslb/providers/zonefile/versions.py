@@ -56,13 +56,13 @@ class ZoneVersionStore:
     def __init__(self, path: Path | None = None) -> None:
         self._path = path
         self._by_zone: dict[str, _Version] = {}
-        self._turn = threading.Lock()
+        self._lock = threading.Lock()
         self._is_loaded = path is None
         self._is_saved = True
 
     def load(self) -> None:
         """Load the stored versions on the first call; later calls do nothing. This blocks."""
-        with self._turn:
+        with self._lock:
             if self._is_loaded or self._path is None:
                 return
             try:

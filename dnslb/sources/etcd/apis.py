@@ -137,7 +137,7 @@ AGAIN_S = 1.0
 """The delay before a watch is restarted after a message that was too large to read."""
 # This header makes etcd end a watch on a member that has lost its leader. The watch would otherwise
 # hang forever.
-_WITH_LEADER = {"Grpc-Metadata-hasleader": "true"}
+_REQUIRE_LEADER_HEADER = {"Grpc-Metadata-hasleader": "true"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -163,7 +163,7 @@ class EtcdV3:
         # The authentication token. None until the first login; "" if etcd has authentication
         # disabled, which may change at any time.
         self._token: str | None = None
-        self._told: defaultdict[str, Watchable[_WatchedValue]] = defaultdict(
+        self._watched_values: defaultdict[str, Watchable[_WatchedValue]] = defaultdict(
             lambda: Watchable(_WatchedValue(-1))
         )
 
@@ -196,10 +196,10 @@ class EtcdV3:
                     # read again.
                     await trio.sleep(AGAIN_S)
         finally:
-            self._told.clear()
+            self._watched_values.clear()
 
     async def _watch(self, url: str, keys: Sequence[str]) -> None:
-        headers = {**_WITH_LEADER, **await self._authorization(url)}
+        headers = {**_REQUIRE_LEADER_HEADER, **await self._authorization(url)}
         created = 0
         async with self._http.open(
             url, "POST", "/v3/watch", content=v3_watch(keys), headers=headers
@@ -218,8 +218,8 @@ class EtcdV3:
         raise SourceError(f"{url}: the etcd watch ended unexpectedly")
 
     def _record_event(self, key: str, told: _WatchedValue) -> None:
-        if told.index > self._told[key].value.index:
-            self._told[key].set(told)
+        if told.index > self._watched_values[key].value.index:
+            self._watched_values[key].set(told)
 
     def _parse_message(self, line: bytes) -> WatchMessage:
         try:
@@ -230,7 +230,7 @@ class EtcdV3:
             raise
 
     async def wait(self, url: str, key: str, index: int) -> KeyVersion | None:
-        told = self._told[key]
+        told = self._watched_values[key]
         if told.value.index > index:
             await trio.lowlevel.checkpoint()
             return None

@@ -40,7 +40,7 @@ from dnslb.sources.prober.result import (
     failed_at_once,
 )
 
-_ONCE = select.EPOLLOUT | select.EPOLLONESHOT
+_CONNECT_EVENTS = select.EPOLLOUT | select.EPOLLONESHOT
 _REDIRECTED = CheckResult(None, Reason("other", "redirected"))
 BATCH_MAX = 128
 """The maximum number of epoll events per `collect`, which blocks the event loop for a few ms."""
@@ -71,8 +71,8 @@ class CheckRunner(Generic[K]):
             raise LocalError(f"health checks cannot start: {error.strerror}") from error
         self._connecting: dict[int, _TcpCheck[K] | _HttpCheck[K]] = {}
         self._ended: list[tuple[K, _TaskCheck[K], CheckResult | None]] = []
-        self._held = IdleConnections[K](self._epoll)
-        self._pace = HandshakeLimiter()
+        self._idle_connections = IdleConnections[K](self._epoll)
+        self._handshake_limiter = HandshakeLimiter()
         self._servers = ServerStates()
         self._searcher = RegexSearcher(nursery)
         self._targets = TargetResolver(nursery, resolver)
@@ -89,7 +89,7 @@ class CheckRunner(Generic[K]):
     ) -> None:
         for running in tuple(self._connecting.values()):
             running.cancel()
-        self._held.close()
+        self._idle_connections.close()
         self._servers.close()
         self._searcher.close()
         self._epoll.close()
@@ -97,22 +97,22 @@ class CheckRunner(Generic[K]):
     @property
     def held(self) -> int:
         """The number of idle connections that are kept open between checks."""
-        return len(self._held)
+        return len(self._idle_connections)
 
     @property
     def backlog(self) -> int:
         """The number of started https checks that are waiting for the handshake limiter."""
-        return self._pace.backlog
+        return self._handshake_limiter.backlog
 
     @property
     def is_busy(self) -> bool:
         """Whether TLS handshakes are queueing for CPU time on this machine."""
-        return self._pace.is_busy
+        return self._handshake_limiter.is_busy
 
     def retain(self, places: Collection[Place], is_current: Callable[[K], bool]) -> None:
         """Close idle connections whose target is not in ``places`` or whose check is gone."""
-        self._held.retain(places, is_current)
-        self._pace.retain(places)
+        self._idle_connections.retain(places, is_current)
+        self._handshake_limiter.retain(places)
         self._servers.retain({*places, *self._targets.retain(places)})
 
     def start(
@@ -145,13 +145,13 @@ class CheckRunner(Generic[K]):
 
         Returns the check's result instead if it fails immediately.
         """
-        visit = self._held.begin(key, monitor, monitor.port) if monitor.hold else None
+        visit = self._idle_connections.begin(key, monitor, monitor.port) if monitor.hold else None
         try:
             sock = tcp.begin(monitor.host, monitor.port)
         except CheckFailed as failure:
             return self._not_begun(visit, failure.result)
         try:
-            self._epoll.register(sock.fileno(), _ONCE)
+            self._epoll.register(sock.fileno(), _CONNECT_EVENTS)
         # Registering fails if the kernel is out of memory or epoll watches; see epoll_ctl(2).
         except OSError as error:
             sock.close()
@@ -170,7 +170,7 @@ class CheckRunner(Generic[K]):
 
     def _not_begun(self, visit: TrackedRequest[K] | None, result: CheckResult) -> CheckResult:
         if visit is not None:
-            self._held.end(visit, result.healthy, is_connected=False)
+            self._idle_connections.end(visit, result.healthy, is_connected=False)
         return result
 
     def _start_task(
@@ -188,17 +188,17 @@ class CheckRunner(Generic[K]):
         return _TaskCheck(
             key,
             monitor,
-            self._held,
+            self._idle_connections,
             self._ended,
             self._wake,
-            self._pace,
+            self._handshake_limiter,
             self._searcher,
             self._targets,
         )
 
     async def wait(self) -> None:
         """Wait until `collect` has work: a socket is ready, or a closing connection is due."""
-        with trio.CancelScope(deadline=self._held.due_at):
+        with trio.CancelScope(deadline=self._idle_connections.due_at):
             await trio.lowlevel.wait_readable(self._epoll.fileno())
 
     def collect(self) -> list[tuple[K, CheckResult | None]]:
@@ -208,7 +208,7 @@ class CheckRunner(Generic[K]):
         connection was closed. One call handles at most `BATCH_MAX` epoll events.
         """
         results: list[tuple[K, CheckResult | None]] = []
-        held = self._held
+        held = self._idle_connections
         for fd, _ in self._epoll.poll(0, BATCH_MAX):
             if (running := self._connecting.get(fd)) is None:
                 if (key := held.handle_readable(fd)) is not None:
@@ -230,9 +230,11 @@ class CheckRunner(Generic[K]):
         if outcome is None:
             return
         if isinstance(outcome, CheckResult):
-            results += [(running.key, result) for result in running.finish(self._held, outcome)]
+            results += [
+                (running.key, result) for result in running.finish(self._idle_connections, outcome)
+            ]
         else:
-            running.finish(self._held, _REDIRECTED)
+            running.finish(self._idle_connections, _REDIRECTED)
             running.rest = self._start_task(running.key, running.monitor, running.names, outcome)
 
 
@@ -273,7 +275,8 @@ class _TcpCheck(Generic[K]):
         """Return the result once the socket is writable, and close or keep the connection."""
         result, visit = tcp.finish(self.sock, self.port), self.visit
         if visit is None:
-            # The socket was registered as one-shot (`_ONCE`), so it need not be unregistered.
+            # The socket was registered as one-shot (`_CONNECT_EVENTS`), so it need not be
+            # unregistered.
             del self._all[self._fd]
         else:
             self._unregister()
@@ -297,8 +300,8 @@ class _TcpCheck(Generic[K]):
         return True
 
 
-_TO_WRITE = select.EPOLLOUT | select.EPOLLONESHOT
-_TO_READ = select.EPOLLIN | select.EPOLLONESHOT
+_WRITE_EVENTS = select.EPOLLOUT | select.EPOLLONESHOT
+_READ_EVENTS = select.EPOLLIN | select.EPOLLONESHOT
 
 
 class _HttpCheck(Generic[K]):
@@ -313,9 +316,9 @@ class _HttpCheck(Generic[K]):
         "_exchange",
         "_fd",
         "_is_last",
-        "_place",
         "_sock",
         "_stays_open",
+        "_target",
         "_unsent",
         "_visit",
         "key",
@@ -368,7 +371,7 @@ class _HttpCheck(Generic[K]):
                 self._unsent = self._unsent[self._sock.send(self._unsent) :]
             elif (answer := exchange.receive(self._receive(exchange))) is not None:
                 self._is_last = not self._keeps or exchange.server_closes(answer)
-                judged = http.evaluate_response(self.monitor, self._place, answer, self.names)
+                judged = http.evaluate_response(self.monitor, self._target, answer, self.names)
                 is_good = isinstance(judged, CheckResult) and bool(judged.healthy)
                 self._stays_open = is_good and self._keeps and exchange.stays_open(answer)
                 return judged
@@ -378,7 +381,7 @@ class _HttpCheck(Generic[K]):
             return failure.result
         except OSError as error:
             return http.result_of_connection_error(error)
-        self._epoll.modify(self._fd, _TO_WRITE if self._unsent else _TO_READ)
+        self._epoll.modify(self._fd, _WRITE_EVENTS if self._unsent else _READ_EVENTS)
         return None
 
     @property
@@ -386,7 +389,7 @@ class _HttpCheck(Generic[K]):
         return self._visit is not None and self._visit.keeps
 
     def _begin(self) -> CheckExchange:
-        place = self._place = http.first_target(self.monitor)
+        place = self._target = http.first_target(self.monitor)
         exchange = CheckExchange(place.target, place.authority, self.monitor, self._keeps)
         self._exchange, self._unsent = exchange, exchange.request
         return exchange
@@ -444,14 +447,14 @@ class _TaskCheck(Generic[K]):
     __slots__ = (
         "_delayed_s",
         "_ended",
-        "_held",
-        "_is_to_repeat",
+        "_handshake_limiter",
+        "_idle_connections",
         "_key",
         "_monitor",
-        "_pace",
         "_request",
         "_scope",
         "_searcher",
+        "_should_repeat",
         "_targets",
         "_visit",
         "_waits_since",
@@ -472,16 +475,16 @@ class _TaskCheck(Generic[K]):
         targets: TargetResolver,
     ) -> None:
         self._targets = targets
-        self._pace = pace
+        self._handshake_limiter = pace
         self._searcher = searcher
         self._request: tuple[AdmittedRequest, float] | None = None
         self._delayed_s = 0.0
         self._waits_since: float | None = None
         self._key = key
         self._monitor = monitor
-        self._held = held
+        self._idle_connections = held
         self._visit: TrackedRequest[K] | None = None
-        self._is_to_repeat = False
+        self._should_repeat = False
         self._ended = ended
         self._wake = wake
         self._scope = trio.CancelScope()
@@ -503,7 +506,7 @@ class _TaskCheck(Generic[K]):
             if self._end_request(result.healthy):
                 result = AGAIN
             self._ended.append((self._key, self, result))
-            if self._is_to_repeat:
+            if self._should_repeat:
                 self._ended.append((self._key, self, None))
             self._wake()
             return
@@ -538,12 +541,12 @@ class _TaskCheck(Generic[K]):
     async def wait_for_server(self, port: int) -> None:
         place = (self._monitor.host, port)
         with self._being_delayed():
-            request = await self._pace.enter(self, place, self._monitor.timeout_s)
+            request = await self._handshake_limiter.enter(self, place, self._monitor.timeout_s)
         self._request = request, self._delayed_s
 
     async def wait_turn(self) -> None:
         with self._being_delayed():
-            await self._pace.take_turn()
+            await self._handshake_limiter.take_turn()
 
     async def search(self, expression: str, body: bytes) -> bool | None:
         with self._being_delayed():
@@ -566,7 +569,7 @@ class _TaskCheck(Generic[K]):
     def begin(self, port: int) -> bool:
         self._end_request(None)
         self.is_connected = False
-        self._visit = self._held.begin(self._key, self._monitor, port)
+        self._visit = self._idle_connections.begin(self._key, self._monitor, port)
         return self._visit.keeps
 
     def connected(self) -> None:
@@ -574,17 +577,17 @@ class _TaskCheck(Generic[K]):
 
     def keep(self, sock: socket.socket) -> None:
         if self._visit is not None:
-            self._is_to_repeat = self._held.keep(self._visit, self._key, sock)
+            self._should_repeat = self._idle_connections.keep(self._visit, self._key, sock)
 
     def dismiss(self, sock: socket.socket) -> None:
-        self._held.dismiss(sock)
+        self._idle_connections.dismiss(sock)
 
     def _end_request(self, healthy: bool | None) -> bool:
         """End the current request; return whether to retry it (see `IdleConnections.end`)."""
         if self._request is not None:
             request, delayed_s = self._request
             self._request = None
-            self._pace.leave(self, request, self._delayed_s - delayed_s)
+            self._handshake_limiter.leave(self, request, self._delayed_s - delayed_s)
         if self._visit is None:
             return False
-        return self._held.end(self._visit, healthy, is_connected=self.is_connected)
+        return self._idle_connections.end(self._visit, healthy, is_connected=self.is_connected)

@@ -64,41 +64,41 @@ class HandshakeLimiter:
     """
 
     def __init__(self) -> None:
-        self._turns = trio.Lock()
-        self._places = trio.CapacityLimiter(AT_ONCE_MIN)
-        self._at_once = float(AT_ONCE_MIN)
+        self._lock = trio.Lock()
+        self._slots = trio.CapacityLimiter(AT_ONCE_MIN)
+        self._concurrency = float(AT_ONCE_MIN)
         self._known_good = math.inf
         self._halved_at = -math.inf
-        self._late = 0.0
-        self._usual_s: dict[Place, float] = {}
+        self._late_score = 0.0
+        self._baseline_s: dict[Place, float] = {}
 
     @property
     def is_busy(self) -> bool:
         """Whether any task is queued in `take_turn`."""
-        return self._turns.locked() and self._turns.statistics().tasks_waiting > 0
+        return self._lock.locked() and self._lock.statistics().tasks_waiting > 0
 
     @property
     def backlog(self) -> int:
         """The number of checks that are waiting in `take_turn` or `enter`."""
-        waiting = self._turns.statistics().tasks_waiting if self._turns.locked() else 0
-        if self._places.available_tokens <= 0:
-            waiting += self._places.statistics().tasks_waiting
+        waiting = self._lock.statistics().tasks_waiting if self._lock.locked() else 0
+        if self._slots.available_tokens <= 0:
+            waiting += self._slots.statistics().tasks_waiting
         return waiting
 
     async def take_turn(self) -> None:
         """Wait for a turn to do CPU-intensive work; one task runs per event loop iteration."""
         # Passing through the lock is enough: its release wakes the next task only in the next
         # iteration of the event loop.
-        async with self._turns:
+        async with self._lock:
             pass
 
     def retain(self, places: Container[Place]) -> None:
         """Forget the baseline latencies of all targets that are not in ``places``."""
-        self._usual_s = {place: s for place, s in self._usual_s.items() if place in places}
+        self._baseline_s = {place: s for place, s in self._baseline_s.items() if place in places}
 
     async def enter(self, whose: object, place: Place, timeout_s: float) -> AdmittedRequest:
         """Wait until the limit admits another request. The caller must call `leave` afterwards."""
-        await self._places.acquire_on_behalf_of(whose)
+        await self._slots.acquire_on_behalf_of(whose)
         return AdmittedRequest(place, mono_s(), timeout_s)
 
     def leave(self, whose: object, request: AdmittedRequest, delayed_s: float) -> None:
@@ -107,24 +107,24 @@ class HandshakeLimiter:
         ``delayed_s`` is how long the response went unread because dnslb was busy; it is subtracted
         from the latency.
         """
-        self._places.release_on_behalf_of(whose)
+        self._slots.release_on_behalf_of(whose)
         took_s = mono_s() - request.began_at - delayed_s
-        usual_s = self._usual_s.get(request.place, 0.0)
+        usual_s = self._baseline_s.get(request.place, 0.0)
         has_answered = took_s < 0.9 * request.timeout_s
         if has_answered:
-            self._usual_s[request.place] = min(took_s, usual_s * FORGETTING or took_s)
+            self._baseline_s[request.place] = min(took_s, usual_s * FORGETTING or took_s)
         if has_answered and took_s < max(request.timeout_s / 2, 2 * usual_s):
-            self._late = max(0.0, self._late - LATE_SHARE)
-            is_known = self._at_once < self._known_good
-            self._at_once += GROWTH if is_known else CAREFUL_GROWTH / self._at_once
+            self._late_score = max(0.0, self._late_score - LATE_SHARE)
+            is_known = self._concurrency < self._known_good
+            self._concurrency += GROWTH if is_known else CAREFUL_GROWTH / self._concurrency
         # Count a late response only if its request began after the concurrency limit was last
         # halved. Earlier requests were part of the overload that has already been handled.
         elif request.began_at > self._halved_at:
-            self._late += 1
-        if self._late >= LATE_MAX:
-            self._halved_at, self._late = mono_s(), 0.0
-            self._at_once /= 2
-            self._known_good = self._at_once
-        self._at_once = min(max(self._at_once, AT_ONCE_MIN), AT_ONCE_MAX)
-        if self._places.total_tokens != int(self._at_once):
-            self._places.total_tokens = int(self._at_once)
+            self._late_score += 1
+        if self._late_score >= LATE_MAX:
+            self._halved_at, self._late_score = mono_s(), 0.0
+            self._concurrency /= 2
+            self._known_good = self._concurrency
+        self._concurrency = min(max(self._concurrency, AT_ONCE_MIN), AT_ONCE_MAX)
+        if self._slots.total_tokens != int(self._concurrency):
+            self._slots.total_tokens = int(self._concurrency)

@@ -83,7 +83,7 @@ it.
 REST_S = 60.0
 REST_S_MAX = 86_400.0
 
-_WATCHED = select.EPOLLIN | select.EPOLLRDHUP | select.EPOLLET
+_EPOLL_EVENTS = select.EPOLLIN | select.EPOLLRDHUP | select.EPOLLET
 
 
 def default_held_max() -> int:
@@ -202,12 +202,12 @@ class IdleConnections(Generic[K]):
     def __init__(self, epoll: select.epoll, count_max: int | None = None) -> None:
         self._epoll = epoll
         self._count_max = default_held_max() if count_max is None else count_max
-        self._farewells = GracefulCloser(epoll)
+        self._graceful_closer = GracefulCloser(epoll)
         self._states: dict[Place, _ServerState[K]] = {}
         self._by_fd: dict[int, _ServerState[K]] = {}
-        self._unanswered: list[tuple[float, int, TrackedRequest[K]]] = []
+        self._pending_requests: list[tuple[float, int, TrackedRequest[K]]] = []
         self._numbers = itertools.count()
-        self._looked_at = 0.0
+        self._polled_at = 0.0
         self._was_full = False
 
     def __len__(self) -> int:
@@ -217,24 +217,24 @@ class IdleConnections(Generic[K]):
         """Close all idle, trial and draining connections."""
         for state in tuple(self._by_fd.values()):
             self._release(state)
-        for _, _, visit in self._unanswered:
+        for _, _, visit in self._pending_requests:
             self._close_trial_connections(visit)
-        self._farewells.close()
+        self._graceful_closer.close()
 
     def close_gracefully(self, sock: socket.socket) -> None:
         """Gracefully close the connection of a finished check that expects no more data."""
-        self._farewells.close_now(sock)
+        self._graceful_closer.close_now(sock)
 
     def dismiss(self, sock: socket.socket) -> None:
         """Close a connection once the server has sent the rest of its response."""
-        self._farewells.drain_and_close(sock)
+        self._graceful_closer.drain_and_close(sock)
 
     @property
     def due_at(self) -> float:
         """The monotonic time at which `close_blocking_connections` must be called even without an
         event.
         """
-        return self._farewells.due_at
+        return self._graceful_closer.due_at
 
     def retain(self, places: Container[Place], is_current: Callable[[K], bool]) -> None:
         """Forget the servers that are not in ``places``, and close the idle connections of removed
@@ -269,7 +269,7 @@ class IdleConnections(Generic[K]):
         if state.sock is not None:
             patience_s = max(PATIENCE_S if state.shares else TRIAL_S, 2 * state.took_s)
             patience_s = min(patience_s, monitor.timeout_s / 2)
-            heapq.heappush(self._unanswered, (now + patience_s, next(self._numbers), visit))
+            heapq.heappush(self._pending_requests, (now + patience_s, next(self._numbers), visit))
             visit.is_trial = state.key is key
             is_plain = monitor.protocol == "http" and not monitor.proxy_protocol
             if visit.is_trial and not state.shares and is_plain:
@@ -285,7 +285,7 @@ class IdleConnections(Generic[K]):
 
     def _close_trial_connections(self, visit: TrackedRequest[K]) -> None:
         while visit.taken:
-            self._farewells.close_now(visit.taken.pop())
+            self._graceful_closer.close_now(visit.taken.pop())
 
     def _is_wanted(self, state: _ServerState[K], key: K, monitor: Monitor, now: float) -> bool:
         if not monitor.hold or now < state.rests_until or state.again is not None:
@@ -323,7 +323,7 @@ class IdleConnections(Generic[K]):
             state.closings *= SURVIVED
             self._release(state)
         try:
-            self._epoll.register(sock.fileno(), _WATCHED)
+            self._epoll.register(sock.fileno(), _EPOLL_EVENTS)
         # Registering fails if the kernel is out of memory or epoll watches; see epoll_ctl(2).
         except OSError:
             sock.close()
@@ -382,7 +382,7 @@ class IdleConnections(Generic[K]):
         If the server closed the connection, return the key of the check that opened it, which
         should run again now.
         """
-        if self._farewells.handle_readable(fd):
+        if self._graceful_closer.handle_readable(fd):
             return None
         if (state := self._by_fd.get(fd)) is None or state.sock is None:
             return None
@@ -404,23 +404,23 @@ class IdleConnections(Generic[K]):
 
     def close_blocking_connections(self) -> None:
         """Close the idle connections that may be blocking a slow check."""
-        self._farewells.expire()
+        self._graceful_closer.expire()
         now = mono_s()
-        stood_still = now - self._looked_at > LOOK_S_MAX
-        self._looked_at = now
-        while self._unanswered and self._unanswered[0][0] <= now:
-            _, _, visit = heapq.heappop(self._unanswered)
+        stood_still = now - self._polled_at > LOOK_S_MAX
+        self._polled_at = now
+        while self._pending_requests and self._pending_requests[0][0] <= now:
+            _, _, visit = heapq.heappop(self._pending_requests)
             self._close_trial_connections(visit)
             visit.is_trial = False
             if visit.has_ended or visit.state.sock is not visit.beside:
                 continue
             if visit.is_delayed or visit.delayed_s:
                 again_at, visit.delayed_s = now + (visit.delayed_s or LOOK_S_MAX), 0.0
-                heapq.heappush(self._unanswered, (again_at, next(self._numbers), visit))
+                heapq.heappush(self._pending_requests, (again_at, next(self._numbers), visit))
                 continue
             if stood_still and visit.spare_s:
                 again_at, visit.spare_s = now + visit.spare_s, 0.0
-                heapq.heappush(self._unanswered, (again_at, next(self._numbers), visit))
+                heapq.heappush(self._pending_requests, (again_at, next(self._numbers), visit))
                 continue
             self._close_to_make_room(visit.state)
             # If the server has had spare capacity before, the idle connection may not be why it was
@@ -451,4 +451,4 @@ class IdleConnections(Generic[K]):
             return
         del self._by_fd[sock.fileno()]
         self._epoll.unregister(sock.fileno())
-        self._farewells.close_now(sock)
+        self._graceful_closer.close_now(sock)

@@ -13,7 +13,7 @@ from dnslb.model.reason import Reason
 from dnslb.sources.prober.checks.registry import check_type_of
 from dnslb.sources.prober.result import CheckResult, RunningCheck
 
-_GOLDEN = (math.sqrt(5) - 1) / 2
+_GOLDEN_RATIO = (math.sqrt(5) - 1) / 2
 
 
 def phase(index: int) -> float:
@@ -22,7 +22,7 @@ def phase(index: int) -> float:
     Multiples of the golden ratio are evenly spread for any number of monitors (Knuth, TAOCP 6.4),
     so adding or removing a monitor does not move the others.
     """
-    return index * _GOLDEN % 1.0
+    return index * _GOLDEN_RATIO % 1.0
 
 
 def coalesced_phase(turn: float, interval_s: float) -> float:
@@ -82,48 +82,55 @@ class RiseFallCounter:
     An endpoint that was down before its vote became unknown still needs `rise` successes.
     """
 
-    __slots__ = ("_bad", "_fall", "_good", "_rise", "_was_down", "vote")
+    __slots__ = (
+        "_consecutive_failures",
+        "_consecutive_passes",
+        "_fall",
+        "_rise",
+        "_was_down",
+        "vote",
+    )
 
     def __init__(self, rise: int, fall: int) -> None:
         self._rise = rise
         self._fall = fall
-        self._good = 0
-        self._bad = 0
+        self._consecutive_passes = 0
+        self._consecutive_failures = 0
         self._was_down = False
         self.vote = UNKNOWN
 
     def good(self) -> None:
-        self._bad = 0
+        self._consecutive_failures = 0
         if self.vote == UP:
             return
-        self._good += 1
-        if not self._was_down or self._good >= self._rise:
+        self._consecutive_passes += 1
+        if not self._was_down or self._consecutive_passes >= self._rise:
             self.vote = UP
             self._was_down = False
 
     def bad(self) -> None:
-        self._good = 0
+        self._consecutive_passes = 0
         if self.vote == DOWN:
             return
-        self._bad += 1
-        if self._bad >= self._fall:
+        self._consecutive_failures += 1
+        if self._consecutive_failures >= self._fall:
             self.vote = DOWN
             self._was_down = True
 
     def reset_to_unknown(self) -> None:
         """Reset the vote to unknown, after an inconclusive check or too long without a result."""
-        self._good = self._bad = 0
+        self._consecutive_passes = self._consecutive_failures = 0
         self.vote = UNKNOWN
 
     @property
     def is_rising(self) -> bool:
         """Whether the last check succeeded, but more successes are needed to vote up."""
-        return self._good > 0 and self.vote != UP
+        return self._consecutive_passes > 0 and self.vote != UP
 
     @property
     def is_failing(self) -> bool:
         """Whether the last check failed, but more failures are needed to vote down."""
-        return self._bad > 0 and self.vote != DOWN
+        return self._consecutive_failures > 0 and self.vote != DOWN
 
 
 NEVER = math.inf
@@ -181,10 +188,10 @@ class Probe:
     """
 
     __slots__ = (
-        "_extra_at",
+        "_extra_check_at",
         "_failed_at",
         "_follow_up_at",
-        "_overdue",
+        "_is_overdue",
         "_passed_at",
         "alarm_at",
         "asked_at",
@@ -262,8 +269,8 @@ class Probe:
         self.suspected_at = self.slow_at = NEVER
         self.first: Probe | None = None
         self.second: Probe | None = None
-        self._extra_at = NEVER
-        self._overdue = False
+        self._extra_check_at = NEVER
+        self._is_overdue = False
         if self.is_never_checked:
             self.streak.good()
             self.reason, self.checked_at, self.checked_round = None, NEVER, NEVER
@@ -302,11 +309,11 @@ class Probe:
     @property
     def next_at(self) -> float:
         """When the next check is due, provided that none is in flight then."""
-        return min(self.cadence.next_at, self._extra_at)
+        return min(self.cadence.next_at, self._extra_check_at)
 
     def bring_forward(self, at: float) -> None:
         """Request an extra check no later than ``at``, without moving the regular schedule."""
-        self._extra_at = min(self._extra_at, at)
+        self._extra_check_at = min(self._extra_check_at, at)
 
     def stagger(self, share: float, ahead_s: float, now: float) -> None:
         """Shift this monitor's regular checks by ``share`` of its interval, so that the agents take
@@ -328,7 +335,7 @@ class Probe:
 
         This one check replaces all checks that are scheduled up to ``until``.
         """
-        self._extra_at = NEVER
+        self._extra_check_at = NEVER
         self.began_at = now
         self.deadline_at = now + self.monitor.timeout_s
         return self.cadence.take(until)
@@ -339,17 +346,17 @@ class Probe:
         Only one postponed check is run, as soon as the running check ends. Returns the number of
         scheduled checks that are skipped.
         """
-        skipped = self.cadence.take(until) + (1 if self._overdue else 0)
-        self._overdue = True
+        skipped = self.cadence.take(until) + (1 if self._is_overdue else 0)
+        self._is_overdue = True
         return skipped
 
     def finish_check(self, now: float) -> None:
         """Mark the check in flight as ended, regardless of its outcome."""
         self.deadline_at = self.slow_at = NEVER
         self.flight = None
-        if self._overdue:
-            self._overdue = False
-            self._extra_at = now
+        if self._is_overdue:
+            self._is_overdue = False
+            self._extra_check_at = now
 
     def begin_second(self, now: float) -> Probe:
         """Start a second check that overlaps the one in flight, and return its probe."""
@@ -360,7 +367,7 @@ class Probe:
 
     def promote_second(self, second: Probe) -> None:
         """Make the running second check the primary one, after the first has timed out."""
-        self._extra_at = NEVER
+        self._extra_check_at = NEVER
         self.flight, self.deadline_at = second.flight, second.deadline_at
         self.began_at, self.asked_at = second.began_at, second.asked_at
         self.still_s = second.still_s

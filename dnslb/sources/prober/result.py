@@ -67,7 +67,7 @@ NOTHING_ASKED = CheckResult(True, Reason("other", "unknown"))
 """The result for protocol ``none``, with the message that the Go healthagent uses."""
 
 REFUSED = Reason("refused")
-_WORDS = {
+_REMOTE_ERROR_TEXTS = {
     errno.ECONNRESET: "connection reset",
     errno.ECONNABORTED: "connection aborted",
     errno.EPIPE: "connection reset",
@@ -76,12 +76,15 @@ _WORDS = {
     errno.ENETUNREACH: "network is unreachable",
     errno.EACCES: "rejected by a firewall on the network path",
 }
-_REMOTE = {
+_REMOTE_ERROR_RESULTS = {
     errno.ECONNREFUSED: CheckResult(False, REFUSED),
     errno.ETIMEDOUT: CheckResult(False, Reason("timeout")),
-    **{code: CheckResult(False, Reason("other", text)) for code, text in _WORDS.items()},
+    **{
+        code: CheckResult(False, Reason("other", text))
+        for code, text in _REMOTE_ERROR_TEXTS.items()
+    },
 }
-_LOCAL_WORDS = {
+_LOCAL_ERROR_TEXTS = {
     errno.EMFILE: "this process has too many open files",
     errno.ENFILE: "this machine has too many open files",
     errno.ENOBUFS: "this machine is out of network buffer space",
@@ -100,20 +103,20 @@ _LOCAL_WORDS = {
 # The only errors from `connect` itself that can come from the remote side. All others are local:
 # connect(2) reports local routing, firewall and port exhaustion errors immediately, whereas errors
 # from remote hosts and routers arrive later through SO_ERROR.
-_REMOTE_AT_ONCE = frozenset({errno.ECONNREFUSED, errno.ECONNRESET, errno.ETIMEDOUT})
-_LOCAL_LATER = frozenset(
+_IMMEDIATE_REMOTE_ERRNOS = frozenset({errno.ECONNREFUSED, errno.ECONNRESET, errno.ETIMEDOUT})
+_DELAYED_LOCAL_ERRNOS = frozenset(
     {errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM, errno.EADDRNOTAVAIL, errno.ENETDOWN}
 )
 
 
 def failed_at_once(code: int) -> CheckResult:
     """Return the check result for an errno raised directly by ``socket`` or ``connect``."""
-    return _remote(code) if code in _REMOTE_AT_ONCE else _local(code)
+    return _remote(code) if code in _IMMEDIATE_REMOTE_ERRNOS else _local(code)
 
 
 def failed_later(code: int) -> CheckResult:
     """Return the check result for an errno on a pending or established connection."""
-    return _local(code) if code in _LOCAL_LATER else _remote(code)
+    return _local(code) if code in _DELAYED_LOCAL_ERRNOS else _remote(code)
 
 
 def failed(text: str) -> CheckResult:
@@ -132,8 +135,8 @@ def not_checked(why: str) -> CheckResult:
 
 
 def _remote(code: int) -> CheckResult:
-    return _REMOTE.get(code) or failed(os.strerror(code).lower())
+    return _REMOTE_ERROR_RESULTS.get(code) or failed(os.strerror(code).lower())
 
 
 def _local(code: int) -> CheckResult:
-    return not_checked(_LOCAL_WORDS.get(code) or os.strerror(code).lower())
+    return not_checked(_LOCAL_ERROR_TEXTS.get(code) or os.strerror(code).lower())

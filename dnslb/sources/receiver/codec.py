@@ -177,7 +177,7 @@ _decode_rich_monitor = msgspec.json.Decoder(RichMonitor).decode
 _encode = msgspec.json.encode
 
 # Parses msgspec's error messages, such as: Expected `int`, got `str` - at `$[3].Port`
-_MESSAGE = re.compile(
+_MSGSPEC_ERROR = re.compile(
     r"(?P<what>.*?)(?: - at `\$(?:\[(?P<index>\d+)\])?\.?(?P<key>[^`]*)`)?", re.DOTALL
 )
 
@@ -222,7 +222,7 @@ class WireMonitors:
         for i in dict.fromkeys(slots):
             monitor = monitors.monitors[i]
             self._by_address.setdefault((monitor.host, monitor.port), []).append(i)
-        self._is_alone = len(self._by_address) == len(slots)
+        self._has_unique_addresses = len(self._by_address) == len(slots)
         """Whether each ip:port has only one monitor, so that the address identifies it."""
         self._ids = list(monitors.ids)
         self._index_by_id = monitors.index_by_id
@@ -265,7 +265,7 @@ class WireMonitors:
             }
             return replace(found, expiring=expiring, origins=origins)
         statuses = _decoded(_decode_statuses, body, "status")
-        if len(statuses) == len(self._slots) and (trust_position or self._is_alone):
+        if len(statuses) == len(self._slots) and (trust_position or self._has_unique_addresses):
             how: How = "position" if trust_position else "address"
             if self._is_direct and self._are_in_order(statuses):
                 return _match_in_order(statuses, how)
@@ -321,7 +321,7 @@ class Matcher:
     def __init__(self, counts: Counter[str]) -> None:
         self._counts = counts
         self._basis: tuple[int, WireMonitors, bool, bool] | None = None
-        self._found: MatchedVotes | None = None
+        self._last_match: MatchedVotes | None = None
 
     def match(
         self,
@@ -340,7 +340,7 @@ class Matcher:
         """
         # Keep only a hash, because the bodies of all agents together can take many megabytes.
         basis = (hash(told), wire, rich, trust_position)
-        last = self._found
+        last = self._last_match
         if last is not None and basis == self._basis:
             self._counts["unchanged"] += 1
             return last
@@ -352,7 +352,7 @@ class Matcher:
             votes = last.votes if found.votes == last.votes else found.votes
             reasons = last.reasons if found.reasons == last.reasons else found.reasons
             found = replace(found, votes=votes, reasons=reasons)
-        self._basis, self._found = basis, found
+        self._basis, self._last_match = basis, found
         return found
 
 
@@ -679,7 +679,7 @@ def _decoded(decode: Callable[[bytes], Decoded], body: bytes, noun: str) -> Deco
     except UnicodeDecodeError as error:
         raise SourceError(f"invalid UTF-8 at byte {error.start} of a string") from error
     except msgspec.DecodeError as error:
-        match = _MESSAGE.fullmatch(str(error))
+        match = _MSGSPEC_ERROR.fullmatch(str(error))
         assert match is not None
         what = match["what"].replace("`", "")
         if what[1:2].islower():  # Lower-case the first letter, unless the first word is an acronym.

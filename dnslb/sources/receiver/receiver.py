@@ -65,27 +65,27 @@ class RequestRateLimiter:
     def __init__(self, per_s: float, burst: float) -> None:
         self._per_s = per_s
         self._burst = burst
-        self._left = burst
+        self._tokens = burst
         self._at_mono: float | None = None
 
     def take(self, at_mono: float) -> bool:
         """Take a token if one is available, and return whether it was."""
         self._refill(at_mono)
-        if self._left < 1:
+        if self._tokens < 1:
             return False
-        self._left -= 1
+        self._tokens -= 1
         return True
 
     def reserve(self, at_mono: float) -> float:
         """Take a token in advance, and return the seconds to wait until it is available."""
         self._refill(at_mono)
-        self._left -= 1
-        return max(0.0, -self._left / self._per_s)
+        self._tokens -= 1
+        return max(0.0, -self._tokens / self._per_s)
 
     def _refill(self, at_mono: float) -> None:
         if self._at_mono is not None:
             earned = (at_mono - self._at_mono) * self._per_s
-            self._left = min(self._burst, self._left + earned)
+            self._tokens = min(self._burst, self._tokens + earned)
         self._at_mono = at_mono
 
 
@@ -180,8 +180,8 @@ class AgentPostHandler:
         self._clock = clock
         self._counts = counts
         self._positions_trusted = positions_trusted
-        self._in_order = trio.StrictFIFOLock()
-        self._turn: _PendingPost | None = None
+        self._fifo_lock = trio.StrictFIFOLock()
+        self._pending_post: _PendingPost | None = None
         self._matcher = Matcher(counts)
 
     async def add(
@@ -193,12 +193,12 @@ class AgentPostHandler:
         cancelled. Raises `SourceError` if it is malformed, and `PostRateExceeded` if too many are
         already waiting.
         """
-        turn = self._turn
+        turn = self._pending_post
         if turn is None:
             if self._posts.take(post.arrived.mono):
                 await self._report(post, wire)
                 return
-            turn = self._turn = _PendingPost(post)
+            turn = self._pending_post = _PendingPost(post)
             nursery.start_soon(self._report_later, turn, wire)
         else:
             turn.post = post
@@ -215,7 +215,7 @@ class AgentPostHandler:
 
     async def _report_later(self, turn: _PendingPost, wire: Callable[[], WireMonitors]) -> None:
         await trio.sleep(self._posts.reserve(self._clock.now().mono))
-        self._turn = None
+        self._pending_post = None
         try:
             await self._report(turn.post, wire)
         except SourceError as error:
@@ -224,7 +224,7 @@ class AgentPostHandler:
             turn.done.set()
 
     async def _report(self, post: Post, wire: Callable[[], WireMonitors]) -> None:
-        async with self._in_order:
+        async with self._fifo_lock:
             await self._deliver(self._to_report(post, wire()))
 
     def _to_report(self, post: Post, wire: WireMonitors) -> Report:
@@ -289,7 +289,7 @@ class HealthdReceiver:
         self._listeners: Sequence[trio.SocketListener] = ()
         self._tls: ReloadingContext | None = None
         self._counts: Counter[str] = Counter()
-        self._posts_of: dict[str, AgentPostHandler] = {}
+        self._handlers_by_agent: dict[str, AgentPostHandler] = {}
         self._wire = WireMonitors(MonitorList())
         self._wire_at_mono: float | None = None
         self._deliver: Deliver | None = None
@@ -327,14 +327,14 @@ class HealthdReceiver:
     def recheck_if_up(self, monitors: Iterable[Monitor], seen_by: str) -> None:
         """Ask all agents except ``seen_by`` to recheck monitors that ``seen_by`` sees failing."""
         ids, now = [monitor.id for monitor in monitors], self._clock.now()
-        for name, posts in self._posts_of.items():
+        for name, posts in self._handlers_by_agent.items():
             if name != seen_by:
                 posts.doubts.add(ids, now.mono)
 
     def recheck(self, monitors: Iterable[Monitor]) -> None:
         """Ask all agents to check the given monitors immediately, regardless of their votes."""
         ids, now = [ANEW + monitor.id for monitor in monitors], self._clock.now()
-        for posts in self._posts_of.values():
+        for posts in self._handlers_by_agent.values():
             posts.doubts.add(ids, now.mono)
 
     async def open(self) -> None:
@@ -407,13 +407,13 @@ class HealthdReceiver:
         if request.method not in ("GET", "POST"):
             raise self._refusal("method", 400, "Expected GET or POST.")
         name = self._authenticated(request)
-        posts = self._posts_of.get(name)
+        posts = self._handlers_by_agent.get(name)
         if posts is None:
             assert self._deliver is not None
             posts = AgentPostHandler(
                 name, self._deliver, self._clock, self._counts, self._positions_trusted
             )
-            self._posts_of[name] = posts
+            self._handlers_by_agent[name] = posts
         if request.method == "GET":
             if _accepts(request, DOUBTS_TYPE):
                 return await self._handle_recheck_poll(request, posts.doubts)
@@ -455,7 +455,7 @@ class HealthdReceiver:
             )
             raise self._refusal("wrong_role", 403, "The certificate does not have the agent role.")
         if name not in self._agents():
-            self._posts_of.pop(name, None)
+            self._handlers_by_agent.pop(name, None)
             self._alert_refused(
                 name,
                 request.peer,

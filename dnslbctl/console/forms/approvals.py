@@ -48,7 +48,7 @@ class ApprovalForm(PreviewedForm):
         return FormEvaluation(format_command_line(kind, *ids), command_request(kind, ids))
 
 
-_ACTS = (("drop", "drop: keep DNS as is"), ("approve", "approve: update DNS"))
+_CHOICES = (("drop", "drop: keep DNS as is"), ("approve", "approve: update DNS"))
 
 
 def bulk_approval_form(said: str, held: Sequence[messages.Change]) -> ApprovalForm:
@@ -56,7 +56,7 @@ def bulk_approval_form(said: str, held: Sequence[messages.Change]) -> ApprovalFo
     return ApprovalForm(
         f"Review {count(len(held), 'held change')}",
         ([(sanitize(said), "")],) if said else (),
-        (Field("act", "action", "drop", choices=_ACTS),),
+        (Field("act", "action", "drop", choices=_CHOICES),),
         "Submit",
         danger=True,
         ids=tuple(change["id"] for change in held),
@@ -69,7 +69,7 @@ def approval_form(change: messages.Change, picture: ViewModel) -> ApprovalForm:
     ids = (change["id"], *others[: APPROVED_MAX - 1])
     reason: Line = [(sanitize(change["reason"]), "")]
     what = [record_heading(change), *difference_lines(change), reason]
-    fields = [Field("act", "action", "drop", choices=_ACTS)]
+    fields = [Field("act", "action", "drop", choices=_CHOICES)]
     if len(ids) > 1:
         which = (("one", "this change"), ("all", f"all {len(ids)} held changes"))
         fields.insert(0, Field("which", "scope", "one", choices=which))

@@ -48,9 +48,9 @@ JUMPED_S = 1.5
 """For this many seconds after an update moves another row under the cursor, a key press is assumed
 to be meant for the previous row.
 """
-_MEASURE = Console()
+_MEASURING_CONSOLE = Console()
 """The console that Rich requires for wrapping; nothing is printed to it."""
-_HERE, _FOCUSED = 1, 2
+_SELECTED_UNFOCUSED, _SELECTED_FOCUSED = 1, 2
 """The states of the selected row: in an unfocused list, and in the focused list."""
 
 
@@ -59,7 +59,7 @@ def _wrap(text: str, width: int) -> tuple[str, ...]:
     """Break text into lines of at most `width` cells, at spaces where possible."""
     if cell_len(text) <= width:
         return (text,)
-    return tuple(line.plain.rstrip() for line in Text(text).wrap(_MEASURE, width))
+    return tuple(line.plain.rstrip() for line in Text(text).wrap(_MEASURING_CONSOLE, width))
 
 
 class CursorMoved(Message):
@@ -302,7 +302,9 @@ class RowList(Widget, can_focus=True):
             return False, self.empty if y == 0 else "", thumb
         index, part = self._lines[y - 1]
         key, lines = self.keys[index], self._lines_of(index)
-        here = (_FOCUSED if self.has_focus else _HERE) if key == self.key else 0
+        here = (
+            (_SELECTED_FOCUSED if self.has_focus else _SELECTED_UNFOCUSED) if key == self.key else 0
+        )
         edge = (">" if here and not part else " ") + (self._mark if key in self._marked else " ")
         # The row may have become shorter since its lines were mapped.
         return tuple(lines[part]) if part < len(lines) else (), here, thumb, edge
@@ -330,7 +332,7 @@ class RowList(Widget, can_focus=True):
             case (tuple() as cells, int() as here, bool() as thumb, str() as edge):
                 style = base
                 if here:
-                    style += self._ink.cursor(has_focus=here == _FOCUSED)
+                    style += self._ink.cursor(has_focus=here == _SELECTED_FOCUSED)
                 return self._strip(cells, style, edge, thumb=thumb)
             case (True, _, _):
                 cells = tuple((self._heading(column), "head") for column in self.columns)

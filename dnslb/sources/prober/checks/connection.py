@@ -17,7 +17,7 @@ CLOSE_S_MAX = 0.1
 """How long `Connection.close_politely` waits for the server to close its side."""
 CLOSED = failed("the server closed the connection")
 TOO_LONG = failed(f"no valid response in the first {RECEIVED_BYTES_MAX // 1024} KiB")
-_CHUNK = 4096
+_CHUNK_BYTES = 4096
 
 
 class Connection:
@@ -58,7 +58,7 @@ class Connection:
         while True:
             await trio.lowlevel.wait_readable(self.sock)
             try:
-                return self.sock.recv(_CHUNK)
+                return self.sock.recv(_CHUNK_BYTES)
             except BlockingIOError:
                 continue
             except (BrokenPipeError, ConnectionResetError):

@@ -58,7 +58,7 @@ from dnslb.sources.prober.result import (
     not_checked,
 )
 
-_PORTS = {"http": 80, "https": 443}
+_DEFAULT_PORTS = {"http": 80, "https": 443}
 _HAS_SITE = re.compile(HAS_SITE)
 _SHOWN_MAX = 100
 # The characters allowed in a request target besides letters and digits (RFC 3986 2.2), plus "%" so
@@ -133,9 +133,9 @@ def redirect_target(
         host, port = _host(parts), parts.port
     except ValueError as error:
         raise RedirectRefused(Reason("status", ": invalid Location header")) from error
-    port = port or _PORTS.get(scheme, 0)
+    port = port or _DEFAULT_PORTS.get(scheme, 0)
     authority = _authority(scheme, host, port)
-    if scheme not in _PORTS or not _is_own(host, monitor, names):
+    if scheme not in _DEFAULT_PORTS or not _is_own(host, monitor, names):
         advice = (
             ", which is not this endpoint; to accept redirects as healthy, set expect = [200, 399]"
         )
@@ -153,7 +153,7 @@ def _authority(scheme: str, host: str, port: int) -> str:
     This matters because servers copy the value into their redirects to https.
     """
     host = f"[{host}]" if ":" in host else host
-    return host if port == _PORTS.get(scheme, 0) else f"{host}:{port}"
+    return host if port == _DEFAULT_PORTS.get(scheme, 0) else f"{host}:{port}"
 
 
 def _scheme(secure: bool) -> str:
@@ -169,7 +169,7 @@ def _origin(monitor: Monitor) -> tuple[str, str, int]:
     if monitor.host_header is None:
         return monitor.protocol, monitor.host, monitor.port
     host, port = _split(monitor.host_header)
-    return monitor.protocol, _canonical(host), port or _PORTS[monitor.protocol]
+    return monitor.protocol, _canonical(host), port or _DEFAULT_PORTS[monitor.protocol]
 
 
 def _split(authority: str) -> tuple[str, int | None]:
@@ -238,16 +238,16 @@ class TrustStore:
         self, files: TlsFiles | None = None, agent_certificate: ClientCertificate | None = None
     ) -> None:
         self._agent_certificate = agent_certificate
-        self._mutual: dict[tuple[str | None, ClientCertificate], ReloadingContext] = {}
+        self._mtls_contexts: dict[tuple[str | None, ClientCertificate], ReloadingContext] = {}
         self._files = files or TlsFiles()
         self._context: ssl.SSLContext | CheckResult | None = None
-        self._by_ca: dict[str, ssl.SSLContext | CheckResult] = {}
+        self._contexts_by_ca: dict[str, ssl.SSLContext | CheckResult] = {}
         self.expiring: dict[Monitor, float] = {}
 
     async def prepare(self) -> None:
         """Load or reload the CA certificates, in a thread because it takes about 20 ms."""
-        self._by_ca.clear()
-        self._mutual.clear()
+        self._contexts_by_ca.clear()
+        self._mtls_contexts.clear()
         self._context = await trio.to_thread.run_sync(self._build)
 
     def context(self, ca_pem: str | None = None) -> ssl.SSLContext:
@@ -256,9 +256,9 @@ class TrustStore:
         Raises `CheckFailed` if the context could not be built.
         """
         if ca_pem is not None:
-            context = self._by_ca.get(ca_pem)
+            context = self._contexts_by_ca.get(ca_pem)
             if context is None:
-                context = self._by_ca[ca_pem] = self._build(ca_pem)
+                context = self._contexts_by_ca[ca_pem] = self._build(ca_pem)
         elif (context := self._context) is None:
             context = self._context = self._build()
         if isinstance(context, CheckResult):
@@ -276,13 +276,13 @@ class TrustStore:
             return context
         if certificate == AGENT_CERTIFICATE and (certificate := self._agent_certificate) is None:
             raise CheckFailed(_NO_AGENT_CERTIFICATE)
-        if (mutual := self._mutual.get((ca, certificate))) is None:
+        if (mutual := self._mtls_contexts.get((ca, certificate))) is None:
             files = TlsFiles(self._files.ca, *map(Path, certificate))
             try:
                 mutual = ReloadingContext(files, partial(client_context, ca_pem=ca))
             except ConfigError as error:
                 raise CheckFailed(not_checked(str(error))) from error
-            self._mutual[ca, certificate] = mutual
+            self._mtls_contexts[ca, certificate] = mutual
         return mutual.context()
 
     def retain(self, monitors: Container[Monitor]) -> None:
@@ -313,7 +313,7 @@ REQUESTS_MAX = 10
 """The maximum number of requests per check, as in Go's net/http (defaultCheckRedirect)."""
 CHUNK = 4096
 _HUNG_UP_CODES = frozenset({errno.ECONNRESET, errno.EPIPE})
-_TOO_MANY = failed(f"stopped after {REQUESTS_MAX} redirects")
+_TOO_MANY_REDIRECTS = failed(f"stopped after {REQUESTS_MAX} redirects")
 _BAD_REQUEST = 400
 _NGINX_WANTS_CERTIFICATE = b"No required SSL certificate was sent"
 """The text in nginx's error page for a missing client certificate. nginx completes the TLS
@@ -401,7 +401,7 @@ async def check(
                 return _regex_search_result(result, await keeper.search(expression, answer.body))
             else:
                 return result
-        return _TOO_MANY
+        return _TOO_MANY_REDIRECTS
     except CheckFailed as failure:
         return _with_redirect(place, failure.result)
 
@@ -571,16 +571,16 @@ class _ThrottledStream(trio.abc.HalfCloseableStream):
 
     def __init__(self, plain: trio.SocketStream, keeper: CheckServices) -> None:
         self._plain = plain
-        self._keeper: CheckServices | None = keeper
+        self._services: CheckServices | None = keeper
 
     def stop_throttling(self) -> None:
         """Stop throttling reads, because the handshake is complete."""
-        self._keeper = None
+        self._services = None
 
     async def receive_some(self, max_bytes: int | None = None) -> bytes | bytearray:
         data = await self._plain.receive_some(max_bytes)
-        if self._keeper is not None:
-            await self._keeper.wait_turn()
+        if self._services is not None:
+            await self._services.wait_turn()
         return data
 
     async def send_all(self, data: bytes | bytearray | memoryview) -> None:

@@ -44,17 +44,17 @@ _HEADER = re.compile(
     re.IGNORECASE,
 )
 _ANY_HEADER = re.compile(r"^([^\s:]+)[ \t]*:(.*)", re.MULTILINE)
-_SIGN_HEADER = re.compile(rb"\n(?:%b):[^\n]{0,200}" % SIGN_HEADERS.encode(), re.IGNORECASE)
+_ORIGIN_HEADER = re.compile(rb"\n(?:%b):[^\n]{0,200}" % SIGN_HEADERS.encode(), re.IGNORECASE)
 _LINE_END = re.compile(rb"\r?\n")
 _BLANK_LINE = re.compile(rb"\n\r?\n")
 # As lenient as curl: any letter case, an optional reason phrase, and any non-digit after the code.
 _STATUS_LINE = re.compile(
     rb"HTTP/(?:1\.[01]|[23](?:\.0)?) +([1-9][0-9]{2})(?![0-9])", re.IGNORECASE
 )
-_SIGN_BYTES_MAX = 2048
+_ORIGIN_HEADER_BYTES_MAX = 2048
 _PREFIX = b"HTTP/"
 _CHUNK_SIZE = re.compile(rb"[0-9A-Fa-f]{1,8}")
-_TOO_LONG = failed(f"the response headers exceed {HEAD_BYTES_MAX} bytes")
+_HEADERS_TOO_LONG = failed(f"the response headers exceed {HEAD_BYTES_MAX} bytes")
 
 
 class CheckResponse(NamedTuple):
@@ -102,9 +102,9 @@ class CheckResponse(NamedTuple):
         if (blank := _blank_line(arrived)) is None:
             return None
         body = self.body or arrived[blank.end() :]
-        lines = b"".join(_SIGN_HEADER.findall(b"\n" + arrived[: blank.start()]))
+        lines = b"".join(_ORIGIN_HEADER.findall(b"\n" + arrived[: blank.start()]))
         page = body if len(body) <= STOCK_PAGE_BYTES_MAX else b""
-        return _origin_sign(self.status, lines[:_SIGN_BYTES_MAX], page)
+        return _origin_sign(self.status, lines[:_ORIGIN_HEADER_BYTES_MAX], page)
 
 
 def _blank_line(data: bytes) -> re.Match[bytes] | None:
@@ -131,7 +131,7 @@ def _origin_sign(status: int, lines: bytes, page: bytes) -> OriginSign:
     return "stale" if is_stale(headers) else origin_of(status, headers, page) or "none"
 
 
-_PLAIN = HttpOptions()
+_DEFAULT_OPTIONS = HttpOptions()
 
 
 def _header_lines(options: HttpOptions, keeps: bool, cookies: str = "") -> str:
@@ -153,12 +153,15 @@ def _header_lines(options: HttpOptions, keeps: bool, cookies: str = "") -> str:
     return "".join(f"{name}: {value}\r\n" for name, value in headers.items())
 
 
-_PLAIN_LINES = _header_lines(_PLAIN, False), _header_lines(_PLAIN, True)
+_DEFAULT_HEADER_LINES = (
+    _header_lines(_DEFAULT_OPTIONS, False),
+    _header_lines(_DEFAULT_OPTIONS, True),
+)
 
 
 def _request(target: str, authority: str, options: HttpOptions, keeps: bool, cookies: str) -> bytes:
-    if options is _PLAIN and not cookies:
-        lines = _PLAIN_LINES[keeps]
+    if options is _DEFAULT_OPTIONS and not cookies:
+        lines = _DEFAULT_HEADER_LINES[keeps]
     else:
         raw = cookies.encode("latin-1").decode(errors="surrogateescape")
         lines = _header_lines(options, keeps, raw)
@@ -184,15 +187,15 @@ class CheckExchange:
 
     __slots__ = (
         "_buffer",
+        "_bytes_left",
         "_closes",
         "_expect",
+        "_has_body_match",
         "_has_ended",
         "_headers",
         "_is_head",
-        "_is_short",
-        "_left",
+        "_is_truncated",
         "_reading",
-        "_searches",
         "request",
     )
 
@@ -207,10 +210,10 @@ class CheckExchange:
         method: Method | None = None,
         cookies: str = "",
     ) -> None:
-        options = monitor.http or _PLAIN
+        options = monitor.http or _DEFAULT_OPTIONS
         if method is not None:
             options = replace(options, method=method)
-        self._searches = bool(options.body)
+        self._has_body_match = bool(options.body)
         self._is_head = options.method == "HEAD"
         if is_open and options.headers:
             options = replace(options, headers=())
@@ -219,25 +222,25 @@ class CheckExchange:
         self._headers: dict[bytes, bytes] | None = None
         self._closes: bool | None = None
         self._buffer = bytearray()
-        self._left = HEAD_BYTES_MAX
+        self._bytes_left = HEAD_BYTES_MAX
         self._has_ended = False
-        self._is_short = False
+        self._is_truncated = False
         self._reading = self._read_answer()
         next(self._reading)
 
     @property
     def has_begun(self) -> bool:
         """Whether any response data has arrived."""
-        return self._left < HEAD_BYTES_MAX
+        return self._bytes_left < HEAD_BYTES_MAX
 
     def receive(self, data: bytes | bytearray) -> CheckResponse | None:
         """Feed received data (empty at EOF); return the response, or None if more data is needed.
 
         Raises `CheckFailed`.
         """
-        self._left -= len(data)
-        if self._left < 0:
-            raise CheckFailed(_TOO_LONG)
+        self._bytes_left -= len(data)
+        if self._bytes_left < 0:
+            raise CheckFailed(_HEADERS_TOO_LONG)
         self._has_ended = not data
         self._buffer += data
         try:
@@ -277,7 +280,7 @@ class CheckExchange:
         headers = self._arrived_headers()
         length = headers.get(b"content-length", b"")
         return (
-            (self._is_short and not length)
+            (self._is_truncated and not length)
             or b"transfer-encoding" in headers
             or answer.status in _WITHOUT_BODY
             or self._is_head
@@ -299,7 +302,7 @@ class CheckExchange:
             if status >= 200 or status == SWITCHING_PROTOCOLS:
                 is_expected = self._expects(status)
                 if is_expected or status not in _REDIRECTS:
-                    if is_expected and self._searches:
+                    if is_expected and self._has_body_match:
                         arrived = yield from self._read_headers(headers)
                         self._headers = headers
                         body = _decode_body((yield from self._read_body(status, headers)), headers)
@@ -357,7 +360,7 @@ class CheckExchange:
             searched = max(0, len(buffer) - len(b"\n\r"))
             yield
         if blank is None:
-            self._is_short = True
+            self._is_truncated = True
         end, after = blank.span() if blank else (buffer.rfind(b"\n") + 1, len(buffer))
         for name, value in _HEADER.findall(b"\n" + buffer[:end]):
             if not headers.get(name.lower()):
@@ -377,7 +380,7 @@ class CheckExchange:
                 raise CheckFailed(NOT_HTTP)
             if self._has_ended:
                 buffer.clear()
-                self._is_short = True
+                self._is_truncated = True
                 return None
             searched = len(buffer)
             yield

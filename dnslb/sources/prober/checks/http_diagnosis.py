@@ -26,10 +26,10 @@ from dnslb.sources.prober.checks.proxy_detection import EXPECTS_PROXY, expects_p
 from dnslb.sources.prober.result import CheckFailed
 
 WORDS_LENGTH_MAX = 80
-_NO_WORDS = re.compile(
+_MARKUP = re.compile(
     rb"<(head|script|style)\b.*?</\1\s*>|<!--.*?-->|<[^>]*>", re.DOTALL | re.IGNORECASE
 )
-_NO_LOGIN = Reason("status", status=401)
+_UNAUTHORIZED = Reason("status", status=401)
 _MAY_BE_SECRET = re.compile(r"[@=]|pass|secret|token|key|credential", re.IGNORECASE)
 
 
@@ -75,9 +75,9 @@ async def explain(
     with trio.move_on_after(monitor.timeout_s):
         words = await _body_excerpt(monitor, trust)
     told = f"{asked}, response body: {words}" if words else asked
-    if why == _NO_LOGIN and _has_login(monitor):
+    if why == _UNAUTHORIZED and _has_login(monitor):
         told += "; the server rejects the configured user and password"
-    elif why == _NO_LOGIN and not has_lived:
+    elif why == _UNAUTHORIZED and not has_lived:
         told += "; authentication is required: set user and password, or add 401 to expect"
     return told
 
@@ -128,7 +128,7 @@ async def _body_excerpt(monitor: Monitor, trust: TrustStore) -> str:
         answer = await http.send_request(any_answer, http.first_target(monitor), trust, None)
     except CheckFailed:
         return ""
-    text = " ".join(_NO_WORDS.sub(b" ", answer.body).decode(errors="replace").split())
+    text = " ".join(_MARKUP.sub(b" ", answer.body).decode(errors="replace").split())
     if _MAY_BE_SECRET.search(text[: 2 * WORDS_LENGTH_MAX]):
         return ""
     return text if len(text) <= WORDS_LENGTH_MAX else text[: WORDS_LENGTH_MAX - 1] + "…"

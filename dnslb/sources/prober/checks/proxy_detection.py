@@ -18,7 +18,7 @@ from dnslb.sources.prober.result import CheckFailed
 EXPECTS_PROXY = Reason("other", cause="proxy-protocol")
 # Matches a reply that shows that the server understood the request: a TLS handshake record, or any
 # HTTP status except 400, 501 and 505.
-_UNDERSTOOD = re.compile(rb"\x16\x03|HTTP/1\.[01] (?!400|501|505)")
+_VALID_REPLY = re.compile(rb"\x16\x03|HTTP/1\.[01] (?!400|501|505)")
 
 
 async def expects_proxy_protocol(monitor: Monitor) -> bool:
@@ -40,7 +40,7 @@ async def expects_proxy_protocol(monitor: Monitor) -> bool:
             with await tcp.connect(monitor.host, monitor.port) as sock:
                 stream = trio.SocketStream(trio.socket.from_stdlib_socket(sock))
                 await stream.send_all(LOCAL_HEADER + request)
-                return _UNDERSTOOD.match(await stream.receive_some(http.CHUNK)) is not None
+                return _VALID_REPLY.match(await stream.receive_some(http.CHUNK)) is not None
         except (CheckFailed, OSError, trio.BrokenResourceError):
             return False
     return False

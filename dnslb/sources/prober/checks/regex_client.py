@@ -15,7 +15,7 @@ from dnslb.sources.prober.result import CheckFailed, not_checked
 
 _COMMAND = (sys.executable, "-P", "-m", "dnslb.sources.prober.checks.regex_worker")
 """The worker's command line. -P prevents imports from the daemon's working directory."""
-_GONE = (trio.BrokenResourceError, trio.ClosedResourceError)
+_CLOSED_ERRORS = (trio.BrokenResourceError, trio.ClosedResourceError)
 
 
 class RegexSearcher:
@@ -26,7 +26,7 @@ class RegexSearcher:
 
     def __init__(self, nursery: trio.Nursery) -> None:
         self._nursery = nursery
-        self._turns = trio.Lock()
+        self._lock = trio.Lock()
         self._process: trio.Process | None = None
 
     def close(self) -> None:
@@ -39,7 +39,7 @@ class RegexSearcher:
         Raises `CheckFailed` if the worker process cannot be started.
         """
         message = expression.encode(errors="surrogatepass")
-        async with self._turns:
+        async with self._lock:
             process = self._process
             if process is None or process.returncode is not None:
                 process = self._process = await self._nursery.start(self._run_worker_process)
@@ -49,7 +49,7 @@ class RegexSearcher:
             try:
                 await process.stdin.send_all(SIZES.pack(len(message), len(text)) + message + text)
                 found = bytes(await process.stdout.receive_some(1))
-            except _GONE:
+            except _CLOSED_ERRORS:
                 pass  # the worker was killed during the search
             finally:
                 # Kill the worker if it has not replied, even if this task was only cancelled. Its

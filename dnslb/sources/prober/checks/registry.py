@@ -245,7 +245,7 @@ def _check_target(monitor: Monitor, context: CheckContext) -> Awaitable[CheckRes
     return check_any_address(monitor, context.host, lambda one: check_type_of(one).run(one, each))
 
 
-_OF_TARGETS: Mapping[Protocol | Service, CheckType] = {
+_CNAME_TARGET_CHECKS: Mapping[Protocol | Service, CheckType] = {
     kind: replace(
         plain,
         run=_check_target,
@@ -260,7 +260,7 @@ _OF_TARGETS: Mapping[Protocol | Service, CheckType] = {
 def check_type_of(monitor: Monitor) -> CheckType:
     """Return the implementation of a monitor's check."""
     if monitor.cname is not None:
-        return _OF_TARGETS[monitor.kind]
+        return _CNAME_TARGET_CHECKS[monitor.kind]
     if monitor.role is not None:
         return _REDIS_ROLE
     if monitor.has_script and monitor.protocol == "tcp":

@@ -24,12 +24,12 @@ from dnslb.sources.prober.result import (
 
 # A `struct linger` with a zero timeout, which makes close() send a reset; see socket(7).
 _RESET_ON_CLOSE = struct.pack("ii", 1, 0)
-_END_ON_CLOSE = struct.pack("ii", 0, 0)
+_FIN_ON_CLOSE = struct.pack("ii", 0, 0)
 _STREAM = socket.SOCK_STREAM | socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC
 # These errors mean that the connection was established and then reset; a refusal is ECONNREFUSED.
 # They count as success, because whether we see the reset first is a race.
-_MADE_THEN_RESET = frozenset({errno.ECONNRESET, errno.EPIPE})
-_UNPRIVILEGED = 1024
+_RESET_AFTER_CONNECT = frozenset({errno.ECONNRESET, errno.EPIPE})
+_UNPRIVILEGED_PORT_MIN = 1024
 
 
 def begin(host: str, port: int, *, half_open: bool = False) -> socket.socket:
@@ -62,9 +62,9 @@ def begin(host: str, port: int, *, half_open: bool = False) -> socket.socket:
 def finish(sock: socket.socket, port: int) -> CheckResult:
     """Return the result of a connection attempt whose socket has become writable."""
     code = sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
-    if code and code not in _MADE_THEN_RESET:
+    if code and code not in _RESET_AFTER_CONNECT:
         return failed_later(code)
-    if port >= _UNPRIVILEGED and _is_self_connected(sock, port):
+    if port >= _UNPRIVILEGED_PORT_MIN and _is_self_connected(sock, port):
         return failed_later(errno.ECONNREFUSED)
     return SUCCESS
 
@@ -91,7 +91,7 @@ def close_gracefully(sock: socket.socket, *, leaves_port: bool = True) -> None:
     instead drops the connection once the FIN is acknowledged. Linux servers still read EOF; others
     may see a reset.
     """
-    sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _END_ON_CLOSE)
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _FIN_ON_CLOSE)
     if not leaves_port:
         # A negative TCP_LINGER2 makes Linux drop the connection once the FIN is acknowledged; see
         # tcp_rcv_state_process() in the kernel.

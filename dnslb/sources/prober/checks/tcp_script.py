@@ -11,7 +11,7 @@ from dnslb.sources.prober.checks.connection import CLOSED, TOO_LONG, Connection
 from dnslb.sources.prober.checks.http import CheckServices
 from dnslb.sources.prober.result import SUCCESS, CheckFailed, CheckResult, failed
 
-_GOODBYES = {
+_QUIT_COMMANDS = {
     b"220": b"QUIT\r\n",  # SMTP and FTP
     b"+OK": b"QUIT\r\n",  # POP3
     b"* OK": b"a LOGOUT\r\n",  # IMAP
@@ -26,7 +26,7 @@ def goodbye_for(request: bytes, response: bytes) -> bytes:
     if request:
         is_session = request == mqtt.CONNECT and response == mqtt.ACCEPTED
         return mqtt.DISCONNECT if is_session else b""
-    return next((bye for hello, bye in _GOODBYES.items() if response.startswith(hello)), b"")
+    return next((bye for hello, bye in _QUIT_COMMANDS.items() if response.startswith(hello)), b"")
 
 
 async def exchange(monitor: Monitor, connection: Connection) -> bytes:
