@@ -8,8 +8,8 @@ from typing import Protocol, TypeVar
 from dnslb.errors import ProviderError
 from dnslb.model.availability import Timelines
 from dnslb.model.cluster import ClusterCommand, ClusterReply, ClusterView
+from dnslb.model.current_time import Now
 from dnslb.model.health import Report
-from dnslb.model.instant import Now
 from dnslb.model.lease import FencingToken, Lease, Takeover
 from dnslb.model.monitor_list import MonitorList
 from dnslb.model.operator_commands import Command, CommandReply

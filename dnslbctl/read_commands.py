@@ -101,7 +101,7 @@ def endpoints(session: CommandSession) -> CommandOutput:
     )
     unfiltered = reply.value
     if keys or states or sites:
-        from dnslbctl.selection import filter_endpoints, sort_endpoints  # noqa: PLC0415
+        from dnslbctl.endpoint_filters import filter_endpoints, sort_endpoints  # noqa: PLC0415
 
         reply.value = sort_endpoints(filter_endpoints(reply.value, states, sites), keys)
         if not reply.value and (states or sites):
@@ -183,8 +183,8 @@ def _why_page(session: CommandSession, reply: Reply) -> CommandOutput:
 
 def _why_endpoint(session: CommandSession) -> CommandOutput:
     """Explain an endpoint: show its load balancer's page, or a table if it serves several."""
+    from dnslbctl.endpoint_filters import sort_endpoints  # noqa: PLC0415 - few calls need it
     from dnslbctl.name_matching import is_endpoint  # noqa: PLC0415 - only this verb needs it
-    from dnslbctl.selection import sort_endpoints  # noqa: PLC0415 - few calls need it
 
     text, lb = session.call.arguments[0], session.call.given.get("--lb")
     reply = session.get("/endpoints" + query(lb=lb, called=text))

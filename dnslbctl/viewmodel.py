@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from dnslb.api.codec import from_time
 from dnslb.api.legacy_text import about
 from dnslbctl.display_terms import OVERRIDE_LABELS
-from dnslbctl.failovers import failover_times_s
+from dnslbctl.endpoint_filters import urgency_rank
+from dnslbctl.failover_times import failover_times_s
 from dnslbctl.quorum import failure_tolerance, voters_of
-from dnslbctl.selection import urgency_rank
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable

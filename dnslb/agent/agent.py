@@ -21,10 +21,10 @@ import trio
 
 from dnslb.agent.upstream import MonitorListResponse, Upstream, UpstreamError
 from dnslb.errors import SourceError
+from dnslb.model.check_failure_reason import Reason
 from dnslb.model.health import UNKNOWN, UP, Report
 from dnslb.model.monitor import Monitor
 from dnslb.model.monitor_list import MonitorList
-from dnslb.model.reason import Reason
 from dnslb.model.response_origin import OriginNote
 from dnslb.net.clock import Backoff, Clock
 from dnslb.net.watchable import Watchable

@@ -56,7 +56,7 @@ async def _send_test_alert(config: Config) -> None:
     """Send a test alert and then its resolution, so that no incident stays open at the receiver."""
     from dnslb.daemon.notify.delivery import Delivery  # noqa: PLC0415 - as above
     from dnslb.daemon.notify.incidents import Notification  # noqa: PLC0415
-    from dnslb.model.incident import Incident  # noqa: PLC0415
+    from dnslb.model.notified_incidents import Incident  # noqa: PLC0415
     from dnslb.model.status import StatusAlert  # noqa: PLC0415
     from dnslb.net.clock import wall_s  # noqa: PLC0415
 

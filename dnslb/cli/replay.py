@@ -22,8 +22,8 @@ from dnslb.journal.reader import translate_read_errors
 from dnslb.journal.replay import SkippedFile, replay
 from dnslb.journal.what_if import simulate_what_if
 from dnslb.journal.what_if_diff import ChangeComparison, compare
+from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import Settings
-from dnslb.model.instant import Now
 from dnslb.net.clock import wall_s
 
 USAGE = REPLAY.usage

@@ -18,9 +18,9 @@ from dnslb.journal.failover_time import (
     sum_ranges,
 )
 from dnslb.journal.files import DIRECTORY
-from dnslb.journal.outage_simulation import SimulatedOutage, simulate_outage
 from dnslb.journal.queries import JournalArchive
 from dnslb.journal.reader import translate_read_errors
+from dnslb.journal.what_if_outage import SimulatedOutage, simulate_outage
 from dnslb.net.clock import wall_s
 
 USAGE = SIMULATE.usage

@@ -1,7 +1,8 @@
 """A `Reason` as the ``Message`` of an agent's status, in a relayed report and in the journal.
 
 These formats carry only text, and release 0.3.0 makes decisions by searching it. The phrases here
-are therefore a wire format: never reword them. Operators read the text of `dnslb.model.reason`.
+are therefore a wire format: never reword them. Operators read the text of
+`dnslb.model.check_failure_reason`.
 
     message = ["redirected to " URL ": "] phrase [[": "] cause] detail
 
@@ -15,7 +16,7 @@ from collections.abc import Mapping
 from functools import lru_cache
 
 from dnslb.model.bounded_text import bounded_message
-from dnslb.model.reason import Cause, Reason, ReasonKind, join_cause
+from dnslb.model.check_failure_reason import Cause, Reason, ReasonKind, join_cause
 
 _PHRASES: Mapping[ReasonKind, str] = {
     "refused": "connection refused",

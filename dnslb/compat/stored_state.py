@@ -21,7 +21,7 @@ from dnslb.model.stored_state import (
     RecordDecisions,
     WithdrawalWindow,
 )
-from dnslb.model.zone_holder import ZoneHolder
+from dnslb.model.unsuffixed_provider import ZoneHolder
 
 
 @dataclass(frozen=True, slots=True)

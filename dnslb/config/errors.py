@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
-from dnslb.config.opposites import are_opposites
+from dnslb.config.typo_antonyms import are_opposites
 from dnslb.errors import ConfigError
 
 PROBLEMS_MAX = 1000

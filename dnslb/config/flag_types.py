@@ -31,7 +31,7 @@ from dnslb.errors import InvalidValue
 from dnslb.model.fingerprint import record
 from dnslb.model.monitor import Monitor
 from dnslb.model.names import to_name
-from dnslb.model.normalize import read_address, read_url
+from dnslb.model.normalize_endpoints import read_address, read_url
 
 T = TypeVar("T")
 LIST_LENGTH_MAX = 1000

@@ -39,7 +39,7 @@ from dnslb.model.http_options import METHODS
 from dnslb.model.loadbalancer import ADDRESSES_MAX, ALL_DOWN_POLICIES, FAILBACKS, RECORD_KINDS
 from dnslb.model.monitor import TEXT_LENGTH_MAX
 from dnslb.model.names import to_name
-from dnslb.model.services import ROLES
+from dnslb.model.service_protocols import ROLES
 from dnslb.model.sites import to_site
 
 

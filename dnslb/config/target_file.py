@@ -19,7 +19,7 @@ from dnslb.errors import InvalidValue
 from dnslb.model.discovery import Target
 from dnslb.model.loadbalancer import ADDRESSES_MAX, ANY_ADDRESS
 from dnslb.model.monitor import Monitor
-from dnslb.model.normalize import read_url
+from dnslb.model.normalize_endpoints import read_url
 from dnslb.net.file_access import decode_text, read_file
 
 _TARGET_LENGTH_MAX = 2048

@@ -15,7 +15,7 @@ from typing import NamedTuple, TypeVar
 from dnslb.config.errors import typo_hint
 from dnslb.config.legacy.yaml_nodes import Node, YamlFile
 from dnslb.errors import InvalidValue
-from dnslb.model.normalize import read_address
+from dnslb.model.normalize_endpoints import read_address
 from dnslb.model.sites import to_site
 
 _GROUP_KEYS = ("targets", "labels")

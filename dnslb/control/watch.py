@@ -22,7 +22,7 @@ from dnslb.control.history.backfill import ChangeList, append_older_changes, app
 from dnslb.control.serializers import InstanceInfo, VoteLookup, status_message
 from dnslb.errors import CommandRefused, NoLeader, NotLeader
 from dnslb.model.cluster import ClusterView, MemberView
-from dnslb.model.instant import Now
+from dnslb.model.current_time import Now
 from dnslb.model.monitor_list import MonitorList
 from dnslb.model.status import AgentView, EndpointView, LoadBalancerView, LogEntry, Status
 from dnslb.net.clock import Clock

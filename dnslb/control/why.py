@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from dnslb.api import messages
 from dnslb.api.codec import Malformed, from_time, to_second_of_day, to_time
-from dnslb.control.origin_notes import origin_notes
+from dnslb.control.response_origin_notes import origin_notes
 from dnslb.control.serializers import (
     BuiltInAgent,
     VoteLookup,
@@ -21,7 +21,7 @@ from dnslb.control.serializers import (
 from dnslb.control.served_records import served_addresses
 from dnslb.errors import HistoryUnavailable
 from dnslb.model.cname import MANAGED_RTYPES
-from dnslb.model.instant import Now
+from dnslb.model.current_time import Now
 from dnslb.model.loadbalancer import rtype_of
 from dnslb.model.names import qualify_name
 from dnslb.model.records import RRsetKey

@@ -29,7 +29,7 @@ from dnslb.model.discovery import DiscoveredTargets, Target, discovery_sources
 from dnslb.model.loadbalancer import PRIORITY_MAX, address_limit
 from dnslb.model.status import Severity
 from dnslb.net.clock import Clock
-from dnslb.net.dns.lookup import RecordTracker, Resolver, SrvRecord
+from dnslb.net.dns.name_watcher import RecordTracker, Resolver, SrvRecord
 from dnslb.net.file_access import FILE_S_MAX, BackgroundCall
 from dnslb.net.watchable import Watchable
 from dnslb.ports import Alerts

@@ -50,13 +50,13 @@ from dnslb.decide.events import (
 )
 from dnslb.errors import StoreError, StoreUncertain
 from dnslb.model.auto_checks import AutoChecks
+from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import Settings
 from dnslb.model.discovery import DiscoveredTargets
 from dnslb.model.health import Report
-from dnslb.model.instant import Now
 from dnslb.model.records import ExpectedRRset, RRsetKey
 from dnslb.model.status import Status
-from dnslb.model.zone_holder import Naming
+from dnslb.model.unsuffixed_provider import Naming
 from dnslb.net.clock import Clock, mono_s
 from dnslb.ports import Elector, StateStore, Verifier
 

@@ -27,7 +27,7 @@ from dnslb.config.config import (
 from dnslb.config.octodns_guard_tables import reveal_secrets, secrets_within
 from dnslb.daemon.coordinators.base import Coordinator
 from dnslb.daemon.logs import file_of, log_exchange, mask_secret
-from dnslb.daemon.publish.name_mapping import NameMappingVerifier, with_name_mapping
+from dnslb.daemon.publish.named_provider_adapters import NameMappingVerifier, with_name_mapping
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.decide.explanations import missing_zone_next_step
 from dnslb.election.interfaces import DaemonServices
@@ -39,7 +39,7 @@ from dnslb.model.monitor import Monitor
 from dnslb.model.names import plain_name
 from dnslb.model.records import ServedText, ServerSerial
 from dnslb.net.clock import Clock
-from dnslb.net.dns.lookup import Resolver
+from dnslb.net.dns.name_watcher import Resolver
 from dnslb.ports import (
     Alerts,
     MonitorListStore,

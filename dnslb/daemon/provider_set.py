@@ -10,7 +10,7 @@ import trio
 
 from dnslb.config.config import Config
 from dnslb.daemon import factory
-from dnslb.daemon.publish.name_mapping import DuplicateZoneFence
+from dnslb.daemon.publish.named_provider_adapters import DuplicateZoneFence
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.model.decision_settings import ProviderSettings
 from dnslb.net.clock import Clock

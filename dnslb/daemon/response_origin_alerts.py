@@ -7,8 +7,8 @@ from collections.abc import Collection, Mapping
 from dnslb.decide.explanations import join_limited
 from dnslb.model.health import UP, Report
 from dnslb.model.monitor import HTTP_PROTOCOLS, Monitor
-from dnslb.model.origin_advice import checked_url, describe_origin, origin_advice
 from dnslb.model.response_origin import OriginNote
+from dnslb.model.response_origin_advice import checked_url, describe_origin, origin_advice
 from dnslb.ports import Alerts
 
 _WARNINGS: Mapping[OriginNote, str] = {"stale": "response-stale", "became-file": "response-static"}

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 
 from dnslb.decide.explanations import join_limited
+from dnslb.model.check_failure_reason import ReasonKind
 from dnslb.model.health import UP, Report
-from dnslb.model.reason import ReasonKind
 from dnslb.ports import Alerts
 
 _TEXTS: Mapping[ReasonKind, tuple[str, str]] = {

@@ -13,10 +13,10 @@ from dnslb.decide.alerts import readiness, wording
 from dnslb.decide.alerts.outages import OutageGrouper
 from dnslb.decide.change_history import ChangeHistory
 from dnslb.decide.zones.failure_backoff import FailureStreak
-from dnslb.decide.zones.schedule import DueTimes
+from dnslb.decide.zones.work_queues import DueTimes
 from dnslb.decide.zones.zone import ZoneState
+from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import Settings
-from dnslb.model.instant import Now
 from dnslb.model.status import LoadBalancerView, StatusAlert, alert_sort_key
 
 _ALERTS_PER_KIND_MAX = 100

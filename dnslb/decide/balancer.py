@@ -24,12 +24,12 @@ from dnslb.decide.desired import (
     families_lost,
     promote_spares,
 )
-from dnslb.decide.sites import count_by_site
+from dnslb.decide.site_failures import count_by_site
 from dnslb.decide.votes import VoteCount
 from dnslb.decide.withdrawal_guard import RETURN_S, OutageTracker, failback_id, is_approved
 from dnslb.model.auto_checks import client_url, is_options_check
+from dnslb.model.current_time import Now
 from dnslb.model.health import DOWN, UNKNOWN, UP, VOTE_WORDS, VerdictState
-from dnslb.model.instant import Now
 from dnslb.model.loadbalancer import (
     ADDRESSES_MAX,
     Endpoint,

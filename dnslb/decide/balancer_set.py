@@ -10,9 +10,9 @@ from dnslb.decide.event_log import EventLogBuffer
 from dnslb.decide.state.store import StoreClient
 from dnslb.decide.votes import AgentTracker, VoteCount
 from dnslb.decide.zones.registry import ZoneRegistry
-from dnslb.decide.zones.schedule import DueTimes, WorkQueue
+from dnslb.decide.zones.work_queues import DueTimes, WorkQueue
+from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import Settings
-from dnslb.model.instant import Now
 from dnslb.model.loadbalancer import Endpoint
 from dnslb.model.status import ChangeView
 

@@ -13,8 +13,8 @@ from dnslb.api.legacy_text import blocked_reason
 from dnslb.decide.held_changes import HeldChange
 from dnslb.decide.plan import ZonePlan
 from dnslb.decide.zones.zone import UnconfirmedWrite
+from dnslb.model.current_time import Now
 from dnslb.model.fingerprint import digest_of
-from dnslb.model.instant import Now
 from dnslb.model.records import Change, ExpectedRRset, Failure, Plan
 from dnslb.model.status import ChangeState, ChangeView
 

@@ -53,8 +53,8 @@ from dnslb.decide.rejections import lapsed_rejections
 from dnslb.decide.stalls import StallTracker
 from dnslb.decide.state.check_detection import CheckDetector
 from dnslb.decide.state.discovered import DiscoveredEndpoints
+from dnslb.decide.state.moved_zone_ownership import RelocatedOwnership
 from dnslb.decide.state.operator_commands import CommandContext, validate_command
-from dnslb.decide.state.relocation import RelocatedOwnership
 from dnslb.decide.state.store import CommandResult, StoreClient
 from dnslb.decide.status_builder import FencedOutLease, StatusBuilder
 from dnslb.decide.votes import AgentTracker
@@ -63,10 +63,10 @@ from dnslb.decide.write_dispatch import PassContext, WriteDispatcher
 from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.errors import CommandRefused
 from dnslb.model.auto_checks import AutoChecks
+from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import Settings
 from dnslb.model.discovery import DiscoveredTargets
 from dnslb.model.health import LONG_STALL_S
-from dnslb.model.instant import Now
 from dnslb.model.lease import Lease
 from dnslb.model.operator_commands import ANY_SCOPE
 from dnslb.model.records import Failure

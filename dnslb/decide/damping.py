@@ -6,8 +6,8 @@ import math
 from dataclasses import dataclass
 from typing import Literal
 
+from dnslb.model.current_time import Now
 from dnslb.model.health import VerdictState
-from dnslb.model.instant import Now
 from dnslb.model.loadbalancer import (
     UP_AFTER_S,
     Policy,

@@ -10,7 +10,7 @@ from dnslb.decide import explanations
 from dnslb.decide.record_diff import RRsetDifference, explain_difference
 from dnslb.decide.withdrawal_guard import HoldEpisode, failback_id, held_change_id
 from dnslb.model.cname import CNAME
-from dnslb.model.instant import Now
+from dnslb.model.current_time import Now
 from dnslb.model.loadbalancer import LoadBalancer, rtype_of
 from dnslb.model.names import plain_name
 from dnslb.model.operator_commands import OperatorState

@@ -28,9 +28,9 @@ from dnslb.decide.record_diff import (
     owned_from_existing,
     to_change,
 )
-from dnslb.decide.record_types import type_conflicts, upgrade_wait
+from dnslb.decide.record_type_conflicts import type_conflicts, upgrade_wait
 from dnslb.decide.rewrite_backoff import RepairBackoff, can_delay_repair
-from dnslb.decide.sites import SiteLosses
+from dnslb.decide.site_failures import SiteLosses
 from dnslb.decide.state.active_config import ActiveConfiguration
 from dnslb.decide.state.store import WriteAheadState
 from dnslb.decide.withdrawal_guard import (
@@ -42,8 +42,8 @@ from dnslb.decide.withdrawal_guard import (
 )
 from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.cname import ADDRESS_RTYPES, CNAME
+from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import Settings
-from dnslb.model.instant import Now
 from dnslb.model.loadbalancer import rtype_of
 from dnslb.model.operator_commands import OperatorState, Pause
 from dnslb.model.records import Cause, Change, RRset, RRsetKey

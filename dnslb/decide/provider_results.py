@@ -15,11 +15,11 @@ from dnslb.decide.events import (
     ZoneLookupEnded,
     ZoneRead,
 )
-from dnslb.decide.state.relocation import RelocatedOwnership
+from dnslb.decide.state.moved_zone_ownership import RelocatedOwnership
 from dnslb.decide.state.store import StoreClient
 from dnslb.decide.write_dispatch import WriteDispatcher
 from dnslb.decide.zones.registry import ZoneRegistry
-from dnslb.model.instant import Now
+from dnslb.model.current_time import Now
 from dnslb.model.lease import FencingToken, Lease
 from dnslb.model.records import Failure
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from dnslb.decide.withdrawal_guard import WithdrawalGuard
 from dnslb.decide.write_dispatch import PassContext, WriteDispatcher
-from dnslb.decide.zones.schedule import WorkQueue
+from dnslb.decide.zones.work_queues import WorkQueue
 from dnslb.model.cname import MANAGED_RTYPES
 from dnslb.model.operator_commands import Approval, OperatorState
 from dnslb.model.records import RRsetKey

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dnslb.decide import explanations
 from dnslb.decide.event_log import EventLogBuffer
+from dnslb.model.current_time import Now
 from dnslb.model.health import LONG_STALL_S, STALL_S
-from dnslb.model.instant import Now
 
 _STALL_LOG_INTERVAL_S = 60.0
 """The minimum time between log entries for short stalls, which can occur every second.

@@ -18,9 +18,9 @@ from dnslb.decide.state.store import StoreClient
 from dnslb.decide.votes import AgentTracker, VoteCount
 from dnslb.decide.write_dispatch import FEW_NAMES, PassContext, WriteDispatcher
 from dnslb.decide.zones.registry import ZoneRegistry
+from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import Settings
 from dnslb.model.health import VOTE_WORDS
-from dnslb.model.instant import Now
 from dnslb.model.lease import FencingToken
 from dnslb.model.operator_commands import ANY_SCOPE, OperatorState
 from dnslb.model.sites import to_subject

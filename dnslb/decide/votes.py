@@ -15,12 +15,12 @@ from operator import or_
 from typing import NamedTuple
 
 from dnslb.decide.first_failures import FirstFailures, first_failure
+from dnslb.model.check_failure_reason import Reason
+from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import Settings
 from dnslb.model.health import DOWN, UNKNOWN, UP, VOTE_WORDS, Report, Verdict
-from dnslb.model.instant import Now
 from dnslb.model.monitor import Monitor
 from dnslb.model.monitor_list import MonitorList
-from dnslb.model.reason import Reason
 from dnslb.model.status import AgentView
 
 SKEW_S_MAX = 10.0

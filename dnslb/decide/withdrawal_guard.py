@@ -12,9 +12,9 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from dnslb.decide.votes import AgentTracker
+from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import GuardSettings, Settings
 from dnslb.model.fingerprint import digest_of
-from dnslb.model.instant import Now
 from dnslb.model.loadbalancer import rtype_of, share_of
 from dnslb.model.names import plain_name
 from dnslb.model.operator_commands import OperatorState

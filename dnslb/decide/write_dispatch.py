@@ -27,19 +27,19 @@ from dnslb.decide.record_diff import (
     owned_after_write,
     owned_from_existing,
 )
-from dnslb.decide.record_types import type_conflicts
+from dnslb.decide.record_type_conflicts import type_conflicts
 from dnslb.decide.state.active_config import ActiveConfiguration
 from dnslb.decide.state.store import StoreClient
 from dnslb.decide.verification import PropagationTracker
 from dnslb.decide.withdrawal_guard import StartupGate, Withdrawal
 from dnslb.decide.zones.pacing import WAITS_FOR_BUDGET
 from dnslb.decide.zones.registry import ZoneRegistry
-from dnslb.decide.zones.schedule import DueTimes, WorkQueue
+from dnslb.decide.zones.work_queues import DueTimes, WorkQueue
 from dnslb.decide.zones.zone import GATED_WAIT_S, UnconfirmedWrite, ZoneState
 from dnslb.errors import PlanRefused
 from dnslb.model.cname import CNAME
+from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import Settings
-from dnslb.model.instant import Now
 from dnslb.model.lease import Lease
 from dnslb.model.records import (
     Change,

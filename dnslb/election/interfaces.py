@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from typing import Protocol
 
-from dnslb.model.handover import ProbeReply, ProbeRequest
+from dnslb.model.leader_handover_messages import ProbeReply, ProbeRequest
 from dnslb.model.lease import FencingToken
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.ports import Alerts

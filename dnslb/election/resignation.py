@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import math
 
-from dnslb.model.instant import Now
+from dnslb.model.current_time import Now
 from dnslb.net.clock import Backoff, wall_jump_s
 
 WALL_JUMP_S = 1.0

@@ -27,7 +27,7 @@ from dnslb.compat.stored_state import (
 )
 from dnslb.errors import StoreError
 from dnslb.model.discovery import Target
-from dnslb.model.incident import Incident
+from dnslb.model.notified_incidents import Incident
 from dnslb.model.operator_commands import Approval, OperatorState, Override, Pause
 from dnslb.model.records import RRsetKey
 from dnslb.model.stored_state import (

@@ -55,13 +55,13 @@ from dnslb.journal.line_format import (
     WakeupLine,
 )
 from dnslb.journal.redaction import redact_monitors, redact_settings
+from dnslb.model.check_failure_reason import Reason
+from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import Settings
 from dnslb.model.health import DOWN, UNKNOWN, UP, Report
-from dnslb.model.instant import Now
 from dnslb.model.lease import FencingToken, Lease
 from dnslb.model.monitor_list import MonitorList
 from dnslb.model.readiness import Blocker
-from dnslb.model.reason import Reason
 from dnslb.model.records import (
     ConfirmedRRset,
     ExpectedRRset,

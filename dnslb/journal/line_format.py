@@ -12,7 +12,7 @@ from typing import Any, Literal, NamedTuple
 import msgspec
 
 from dnslb.errors import LocalError
-from dnslb.model.instant import Now
+from dnslb.model.current_time import Now
 from dnslb.model.operator_commands import Override
 from dnslb.model.records import RRsetKey
 from dnslb.model.status import ChangeView, LoadBalancerState, Severity, StatusAlert

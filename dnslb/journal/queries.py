@@ -19,7 +19,7 @@ from dnslb.journal.line_format import CorruptionMarker, InputLine, LoadBalancerL
 from dnslb.journal.reader import JournalFile, all_files, files_since, read_lines
 from dnslb.journal.reconstruct import ReconstructedState
 from dnslb.model.availability import Timelines
-from dnslb.model.instant import Now
+from dnslb.model.current_time import Now
 from dnslb.model.status import ChangeView, LogEntry, Status
 
 _PAUSE_S = 1.0

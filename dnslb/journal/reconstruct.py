@@ -39,9 +39,9 @@ from dnslb.journal.line_format import (
     StoredStateLine,
 )
 from dnslb.model.cname import MANAGED_RTYPES
+from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import Settings
 from dnslb.model.health import Report, Verdict
-from dnslb.model.instant import Now
 from dnslb.model.lease import Lease
 from dnslb.model.loadbalancer import LoadBalancer
 from dnslb.model.monitor_list import MonitorList

@@ -23,7 +23,7 @@ from dnslb.journal.line_format import FORMAT, HeaderLine, JournalLine, to_bytes
 from dnslb.journal.output_codec import encode_log_entry
 from dnslb.journal.queries import JournalArchive
 from dnslb.journal.step_encoder import StepEncoder
-from dnslb.model.instant import Now
+from dnslb.model.current_time import Now
 from dnslb.model.status import LogEntry, Status
 from dnslb.net.clock import Clock, mono_s
 from dnslb.ports import Alerts

@@ -38,9 +38,9 @@ from dnslb.decide.events import (
 from dnslb.journal.failed_writes import FailedWrites
 from dnslb.journal.reconstruct import ReconstructedState
 from dnslb.model.cname import MANAGED_RTYPES
+from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import ProviderSettings, Settings
 from dnslb.model.health import Report
-from dnslb.model.instant import Now
 from dnslb.model.lease import FencingToken, Lease
 from dnslb.model.loadbalancer import rtype_of
 from dnslb.model.names import of_closest_zone

@@ -8,7 +8,7 @@ from dnslb.decide.events import Action, Event, PublishStatus
 from dnslb.journal.input_codec import EventWriter
 from dnslb.journal.line_format import JournalLine, SnapshotEndLine
 from dnslb.journal.output_codec import OutputWriter
-from dnslb.model.instant import Now
+from dnslb.model.current_time import Now
 from dnslb.model.status import Status
 
 

@@ -19,8 +19,8 @@ from dnslb.metrics import process
 from dnslb.metrics.endpoints import EndpointTally, EndpointTotals
 from dnslb.metrics.exposition import Family, Histogram, Kind
 from dnslb.model.cluster import ClusterView
+from dnslb.model.current_time import Now
 from dnslb.model.health import VOTE_WORDS
-from dnslb.model.instant import Now
 from dnslb.model.status import (
     OUTAGE,
     SEVERITIES,

@@ -15,11 +15,11 @@ from dataclasses import replace
 from functools import lru_cache
 from typing import Any, NamedTuple
 
-from dnslb.model.cause_advice import cause_advice
+from dnslb.model.check_failure_reason import CAUSE_TEXTS, Cause, Reason, ReasonKind
+from dnslb.model.http_failure_advice import cause_advice
 from dnslb.model.http_options import EXPRESSION, HttpOptions
 from dnslb.model.loadbalancer import AutoCheckSet, Endpoint, LoadBalancer
 from dnslb.model.monitor import HTTP_PORTS, Monitor, Protocol, ProxyVersion
-from dnslb.model.reason import CAUSE_TEXTS, Cause, Reason, ReasonKind
 
 NOT_FOUND = 404
 PAGE_S = 10.0

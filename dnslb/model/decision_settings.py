@@ -18,7 +18,7 @@ from dnslb.model.monitor import Monitor
 from dnslb.model.monitor_list import MonitorList
 from dnslb.model.names import of_closest_zone, plain_name, provider_in, qualify_name
 from dnslb.model.records import Capabilities
-from dnslb.model.zone_holder import Naming, naming_for
+from dnslb.model.unsuffixed_provider import Naming, naming_for
 
 # Import these only for type checking, so that `dnslb check` does not load msgspec.
 if TYPE_CHECKING:
@@ -189,8 +189,9 @@ class Settings:
         """Return these settings with an ``@provider`` suffix on the load balancer names that need
         one.
 
-        The suffix is needed if several providers host a zone; see `dnslb.model.zone_holder`.
-        ``before`` and ``places`` are the ``naming`` and ``places`` of the stored checkpoint.
+        The suffix is needed if several providers host a zone; see
+        `dnslb.model.unsuffixed_provider`. ``before`` and ``places`` are the ``naming`` and
+        ``places`` of the stored checkpoint.
         """
         has_tables = any(one.name for one in self.providers)
         naming = naming_for(self._providers_by_zone, before, places) if has_tables else {}

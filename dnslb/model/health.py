@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 from typing import Literal, NamedTuple
 
 from dnslb.errors import InvalidValue
+from dnslb.model.check_failure_reason import Reason
 from dnslb.model.monitor_list import MonitorList
-from dnslb.model.reason import Reason
 from dnslb.model.response_origin import OriginNote
 
 VerdictState = Literal["up", "down", "unknown"]

@@ -14,7 +14,7 @@ from dnslb.model.cname import CnameCheck, is_target, to_target
 from dnslb.model.exec_check import EXEC, arguments_of, split_exec_url
 from dnslb.model.fingerprint import digest_of, record
 from dnslb.model.http_options import ClientCertificate, HttpOptions, SourcedValue
-from dnslb.model.services import ROLES, SERVICES, Role, Service
+from dnslb.model.service_protocols import ROLES, SERVICES, Role, Service
 
 Protocol = Literal["tcp", "http", "https", "dns", "tls", "exec", "none"]
 
@@ -100,7 +100,8 @@ class Monitor:
     """The application protocol that a ``tcp`` check speaks. With None, the check only opens a
     connection.
 
-    The service is not part of the monitor's URL, id or fingerprint; see `dnslb.model.services`.
+    The service is not part of the monitor's URL, id or fingerprint; see
+    `dnslb.model.service_protocols`.
     """
     send: str = ""
     """The text that a ``tcp`` or ``tls`` check sends after connecting."""

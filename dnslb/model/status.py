@@ -13,8 +13,8 @@ from itertools import chain, compress, repeat
 from operator import is_not
 from typing import Literal, NamedTuple
 
+from dnslb.model.current_time import Now
 from dnslb.model.health import Report, Verdict, VerdictState
-from dnslb.model.instant import Now
 from dnslb.model.lease import Lease
 from dnslb.model.loadbalancer import Endpoint
 from dnslb.model.monitor_list import MonitorList

@@ -13,10 +13,10 @@ from msgspec import UNSET, UnsetType
 
 from dnslb.model.auto_checks import AutoChecks, StoredAutoCheck
 from dnslb.model.discovery import DiscoveredTargets, Target
-from dnslb.model.incident import Incident
+from dnslb.model.notified_incidents import Incident
 from dnslb.model.operator_commands import OperatorChange, OperatorState
 from dnslb.model.records import RecordAttributes, RRsetKey
-from dnslb.model.zone_holder import Naming, ZoneHolder
+from dnslb.model.unsuffixed_provider import Naming, ZoneHolder
 
 EARLIER_MAX = 4
 """The maximum number of earlier unconfirmed writes that are remembered per RRset."""

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 
 import trio
 
-from dnslb.model.instant import Now
+from dnslb.model.current_time import Now
 
 
 class Clock:

@@ -29,7 +29,7 @@ from dnslb.net.tls import TlsFiles, client_context
 from dnslb.providers.call_budget import CallBudget
 from dnslb.providers.http_dump import Dump, HttpDumpFormatter, escape_unprintable
 from dnslb.providers.redaction import Scrubber
-from dnslb.providers.suspend import check_not_suspended
+from dnslb.providers.suspend_guard import check_not_suspended
 
 T = TypeVar("T")
 

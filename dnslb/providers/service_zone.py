@@ -14,7 +14,7 @@ from dnslb.model.cname import ADDRESS_RTYPES, CNAME
 from dnslb.model.lease import FencingToken
 from dnslb.model.loadbalancer import address_of
 from dnslb.model.names import ancestors, is_within, marker_name
-from dnslb.model.proxying import last_proxied_record
+from dnslb.model.proxied_names import last_proxied_record
 from dnslb.model.readiness import Blocker, WriteBlocked
 from dnslb.model.records import Change, RecordAttributes, RRset, RRsetKey, WriteReceipt
 from dnslb.model.wildcards import Wildcard

@@ -37,7 +37,7 @@ from dnslbctl.console.help import help_text
 from dnslbctl.console.pane_layout import PAINT_S, PaneLayout
 from dnslbctl.console.screens.page import Page
 from dnslbctl.console.screens.recovery_commands import RecoveryCommandsScreen
-from dnslbctl.console.toasts import ToastNotification
+from dnslbctl.console.toast_race_workaround import ToastNotification
 from dnslbctl.console.widgets.rowlist import CursorMoved, HeadingClicked, RowList, RowOpened
 from dnslbctl.output import sanitize
 from dnslbctl.viewmodel import Key

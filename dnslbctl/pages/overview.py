@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from dnslb.api.codec import from_time
 from dnslbctl import sparkline
 from dnslbctl.display_terms import OVERRIDE_LABELS, STATES
-from dnslbctl.failovers import still_cached
+from dnslbctl.failover_times import still_cached
 from dnslbctl.output import addresses, count, sanitize, short_duration, time_left
 from dnslbctl.pages.changes import last_write, summarize_failover_times
 from dnslbctl.pages.members import cluster_line

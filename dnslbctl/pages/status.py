@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from dnslb.api.codec import from_time
 from dnslb.api.legacy_text import not_serving
 from dnslbctl.display_terms import OVERRIDE_LABELS, STATES, up_count, zone_label
-from dnslbctl.failovers import failover_times_s, still_cached
+from dnslbctl.failover_times import failover_times_s, still_cached
 from dnslbctl.output import (
     Cell,
     Terminal,

@@ -15,6 +15,7 @@ from dnslbctl.display_terms import (
     up_count,
     zone_label,
 )
+from dnslbctl.endpoint_filters import RANK_HEALTHY, sort_endpoints, urgency
 from dnslbctl.output import (
     Cell,
     Line,
@@ -30,7 +31,6 @@ from dnslbctl.output import (
 )
 from dnslbctl.pages.changes import SHOWN_MAX, changes_page
 from dnslbctl.pages.endpoints import display_name, format_round_trip, summarize_votes
-from dnslbctl.selection import RANK_HEALTHY, sort_endpoints, urgency
 
 if TYPE_CHECKING:
     from dnslb.api import messages

@@ -20,8 +20,8 @@ if __name__ == "__main__":
 
 from dnslb.compat.reasons import decode_reason
 from dnslb.decide.damping import FlapDamper
+from dnslb.model.current_time import Now
 from dnslb.model.health import VOTE_WORDS
-from dnslb.model.instant import Now
 from dnslb.model.loadbalancer import Policy
 from dnslb.model.monitor import Monitor
 from dnslb.model.monitor_list import MonitorList

@@ -17,8 +17,8 @@ from dnslb.journal.files import JournalFileWriter
 from dnslb.journal.line_format import to_bytes
 from dnslb.journal.recorder import SYNC_EVERY_S, WRITE_EVERY_S
 from dnslb.journal.step_encoder import StepEncoder
+from dnslb.model.check_failure_reason import Reason
 from dnslb.model.health import DOWN, UP, Report
-from dnslb.model.reason import Reason
 from tests.decide.world import World, balancer, settings
 
 AGENTS = ("a1", "a2", "a3", "a4", "a5")

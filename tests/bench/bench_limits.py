@@ -48,8 +48,8 @@ from dnslb.journal import recorder
 from dnslb.journal.files import JournalFileWriter, list_journal_files
 from dnslb.journal.line_format import FORMAT, HeaderLine, to_bytes
 from dnslb.journal.step_encoder import StepEncoder
+from dnslb.model.check_failure_reason import Reason
 from dnslb.model.health import DOWN, UP, Report
-from dnslb.model.reason import Reason
 from dnslb.model.records import RRset, RRsetKey, ZoneReading
 from tests.bench.bench_hoster import Daemon, Files, own, wait_until
 from tests.decide.world import World, balancer, settings

@@ -25,7 +25,7 @@ from dnslb.cli.init.web_probe import WebProbeResult
 from dnslb.cli.init.zone_location import ZoneLocation, hosted_service_location
 from dnslb.errors import DnslbError
 from dnslb.model.auto_checks import DetectionResult, detect_check
-from dnslb.model.reason import Reason
+from dnslb.model.check_failure_reason import Reason
 from dnslb.net.http.client import ClientResponse
 from dnslb.verify.dns_query import NameServer
 

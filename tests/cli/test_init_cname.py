@@ -8,8 +8,8 @@ from dnslb.cli.init import cname_probe
 from dnslb.cli.init.dns_queries import ExistingRecords
 from dnslb.cli.init.render import render_config
 from dnslb.cli.init.survey import SurveyedName, probe_names
+from dnslb.model.check_failure_reason import Reason
 from dnslb.model.monitor import Monitor
-from dnslb.model.reason import Reason
 from dnslb.sources.prober.result import REFUSED, SUCCESS, CheckResult
 from tests.cli.test_init import PLACE
 from tests.config.loading import Loader

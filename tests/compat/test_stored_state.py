@@ -21,7 +21,7 @@ from dnslb.model.stored_state import (
     RecordDecisions,
     StoredState,
 )
-from dnslb.model.zone_holder import ZoneHolder
+from dnslb.model.unsuffixed_provider import ZoneHolder
 
 MEMBER = ("www.example.org", "192.0.2.1")
 RECORD = RecordDecisions(

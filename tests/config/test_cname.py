@@ -4,7 +4,7 @@ import pytest
 
 from dnslb.daemon.factory import unservable_names
 from dnslb.model.discovery import Target, with_discovered_endpoints
-from dnslb.model.normalize import normalize_selector
+from dnslb.model.normalize_endpoints import normalize_selector
 from tests.config.loading import Loader
 
 HEAD = '[lb."www.example.org"]\nrecord = "CNAME"\n'

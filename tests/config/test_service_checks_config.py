@@ -10,7 +10,7 @@ import pytest
 from dnslb.journal.redaction import redact_monitors
 from dnslb.model.health import DOWN, UP
 from dnslb.model.monitor_list import MonitorList
-from dnslb.model.services import SERVICES
+from dnslb.model.service_protocols import SERVICES
 from dnslb.sources.receiver.codec import WireMonitors, read_monitors, write_statuses
 from tests.config.loading import Loader
 

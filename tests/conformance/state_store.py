@@ -15,7 +15,7 @@ import trio
 from dnslb.errors import StoreError, StoreUncertain
 from dnslb.model.auto_checks import AutoCheck, StoredAutoCheck
 from dnslb.model.discovery import Target
-from dnslb.model.incident import Incident
+from dnslb.model.notified_incidents import Incident
 from dnslb.model.operator_commands import Approval, Approve, Override, Pause, SetOverrides, SetPause
 from dnslb.model.records import RRsetKey
 from dnslb.model.stored_state import (

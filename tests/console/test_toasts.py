@@ -1,4 +1,6 @@
-"""Toast notifications, and the race in Textual that `dnslbctl.console.toasts` avoids."""
+"""Toast notifications, and the race in Textual that `dnslbctl.console.toast_race_workaround`
+avoids.
+"""
 
 from __future__ import annotations
 

@@ -17,7 +17,7 @@ from dnslb.control.handlers import WATCHERS_MAX, ControlHandlers
 from dnslb.control.serializers import RoundTripLookup
 from dnslb.errors import CommandRefused
 from dnslb.model.cluster import ClusterView
-from dnslb.model.instant import Now
+from dnslb.model.current_time import Now
 from dnslb.model.monitor import Monitor
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.net.clock import Clock, FakeClock

@@ -19,8 +19,8 @@ from dnslb.decide.alert_list import AlertList
 from dnslb.decide.change_history import ChangeHistory
 from dnslb.decide.controller import Controller
 from dnslb.decide.events import SettingsChanged
+from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import Settings
-from dnslb.model.instant import Now
 from dnslb.model.records import RRsetKey
 from dnslb.model.status import ChangeView, LogEntry, Severity, StatusAlert, ZoneView
 from tests.doubles.operations import ep, lb

@@ -9,8 +9,8 @@ from dnslb.daemon.publish.zone_worker import ZoneChangeForwarder
 from dnslb.decide.controller import Controller
 from dnslb.decide.events import SettingsChanged, ZonesPossiblyChanged
 from dnslb.errors import ServerUnresponsive
+from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import Settings
-from dnslb.model.instant import Now
 from dnslb.model.status import AlertFacts, Status, StatusAlert, ZoneView
 from dnslb.net.watchable import Watchable
 

@@ -24,7 +24,7 @@ from dnslb.daemon.notify import delivery
 from dnslb.daemon.notify.delivery import Delivery, WebhookClient, build_payload, signature
 from dnslb.daemon.notify.incidents import Notification
 from dnslb.model.http_options import SourcedValue
-from dnslb.model.incident import Incident
+from dnslb.model.notified_incidents import Incident
 from dnslb.model.status import StatusAlert
 from tests.doubles.pki import Authority
 from tests.tidy import ROOT

@@ -17,7 +17,7 @@ from dnslb.model.discovery import DiscoveredTargets, Target
 from dnslb.model.loadbalancer import ANY_ADDRESS, EndpointSource, LoadBalancer
 from dnslb.model.status import Status
 from dnslb.net.clock import Clock
-from dnslb.net.dns.lookup import LookupFailed, LookupResult, SrvRecord
+from dnslb.net.dns.name_watcher import LookupFailed, LookupResult, SrvRecord
 from tests.decide.world import World, endpoint, settings
 
 A, B, C, D = "192.0.2.1", "192.0.2.2", "192.0.2.3", "2001:db8::4"

@@ -12,7 +12,7 @@ from trio.testing import MockClock
 
 from dnslb.daemon.event_loop import FOLLOWER_REST_S, CommitQueue, Mailbox, Reconciler
 from dnslb.decide.events import Action, Commit, DeadlineReached, Event, LeaseChanged, ReportArrived
-from dnslb.model.instant import Now
+from dnslb.model.current_time import Now
 from dnslb.net.clock import Clock
 from tests.daemon.pieces import lease, report
 

@@ -19,8 +19,8 @@ from dnslb.daemon.notify.incidents import (
     Notification,
     problems_in,
 )
-from dnslb.model.incident import Incident
-from dnslb.model.instant import Now
+from dnslb.model.current_time import Now
+from dnslb.model.notified_incidents import Incident
 from dnslb.model.status import Severity, Status, StatusAlert
 from tests.doubles.operations import picture, row as told_row
 

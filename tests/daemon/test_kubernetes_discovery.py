@@ -25,7 +25,7 @@ from dnslb.model.decision_settings import Settings
 from dnslb.model.discovery import DiscoveredTargets, Target
 from dnslb.model.loadbalancer import EndpointSource, LoadBalancer
 from dnslb.net.clock import Backoff, Clock
-from dnslb.net.dns.lookup import LookupResult
+from dnslb.net.dns.name_watcher import LookupResult
 from dnslb.net.kubernetes import connection
 from dnslb.net.kubernetes.api import ApiResponse
 from tests.decide.world import World, settings

@@ -19,8 +19,8 @@ from dnslb.daemon.notify.notifier import FAILED, AlertNotifier, Deliver
 from dnslb.decide.controller import Controller
 from dnslb.decide.events import SettingsChanged
 from dnslb.errors import StoreError
+from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import Settings
-from dnslb.model.instant import Now
 from dnslb.model.status import Status
 from dnslb.model.stored_state import StateChange, StoredState
 from dnslb.net.clock import FakeClock

@@ -9,12 +9,12 @@ import pytest
 
 from dnslb.cli.check.endpoints import check_endpoints_once
 from dnslb.daemon.service_check_alerts import ServiceCheckNotices
+from dnslb.model.check_failure_reason import Reason
 from dnslb.model.health import UP, Report
 from dnslb.model.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.monitor import Monitor
 from dnslb.model.monitor_list import MonitorList
-from dnslb.model.reason import Reason
-from dnslb.model.services import POSTGRES_POOLER
+from dnslb.model.service_protocols import POSTGRES_POOLER
 from dnslb.ports import Alerts
 from tests.sources import endpoints
 from tests.sources.test_checks_services import MYSQL_GREETING, postgres_server

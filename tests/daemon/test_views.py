@@ -8,7 +8,7 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.daemon.publish.name_mapping import DuplicateZoneFence, with_name_mapping
+from dnslb.daemon.publish.named_provider_adapters import DuplicateZoneFence, with_name_mapping
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.errors import ProviderRefusal, ProviderTemporary
 from dnslb.model.lease import FencingToken, Takeover

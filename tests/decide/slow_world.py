@@ -36,9 +36,9 @@ from dnslb.decide.events import (
     ZoneRead,
 )
 from dnslb.errors import FenceLost
+from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import GuardSettings, ProviderSettings, Settings
 from dnslb.model.health import UNKNOWN, Report
-from dnslb.model.instant import Now
 from dnslb.model.lease import FencingToken, Lease
 from dnslb.model.loadbalancer import LoadBalancer
 from dnslb.model.names import longest_zone

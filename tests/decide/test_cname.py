@@ -8,9 +8,9 @@ import pytest
 
 from dnslb.compat.overrides import decode_subject, encode_stored_subject
 from dnslb.decide.events import MemberConfigsCompared, SettingsChanged, ZonesPossiblyChanged
+from dnslb.model.check_failure_reason import Reason
 from dnslb.model.loadbalancer import Endpoint, LoadBalancer, cname_endpoint
 from dnslb.model.monitor import Monitor
-from dnslb.model.reason import Reason
 from dnslb.model.records import RRsetKey
 from tests.decide.world import World, balancer, settings
 

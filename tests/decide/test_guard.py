@@ -9,8 +9,8 @@ import pytest
 
 from dnslb.decide.events import SettingsChanged
 from dnslb.decide.withdrawal_guard import Withdrawal, WithdrawalGuard
+from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import GuardSettings
-from dnslb.model.instant import Now
 from dnslb.model.records import RRsetKey
 from tests.decide.world import World, balancer, settings
 

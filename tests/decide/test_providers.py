@@ -10,7 +10,7 @@ from dnslb.decide.events import Action, Event, FindZones, ReadMarker, ReadZone, 
 from dnslb.model.decision_settings import ProviderSettings
 from dnslb.model.records import Capabilities, RRsetKey
 from dnslb.model.stored_state import StoredState
-from dnslb.model.zone_holder import PLACE_OF_ALL
+from dnslb.model.unsuffixed_provider import PLACE_OF_ALL
 from tests.decide.world import World, balancer, settings
 
 WWW, CORP = "www.example.org", "db.corp.example"

@@ -10,7 +10,7 @@ from dnslb.decide.events import LeaseChanged, SettingsChanged
 from dnslb.model.lease import NOBODYS_EPOCH, FencingToken
 from dnslb.model.records import Capabilities, Failure, RRsetKey
 from dnslb.model.stored_state import StoredState
-from dnslb.model.zone_holder import PLACE_OF_ALL
+from dnslb.model.unsuffixed_provider import PLACE_OF_ALL
 from tests.decide.world import World, balancer, settings
 
 NAME, OTHER, GONE = "www.example.org", "www.example.net", "old.example.org"

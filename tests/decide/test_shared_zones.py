@@ -11,7 +11,7 @@ import pytest
 from dnslb.decide.events import LeaseChanged, SettingsChanged, StateLoaded
 from dnslb.model.decision_settings import ProviderSettings, Settings
 from dnslb.model.records import Capabilities
-from dnslb.model.zone_holder import PLACE_OF_ALL
+from dnslb.model.unsuffixed_provider import PLACE_OF_ALL
 from tests.decide.test_found_endpoints import find, following
 from tests.decide.world import World, balancer, endpoint, settings
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dnslb.decide.events import LeaseChanged
 from dnslb.decide.state.store import StoreClient
+from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import GuardSettings
-from dnslb.model.instant import Now
 from dnslb.model.records import RRsetKey
 from dnslb.model.stored_state import OwnedRRset, StoredState
 from tests.decide.world import World, balancer, settings

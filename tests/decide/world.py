@@ -41,9 +41,9 @@ from dnslb.decide.events import (
     ZoneRead,
 )
 from dnslb.errors import FenceLost, MarkerChanged, ProviderError, ProviderRefusal
+from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import ProviderSettings, Settings
 from dnslb.model.health import DOWN, UNKNOWN, UP, Report
-from dnslb.model.instant import Now
 from dnslb.model.lease import FencingToken, Lease, Takeover
 from dnslb.model.loadbalancer import Endpoint, LoadBalancer, Policy
 from dnslb.model.monitor import Monitor

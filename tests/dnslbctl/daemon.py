@@ -22,7 +22,7 @@ from dnslb.control.serializers import (
     no_round_trip,
 )
 from dnslb.control.server import ControlServer
-from dnslb.model.instant import Now
+from dnslb.model.current_time import Now
 from dnslb.model.status import Status
 from dnslb.net.clock import Clock
 from dnslb.net.listeners import open_unix

@@ -17,6 +17,7 @@ from dnslb.model.operator_commands import OperatorState, Pause
 from dnslb.model.readiness import Blocker
 from dnslb.model.records import RRsetKey
 from dnslb.model.status import NO_PROVIDER, Status, ZoneView
+from dnslbctl.endpoint_filters import sort_endpoints
 from dnslbctl.output import Terminal, sanitize, time_left
 from dnslbctl.pages.changes import changes_page, last_write
 from dnslbctl.pages.endpoints import endpoints_page
@@ -25,7 +26,6 @@ from dnslbctl.pages.members import members_page
 from dnslbctl.pages.overrides import overrides_page
 from dnslbctl.pages.status import check_page, format_published_count, status_page
 from dnslbctl.pages.why import why_page
-from dnslbctl.selection import sort_endpoints
 from tests.dnslbctl.scenes import TROUBLE
 from tests.doubles.operations import (
     ALONE,

@@ -9,8 +9,8 @@ import trio
 
 from dnslb.errors import ProviderConflict, ProviderError, ProviderRefusal
 from dnslb.model.names import marker_name
+from dnslb.providers.generic_provider import AsyncCache
 from dnslb.providers.hosted.api import Batch, Listing
-from dnslb.providers.service import AsyncCache
 from dnslb.providers.service_zone import RRsetEdit, ServiceRecord
 
 PAGE = 10

@@ -12,8 +12,8 @@ from dataclasses import dataclass, field, replace
 from dnslb.control.serializers import InstanceInfo
 from dnslb.errors import CommandRefused
 from dnslb.model.cluster import ClusterCommand, ClusterReply, ClusterView, MemberView
+from dnslb.model.current_time import Now
 from dnslb.model.health import DOWN, UNKNOWN, UP, Report, Verdict, VerdictState
-from dnslb.model.instant import Now
 from dnslb.model.lease import FencingToken, Lease
 from dnslb.model.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.monitor import Monitor

@@ -16,7 +16,7 @@ from dnslb.election.kubernetes.lease import (
     LeaseTiming,
     WriteLease,
 )
-from dnslb.model.instant import Now
+from dnslb.model.current_time import Now
 
 
 class CountsFromAnswer(LeaseElection):

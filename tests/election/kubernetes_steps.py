@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dnslb.election.kubernetes.codec import JsonValue, KubernetesObject, ObjectKind
 from dnslb.election.kubernetes.lease import LeaseElection, LeaseTiming, Wait, WriteLease, micro_time
-from dnslb.model.instant import Now
+from dnslb.model.current_time import Now
 
 TIMING = LeaseTiming(15, 10.0, 2.0)
 WALL = 1_767_225_600.0

@@ -17,7 +17,7 @@ from functools import partial
 
 from dnslb.election.kubernetes.codec import KubernetesObject, ObjectKind, Payload
 from dnslb.election.kubernetes.lease import LeaseElection, LeaseTiming, ReadLease, Wait, WriteLease
-from dnslb.model.instant import Now
+from dnslb.model.current_time import Now
 
 WALL_JUMP_S = 1.0
 SHORT = LeaseTiming(15, 10.0, 2.0)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dnslb.election.resignation import PAUSE_S_MAX, PAUSE_S_MIN, ResignationBackoff, was_clock_set
-from dnslb.model.instant import Now
+from dnslb.model.current_time import Now
 
 
 def test_resignation_back_off_doubles_up_to_a_limit_and_resets_when_stable() -> None:

@@ -28,7 +28,7 @@ from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
 from dnslb.errors import StoreError
 from dnslb.model.records import RRsetKey
 from dnslb.model.stored_state import GuardMemory, OwnedRRset, RecordDecisions, StoredState
-from dnslb.model.zone_holder import PLACE_OF_ALL
+from dnslb.model.unsuffixed_provider import PLACE_OF_ALL
 from dnslb.net.clock import FakeClock
 
 STORED = Path(__file__).parent / "stored"

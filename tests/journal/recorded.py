@@ -11,8 +11,8 @@ from dnslb.journal.files import JournalFileWriter
 from dnslb.journal.line_format import FORMAT, HeaderLine, to_bytes
 from dnslb.journal.output_codec import encode_log_entry
 from dnslb.journal.step_encoder import StepEncoder
+from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import Settings
-from dnslb.model.instant import Now
 from dnslb.model.records import Failure
 from dnslb.model.status import LogEntry, Status
 from dnslb.model.stored_state import GuardMemory

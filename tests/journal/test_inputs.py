@@ -10,9 +10,9 @@ import pytest
 from dnslb.decide import events
 from dnslb.journal.input_codec import EventReader, EventWriter
 from dnslb.journal.line_format import from_bytes, to_bytes
+from dnslb.model.current_time import Now
 from dnslb.model.discovery import Target
 from dnslb.model.health import DOWN, UP, Report
-from dnslb.model.instant import Now
 from dnslb.model.lease import FencingToken, Lease
 from dnslb.model.operator_commands import Command
 from dnslb.model.readiness import Blocker

@@ -14,7 +14,7 @@ from dnslb.journal.files import JournalFileWriter, list_journal_files
 from dnslb.journal.queries import JournalArchive
 from dnslb.journal.reader import all_files
 from dnslb.journal.recorder import JournalRecorder
-from dnslb.model.instant import Now
+from dnslb.model.current_time import Now
 from dnslb.model.status import LogEntry
 from dnslb.net.clock import Clock
 from tests.decide.world import balancer, settings

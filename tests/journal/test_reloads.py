@@ -9,10 +9,10 @@ import pytest
 
 from dnslb.control.why import why_message
 from dnslb.decide.events import EndpointsDiscovered, SettingsChanged
-from dnslb.journal.outage_simulation import simulate_outage
 from dnslb.journal.queries import JournalArchive
 from dnslb.journal.replay import replay
 from dnslb.journal.what_if import simulate_what_if
+from dnslb.journal.what_if_outage import simulate_outage
 from dnslb.model.discovery import Target
 from dnslb.model.loadbalancer import ANY_ADDRESS, Endpoint, EndpointSource, LoadBalancer
 from dnslb.model.monitor import Monitor

@@ -10,10 +10,7 @@ import pytest
 from dnslb.cli import plan, replay, simulate
 from dnslb.decide.controller import Controller
 from dnslb.errors import DnslbError
-from dnslb.journal import (
-    outage_simulation as outage_module,
-    simulated_controller as simulation_module,
-)
+from dnslb.journal import simulated_controller as simulation_module, what_if_outage as outage_module
 from dnslb.journal.files import DIRECTORY
 from dnslb.journal.queries import JournalArchive
 from tests.decide.world import World, balancer, settings

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from dnslb.model.auto_checks import AutoCheck, endpoints_of, template_endpoint
-from dnslb.model.origin_advice import PassingCheck, summarize_origins
 from dnslb.model.response_origin import OriginNote
+from dnslb.model.response_origin_advice import PassingCheck, summarize_origins
 from dnslb.model.unique_query import request_target
 
 

@@ -24,9 +24,9 @@ from dnslb.model.auto_checks import (
     with_auto_checks,
     works_for_majority,
 )
+from dnslb.model.check_failure_reason import Reason
 from dnslb.model.http_options import HttpOptions, SourcedValue
 from dnslb.model.loadbalancer import Endpoint, LoadBalancer
-from dnslb.model.reason import Reason
 
 NAME = "www.example.org"
 ELSEWHERE = (

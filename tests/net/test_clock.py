@@ -9,7 +9,7 @@ import pytest
 import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
-from dnslb.model.instant import Now
+from dnslb.model.current_time import Now
 from dnslb.net.clock import Clock, FakeClock, StallDetector, boot_s, mono_s, wall_jump_s
 from tests.patience import PATIENCE_S
 

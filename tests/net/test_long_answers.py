@@ -12,7 +12,7 @@ import trio
 
 from dnslb.net.clock import Clock
 from dnslb.net.dns import client, resolver as resolver_module
-from dnslb.net.dns.lookup import LookupFailed, LookupResult, RecordTracker
+from dnslb.net.dns.name_watcher import LookupFailed, LookupResult, RecordTracker
 from dnslb.net.dns.resolv_conf import ResolvConf
 from dnslb.net.dns.resolver import SystemResolver
 from tests.patience import PATIENCE_S

@@ -8,7 +8,7 @@ import pytest
 from trio.testing import MockClock
 
 from dnslb.net.clock import Clock
-from dnslb.net.dns.lookup import RECORDS_MAX, LookupFailed, LookupResult, RecordTracker
+from dnslb.net.dns.name_watcher import RECORDS_MAX, LookupFailed, LookupResult, RecordTracker
 
 ALL = tuple(f"192.0.2.{i}" for i in range(1, 101))
 A, B, C = ALL[:3]

@@ -13,7 +13,7 @@ import pytest
 import trio
 
 from dnslb.net.dns import resolver as resolver_module
-from dnslb.net.dns.lookup import LookupFailed, LookupResult, SrvRecord
+from dnslb.net.dns.name_watcher import LookupFailed, LookupResult, SrvRecord
 from dnslb.net.dns.resolv_conf import ResolvConf
 from dnslb.net.dns.resolver import SystemResolver
 from tests.patience import PATIENCE_S

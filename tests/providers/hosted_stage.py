@@ -15,8 +15,8 @@ import pytest
 from dnslb.model.lease import FencingToken
 from dnslb.model.records import Capabilities, RRset, RRsetKey, ZoneReading
 from dnslb.providers import marker
+from dnslb.providers.generic_provider import ServiceProvider
 from dnslb.providers.octodns.worker_protocol import ProviderClass
-from dnslb.providers.service import ServiceProvider
 from tests.conformance.provider import (
     ALIAS,
     ALIAS_TARGET,

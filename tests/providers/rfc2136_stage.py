@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 import dns.update
 import trio
 
-from dnslb.model.instant import Now
+from dnslb.model.current_time import Now
 from dnslb.model.lease import FencingToken
 from dnslb.model.records import Change, Plan, RRset, RRsetKey, WriteReceipt, ZoneReading
 from dnslb.net.clock import Clock

@@ -10,7 +10,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.model.instant import Now
+from dnslb.model.current_time import Now
 from dnslb.model.readiness import WriteBlocked
 from dnslb.model.records import ServedText
 from dnslb.net.clock import Clock

@@ -23,8 +23,8 @@ from dnslb.decide.events import (
 )
 from dnslb.journal.line_format import AlertLine, AlertListLine, DnsChangeLine, to_bytes
 from dnslb.journal.output_codec import OPEN
+from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import Settings
-from dnslb.model.instant import Now
 from dnslb.model.loadbalancer import LoadBalancer
 from dnslb.model.records import Failure
 from tests.decide.visitors import REFUSED, report, visited

@@ -11,7 +11,7 @@ from dnslb.election.raft.core import Effects, RaftMember
 from dnslb.election.raft.lease import LAN, WAN
 from dnslb.election.raft.log import RaftConfiguration, RaftLog, regular_command
 from dnslb.errors import CommandRefused
-from dnslb.model.instant import Now
+from dnslb.model.current_time import Now
 from tests.election.raft.memory_store import MemoryStore
 from tests.sim.cluster import Cluster
 from tests.sim.oracle import Broken

@@ -27,7 +27,7 @@ from dnslb.election.raft.log import (
 )
 from dnslb.election.raft.messages import from_bytes, to_bytes
 from dnslb.errors import StoreError
-from dnslb.model.instant import Now
+from dnslb.model.current_time import Now
 from tests.election.raft.memory_store import MemoryStore, PowerLost
 from tests.sim.oracle import Oracle
 

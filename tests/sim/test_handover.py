@@ -9,7 +9,7 @@ import trio
 import trio.testing
 
 from dnslb.election.handover import HandoverPolicy
-from dnslb.model.handover import ProbeRequest, ProbeTarget
+from dnslb.model.leader_handover_messages import ProbeRequest, ProbeTarget
 from dnslb.model.rate_limit import CallLimits, RateLimit
 from tests.sim.handover import DENIED, DOWN, HANGS, OK, THROTTLED, Member, World
 

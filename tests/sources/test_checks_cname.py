@@ -12,7 +12,7 @@ from dnslb.model.loadbalancer import Endpoint, cname_endpoint
 from dnslb.model.monitor import Monitor
 from dnslb.model.monitor_list import MonitorList
 from dnslb.net.dns import resolver as resolver_module
-from dnslb.net.dns.lookup import TTL_S_MIN, LookupFailed, LookupResult
+from dnslb.net.dns.name_watcher import TTL_S_MIN, LookupFailed, LookupResult
 from dnslb.net.dns.resolv_conf import ResolvConf
 from dnslb.net.dns.resolver import SystemResolver
 from dnslb.sources.prober.check_runner import CheckRunner

@@ -13,7 +13,7 @@ import trio
 import trustme
 
 from dnslb.cli.check.endpoints import check_endpoints_once
-from dnslb.cli.check.responses import accepted_response
+from dnslb.cli.check.http_results import accepted_response
 from dnslb.model.auto_checks import (
     PAGE,
     describe_detection_failure,

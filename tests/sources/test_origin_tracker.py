@@ -7,12 +7,12 @@ from typing import get_args
 import pytest
 
 from dnslb.compat.reasons import decode_reason, encode_reason
+from dnslb.model.check_failure_reason import Cause, Reason
 from dnslb.model.health import UP
 from dnslb.model.monitor import Monitor
 from dnslb.model.monitor_list import MonitorList
-from dnslb.model.origin_advice import PassingCheck, unreached_applications
-from dnslb.model.reason import Cause, Reason
 from dnslb.model.response_origin import OriginSign
+from dnslb.model.response_origin_advice import PassingCheck, unreached_applications
 from dnslb.sources.prober.origin_tracker import BECAME_FILE_S, OriginTracker
 from dnslb.sources.receiver.codec import WireMonitors, read_monitors, write_statuses
 

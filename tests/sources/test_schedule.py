@@ -12,10 +12,10 @@ from collections.abc import Callable
 import pytest
 
 from dnslb.compat.reasons import decode_reason
+from dnslb.model.check_failure_reason import Reason
 from dnslb.model.health import DOWN, UNKNOWN, UP
 from dnslb.model.monitor import Monitor
 from dnslb.model.monitor_list import MonitorList
-from dnslb.model.reason import Reason
 from dnslb.sources.prober.monitor_state import (
     APART_S,
     EARLY_S,

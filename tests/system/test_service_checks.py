@@ -10,11 +10,11 @@ import trio
 
 from dnslb.model.http_options import SourcedValue
 from dnslb.model.monitor import Monitor
-from dnslb.model.services import Role, service_named
+from dnslb.model.service_protocols import Role, service_named
 from dnslb.sources.prober.checks import mysql
 from dnslb.sources.prober.checks.http import TrustStore
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
-from dnslb.sources.prober.checks.service import ServerStates
+from dnslb.sources.prober.checks.service_base import ServerStates
 from dnslb.sources.prober.result import REFUSED, SUCCESS, CheckResult
 from tests.patience import PATIENCE_S
 from tests.system.service_servers import Server, program, running

@@ -7,7 +7,7 @@ from contextlib import suppress
 
 import trio
 
-from dnslb.net.dns.lookup import LookupFailed
+from dnslb.net.dns.name_watcher import LookupFailed
 from dnslb.net.dns.resolver import SystemResolver
 
 LOOK_S_MAX = 3.0

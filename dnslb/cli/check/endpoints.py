@@ -10,8 +10,8 @@ from typing import NamedTuple
 
 import trio
 
-from dnslb.cli.check.responses import accepted_response, passing_check, with_cause
-from dnslb.cli.check.services import service_notices
+from dnslb.cli.check.http_results import accepted_response, passing_check, with_cause
+from dnslb.cli.check.service_check_warnings import service_notices
 from dnslb.model.auto_checks import (
     PAGE_S,
     DetectionResult,
@@ -25,13 +25,17 @@ from dnslb.model.auto_checks import (
     options_endpoint,
     template_endpoint,
 )
-from dnslb.model.cause_advice import cause_advice
+from dnslb.model.http_failure_advice import cause_advice
 from dnslb.model.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.monitor import DEFAULT_PATH, HTTP_PORTS, Monitor, Protocol
 from dnslb.model.monitor_list import MonitorList
 from dnslb.model.names import plain_name
-from dnslb.model.origin_advice import PassingCheck, summarize_origins, unreached_applications
 from dnslb.model.response_origin import OriginNote
+from dnslb.model.response_origin_advice import (
+    PassingCheck,
+    summarize_origins,
+    unreached_applications,
+)
 from dnslb.sources.prober.checks import http
 from dnslb.sources.prober.checks.regex_client import RegexSearcher
 from dnslb.sources.prober.checks.registry import CheckContext, check_once, check_type_of

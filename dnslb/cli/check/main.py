@@ -106,7 +106,7 @@ def _read_kubernetes_sources(config: Config) -> tuple[dict[str, int], list[str]]
     if not places:
         return {}, []
     from dnslb.cli.async_runner import run_async  # noqa: PLC0415 - importing trio is slow
-    from dnslb.cli.check.kubernetes import read_sources_once  # noqa: PLC0415
+    from dnslb.cli.check.kubernetes_discovery import read_sources_once  # noqa: PLC0415
 
     kubeconfig = config.kubernetes.kubeconfig if config.kubernetes else None
     return run_async(partial(read_sources_once, places, kubeconfig))

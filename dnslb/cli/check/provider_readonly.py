@@ -17,7 +17,7 @@ from dnslb.errors import ProviderError
 from dnslb.model.cname import ADDRESS_RTYPES, CNAME, MANAGED_RTYPES
 from dnslb.model.failover_rrsets import failover_rrsets
 from dnslb.model.long_ttl import long_ttl
-from dnslb.model.proxying import proxy_blockers
+from dnslb.model.proxied_names import proxy_blockers
 from dnslb.model.records import Capabilities, RRsetKey, ZoneReading
 from dnslb.ports import Fence
 

@@ -19,7 +19,8 @@ import trio
 
 from dnslb.api.codec import to_time
 from dnslb.api.messages import Status
-from dnslb.cli.cluster import host_file, renewal, this_host
+from dnslb.cli.cluster import host_file, rejoin, this_host
+from dnslb.cli.cluster.from_single_instance import release_zones
 from dnslb.cli.cluster.host_config import ETC, STATE, Settings, override_settings
 from dnslb.cli.cluster.host_file import SECRETS, SETTINGS, HostFile
 from dnslb.cli.cluster.install_files import (
@@ -29,8 +30,7 @@ from dnslb.cli.cluster.install_files import (
     replace_files,
 )
 from dnslb.cli.cluster.manage_hosts import REPORT_PORT
-from dnslb.cli.cluster.renewal import CA_FILES, InstallPlan
-from dnslb.cli.cluster.single_instance import release_zones
+from dnslb.cli.cluster.rejoin import CA_FILES, InstallPlan
 from dnslb.cli.cluster.this_host import FileOwnership, SystemdService
 from dnslb.cli.control_client import call_control_api
 from dnslb.config.errors import ConfigProblems, describe_found
@@ -162,8 +162,8 @@ def _is_set_up(file: HostFile, etc: Path, settings: Settings, state: SiblingMemb
     if "raft-ca" not in settings:
         return False
     ca_file = Path(str(settings["raft-ca"]))
-    is_trusted = renewal.trusts_cluster_ca(ca_file, file)
-    is_ours = renewal.uses_managed_certificate(settings, "raft", etc)
+    is_trusted = rejoin.trusts_cluster_ca(ca_file, file)
+    is_ours = rejoin.uses_managed_certificate(settings, "raft", etc)
     if state is None:
         return is_trusted and is_ours and settings.get("instance-identifier") == file.id
     if not ca_file.exists():
@@ -214,15 +214,15 @@ def _join_member(file: HostFile, places: InstallTarget) -> None:
     there = {one.id: one for root in roots for one in sibling_members(root)}
     has_state = file.id in there
     is_set_up = _is_set_up(file, etc, settings, there.get(file.id))
-    has_moved = is_set_up and has_state and renewal.has_moved(file, settings)
+    has_moved = is_set_up and has_state and rejoin.has_moved(file, settings)
     if not is_set_up:
         text = file.files[SETTINGS].decode()
     elif has_moved or not has_state:
-        text = renewal.with_updated_addresses(file, text, has_state=has_state)
+        text = rejoin.with_updated_addresses(file, text, has_state=has_state)
     is_renewal = is_set_up or (
-        not settings and renewal.trusts_cluster_ca(etc / CA_FILES["member"], file)
+        not settings and rejoin.trusts_cluster_ca(etc / CA_FILES["member"], file)
     )
-    update = renewal.plan_member_renewal(file, etc, text) if is_renewal else InstallPlan(file.files)
+    update = rejoin.plan_member_renewal(file, etc, text) if is_renewal else InstallPlan(file.files)
     # Check the address first. If the host file was copied to the wrong machine, the next check
     # would wrongly advise moving another member's directory away.
     _check_addresses(file, tomllib.loads(text), roots)
@@ -271,7 +271,7 @@ def _read_settings(file: HostFile, etc: Path) -> tuple[str, Settings]:
         text = decode_text(read_installed(etc / SETTINGS) or b"")
         return text, tomllib.loads(text)
     except (UnicodeDecodeError, tomllib.TOMLDecodeError) as error:
-        if renewal.trusts_cluster_ca(etc / CA_FILES["member"], file):
+        if rejoin.trusts_cluster_ca(etc / CA_FILES["member"], file):
             raise DnslbError(
                 f"{etc / SETTINGS} is not valid TOML: {error}. Correct it, or move it away to "
                 "install the one in the host file. Nothing was changed."
@@ -338,8 +338,8 @@ def _ensure_directory(directory: Path, mode: int) -> None:
 
 
 def _join_agent(file: HostFile, places: InstallTarget) -> None:
-    if renewal.is_agent_set_up(file, places.etc):
-        update = renewal.plan_agent_renewal(file, places.etc)
+    if rejoin.is_agent_set_up(file, places.etc):
+        update = rejoin.plan_agent_renewal(file, places.etc)
     else:
         if file.address:
             this_host.check_bindable(join_address(file.address, 0), file.id, port_is_ours=False)
@@ -350,7 +350,7 @@ def _join_agent(file: HostFile, places: InstallTarget) -> None:
     service = places.service
     if service is None:
         flags = " ".join(f"--{one} {places.etc}/agent/{name}" for one, name in AGENT_FILES.items())
-        words = renewal.agent_flags(places.etc)
+        words = rejoin.agent_flags(places.etc)
         print(f"Next, start it: dnslb agent {flags} {words}")
     elif changed or not service.is_running:
         service.start()

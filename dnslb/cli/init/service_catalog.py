@@ -8,9 +8,9 @@ from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 from dnslb.model.monitor import END_OF_INPUT
-from dnslb.model.services import POSTGRES_POOLER
+from dnslb.model.service_protocols import POSTGRES_POOLER
 from dnslb.sources.prober.checks import mqtt, mysql, postgres
-from dnslb.sources.prober.checks.sampling import Sample
+from dnslb.sources.prober.checks.service_detection import Sample
 
 QUIET_INTERVAL_S = 10
 QUIET_TIMEOUT_S = 3

@@ -18,12 +18,12 @@ from dnslb.cli.init import service_catalog as catalog
 from dnslb.cli.init.service_catalog import CONNECT, DNS, DNS_PORT, Request, ServiceCheck
 from dnslb.model.http_options import HttpOptions
 from dnslb.model.monitor import Monitor
-from dnslb.model.normalize import read_url
-from dnslb.model.services import service_named
+from dnslb.model.normalize_endpoints import read_url
+from dnslb.model.service_protocols import service_named
 from dnslb.sources.prober.checks import dns, postgres
 from dnslb.sources.prober.checks.http import TrustStore
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
-from dnslb.sources.prober.checks.sampling import Sample, ask_server, sample_response
+from dnslb.sources.prober.checks.service_detection import Sample, ask_server, sample_response
 from dnslb.sources.prober.result import SUCCESS, CheckResult
 
 GREETING_S = 2.0

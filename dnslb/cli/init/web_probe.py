@@ -25,10 +25,10 @@ from dnslb.model.auto_checks import (
     healthy_results,
     template_endpoint,
 )
+from dnslb.model.check_failure_reason import Reason
 from dnslb.model.http_options import HttpOptions, Method
 from dnslb.model.loadbalancer import Endpoint
 from dnslb.model.monitor import Monitor, ProxyVersion
-from dnslb.model.reason import Reason
 from dnslb.net.http.client import (
     ClientResponse,
     HttpClient,

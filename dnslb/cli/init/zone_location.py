@@ -24,8 +24,8 @@ from dnslb.config.load import load_config
 from dnslb.decide.explanations import join_limited
 from dnslb.errors import DnslbError, InvalidValue
 from dnslb.model.names import is_within
-from dnslb.model.normalize import read_address
-from dnslb.net.dns.lookup import LookupFailed
+from dnslb.model.normalize_endpoints import read_address
+from dnslb.net.dns.name_watcher import LookupFailed
 from dnslb.net.dns.resolver import SystemResolver
 from dnslb.verify.dns_query import NameServer
 from dnslb.verify.servers import HERE

@@ -23,7 +23,7 @@ from dnslb.config.loadbalancers import EXPECTED_ENDPOINT
 from dnslb.errors import InvalidValue
 from dnslb.model.monitor import Monitor
 from dnslb.model.names import MARKER_LABEL, to_name
-from dnslb.model.normalize import read_url
+from dnslb.model.normalize_endpoints import read_url
 
 
 class KeyMapping(NamedTuple):

@@ -17,7 +17,7 @@ from dnslb.decide.change_history import DONE_MAX
 from dnslb.decide.events import RespondToCommand
 from dnslb.model.loadbalancer import rtype_of
 from dnslb.model.operator_commands import Command, Cordon, Override
-from dnslb.model.proxying import PROXY_SETTLE_S
+from dnslb.model.proxied_names import PROXY_SETTLE_S
 from dnslb.model.records import RRsetKey
 from dnslb.model.status import ChangeView, LoadBalancerView, Status
 

@@ -30,7 +30,7 @@ from dnslb.election.kubernetes.state_store import KubernetesStateStore
 from dnslb.election.kubernetes.successor_probes import LeaseSuccessors
 from dnslb.errors import CommandRefused
 from dnslb.metrics.families import Counters
-from dnslb.model.handover import PROVIDER_UNREACHABLE
+from dnslb.model.leader_handover_messages import PROVIDER_UNREACHABLE
 from dnslb.model.lease import Lease
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.net.clock import Clock

@@ -12,7 +12,7 @@ import trio
 
 from dnslb.daemon.handover.context import HandoverContext, unreachable
 from dnslb.daemon.handover.probe import ProviderProbes
-from dnslb.model.handover import (
+from dnslb.model.leader_handover_messages import (
     PROVIDER_UNREACHABLE,
     REPLY_S_MAX,
     ProbeReply,

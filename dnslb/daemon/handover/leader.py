@@ -30,7 +30,7 @@ from dnslb.decide.events import (
 from dnslb.election.handover import HandoverPolicy
 from dnslb.election.interfaces import Successors
 from dnslb.errors import CommandRefused
-from dnslb.model.handover import ROUND_S, ProbeReply, ProbeRequest, ProbeTarget
+from dnslb.model.leader_handover_messages import ROUND_S, ProbeReply, ProbeRequest, ProbeTarget
 from dnslb.model.records import Failure, WriteReceipt, ZoneReading
 from dnslb.net.clock import mono_s
 

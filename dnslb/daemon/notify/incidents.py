@@ -13,8 +13,8 @@ from dataclasses import dataclass, replace
 from typing import Literal, NamedTuple
 
 from dnslb.decide.alerts.root_causes import root_causes_by_subject
-from dnslb.model.incident import Incident
-from dnslb.model.instant import Now
+from dnslb.model.current_time import Now
+from dnslb.model.notified_incidents import Incident
 from dnslb.model.status import (
     MORE,
     OUTAGE,

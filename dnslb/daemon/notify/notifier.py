@@ -20,7 +20,7 @@ from dnslb.daemon.coordinators.base import Coordinator
 from dnslb.daemon.notify.incidents import IncidentLog, Notification, problems_in
 from dnslb.election.interfaces import EventRecorder
 from dnslb.errors import StoreError
-from dnslb.model.incident import Incident
+from dnslb.model.notified_incidents import Incident
 from dnslb.model.status import Status
 from dnslb.model.stored_state import RecordIncidents, StateChange, StoredState
 from dnslb.net.clock import Backoff, Clock

@@ -19,9 +19,9 @@ from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.decide.zones.zone import ZoneState
 from dnslb.errors import PlanRefused
 from dnslb.model.config_warnings import find_config_warnings
+from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import ProviderSettings, Settings
 from dnslb.model.health import UNKNOWN, UP
-from dnslb.model.instant import Now
 from dnslb.model.loadbalancer import share_of
 from dnslb.model.long_ttl import long_ttl
 from dnslb.model.operator_commands import OperatorState, Override, Pause

@@ -29,11 +29,11 @@ from dnslb.model.auto_checks import (
     majority_result,
     works_for_majority,
 )
+from dnslb.model.check_failure_reason import Reason
+from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import Settings
-from dnslb.model.instant import Now
 from dnslb.model.loadbalancer import LoadBalancer
 from dnslb.model.monitor import HTTP_PROTOCOLS
-from dnslb.model.reason import Reason
 from dnslb.model.stored_state import RecordAutoChecks
 
 RELEARN_S = 30.0

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from dnslb.decide.events import Commit
 from dnslb.decide.state.store import StoreClient
+from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import Settings
 from dnslb.model.discovery import DiscoveredTargets, Target, discovery_sources
-from dnslb.model.instant import Now
 from dnslb.model.stored_state import RecordDiscovered
 
 _COMMIT_RETRY_S = 5.0

@@ -16,12 +16,12 @@ from dnslb.decide.balancer import Balancer, find_override, find_pause
 from dnslb.decide.held_changes import HeldChange
 from dnslb.decide.state.inherited_drains import providers_by_name
 from dnslb.errors import CommandRefused, InvalidValue
+from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import Settings
-from dnslb.model.draining import classify_remainder
-from dnslb.model.instant import Now
+from dnslb.model.drain_safety import classify_remainder
 from dnslb.model.loadbalancer import Endpoint
 from dnslb.model.names import name_spellings, plain_name, to_qualified_name
-from dnslb.model.normalize import normalize_selector
+from dnslb.model.normalize_endpoints import normalize_selector
 from dnslb.model.operator_commands import (
     ANY_SCOPE,
     Approval,

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from dnslb.model.instant import Now
+from dnslb.model.current_time import Now
 from dnslb.model.operator_commands import OperatorState, Override, Pause
 
 CLOCK_TRUST_DELAY_S = 60.0

@@ -16,12 +16,12 @@ from dnslb.decide.events import Action, Commit
 from dnslb.decide.state.inherited_drains import inherited_overrides
 from dnslb.decide.state.operator_commands import AcceptedCommand
 from dnslb.decide.state.override_expiry import OverrideExpiry
-from dnslb.decide.state.record_memory import RecordMemory
+from dnslb.decide.state.record_attributes import RecordMemory
 from dnslb.decide.withdrawal_guard import APPROVAL_S_MAX, WithdrawalGuard
 from dnslb.decide.zones.failure_backoff import RetryBackoff
 from dnslb.model.cname import MANAGED_RTYPES
+from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import Settings
-from dnslb.model.instant import Now
 from dnslb.model.names import of_closest_zone, plain_name
 from dnslb.model.operator_commands import (
     Approve,
@@ -46,7 +46,7 @@ from dnslb.model.stored_state import (
     StateChange,
     StoredState,
 )
-from dnslb.model.zone_holder import PLACE_OF_ALL, ZoneHolder
+from dnslb.model.unsuffixed_provider import PLACE_OF_ALL, ZoneHolder
 
 _RETRY_S = 1.0
 _RETRY_S_MAX = 60.0

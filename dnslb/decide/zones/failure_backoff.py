@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
-from dnslb.model.instant import Now
+from dnslb.model.current_time import Now
 from dnslb.model.readiness import Blocker
 from dnslb.model.records import Change, Failure, RRsetKey
 

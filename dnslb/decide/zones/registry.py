@@ -17,12 +17,12 @@ from dnslb.decide.zones.failure_backoff import (
     exponential_wait_s,
 )
 from dnslb.decide.zones.pacing import RateLimitPacer, RoutineWork
-from dnslb.decide.zones.schedule import NEVER, DueTimes, WorkQueue
+from dnslb.decide.zones.work_queues import NEVER, DueTimes, WorkQueue
 from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.cname import ADDRESS_RTYPES, CNAME, MANAGED_RTYPES
+from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import NO_PROVIDER, Settings
 from dnslb.model.failover_rrsets import failover_rrsets
-from dnslb.model.instant import Now
 from dnslb.model.lease import FencingToken
 from dnslb.model.names import plain_name
 from dnslb.model.operator_commands import covering_scopes

@@ -13,11 +13,11 @@ from dnslb.decide.zones.failure_backoff import (
     backoff_s,
 )
 from dnslb.model.cname import CNAME
+from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import Settings
-from dnslb.model.instant import Now
 from dnslb.model.lease import FencingToken
 from dnslb.model.names import is_within, plain_name
-from dnslb.model.proxying import proxy_blockers
+from dnslb.model.proxied_names import proxy_blockers
 from dnslb.model.readiness import Blocker
 from dnslb.model.records import (
     PAUSE_S_MAX,

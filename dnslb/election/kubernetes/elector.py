@@ -38,7 +38,7 @@ from dnslb.errors import (
     KubernetesThrottled,
     StoreError,
 )
-from dnslb.model.instant import Now
+from dnslb.model.current_time import Now
 from dnslb.model.lease import FencingToken, Lease
 from dnslb.net.clock import Clock
 from dnslb.net.watchable import Watchable

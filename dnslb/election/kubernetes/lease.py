@@ -26,7 +26,7 @@ from typing import Literal
 
 from dnslb.election.kubernetes.codec import JsonValue, KubernetesObject, Payload, version_of
 from dnslb.errors import InvalidValue
-from dnslb.model.instant import Now
+from dnslb.model.current_time import Now
 
 RELEASED_S = 1
 """The lease duration that a release writes, because the API server rejects 0."""

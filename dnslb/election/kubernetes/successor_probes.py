@@ -29,7 +29,7 @@ from dnslb.election.kubernetes.codec import (
 )
 from dnslb.election.kubernetes.elector import KubernetesElector, LeaseIdentity
 from dnslb.errors import KubernetesConflict, KubernetesError
-from dnslb.model.handover import REPLY_S_MAX, ROUND_S, ProbeReply, ProbeRequest
+from dnslb.model.leader_handover_messages import REPLY_S_MAX, ROUND_S, ProbeReply, ProbeRequest
 
 # this logger name appears in JSON logs
 log = logging.getLogger("dnslb.election.kubernetes.successors")

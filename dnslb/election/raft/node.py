@@ -49,7 +49,7 @@ from dnslb.election.raft.transport import (
 )
 from dnslb.election.resignation import was_clock_set
 from dnslb.errors import CommandRefused, StoreError
-from dnslb.model.instant import Now
+from dnslb.model.current_time import Now
 from dnslb.net.clock import Clock
 
 TICK_DELAY_S = 0.001

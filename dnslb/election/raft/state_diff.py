@@ -33,7 +33,7 @@ from dnslb.model.stored_state import (
     RecordDecisions,
     WithdrawalWindow,
 )
-from dnslb.model.zone_holder import PLACE_OF_ALL
+from dnslb.model.unsuffixed_provider import PLACE_OF_ALL
 
 AGE_S_OFF_MAX = 0.5
 """When two versions of the state are compared, ages that differ by at most this many seconds count

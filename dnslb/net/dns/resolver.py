@@ -16,7 +16,7 @@ import trio
 
 from dnslb.net.dns.client import query_tcp, query_udp
 from dnslb.net.dns.cooperative_parsing import wait_turn
-from dnslb.net.dns.lookup import LookupFailed, LookupResult, SrvRecord
+from dnslb.net.dns.name_watcher import LookupFailed, LookupResult, SrvRecord
 from dnslb.net.dns.resolv_conf import ResolvConf, read_hosts, read_resolv_conf
 from dnslb.net.dns.wire import (
     CNAME,

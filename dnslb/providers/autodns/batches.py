@@ -37,10 +37,10 @@ from dnslb.providers.autodns.responses import (
     error_for_write,
     with_envelope,
 )
-from dnslb.providers.autodns.service import AutoDnsService, AutoDnsSession
 from dnslb.providers.autodns.zone import metadata_of, patch_body
+from dnslb.providers.autodns.zone_api import AutoDnsService, AutoDnsSession
 from dnslb.providers.autodns.zone_cache import ZoneCache
-from dnslb.providers.service import (
+from dnslb.providers.generic_provider import (
     PendingEdits,
     PlanWrite,
     PreparedDirectWrite,

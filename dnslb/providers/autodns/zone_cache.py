@@ -15,9 +15,15 @@ from dnslb.model.records import WriteReceipt
 from dnslb.net.clock import mono_s
 from dnslb.ports import ZoneChangeListener
 from dnslb.providers.autodns.rate_limit import HALF_LIMITS, RequestPriority
-from dnslb.providers.autodns.service import AutoDnsService
 from dnslb.providers.autodns.zone import metadata_of
-from dnslb.providers.service import PendingEdits, PlanWrite, ServiceSession, ZoneSession, ZoneWrite
+from dnslb.providers.autodns.zone_api import AutoDnsService
+from dnslb.providers.generic_provider import (
+    PendingEdits,
+    PlanWrite,
+    ServiceSession,
+    ZoneSession,
+    ZoneWrite,
+)
 from dnslb.providers.service_zone import ZoneSnapshot
 
 # Keep this logger name, although it differs from the module path: JSON logs show it.

@@ -19,11 +19,11 @@ from dnslb.providers import http_api
 from dnslb.providers.call_budget import CallBudget
 from dnslb.providers.cloudflare import batch as batches
 from dnslb.providers.cloudflare.api import CloudflareApi, Record, Zone, diagnose
+from dnslb.providers.generic_provider import ZONE_HIT_AGE_S_MAX, ZONE_MISS_AGE_S_MAX, AsyncCache
 from dnslb.providers.hosted.api import Batch, Listing
 from dnslb.providers.hosted.provider import HostedProvider
 from dnslb.providers.http_dump import Dump
 from dnslb.providers.readiness import block_names
-from dnslb.providers.service import ZONE_HIT_AGE_S_MAX, ZONE_MISS_AGE_S_MAX, AsyncCache
 from dnslb.providers.service_zone import RRsetEdit
 
 log = logging.getLogger(__name__)

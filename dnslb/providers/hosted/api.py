@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from dnslb.model.readiness import Blocker
-from dnslb.providers.service import AsyncCache
+from dnslb.providers.generic_provider import AsyncCache
 from dnslb.providers.service_zone import RRsetEdit, ServiceRecord, ZoneContents
 
 

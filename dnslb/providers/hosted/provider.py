@@ -20,11 +20,11 @@ from dnslb.net.clock import Clock
 from dnslb.ports import Alerts, PreparedWrite
 from dnslb.providers import http_api
 from dnslb.providers.call_budget import urgent_calls
+from dnslb.providers.generic_provider import MarkerWrite, PendingEdits, ServiceProvider, ZoneWrite
 from dnslb.providers.hosted.api import HostedApi
 from dnslb.providers.hosted.condition_probe import BatchConditionProbe
 from dnslb.providers.hosted.session import HostedService, HostedSession
-from dnslb.providers.service import MarkerWrite, PendingEdits, ServiceProvider, ZoneWrite
-from dnslb.providers.suspend import check_not_suspended
+from dnslb.providers.suspend_guard import check_not_suspended
 
 log = logging.getLogger(__name__)
 

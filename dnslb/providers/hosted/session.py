@@ -1,4 +1,5 @@
-"""Adapts a `HostedApi` to `dnslb.providers.service`: what a write reads, and how it is batched.
+"""Adapts a `HostedApi` to `dnslb.providers.generic_provider`: what a write reads, and how it is
+batched.
 
 A write takes three API calls. The first reads the ownership marker, and also the edited names
 unless the service compares them itself. The second sends a batch that must fail if the marker has
@@ -108,7 +109,7 @@ def _identities(records: Sequence[ServiceRecord]) -> list[tuple[ServiceRecord, o
 
 
 class HostedService:
-    """Implements `dnslb.providers.service.DnsService` with a `HostedApi`."""
+    """Implements `dnslb.providers.generic_provider.DnsService` with a `HostedApi`."""
 
     compares = False
     """False for every hosted service: none is known to compare the ownership marker."""
@@ -130,7 +131,7 @@ class HostedService:
 
 
 class HostedSession:
-    """Implements `dnslb.providers.service.ServiceSession` with a `HostedApi`.
+    """Implements `dnslb.providers.generic_provider.ServiceSession` with a `HostedApi`.
 
     ``edited`` are the names that the session is going to change; other names may be served from a
     cache. If ``edited`` is None, each read fetches every requested name.

@@ -11,7 +11,7 @@ import msgspec
 
 from dnslb.errors import ProviderRefusal, ProviderTemporary
 from dnslb.providers import http_api
-from dnslb.providers.service import AsyncCache
+from dnslb.providers.generic_provider import AsyncCache
 
 T = TypeVar("T")
 

@@ -16,6 +16,7 @@ from dnslb.net.clock import Clock
 from dnslb.net.file_access import SecretFile
 from dnslb.net.tls import TlsFiles
 from dnslb.providers import http_api
+from dnslb.providers.generic_provider import ServiceProvider
 from dnslb.providers.http_dump import Dump
 from dnslb.providers.powerdns.api import (
     ADVICE,
@@ -28,7 +29,6 @@ from dnslb.providers.powerdns.api import (
 )
 from dnslb.providers.powerdns.reader import PowerDnsZoneReader
 from dnslb.providers.powerdns.readiness import check_zone, find_in_variants
-from dnslb.providers.service import ServiceProvider
 from dnslb.providers.service_zone import RRsetEdit, ServiceRecord, ZoneContents
 
 # Keep this logger name, although it differs from the module path: JSON logs show it.
@@ -44,7 +44,7 @@ PowerDNS resolves the zone's name servers before it responds, and continues even
 
 
 class PowerDnsService:
-    """Implements `dnslb.providers.service.DnsService` for PowerDNS.
+    """Implements `dnslb.providers.generic_provider.DnsService` for PowerDNS.
 
     Requests share no state, so this class is also its own `ServiceSession`. ``url`` is the address
     of PowerDNS's web server. ``key`` returns the API key, and ``key_file`` is its source, if that

@@ -21,6 +21,7 @@ from dnslb.net.clock import Clock
 from dnslb.net.http.client import ClientResponse
 from dnslb.providers import http_api
 from dnslb.providers.call_budget import CallBudget
+from dnslb.providers.generic_provider import AsyncCache
 from dnslb.providers.hosted.api import Batch, Listing
 from dnslb.providers.hosted.provider import HostedProvider
 from dnslb.providers.http_dump import Dump
@@ -28,7 +29,6 @@ from dnslb.providers.route53 import codec
 from dnslb.providers.route53.codec import HostedZone, RecordSet
 from dnslb.providers.route53.credentials import AwsCredentials
 from dnslb.providers.route53.routing import routing_blocker
-from dnslb.providers.service import AsyncCache
 from dnslb.providers.service_zone import RRsetEdit, ServiceRecord
 
 log = logging.getLogger(__name__)

@@ -18,8 +18,8 @@ from typing import Generic, TypeVar, assert_never
 import trio
 
 from dnslb.errors import LocalError
+from dnslb.model.check_failure_reason import Reason
 from dnslb.model.monitor import Monitor
-from dnslb.model.reason import Reason
 from dnslb.net.clock import mono_s
 from dnslb.net.dns.resolver import SystemResolver
 from dnslb.sources.prober.checks import exec as exec_check, http, tcp
@@ -28,7 +28,7 @@ from dnslb.sources.prober.checks.http import RequestTarget, TrustStore
 from dnslb.sources.prober.checks.http_codec import CheckExchange
 from dnslb.sources.prober.checks.regex_client import RegexSearcher
 from dnslb.sources.prober.checks.registry import CheckContext, check_type_of
-from dnslb.sources.prober.checks.service import ServerStates
+from dnslb.sources.prober.checks.service_base import ServerStates
 from dnslb.sources.prober.https_limiter import AdmittedRequest, HandshakeLimiter
 from dnslb.sources.prober.idle_connections import IdleConnections, Place, TrackedRequest
 from dnslb.sources.prober.result import (

@@ -12,7 +12,7 @@ from functools import lru_cache
 from typing import NamedTuple, Protocol
 
 from dnslb.model.bounded_text import bounded_message
-from dnslb.model.reason import Reason
+from dnslb.model.check_failure_reason import Reason
 
 
 class CheckResult(NamedTuple):

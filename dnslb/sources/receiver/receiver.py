@@ -18,8 +18,8 @@ import trio
 
 from dnslb.errors import SourceError
 from dnslb.model.bounded_text import bounded_message
+from dnslb.model.current_time import Now
 from dnslb.model.health import Report
-from dnslb.model.instant import Now
 from dnslb.model.monitor import Monitor
 from dnslb.model.monitor_list import MonitorList
 from dnslb.model.status import Severity

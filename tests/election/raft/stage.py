@@ -27,7 +27,7 @@ from dnslb.election.raft.messages import (
     RequestVote,
     RequestVoteReply,
 )
-from dnslb.model.instant import Now
+from dnslb.model.current_time import Now
 from tests.election.raft.memory_store import MemoryStore
 
 Kind = TypeVar("Kind", bound=Message)

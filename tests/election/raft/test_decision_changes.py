@@ -12,8 +12,8 @@ from dnslb.election.raft.log import COMMAND_BYTES_MAX
 from dnslb.election.raft.state_diff import AGE_S_OFF_MAX, DecisionStep
 from dnslb.election.raft.state_machine import ReplicatedStateMachine, to_bytes
 from dnslb.errors import InvalidValue
+from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import GuardSettings
-from dnslb.model.instant import Now
 from dnslb.model.records import RRsetKey
 from dnslb.model.stored_state import (
     Flaps,

@@ -28,7 +28,7 @@ from dnslb.election.raft.log import (
 from dnslb.election.raft.recovery import inspect_lost_cluster, recover_cluster
 from dnslb.election.raft.sqlite_store import SqliteStore, why_no_store
 from dnslb.errors import CommandRefused
-from dnslb.model.instant import Now
+from dnslb.model.current_time import Now
 from dnslb.model.lease import next_epoch
 from tests.election.raft.memory_store import MemoryStore
 from tests.election.raft.nodes import RunningNode, node_cluster

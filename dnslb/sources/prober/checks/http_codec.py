@@ -12,9 +12,9 @@ from functools import lru_cache
 from typing import NamedTuple
 
 from dnslb import __version__
+from dnslb.model.check_failure_reason import Reason
 from dnslb.model.http_options import HttpOptions, Method
 from dnslb.model.monitor import Monitor
-from dnslb.model.reason import Reason
 from dnslb.model.response_origin import (
     SIGN_HEADERS,
     STOCK_PAGE_BYTES_MAX,

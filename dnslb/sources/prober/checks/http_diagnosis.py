@@ -15,10 +15,10 @@ import trio
 
 from dnslb.errors import InvalidValue
 from dnslb.model.auto_checks import is_page_check
-from dnslb.model.cause_advice import cause_advice
+from dnslb.model.check_failure_reason import Reason
+from dnslb.model.http_failure_advice import cause_advice
 from dnslb.model.http_options import HttpOptions
 from dnslb.model.monitor import DEFAULT_PATH, Monitor, to_address
-from dnslb.model.reason import Reason
 from dnslb.sources.prober.checks import http
 from dnslb.sources.prober.checks.http import TrustStore
 from dnslb.sources.prober.checks.http_codec import HUNG_UP, NOT_HTTP

@@ -18,13 +18,13 @@ import socket
 import struct
 from functools import partial
 
+from dnslb.model.check_failure_reason import Reason
 from dnslb.model.monitor import Monitor
-from dnslb.model.reason import Reason
 from dnslb.net.clock import mono_s
-from dnslb.sources.prober.checks import proxy_header, service, tcp
+from dnslb.sources.prober.checks import proxy_header, service_base, tcp
 from dnslb.sources.prober.checks.connection import Connection, unexpected
 from dnslb.sources.prober.checks.http import CheckServices
-from dnslb.sources.prober.checks.service import ServerState, ServerStates
+from dnslb.sources.prober.checks.service_base import ServerState, ServerStates
 from dnslb.sources.prober.result import SUCCESS, CheckFailed, CheckResult, failed
 
 REFUSED_RETRY_S = 300.0
@@ -55,7 +55,7 @@ async def check(
     monitor: Monitor, states: ServerStates, keeper: CheckServices | None
 ) -> CheckResult:
     """Run one check. The caller enforces the timeout."""
-    until = service.soft_deadline(monitor)
+    until = service_base.soft_deadline(monitor)
     state = states.of(monitor)
     async with state.lock:
         if (connection := state.unfinished) is None:
@@ -75,7 +75,7 @@ async def check(
             connection = state.unfinished = Connection(sock)
         if keeper is not None:
             keeper.connected()
-        return await service.judge(state, until, partial(_finish, connection, state))
+        return await service_base.judge(state, until, partial(_finish, connection, state))
 
 
 async def log_in_once(connection: Connection) -> tuple[CheckResult, bytes]:

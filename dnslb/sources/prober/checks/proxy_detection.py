@@ -8,8 +8,8 @@ import ssl
 
 import trio
 
+from dnslb.model.check_failure_reason import Reason
 from dnslb.model.monitor import Monitor
-from dnslb.model.reason import Reason
 from dnslb.sources.prober.checks import http, tcp
 from dnslb.sources.prober.checks.http_codec import CheckExchange
 from dnslb.sources.prober.checks.proxy_header import LOCAL_HEADER

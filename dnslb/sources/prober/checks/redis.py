@@ -6,7 +6,7 @@ import re
 from functools import partial
 
 from dnslb.model.monitor import Monitor
-from dnslb.sources.prober.checks import service
+from dnslb.sources.prober.checks import service_base
 from dnslb.sources.prober.checks.connection import Connection, unexpected
 from dnslb.sources.prober.checks.http import CheckServices
 from dnslb.sources.prober.result import CheckFailed, CheckResult, failed, not_checked
@@ -31,11 +31,11 @@ async def exchange(connection: Connection) -> bytes:
 
 async def check_role(monitor: Monitor, keeper: CheckServices | None) -> CheckResult:
     """Run one check of the server's replication role. The caller enforces the timeout."""
-    states = service.ServerStates()
+    states = service_base.ServerStates()
     # A role check must never pass on the TCP connection alone.
     states.of(monitor).has_completed = True
     query = partial(_query_role, monitor)
-    return await service.check(query, monitor, states, keeper, may_idle=True)
+    return await service_base.check(query, monitor, states, keeper, may_idle=True)
 
 
 async def _query_role(monitor: Monitor, connection: Connection) -> bytes:

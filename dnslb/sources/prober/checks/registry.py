@@ -15,9 +15,9 @@ from typing import Literal, NamedTuple, assert_never
 
 import trio
 
+from dnslb.model.check_failure_reason import Reason
 from dnslb.model.monitor import PROTOCOLS, Monitor, Protocol
-from dnslb.model.reason import Reason
-from dnslb.model.services import SERVICES, Service
+from dnslb.model.service_protocols import SERVICES, Service
 from dnslb.sources.prober.checks import (
     dns,
     exec as exec_check,
@@ -29,7 +29,7 @@ from dnslb.sources.prober.checks import (
     mysql,
     postgres,
     redis,
-    service,
+    service_base,
     smtp,
     ssh,
     tcp,
@@ -43,7 +43,7 @@ from dnslb.sources.prober.checks.cname import (
     check_any_address,
 )
 from dnslb.sources.prober.checks.http import CheckServices, RequestTarget, TrustStore
-from dnslb.sources.prober.checks.service import Exchange, ServerStates
+from dnslb.sources.prober.checks.service_base import Exchange, ServerStates
 from dnslb.sources.prober.result import NOTHING_ASKED, CheckResult, timed_out
 
 Runner = Literal["task", "command", "constant", "epoll-tcp", "epoll-http"]
@@ -200,7 +200,7 @@ def _task(run: Callable[[Monitor, CheckContext], Awaitable[CheckResult]]) -> Che
 
 
 def _exchanging(exchange: Exchange, *, may_idle: bool = False) -> CheckType:
-    return _remembering(partial(service.check, exchange, may_idle=may_idle))
+    return _remembering(partial(service_base.check, exchange, may_idle=may_idle))
 
 
 def _remembering(

@@ -6,7 +6,7 @@ import contextlib
 import socket
 
 from dnslb.model.monitor import END_OF_INPUT, Monitor
-from dnslb.sources.prober.checks import mqtt, proxy_header, service
+from dnslb.sources.prober.checks import mqtt, proxy_header, service_base
 from dnslb.sources.prober.checks.connection import CLOSED, TOO_LONG, Connection
 from dnslb.sources.prober.checks.http import CheckServices
 from dnslb.sources.prober.result import SUCCESS, CheckFailed, CheckResult, failed
@@ -60,7 +60,7 @@ async def check(monitor: Monitor, keeper: CheckServices | None) -> CheckResult:
 
     A monitor with neither ``send`` nor ``expect-text`` only sends its PROXY header.
     """
-    until = service.soft_deadline(monitor)
+    until = service_base.soft_deadline(monitor)
     may_idle = bool(monitor.hold) and monitor.send != END_OF_INPUT
     keeps = may_idle and keeper is not None and keeper.begin(monitor.port)
     try:

@@ -15,7 +15,7 @@ import trio
 
 from dnslb.model.monitor import Monitor
 from dnslb.net.clock import mono_s
-from dnslb.sources.prober.checks import http, proxy_header, service, tcp_script
+from dnslb.sources.prober.checks import http, proxy_header, service_base, tcp_script
 from dnslb.sources.prober.checks.connection import CLOSE_S_MAX, Connection
 from dnslb.sources.prober.checks.http import CheckServices, TrustStore
 from dnslb.sources.prober.result import SUCCESS, CheckFailed, CheckResult
@@ -61,10 +61,13 @@ async def check(monitor: Monitor, trust: TrustStore, keeper: CheckServices | Non
 
 
 async def run(
-    monitor: Monitor, trust: TrustStore, keeper: CheckServices | None, exchange: service.Exchange
+    monitor: Monitor,
+    trust: TrustStore,
+    keeper: CheckServices | None,
+    exchange: service_base.Exchange,
 ) -> CheckResult:
     """Complete the TLS handshake, run ``exchange`` inside TLS, and close the connection."""
-    until = service.soft_deadline(monitor)
+    until = service_base.soft_deadline(monitor)
     try:
         context = trust.context_for(monitor)
         if keeper is not None:

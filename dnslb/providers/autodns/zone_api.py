@@ -23,16 +23,16 @@ from dnslb.providers.autodns.zone import (
     search_body,
     to_contents,
 )
-from dnslb.providers.service import ZONE_MISS_AGE_S_MAX, AsyncCache
+from dnslb.providers.generic_provider import ZONE_MISS_AGE_S_MAX, AsyncCache
 from dnslb.providers.service_zone import RRsetEdit, ZoneContents
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("dnslb.providers.autodns.service")  # JSON logs show this name
 
 PAGES_MAX = 100
 
 
 class AutoDnsService:
-    """Implements `dnslb.providers.service.DnsService` for AutoDNS.
+    """Implements `dnslb.providers.generic_provider.DnsService` for AutoDNS.
 
     ``name_server`` selects the zone if the same name exists on several name server sets.
     """
@@ -132,7 +132,8 @@ def _inconsistent_list_error() -> ProviderTemporary:
 
 
 class AutoDnsSession:
-    """Implements `dnslb.providers.service.ServiceSession` on a single connection to AutoDNS.
+    """Implements `dnslb.providers.generic_provider.ServiceSession` on a single connection to
+    AutoDNS.
 
     ``purpose`` is sent as the client transaction id, which AutoDNS logs. ``urgency`` is the rate
     limiter's priority for the session's reads.

@@ -9,7 +9,7 @@ from dataclasses import replace
 from dnslb.model.auto_checks import is_page_check
 from dnslb.model.loadbalancer import Endpoint
 from dnslb.model.monitor import HTTP_PROTOCOLS, Monitor
-from dnslb.model.origin_advice import PassingCheck
+from dnslb.model.response_origin_advice import PassingCheck
 from dnslb.sources.prober.checks.http import HttpSuccess
 from dnslb.sources.prober.checks.http_codec import HUNG_UP
 from dnslb.sources.prober.checks.proxy_detection import EXPECTS_PROXY, expects_proxy_protocol

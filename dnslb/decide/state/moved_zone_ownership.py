@@ -12,8 +12,8 @@ from dnslb.decide.record_diff import matches_our_write
 from dnslb.decide.state.store import StoreClient
 from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.decide.zones.zone import ZoneState
+from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import Settings
-from dnslb.model.instant import Now
 from dnslb.model.lease import NOBODYS_EPOCH
 from dnslb.model.names import is_within
 from dnslb.model.records import RRsetKey

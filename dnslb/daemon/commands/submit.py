@@ -23,8 +23,8 @@ from dnslb.daemon.commands.outcome import (
 from dnslb.daemon.logs import EventLog
 from dnslb.decide.events import CommandReceived, Event, RespondToCommand
 from dnslb.errors import CommandRefused, NoLeader
-from dnslb.model.instant import Now
-from dnslb.model.normalize import normalize_selector
+from dnslb.model.current_time import Now
+from dnslb.model.normalize_endpoints import normalize_selector
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.model.status import LogEntry, Status
 from dnslb.net.clock import Clock

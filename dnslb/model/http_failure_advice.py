@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import assert_never
 
-from dnslb.model.reason import Cause
+from dnslb.model.check_failure_reason import Cause
 
 
 def cause_advice(cause: Cause) -> str:

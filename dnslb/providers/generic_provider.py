@@ -40,9 +40,9 @@ from dnslb.ports import PreparedWrite
 from dnslb.providers import marker
 from dnslb.providers.cname import cname_names, with_cname_blockers
 from dnslb.providers.service_zone import RRsetEdit, ZoneContents, ZoneSnapshot, names_to_read
-from dnslb.providers.suspend import check_not_suspended
+from dnslb.providers.suspend_guard import check_not_suspended
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("dnslb.providers.service")  # JSON logs show this name
 T_co = TypeVar("T_co", covariant=True)
 
 ZONE_HIT_AGE_S_MAX = 300.0

@@ -7,9 +7,9 @@ from collections.abc import Mapping
 import trio
 
 from dnslb.model.monitor import Monitor
-from dnslb.model.services import POSTGRES_POOLER
+from dnslb.model.service_protocols import POSTGRES_POOLER
 from dnslb.sources.prober.checks import mysql, postgres
-from dnslb.sources.prober.checks.sampling import ask_server, sample_response
+from dnslb.sources.prober.checks.service_detection import ask_server, sample_response
 from dnslb.sources.prober.result import CheckResult
 
 GREETING_S = 0.25

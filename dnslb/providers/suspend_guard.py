@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dnslb.errors import ProviderTemporary
-from dnslb.model.instant import Now
+from dnslb.model.current_time import Now
 
 SUSPEND_S_MAX = 0.2
 """If the boot clock gains more than this on the monotonic clock, the machine was suspended."""

@@ -14,8 +14,8 @@ from dataclasses import dataclass, field
 
 import trio
 
+from dnslb.model.check_failure_reason import Reason
 from dnslb.model.monitor import Monitor
-from dnslb.model.reason import Reason
 from dnslb.net.clock import mono_s
 from dnslb.sources.prober.checks import proxy_header
 from dnslb.sources.prober.checks.connection import Connection

@@ -11,10 +11,10 @@ from dnslb.errors import InvalidValue
 from dnslb.journal.failover_time import DetectionTime, estimate_detection_time
 from dnslb.journal.reconstruct import ReconstructedState
 from dnslb.journal.simulated_controller import SimulatedChange, Simulation, with_arrival_time
+from dnslb.model.check_failure_reason import Reason
 from dnslb.model.health import DOWN, Report
 from dnslb.model.monitor import Monitor
-from dnslb.model.normalize import normalize_selector
-from dnslb.model.reason import Reason
+from dnslb.model.normalize_endpoints import normalize_selector
 from dnslb.model.sites import site_in
 from dnslb.model.status import ChangeView, StatusAlert
 

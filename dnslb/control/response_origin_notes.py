@@ -6,7 +6,11 @@ from collections.abc import Iterator
 
 from dnslb.model.health import UP, Report
 from dnslb.model.monitor import HTTP_PROTOCOLS
-from dnslb.model.origin_advice import PassingCheck, summarize_origins, unreached_applications
+from dnslb.model.response_origin_advice import (
+    PassingCheck,
+    summarize_origins,
+    unreached_applications,
+)
 from dnslb.model.status import LoadBalancerView, Status
 
 
