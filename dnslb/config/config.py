@@ -108,7 +108,7 @@ class Config:
         (),
         "an agent that votes on endpoint health; may be repeated, and is required with --etcd "
         "or --healthd-listen. This instance runs health checks only if its own name is listed",
-        "all Raft voters, or this instance without Raft",
+        "with Raft, all voters; otherwise, this instance",
         live=True,
         toml_key="agents",
     )

@@ -463,7 +463,7 @@ def _why_no_vote(report: Report, index: int) -> str:
         return "not checked yet"
     if monitor.is_go_compatible:
         return "no vote; a problem on the agent's host or network prevents the check"
-    return "no vote; the agent cannot run this check because of its host, network or version"
+    return "no vote; the agent has a host or network problem, or is too old for this check"
 
 
 class BuiltInAgent(NamedTuple):

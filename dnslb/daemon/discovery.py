@@ -278,7 +278,10 @@ class Discovery:
         return rows, [f"{name} {lookup.problem}"] if lookup.problem else []
 
     def _stored_entries(self, place: str) -> list[ListedTarget]:
-        """Return the entries of a source's stored endpoints, so that host names stay resolved."""
+        """Rebuild a source's last list of addresses and host names from its stored endpoints.
+
+        With it, dnslb keeps looking up those host names while the source itself is unavailable.
+        """
         entries = (
             ListedTarget(f"{one.name}.", one._replace(host=""))
             if one.name

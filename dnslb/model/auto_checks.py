@@ -141,7 +141,7 @@ AutoChecks = Mapping[str, StoredAutoCheck]
 
 
 def template_endpoint(name: str, address: str, path: str = "/", **options: Any) -> Endpoint:
-    """Return the template endpoint for a server of ``name`` whose check is auto-detected.
+    """Return an https endpoint for a server of ``name``, from which auto-detection derives checks.
 
     ``options`` holds the explicitly configured `Monitor` fields.
     """
@@ -233,7 +233,7 @@ def client_url(monitor: Monitor) -> str:
 
 
 def is_page_check(monitor: Monitor) -> bool:
-    """Return whether ``monitor`` is an auto-detected page check."""
+    """Return whether ``monitor`` is an auto-detected HTTP check, not an explicit URL."""
     return monitor.expect[-len(PAGE) :] in (PAGE, LIVING) or is_options_check(monitor)
 
 

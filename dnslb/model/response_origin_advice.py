@@ -14,7 +14,7 @@ _ORIGIN_TEXTS: Mapping[OriginNote, str] = {
     "cache": "comes from a cache, which can hide a failed application",
     "stale": "is a stale copy from a cache, so the application may be down",
     "file": "is a static file, so only the web server is checked",
-    "became-file": "is now a static file, which it was not before, so the application may be down",
+    "became-file": "has changed to a static file, so the application may be down",
     "proxy": "comes from the web server itself, so no application is checked",
 }
 

@@ -105,7 +105,8 @@ class CertificateNames:
         if not self.roles or AGENT in self.roles:
             return None
         whose = repr(self.common_name) if self.common_name else "an unnamed peer"
-        return f"the certificate of {whose} has role {', '.join(sorted(self.roles))}, not agent"
+        roles = ", ".join(sorted(self.roles))
+        return f"the certificate of {whose} has role {roles}, but the role agent is required"
 
     def _after(self, prefix: str) -> frozenset[str]:
         """Return the remainder of each URI that starts with ``prefix``.

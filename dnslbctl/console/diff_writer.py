@@ -89,8 +89,8 @@ class ShadowScreen:
                         self._cursor = row, column + cell_len(text[:end])
                     column += cell_len(text)
                     if column > self.size[0] + 1 or row > self.size[1]:
-                        # Text beyond the screen's edge was drawn for the size before a resize, so
-                        # its real position is unknown.
+                        # This text lies outside the screen, so it was laid out before the terminal
+                        # was resized, and its real position is unknown.
                         self.is_known = False
                 case _:
                     yield token[0]

@@ -127,7 +127,7 @@ async def test_zone_file_is_blocked_unless_named_serves_the_test_record(
     before = file.read_text()
     (untested,) = await check_provider(config, clock)
     assert (untested.level, file.read_text()) == ("info" if command else "warning", before)
-    assert "does not test reloading" in untested.sentence
+    assert "reloading has not been tested" in untested.sentence
 
     publication = make_provider_bundle(config, clock, beside=True)
     provider = publication.provider

@@ -64,8 +64,8 @@ async def test_rejected_agent_raises_alert_with_reason(
     async with stage.client(wrong, "fra-1") as client:
         await client.post("", json=[])
     assert rows() == {
-        "fra-1": "a process at 127.0.0.1 identifies as agent fra-1, but its certificate is for "
-        "ams-1.example.org, so its reports are refused"
+        "fra-1": "refused reports from 127.0.0.1, which identifies as agent fra-1, but its "
+        "certificate is for ams-1.example.org"
     }
     async with stage.client() as client:
         await client.post("", json=[])
@@ -134,7 +134,7 @@ async def test_certificate_from_dnslb_ca_needs_agent_role_to_vote(
         assert stage.reports == []
         assert stage.receiver.counters["refused_wrong_role"] == 2
         (alert,) = stage.alerts._rows.values()
-        assert f"the certificate of 'fra-1' has role {role}, not agent" in alert.sentence
+        assert f"the certificate of 'fra-1' has role {role}, but" in alert.sentence
         assert alert.next == "issue an agent certificate (dnslb pki issue fra-1 --role agent)"
         files = TlsFiles(trusted, agent.cert, agent.key)
         async with stage.client(files, "ams-1.example.org") as client:

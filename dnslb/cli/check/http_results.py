@@ -30,7 +30,7 @@ async def accepted_response(
 ) -> HttpSuccess | None:
     """Return the details of an HTTP response that counts as healthy, or None if there is none.
 
-    The checks that auto-detection runs fail on a 404 or a redirect, although auto-detection may
+    During auto-detection, a 404 or a redirect counts as a failure, although auto-detection may
     later accept that status. Such a check is repeated here with the status allowed, to get the
     response.
     """

@@ -331,7 +331,7 @@ class CanaryTest:
 
         Returns the elapsed seconds, or None on timeout, and a description of its last response.
         """
-        attempt, last = 0, "was not asked"
+        attempt, last = 0, "did not respond within verify-timeout"
         with trio.move_on_after(self._config.verify.timeout_s):
             while True:
                 answer = await exchange.ask(server, Question(*self._key), ANSWER_S_MAX)

@@ -41,9 +41,9 @@ def _priorities(endpoints: Iterable[Endpoint]) -> dict[str, object]:
 def load_balancer_digests(lb: LoadBalancer) -> bytes:
     """Return the concatenated digests of a load balancer, stored for the next leader to compare.
 
-    The first digest covers the whole load balancer. The rest cover each address with its monitors,
-    and each address with its priority. Discovered endpoints are represented by their sources, since
-    all members use the same discovery results.
+    The first digest covers the whole load balancer. Each address has two more: one of its monitors
+    and one of its priority. Discovered endpoints are represented by their sources, since all
+    members use the same discovery results.
     """
     checks: dict[str, list[str]] = {}
     listed = _configured_endpoints(lb)
@@ -136,10 +136,14 @@ def _without_configuration_changes(d: RRsetDifference, prints: bytes | None) -> 
 
 
 class ActiveConfiguration:
-    """Tracks the cluster's active configuration, and decides when ours replaces it.
+    """Tracks the cluster's active configuration, and decides when the local one replaces it.
 
-    Our configuration of a load balancer becomes active when none is stored, when all voters have
-    ours, when an operator approves it, or when the leader reloads and its previous one was active.
+    This instance's configuration of a load balancer becomes active in any of these cases:
+
+    - No configuration is stored for that load balancer.
+    - All voters have the same configuration.
+    - An operator approves the change.
+    - The leader reloads its file, and the configuration that it had before was the active one.
     """
 
     def __init__(self) -> None:

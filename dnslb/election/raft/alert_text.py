@@ -128,7 +128,7 @@ def no_leader_alert(
     member uses the "wan" timing profile.
     """
     sentence = (
-        f"{me} has no leader, so DNS is not updated unless the other members have a leader. "
+        f"{me} has no leader in its view of the cluster, so DNS updates may have stopped. "
         f"{reached} of {voters} voters reachable (quorum {needed})"
     )
     if missing:

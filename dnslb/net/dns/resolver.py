@@ -1,6 +1,7 @@
 """A stub resolver that looks up A, AAAA, SRV and NS records through the system's name servers.
 
-A nonexistent name or record gives an empty result. Every other failure raises `LookupFailed`.
+A nonexistent name or record gives an empty result. Any other failure raises `LookupFailed`, except
+if only one of the A and AAAA queries fails: see `LookupResult.failed`.
 """
 
 from __future__ import annotations

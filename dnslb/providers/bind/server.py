@@ -250,8 +250,8 @@ def update_error(
             "why the zone is not loaded."
         )
     if rcode == dns.rcode.SERVFAIL:
-        # Report a refusal rather than a temporary error: a single name may be the cause, and the
-        # zone's other names must not wait for it.
+        # Report a refusal rather than a temporary error: a single name may be the cause. A
+        # refusal blocks only that name, whereas a temporary error delays the whole zone.
         return ProviderRefusal(
             f"The server {server} failed to apply an update of {zone} (SERVFAIL). Check its log "
             "for missing DNSSEC keys ('no active private keys'), a full disk, a journal (.jnl) "

@@ -1,9 +1,9 @@
 """Finds the wildcards that answer for names without records, by querying the primary server.
 
 A zone transfer may not be allowed, and a query response does not show whether it came from a
-wildcard. So queries are compared with the prerequisites of a no-op update: records that a query
-returns but that are not in the zone must come from a wildcard. This leaves the rules for empty
-non-terminals to the server.
+wildcard. So dnslb also sends an update that changes nothing, whose prerequisites test whether the
+records exist in the zone. Records that a query returns but that do not exist must come from a
+wildcard. This leaves the rules for empty non-terminals to the server.
 """
 
 from __future__ import annotations

@@ -316,7 +316,7 @@ def _caveat(command: ReloadCommand | None, *, is_tested: bool) -> Caveat:
     test = "'dnslb run' tests it at startup"
     if not is_tested:
         test = "with verify-servers off, 'dnslb run' does not test it either"
-    unknown = f"This command does not test reloading; {test}"
+    unknown = f"Zone reloading has not been tested; {test}"
     if command is None:
         text = "no file-reload-command is set; most name servers need one to load a changed zone"
         return Caveat(f"{text}. {unknown}", is_warning=True)

@@ -459,7 +459,7 @@ class HealthdReceiver:
             self._alert_refused(
                 name,
                 request.peer,
-                f"reports as agent {shown}, which is not listed in `agents`",
+                f"identifies as agent {shown}, a name that is not listed in `agents`",
                 "add the agent to `agents` in the configuration file, or stop that process",
             )
             raise self._refusal(
@@ -536,7 +536,7 @@ class HealthdReceiver:
         """Raise an alert about a refused agent. ``what`` describes what the peer did."""
         severity: Severity = "warning" if name in self._agents() else "info"
         host = peer.address[0] if peer.address else "an unknown address"
-        sentence = f"a process at {host} {what}, so its reports are refused"
+        sentence = f"refused reports from {host}, which {what}"
         self._refused.add(severity, bounded_message(name), peer.limit_key, sentence, step)
 
     def _on_refused(self, kind: RejectionReason, peer: PeerIdentity, sentence: str) -> None:
