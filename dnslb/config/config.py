@@ -133,8 +133,8 @@ class Config:
         None,
         "minimum interval between two updates of the same zone; the first change is written "
         "immediately",
-        "1s, except: autodns derives it from its rate limit; bind, and file without a reload "
-        "command, use 50ms, rising to 1s during a burst of changes",
+        "1s; with autodns, derived from its rate limit; with bind, 50ms, rising to 1s during "
+        "a burst of changes; with file, the same as bind if no reload command is set",
         live=True,
     )
     download_interval_s: Flag[float] = Flag(
@@ -155,8 +155,8 @@ class Config:
         "port",
         integer(0, 65535),
         8080,
-        "port of the metrics server; 0 picks a free port. If unset and 8080 is in use, a free "
-        "port is picked too",
+        "port of the metrics server; 0 picks a free port. Without this flag, dnslb uses 8080, "
+        "or a free port if 8080 is in use",
     )
     control_socket: Flag[Path] = Flag(
         "control-socket",
@@ -179,7 +179,8 @@ class Config:
         PATH,
         None,
         "directory for persistent state, such as overrides, approvals and the journal",
-        "/var/lib/dnslb if writable, otherwise $XDG_STATE_HOME/dnslb; with raft always RAFT-DIR/ID",
+        "with raft, always RAFT-DIR/ID; otherwise /var/lib/dnslb if writable, or else "
+        "$XDG_STATE_HOME/dnslb",
     )
     report_max_age_s: Flag[float] = Flag(
         "report-max-age",
@@ -203,9 +204,8 @@ class Config:
         "warn-below",
         count_or_percentage(0, 1000),
         0,
-        "raise a warning when an endpoint is unhealthy and its load balancer is left with "
-        "fewer healthy endpoints than this number or percentage; 100% always warns, 0 never "
-        "does",
+        "warn when endpoint failures leave a load balancer with fewer healthy endpoints than "
+        "this number or percentage; 100% warns on any failure, and 0 disables the warning",
         live=True,
     )
     adopt_existing: Flag[bool] = Flag(
@@ -581,7 +581,7 @@ class RaftConfig:
         host_port(),
         None,
         "the address to listen on for Raft, if it differs from --raft-address (such as behind NAT)",
-        "--raft-address; all interfaces if that is a host name",
+        "the value of --raft-address; if that is a host name, listen on all interfaces",
     )
     directory: Flag[Path] = Flag(
         "raft-dir",
@@ -616,8 +616,8 @@ class RaftConfig:
         "raft-profile",
         choice("lan", "wan"),
         "lan",
-        "Raft timing: lan has an election timeout of 0.4-0.8 s, a heartbeat of 0.1 s and a "
-        "leader lease of 0.4 s; wan has 1-2 s, 0.25 s and 1 s",
+        "Raft timing profile: lan (election timeout 0.4-0.8 s, heartbeat 0.1 s, leader lease "
+        "0.4 s) or wan (election timeout 1-2 s, heartbeat 0.25 s, leader lease 1 s)",
     )
     ca: Flag[Path | None] = Flag(
         "raft-ca",

@@ -157,7 +157,7 @@ def describe_found(value: object) -> str:
         case bool():
             return f"found {str(value).lower()}"
         case int() if value.bit_length() > 200:
-            return "found a number with very many digits"
+            return "found a number that is too large"
         case str() if "://" in value and "@" in value:
             return "found a URL with an @ (not shown, because it may contain a password)"
         case str():

@@ -81,7 +81,8 @@ def read_login(
     if token is not None:
         if user is not None or password is not None:
             raise InvalidValue(
-                "token cannot be combined with user and password; use only one way to log in"
+                "token cannot be combined with user and password; use only one authentication "
+                "method"
             )
         text = token.reveal()
         # RFC 6750 allows no space in a token, so a value with one already includes its scheme.

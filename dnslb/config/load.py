@@ -67,9 +67,9 @@ def load_config(
     if POD_MARKER_VARIABLE in environ and not values.is_given(Config.election):
         findings.warn(
             "",
-            "this command sees the environment variables of the daemon in this pod, such as "
-            "ELECTION, but not its flags. If the daemon is configured with flags, repeat them "
-            "here",
+            "the daemon's command-line flags are not visible to this command, which sees only "
+            "the pod's environment variables (such as ELECTION). If the daemon is configured "
+            "with flags, pass the same flags here",
         )
     provider = read_provider(values, octodns, findings)
     findings.raise_if_fatal()
@@ -87,8 +87,9 @@ def _check_proxy_is_available(config: Config, findings: ProblemCollector) -> Non
     if name is not None and providers and not any(one.has_proxy for one in providers):
         findings.error(
             "proxied",
-            f"is true for {name}, but only Cloudflare has a proxy, so DNS would show the "
-            'addresses of your servers; remove the key, or set provider = "cloudflare"',
+            f"is true for {name}, but the provider is not Cloudflare, so there is no proxy and "
+            "DNS would expose the addresses of your servers; remove the key, or set provider "
+            '= "cloudflare"',
         )
         findings.raise_if_fatal()
 
@@ -123,9 +124,10 @@ def _previous_member_id(values: SettingValues, name: str, findings: ProblemColle
     if earlier is not None:
         findings.warn(
             f"--{Config.instance_id.name}",
-            f"the host name is now {name}, but {directory / earlier} belongs to member "
-            f"{earlier} at the same address, so this instance keeps the ID {earlier}. To stop "
-            f'this warning, add {Config.instance_id.key} = "{earlier}" to its configuration',
+            f"keeping the instance ID {earlier} although the host name is now {name}, because "
+            f"{directory / earlier} holds the Raft state of member {earlier} at the same "
+            f'address. To stop this warning, add {Config.instance_id.key} = "{earlier}" to the '
+            "configuration",
         )
     return earlier
 

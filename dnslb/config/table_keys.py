@@ -113,7 +113,7 @@ class CheckKeys:
         integer(1, 100),
         None,
         'consecutive successful checks before an agent votes "up" again (the healthy '
-        "threshold); with the default, the second check follows after 50 ms",
+        "threshold); with the default value, the second check runs 50 ms after the first",
     )
     fall = Flag[Any](
         "fall",
@@ -139,9 +139,10 @@ class AutoCheckKeys:
         "path",
         REQUEST_PATH,
         None,
-        "the path that an auto-detected check requests, to [reach the application]"
-        "(../guides/health-checks.md#checking-the-application); a final query parameter "
-        "`dnslb-unique` gets a random value in each request, to bypass caches",
+        "the path that an auto-detected check requests, to [reach the "
+        "application](../guides/health-checks.md#checking-the-application). To bypass caches, "
+        "end it with the query parameter `dnslb-unique`, which gets a random value in each "
+        "request",
         '`"/"`',
     )
     options_path = Flag[Any](
@@ -167,8 +168,8 @@ class HttpCheckKeys:
         "expect",
         list_of(integer(100, 599)),
         None,
-        "the range of HTTP status codes that count as healthy, as lowest and highest; add "
-        "more pairs for more ranges",
+        "the HTTP status codes that count as healthy, as a range `[lowest, highest]`; append "
+        "further pairs to accept several ranges",
     )
 
 
@@ -334,7 +335,8 @@ class PolicyKeys:
         None,
         "whether a name that has no records is created behind [Cloudflare's proxy]"
         "(../providers/cloudflare.md#proxied-names); existing records keep their setting",
-        "the top-level `proxied`; required to create a name in a zone that uses the proxy",
+        "the top-level `proxied`; if the zone uses the proxy, one of the two must be set "
+        "before dnslb creates a name",
     )
     up_after_s = Flag[Any](
         "up-after",
@@ -382,8 +384,9 @@ class PolicyKeys:
         "enough",
         integer(0, ADDRESSES_MAX),
         None,
-        "the number of healthy addresses at which the load balancer counts as healthy instead "
-        "of degraded; 0 means all. Use 1 if only a database's primary passes the check",
+        "how many addresses must be healthy for the load balancer to be reported as healthy "
+        "rather than degraded; 0 means all. Use 1 for a database where only the primary "
+        "passes the check",
     )
     max_withdraw = Flag[Any](
         "max-withdraw",
@@ -469,9 +472,9 @@ class OctodnsKeys:
         "dnslb-accept-writes",
         choice("rrset", "gap", "zone"),
         None,
-        "the riskiest way of writing that you allow the octoDNS provider: `rrset` changes "
-        "only the affected records, `gap` deletes the old records before it adds the new "
-        "ones, and `zone` rewrites the whole zone",
+        "the riskiest write method that the octoDNS provider may use: `rrset` changes only "
+        "the affected records, `gap` deletes the old records before it adds the new ones, and "
+        "`zone` rewrites the whole zone",
     )
     ownership = Flag[Any](
         "dnslb-ownership", ON_OFF, None, "keep the ownership marker (a TXT record) in each zone"

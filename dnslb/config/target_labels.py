@@ -21,8 +21,9 @@ from dnslb.model.sites import to_site
 _GROUP_KEYS = ("targets", "labels")
 _LABELS = ("address", "priority", "site")
 _ONE_ADDRESS = (
-    "expected the label address to be a string; for a different address in each view, give "
-    'each provider its own file: endpoints-from = { inside = "/a.json", outside = "/b.json" }'
+    "the address label must be a string. To publish a different address at each provider, "
+    'give each provider its own file: endpoints-from = { inside = "/a.json", outside = '
+    '"/b.json" }'
 )
 _TYPO_SIMILARITY_MIN = 0.9
 """How similar an unknown label must be to one of dnslb's labels to be reported as a typo.
@@ -72,7 +73,9 @@ class GroupReader:
             if name.lower() in _LABELS:
                 self._ignored(key, f"key {_quoted(name)} is ignored here; move it into labels")
             elif name not in _GROUP_KEYS:
-                hint = typo_hint(name.lower(), _GROUP_KEYS) or "; a group has targets and labels"
+                hint = (
+                    typo_hint(name.lower(), _GROUP_KEYS) or "; expected the keys targets and labels"
+                )
                 self._ignored(key, f"unknown key {_quoted(name)} is ignored{hint}")
         return self._by_key(group, _GROUP_KEYS)
 
@@ -116,7 +119,7 @@ class GroupReader:
             if meant := swapped or difflib.get_close_matches(word, absent, 1, _TYPO_SIMILARITY_MIN):
                 self._ignored(key, f"label {_quoted(name)} is ignored; did you mean {meant[0]}?")
             elif value.entries is not None and name not in _LABELS:
-                text = "its value is a mapping; move the keys directly into labels"
+                text = "its value is a nested mapping; move the nested keys directly under labels"
                 self._ignored(key, f"label {_quoted(name)} is ignored: {text}")
 
     def _scalar(self, labels: Mapping[str, Node], name: str) -> Node | None:

@@ -263,7 +263,7 @@ def _check_etcd(values: SettingValues, findings: ProblemCollector) -> None:
         if not _is_secure_url(url):
             findings.warn(
                 values.place(EtcdConfig.urls),
-                f"{url} receives the password unencrypted; use https",
+                f"the etcd password is sent unencrypted to {url}; use https",
             )
 
 
@@ -426,9 +426,9 @@ def _check_exec_quorum(
     if instance_id not in agents or (values[Config.election] == "singleton" and len(agents) > 1):
         findings.warn(
             values.place(Config.agents),
-            "only dnslb instances run exec checks, and they are not a majority of the agents, "
-            "so the health of endpoints with exec checks will stay unknown and they will not "
-            "fail over",
+            "endpoints with exec checks will not fail over: their health will stay unknown, "
+            "because only dnslb instances run exec checks and these instances are not a "
+            "majority of the agents",
         )
 
 

@@ -46,7 +46,7 @@ _TEXTS: Mapping[ReasonKind, str] = {
     "certificate": "certificate: ",
     "warning": "exit 1 (warning)",
     "connect-only": "accepts connections, but has never completed the protocol exchange: ",
-    "login-refused": "the server rejects the check's login, so dnslb retries the login only "
+    "login-refused": "the server rejects the health check's login; dnslb retries the login "
     "every 5 minutes",
     "unresolved": "does not resolve: ",
     "not-checked": "not checked: ",
@@ -60,7 +60,7 @@ It only selects the advice shown to the operator, and never changes the check's 
 
 CAUSE_TEXTS: Mapping[Cause, str] = {
     "client-certificate": "the server requires a client certificate",
-    "intermediate-certificate": "its intermediate certificate is missing, or its CA is unknown",
+    "intermediate-certificate": "an intermediate certificate is missing, or the CA is unknown",
     "proxy-protocol": "the server expects the PROXY protocol",
 }
 

@@ -49,7 +49,10 @@ class CnameCheck:
 
     def __post_init__(self) -> None:
         if to_name(self.name) != self.name or to_target(self.target) != self.target:
-            raise InvalidValue(f"the CNAME {self.name!r} to {self.target!r} is not canonical")
+            raise InvalidValue(
+                f"the CNAME name {self.name!r} or its target {self.target!r} is not in canonical "
+                "form"
+            )
 
     def fingerprint(self) -> str:
         """Return the text that cluster digests hash; see `dnslb.model.fingerprint`."""

@@ -45,8 +45,7 @@ def find_config_warnings(
         if place in names and published:
             yield ConfigWarning(
                 "circular-check",
-                f"the health check of {published[0]} for {lb.name} connects to {place}, a name "
-                "whose addresses dnslb itself changes. The check may therefore reach a "
-                "different server",
+                f"the health check of {published[0]} for {lb.name} may reach the wrong server, "
+                f"because it connects to {place}, whose DNS records dnslb itself changes",
                 f"set monitor to the server's own address instead of {place}",
             )

@@ -183,8 +183,8 @@ class Monitor:
             raise InvalidValue(f"{self.kind} checks cannot require the role {self.role!r}")
         if self.password is not None and self.role is None:
             raise InvalidValue(
-                "a Redis check uses password only to query the role; set role too, or remove "
-                "password"
+                "password is set without role, but a Redis check logs in only to verify the "
+                "replication role; set role, or remove password"
             )
         if self.proxy_protocol and (
             self.protocol not in TCP_PROTOCOLS or self.proxy_protocol not in get_args(ProxyVersion)
@@ -197,8 +197,8 @@ class Monitor:
                 raise InvalidValue(f"{self.kind} checks do not support send or expect-text")
             if self.send == END_OF_INPUT and self.kind != "tcp":
                 raise InvalidValue(
-                    'send = "\\u0004" (close the connection for writing instead of sending '
-                    "text) works only with tcp checks"
+                    'send = "\\u0004" works only with tcp checks; this special value '
+                    "half-closes the connection instead of sending text"
                 )
             if max(len(self.send), len(self.expect_text)) > TEXT_LENGTH_MAX:
                 raise InvalidValue(f"send or expect-text exceeds {TEXT_LENGTH_MAX} characters")

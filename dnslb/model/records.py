@@ -227,7 +227,7 @@ class Plan:
             if len(change.after.values) != 1:
                 raise PlanRefused(f"the plan for {self.zone} needs exactly one target for {key}")
         if change.before == change.after and not change.renews:
-            raise PlanRefused(f"the plan for {self.zone} changes nothing at {key}")
+            raise PlanRefused(f"the plan for {self.zone} contains a no-op change for {key}")
         if change.after is None:
             if not change.empties_because:
                 raise PlanRefused(

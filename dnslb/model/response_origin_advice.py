@@ -33,10 +33,13 @@ def origin_advice(note: OriginNote, monitors: Collection[Monitor]) -> str:
     if note in ("cache", "stale"):
         if not is_auto_detected or not paths or any(map(has_unique_query, paths)):
             return "exclude the checked path from caching, or check a path that is not cached"
-        unique = f'set path = "{with_unique_query(paths[0])}" to send a new query each time'
+        unique = f'set path = "{with_unique_query(paths[0])}" to add a cache-busting query string'
         if any(map(is_options_check, monitors)):
-            return f"the cache answers OPTIONS too, so {unique}"
-        return f'set options-path = "/", since most caches forward OPTIONS, or else {unique}'
+            return f"{unique} (OPTIONS requests are cached too)"
+        return (
+            'set options-path = "/" to also send an OPTIONS request, which most caches forward; '
+            f"alternatively, {unique}"
+        )
     if is_auto_detected and set(paths) <= {"/"}:
         return 'unless the site is static, set path to a page of the application, such as "/health"'
     return "unless the site is static, check a path that the application answers"

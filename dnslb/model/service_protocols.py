@@ -14,9 +14,9 @@ SERVICES: tuple[Service, ...] = get_args(Service)
 Role = Literal["primary", "replica"]
 ROLES: tuple[Role, ...] = get_args(Role)
 POSTGRES_POOLER = (
-    "a connection pooler such as PgBouncer responds to the login itself, so the address can stay "
-    "in DNS while PostgreSQL behind it is down. To detect that, use an exec check that logs in and "
-    "runs a query, or the Patroni recipe in docs/guides/recipes.md"
+    "a connection pooler such as PgBouncer handles the login on PostgreSQL's behalf, "
+    "so the address can stay in DNS while PostgreSQL is down. To detect that, use an exec "
+    "check that logs in and runs a query, or the Patroni recipe in docs/guides/recipes.md"
 )
 """What ``dnslb init`` and ``dnslb check`` print about a ``postgres`` check of a pooler."""
 

@@ -40,8 +40,8 @@ UPLOAD = (
     "the default is now 1 s or less."
 )
 DOWNLOAD = (
-    "How often each zone is read in full from the provider. The default is now 300 instead of "
-    "3600, because external changes are not detected any sooner."
+    "How often each zone is read in full from the provider. The default is now 300 s instead "
+    "of 3600 s, so that external changes are detected sooner."
 )
 AGENTS = (
     'An unreachable or stale agent now has no vote; the Go program counted it as "down". An '
@@ -138,8 +138,8 @@ LB = (
     "their vote after two consecutive checks (rise, fall); the Go agents vote as before."
 )
 TTL = (
-    "New records get a TTL of 60, and existing records keep their TTL, unless you set ttl. To "
-    "set it for one name, use the long form:"
+    "Unless you set ttl, new records get a TTL of 60 s and existing records keep theirs. To "
+    "set ttl for one name, write the name as a table:"
 )
 GUARD = (
     "New: with 10 or more published addresses, withdrawals beyond this percentage per minute "
@@ -347,8 +347,8 @@ class _Converter:
         is_text = kind.toml_types == (str,)
         if is_text and node.kind not in ("str", "") and not _AS_WRITTEN.fullmatch(text):
             sentence = (
-                f"unquoted value has the YAML type {node.kind}; converted as a string, exactly as "
-                "written"
+                f"YAML reads this unquoted value as type {node.kind}, but a string is "
+                "expected; it was converted to a string, exactly as written"
             )
             self.findings.warn(self._place(key, node.line), sentence)
         try:

@@ -302,9 +302,9 @@ class IdleConnections(Generic[K]):
         if not self._was_full:
             self._was_full = True
             log.warning(
-                "dnslb can keep idle connections to only %d endpoints, so it detects failures "
-                "of the others more slowly. Raise the open file limit (LimitNOFILE) to four "
-                "times the number of endpoints",
+                "idle connection limit reached (%d endpoints); failures of the remaining "
+                "endpoints are detected more slowly. Raise the open file limit (LimitNOFILE) "
+                "to four times the number of endpoints",
                 self._count_max,
             )
 

@@ -442,7 +442,9 @@ def _from_wire_http(wire: WireHttp, entry: int, cas: dict[int, str]) -> HttpOpti
     """
     ca = cas.get(wire.ca) if isinstance(wire.ca, int) else wire.ca
     if wire.ca is not None and ca is None:
-        raise InvalidValue(f"it refers to the CA of entry {wire.ca}, which has no CA")
+        raise InvalidValue(
+            f"the CA certificate refers to entry {wire.ca}, but that entry has no CA certificate"
+        )
     if ca is not None:
         cas[entry] = ca
     return HttpOptions(

@@ -476,7 +476,7 @@ class HealthdReceiver:
             raise self._refusal(
                 "too_fast",
                 429,
-                "This agent asks too often for the list of endpoints to recheck; retry later.",
+                "This agent polls the list of endpoints to recheck too often; retry later.",
                 retry,
             )
         ids = await doubts.wait(request.closing, self._clock)

@@ -126,7 +126,7 @@ class TargetResolver:
         self._targets.setdefault(name, {})[target] = monitor.host, monitor.port
         found = await self._resolve(target, waiting)
         if name in found.aliases:
-            return _unresolved(f"{target} leads back to {name}, which would be a CNAME loop")
+            return _unresolved(f"{target} points back to {name}, which would be a CNAME loop")
         if result := await self._find_wildcard_loop(name, target, found, waiting):
             return result
         if result := await self._result_without_addresses(name, target, found, waiting):

@@ -29,7 +29,9 @@ ATTEMPTS = 3
 """How often the query is sent within the timeout, so that one lost packet fails no check."""
 _DATAGRAM_BYTES_MAX = 4096
 _RECURSION_AVAILABLE = 0x0080
-SERVER_FAILURE = failed("the server returned SERVFAIL, as a DNS proxy without a backend does")
+SERVER_FAILURE = failed(
+    "the server returned SERVFAIL (it may be a DNS proxy with no working backend)"
+)
 
 
 async def check(monitor: Monitor) -> CheckResult:

@@ -491,7 +491,7 @@ def expression_of(monitor: Monitor) -> str | None:
 
 def _regex_search_result(success: CheckResult, found: bool | None) -> CheckResult:
     if found is None:
-        return not_checked("the regular expression takes too long; write a simpler one")
+        return not_checked("the regular expression takes too long to evaluate; simplify it")
     return success if found else CheckResult(False, Reason("no-match"))
 
 

@@ -14,7 +14,9 @@ async def exchange(connection: Connection) -> bytes:
     # Sending before the last line of the greeting would make the check look like a spam bot.
     while reply := _REPLY.match(await connection.read_line()):
         if reply[1] != b"220":
-            raise CheckFailed(failed(f"the SMTP greeting has the code {reply[1].decode()}"))
+            raise CheckFailed(
+                failed(f"the SMTP server sent greeting code {reply[1].decode()} instead of 220")
+            )
         if reply[2] != b"-":
             return b"QUIT\r\n"
     raise unexpected("SMTP")
