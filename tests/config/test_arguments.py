@@ -252,7 +252,9 @@ def test_error_in_a_pod_warns_that_kubectl_exec_does_not_inherit_arguments() -> 
     for environ, warned in (({}, False), ({POD_MARKER_VARIABLE: "10.0.0.1"}, True)):
         with pytest.raises(ConfigProblems) as raised:
             load_config(["-lb=x.example=http://192.0.2.1:80"], environ)
-        assert any("not its flags" in warning for warning in raised.value.warnings) is warned
+        assert (
+            any("flags are not visible" in warning for warning in raised.value.warnings) is warned
+        )
 
 
 def test_whitespace_around_values_is_stripped(loader: Loader) -> None:

@@ -63,7 +63,7 @@ def test_exec_check_that_cannot_run_gives_a_warning(loader: Loader) -> None:
     for sentence in (
         "'/none/check' cannot be run: no such file",
         "'/etc/passwd' cannot be run: permission denied",
-        "the health of endpoints with exec checks will stay unknown",
+        "endpoints with exec checks will not fail over: their health will stay unknown",
     ):
         assert any(sentence in line for line in told), told
     assert not any("exec" in line for line in loader.warnings(lb_of('"exec://192.0.2.1/bin/true"')))

@@ -505,7 +505,7 @@ class TestFile:
         digits = "0x" + "f" * 5000
         told = loader.problems(f"port = {digits}\nreport-max-age = {digits}\n")
         assert [problem.rpartition(", ")[2] for problem in told] == [
-            "found a number with very many digits"
+            "found a number that is too large"
         ] * 2
 
     def test_key_in_the_wrong_table_gets_advice_where_it_belongs(self, loader: Loader) -> None:

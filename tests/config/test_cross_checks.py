@@ -304,7 +304,9 @@ def test_etcd_password_over_plain_http_gives_a_warning(loader: Loader) -> None:
     argv = [*MINIMAL, "-agent=a,b,c", "-etcd-user=u", "-etcd-password=geheim"]
     urls = "-etcd=http://127.0.0.1:2379,https://192.0.2.1:2379,http://192.0.2.2:2379"
     told = [w for w in loader.warnings(argv=[*argv, urls]) if "unencrypted" in w]
-    assert told == ["--etcd: http://192.0.2.2:2379 receives the password unencrypted; use https"]
+    assert told == [
+        "--etcd: the etcd password is sent unencrypted to http://192.0.2.2:2379; use https"
+    ]
 
 
 def test_relative_paths_give_one_warning_with_their_absolute_paths(

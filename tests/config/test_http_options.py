@@ -129,7 +129,7 @@ def test_credentials_become_a_secret_authorization_header(
         ('password = "s3cret"', "user and password must be set together, but user is missing"),
         (
             'user = "kim"\ntoken = "s3cret"',
-            "token cannot be combined with user and password; use only one way to log in",
+            "token cannot be combined with user and password; use only one authentication method",
         ),
         (
             'user = "a:b"\npassword = "s3cret"',

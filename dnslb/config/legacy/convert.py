@@ -40,8 +40,8 @@ UPLOAD = (
     "the default is now 1 s or less."
 )
 DOWNLOAD = (
-    "How often each zone is read in full from the provider. The default is now 300 s instead "
-    "of 3600 s, so that external changes are detected sooner."
+    "How often each zone is read in full from the provider. The default is now 300 instead "
+    "of 3600, so that external changes are detected sooner."
 )
 AGENTS = (
     'An unreachable or stale agent now has no vote; the Go program counted it as "down". An '
