@@ -365,8 +365,8 @@ class ResolvedUpstream:
 
     def _left_out_sentence(self) -> str:
         return (
-            f"{self.url}: this agent reports to at most {ADDRESSES_MAX} addresses per host "
-            f"name, so {self._skipped_count} more addresses get no reports"
+            f"{self.url}: not reporting to {self._skipped_count} of this host name's "
+            f"addresses; the limit is {ADDRESSES_MAX} addresses per host name"
         )
 
     def _note_failure(self, error: NotResolved) -> None:

@@ -92,7 +92,7 @@ class Options:
         "upstream",
         repeated(UPSTREAM),
         (),
-        "https://host[:port] of dnslb or a healthd to report to; repeatable",
+        "https://host[:port] of the dnslb instance (or Go healthd) to report to; repeatable",
     )
     mode: Flag[Literal["first", "all"]] = Flag(
         "upstream-mode",
@@ -108,7 +108,10 @@ class Options:
     crt: Flag[Path | None] = Flag("crt", FILE, None, "this agent's certificate")
     key: Flag[Path | None] = Flag("key", FILE, None, "private key for --crt")
     client_crt: Flag[Path | None] = Flag(
-        "client-crt", FILE, None, "the certificate for checks whose load balancer sets client-crt"
+        "client-crt",
+        FILE,
+        None,
+        "client certificate to present in health checks, for load balancers that set client-crt",
     )
     client_key: Flag[Path | None] = Flag("client-key", FILE, None, "private key for --client-crt")
     interval_s: Flag[float] = Flag(

@@ -24,11 +24,11 @@ INIT = HelpPage(
     "generate a configuration from existing DNS records",
     "Generate a configuration for names that are already in DNS, then run 'dnslb plan' with it, "
     "which should show no changes. DNS is not modified.\n\n"
-    "It looks for each zone in the name servers of this machine, then queries the zone's name "
-    "servers, and probes each address as a client would. For a website, it looks for a request "
-    "that reaches the application; NAME/PATH names its health endpoint. For another service, give "
-    "NAME:PORT. To choose the DNS provider yourself, give --provider and its flags (see 'dnslb run "
-    "--help').",
+    "It looks for each zone on this machine's name servers first, and then in DNS. It probes each "
+    "address as a client would. For a website, it looks for a request that reaches the "
+    "application; to specify the health endpoint yourself, give NAME/PATH. For another service, "
+    "give NAME:PORT. To choose the DNS provider yourself, give --provider and its flags (see "
+    "'dnslb run --help').",
     ("dnslb init www.example.org mail.example.org:25 -o dnslb.toml",),
     (options.OUTPUT, options.INIT_OWNER_ID),
     takes_daemon_flags=True,
@@ -85,8 +85,9 @@ REPLAY = HelpPage(
     "[--config FILE] [--journal DIR] [--since TIME] [--json | --exact]",
     "test a configuration against recorded health checks",
     "Replay the health reports in the journal with another configuration, and compare the "
-    "resulting DNS changes with the real ones. With --journal alone, it shows whether this release "
-    "decides like the one that wrote the journal. Nothing is changed.\n\n"
+    "resulting DNS changes with the real ones. With --journal and no --config, it shows whether "
+    "this dnslb version makes the same decisions as the version that wrote the journal. Nothing is "
+    "changed.\n\n"
     "Exits with 0 if the changes are the same, and with 2 if they differ.",
     ("dnslb replay --config new.toml --since 6h", "dnslb replay --journal ./journal --exact"),
     (options.CONFIG, options.SINCE, options.JOURNAL, options.JSON, options.EXACT),

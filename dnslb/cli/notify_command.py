@@ -39,7 +39,7 @@ def run(argv: Sequence[str]) -> int:
         run_async(lambda: _send_heartbeat(url, f"{notify.heartbeat_receiver}"))
         print(
             f"heartbeat sent to {notify.heartbeat_receiver}, which now expects regular "
-            "heartbeats and may alert unless dnslb is running"
+            "heartbeats; keep dnslb running, or it may raise an alert"
         )
     return 0
 

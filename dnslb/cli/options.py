@@ -54,7 +54,8 @@ CANARY: Flag[str | None] = Flag(
     "canary",
     TEXT.with_placeholder("NAME"),
     None,
-    "also write, time and delete a test record at NAME, which must be unused",
+    "also create and delete a test record at NAME, and measure how long that takes; NAME must "
+    "be unused",
 )
 APPLY: Flag[str | None] = Flag(
     "apply",
@@ -72,8 +73,8 @@ SINCE: Flag[str | None] = Flag(
     "since",
     TEXT.with_placeholder("TIME"),
     None,
-    "where to start: 15m (ago), 03:12 (UTC) or an RFC 3339 time "
-    "(default: 24h; with --journal, its beginning)",
+    "start time: a duration ago (15m), a UTC time (03:12) or an RFC 3339 timestamp (default: "
+    "24h ago; with --journal, the start of the journal)",
 )
 JOURNAL: Flag[Path | None] = Flag(
     "journal",

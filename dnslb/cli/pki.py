@@ -95,13 +95,10 @@ def _build_request(given: Arguments, name: str) -> CertificateRequest:
     if role == "member" and not hosts:
         raise DnslbError(
             "a member needs --host for each name or address that others use to reach it. "
-            "Include the host in its --raft-address and the host in the agents' --upstream"
+            "Include the host names used in its --raft-address and in the agents' --upstream"
         )
     if role != "member" and hosts:
-        raise DnslbError(
-            f"--host is only for members; a certificate for role {role} needs no host name, so "
-            "omit it"
-        )
+        raise DnslbError(f"--host is only for members; omit it for a certificate with role {role}")
     return CertificateRequest(name, role, hosts, given[VALID_DAYS])
 
 
@@ -110,7 +107,8 @@ def _next_steps(request: CertificateRequest, files: CertificateFiles, ca: Path) 
     lines[0] += f" at {', '.join(request.hosts)}" if request.hosts else ""
     lines[0] += f", valid until {files.ends:%Y-%m-%d}."
     lines.append(
-        f"Copy both files and {ca} to their host, and keep the key private (mode 0600). Usage:"
+        f"Copy both files and {ca} to the host that will use them. Keep the key private (mode "
+        "0600). Usage:"
     )
 
     def flags(prefix: str) -> str:

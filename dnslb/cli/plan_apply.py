@@ -321,10 +321,7 @@ async def explain_plan_difference(
                 f"it has a different configuration for {name}; run dnslbctl reload to make it "
                 "reread its configuration file"
             )
-    return (
-        "its settings or health check results may differ from this plan's; see dnslbctl why "
-        f"{names[0]}"
-    )
+    return f"it may have different settings or health check results; see dnslbctl why {names[0]}"
 
 
 async def _daemon_has_same_endpoints(socket: Path, config: Config, name: str) -> bool:

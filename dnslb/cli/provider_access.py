@@ -30,7 +30,9 @@ CLOSE_S_MAX = 2.0
 def load_required_config(arguments: Sequence[str], environ: Mapping[str, str]) -> Config:
     """Load the configuration like `load_config`, but raise `DnslbError` if none was specified."""
     if not (arguments or environ.get("CFG") or environ.get("ELECTION")):
-        raise DnslbError("--config FILE is required: the daemon's configuration")
+        raise DnslbError(
+            "--config FILE is required: give the path of the daemon's configuration file"
+        )
     return load_config(arguments, environ)
 
 

@@ -129,8 +129,8 @@ def _highest_marker_epoch(config: Config) -> int:
         except DnslbError as e:
             print(f"Some ownership markers cannot be read: {str(e).rstrip('.')}.")
             print(
-                "If one of them has an epoch at or above the new cluster's, updates of that "
-                "zone will fail."
+                "If an unread marker has an epoch equal to or higher than the new cluster's, "
+                "updates of its zone will fail."
             )
             print("In that case, restart dnslb with --raft-new-epoch.")
     return max(seen)
@@ -217,7 +217,10 @@ def _format_index_range(first: int, last: int) -> str:
 
 def _describe_recovery(config: Config, remains: LostCluster, us: RaftServer) -> list[str]:
     lines = [
-        f"Recovery creates a new cluster with {us.id} at {us.address} as its only member, a new id"
+        (
+            f"Recovery creates a new cluster with {us.id} at {us.address} as its only member. It "
+            "has a new id"
+        )
     ]
     lines.append(
         "and a higher epoch. It keeps every entry in this log, committed or not. Entries that"
@@ -227,7 +230,8 @@ def _describe_recovery(config: Config, remains: LostCluster, us: RaftServer) -> 
     )
     if us.address != remains.us.address:
         lines.append(
-            f"Its address changes from {remains.us.address} to {us.address} (--raft-address)."
+            f"The address of {us.id} changes from {remains.us.address} to {us.address} "
+            "(--raft-address)."
         )
     if remains.us.suffrage == "nonvoter":
         lines.append(f"{us.id} was a non-voter, so another member may have a more recent log.")

@@ -70,8 +70,8 @@ def _replay(directory: Path, settings: Settings | None, wanted: Arguments) -> in
         _print_comparison(rows, since_wall)
     if unseen := len(real) - len(known):
         print(
-            f"dnslb: {plural(unseen, 'change')} cannot be replayed, because at the time this "
-            "instance was not running or too few agents had reported",
+            f"dnslb: {plural(unseen, 'change')} cannot be replayed: this instance was not "
+            "running at the time, or too few agents had reported",
             file=sys.stderr,
         )
     return 2 if any(row.later_s is None for row in rows) else 0

@@ -218,8 +218,8 @@ async def test_the_number_of_addresses_is_bounded(
     assert {len(made) for made in replicas.opened.values()} == {1}
     assert warnings(caplog) == [
         (
-            "https://lb/: this agent reports to at most 16 addresses per host name, so 3 more "
-            "addresses get no reports"
+            "https://lb/: not reporting to 3 of this host name's addresses; the limit is 16 "
+            "addresses per host name"
         )
     ]
     assert stage.agent.status_line().endswith(warnings(caplog)[0])

@@ -167,7 +167,7 @@ def test_probe_of_an_unresponsive_endpoint_times_out(
     shown = capsys.readouterr()
     assert "0 of 0 endpoints healthy from this machine; 1 more" in shown.out
     assert f"127.0.0.1:{port}" in shown.err
-    assert "had not responded" in shown.err
+    assert "the time limit of dnslb check" in shown.err
 
 
 def test_plain_address_counts_once_at_its_site(tmp_path: Path, capsys: Captured) -> None:

@@ -177,8 +177,8 @@ def test_add_creates_a_host_file_and_renew_changes_only_certificates(
         ("new a=127.0.0.1 b=127.0.0.1 -cfg dnslb.toml", "a and b have the same address"),
         ("new a=127.0.0.1 -agent a -cfg dnslb.toml", "a is given as a member and as an agent"),
         ("new a=10.0.0.256 -cfg dnslb.toml", "expected ID=HOST, such as fra-1=10.0.0.1, found"),
-        ("new a=0.0.0.0 -cfg dnslb.toml", "cannot reach a at 0.0.0.0:3648"),
-        ("new a=127.0.0.1:0 -cfg dnslb.toml", "cannot reach a at 127.0.0.1:0"),
+        ("new a=0.0.0.0 -cfg dnslb.toml", "invalid address 0.0.0.0:3648 for a"),
+        ("new a=127.0.0.1:0 -cfg dnslb.toml", "invalid address 127.0.0.1:0 for a"),
         ("new a -cfg dnslb.toml", "expected ID=HOST, such as fra-1=10.0.0.1, found 'a'"),
         ("new ../a=127.0.0.1 -cfg dnslb.toml", "expected ID=HOST"),
         ("new a=127.0.0.1 -cfg none.toml", "none.toml cannot be read: No such file"),
@@ -271,7 +271,7 @@ def refused(folder: Path, name: str, capsys: Captured) -> str:
 def test_join_refuses_the_file_of_another_host(folder: Path, capsys: Captured) -> None:
     new()
     said = refused(folder, "c.dnslb", capsys)
-    assert "this host does not have the address 192.0.2.3: the host file is for c" in said
+    assert "the host file is for c at 192.0.2.3, but this host does not have that address" in said
 
 
 def test_host_behind_nat_joins_with_the_listen_option(folder: Path, capsys: Captured) -> None:
@@ -364,7 +364,7 @@ def test_join_refuses_a_file_of_another_cluster(
     )
     # What is there is not in the way of a file that came to the wrong host.
     said = refused(folder, "c.dnslb", capsys)
-    assert "does not have the address 192.0.2.3" in said
+    assert "at 192.0.2.3, but this host does not have that address" in said
     assert "move" not in said
 
 

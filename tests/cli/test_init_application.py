@@ -275,7 +275,7 @@ def test_second_request_is_left_out_if_a_rate_limit_would_fail_it(status: int, k
     found = simulate(send, A)
     assert keys_of(found) == keys
     assert found.limits_rate == (status == 503)
-    assert ("answers rate-limited requests" in describe_application_check(found)) == (status == 503)
+    assert ("would then return status 503" in describe_application_check(found)) == (status == 503)
 
 
 def test_search_ends_in_time_when_every_response_is_slow() -> None:

@@ -163,7 +163,7 @@ async def test_unresponsive_service_is_reported_as_only_connected_to(
     async with endpoints.serving(ignore) as port:
         site = await surveyed(port)
     assert written(site) == ("tcp", {})
-    assert "a hung server, or a failed one behind a proxy, would stay" in describe_findings(site)
+    assert "not detect a hung server or a failed server behind a proxy" in describe_findings(site)
 
 
 async def test_unknown_port_without_tcp_gets_no_check_and_points_to_exec() -> None:

@@ -161,7 +161,7 @@ def test_lost_members_must_be_confirmed_by_name_at_a_terminal(
 
 def test_changed_address_is_reported_and_applied(verb: Verb) -> None:
     assert verb.run(*BOTH, port=4000) == 0
-    assert "Its address changes from 127.0.0.1:3648 to 127.0.0.1:4000" in verb.out
+    assert "The address of a changes from 127.0.0.1:3648 to 127.0.0.1:4000" in verb.out
     journal = RaftLog(SqliteStore(verb.raft_dir / "a"))
     assert journal.configuration.members[0].address == "127.0.0.1:4000"
     journal.close()

@@ -13,8 +13,8 @@ from dnslb.net.dns.resolver import SystemResolver
 LOOK_S_MAX = 3.0
 AT_ONCE_MAX = 20
 APEX_WARNING = (
-    "this machine's resolver reports that the name is the apex of a zone, which cannot be a CNAME, "
-    'so dnslb would leave it unchanged; remove record = "CNAME" to publish addresses instead'
+    "the name is a zone apex (according to this machine's resolver) and cannot be a CNAME, so "
+    'dnslb would not update it; remove record = "CNAME" to publish addresses instead'
 )
 
 

@@ -194,7 +194,7 @@ async def check_endpoints_once(loadbalancers: Sequence[LoadBalancer]) -> Endpoin
 
 def _unfinished(attempts: Iterable[_Attempt], waiting: set[Monitor]) -> Iterator[EndpointFailure]:
     """Yield a warning for each endpoint with a check that was still waiting at the time limit."""
-    sentence = f"had not responded when dnslb check stopped waiting after {TRY_S_MAX:g} s"
+    sentence = f"did not respond within {TRY_S_MAX:g} s, the time limit of dnslb check"
     for one in attempts:
         if any(check.monitor in waiting for check in one.checks):
             yield EndpointFailure(one.name, one.endpoint, sentence)

@@ -353,8 +353,8 @@ def _guard(config: Config) -> str:
     guard = config.guard
     return (
         f"withdraws at most {guard.max_withdraw_total:.0%} of all addresses per "
-        f"{format_duration(guard.window_s)} without approval (applies from {guard.total_from} "
-        "addresses)"
+        f"{format_duration(guard.window_s)} without approval (applies with {guard.total_from} "
+        "or more addresses)"
     )
 
 

@@ -248,8 +248,8 @@ class CanaryTest:
                 when = " by dnslb's own check before writing"
             else:
                 when = (
-                    " by dnslb's own check before writing (a former leader that stalls after "
-                    "that check could still write once)"
+                    " by dnslb's own check before writing. However, a former leader that "
+                    "stalls after that check could still write once"
                 )
             self._record_result(
                 "fence",

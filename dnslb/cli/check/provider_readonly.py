@@ -104,11 +104,12 @@ class ReadOnlyProviderCheck:
             )
             self._report_finding(ProviderFinding("ok", provider, sentence))
         elif capabilities.shared:
-            marker = "is checked only before each write" if capabilities.marked else "is not used"
             sentence = (
-                f"unfenced: the ownership marker {marker}, so a stalled "
-                "former leader can still write once after another has taken "
-                "over"
+                "unfenced: the ownership marker is checked only before each write, so a stalled "
+                "former leader can still write once after another has taken over"
+                if capabilities.marked
+                else "unfenced: the ownership marker is not used, so nothing stops a stalled "
+                "former leader from writing after another has taken over"
             )
             self._report_finding(ProviderFinding("warning", provider, sentence))
 
@@ -226,8 +227,8 @@ def _write_untested_finding(zone: str, *, is_marked: bool) -> ProviderFinding:
             "ok", zone, f"{untested}; a running dnslb tests it when it writes the ownership marker"
         )
     sentence = (
-        f"{untested}; no ownership marker is written, so dnslb would not notice a missing "
-        "permission until its first DNS update"
+        f"{untested}; ownership markers are not in use, so a missing permission would go "
+        "unnoticed until the first DNS update"
     )
     return ProviderFinding("warning", zone, sentence)
 

@@ -32,9 +32,9 @@ async def service_notices(results: Mapping[Monitor, CheckResult]) -> list[tuple[
         # MySQL greets late if its reverse lookup of the client's address is slow.
         if mysql.is_greeting(greeting) if greeting else monitor.port == MYSQL_PORT:
             notices[monitor] = (
-                "this looks like MySQL or MariaDB, which block a host after 100 connections "
-                "without a login (max_connect_errors). A tcp check never logs in, so use "
-                f"mysql://{monitor.host_port}"
+                "this looks like MySQL or MariaDB, which blocks a client host after 100 "
+                "connections without a login (max_connect_errors). A tcp check never logs in, "
+                f"so use mysql://{monitor.host_port}"
             )
 
     async def look_for_pooler(monitor: Monitor) -> None:
@@ -50,8 +50,8 @@ async def service_notices(results: Mapping[Monitor, CheckResult]) -> list[tuple[
                         f"accepts connections, but the {monitor.service} exchange failed "
                         f"({result.reason.detail}). The service may be hung or down behind a "
                         "proxy, or the port may expect TLS or the PROXY protocol. This "
-                        "failure causes no failover unless the agents have completed the "
-                        "exchange with this server before"
+                        "failure triggers a failover only if the server has passed the full "
+                        "check before"
                     )
                 elif result.reason.kind == "login-refused":
                     notices[monitor] = (

@@ -78,8 +78,8 @@ def read_shared_config(path: Path) -> tuple[str, dict[str, bytes]]:
         _is_outside_secrets_directory(value) for value, _ in _secret_references(tomllib.loads(text))
     ):
         raise DnslbError(
-            f"{path}: cannot adapt the paths of key files for the cluster's hosts: write them "
-            "without escapes such as \\\\"
+            f"{path}: cannot rewrite the key file paths for the cluster's hosts: write the "
+            "paths without escape sequences such as \\\\"
         )
     return text, files
 
@@ -123,8 +123,8 @@ def _read_referenced_file(settings: Path, value: str) -> bytes:
     """
     if not Path(value).exists() and (settings.parent / value).exists():
         raise DnslbError(
-            f"the relative path {value} does not exist in the current directory, but does next "
-            f"to {settings}: run the command from the configuration file's directory"
+            f"cannot find {value} in the current directory, but it exists next to {settings}: "
+            "run the command from the configuration file's directory"
         )
     return _read(Path(value))
 

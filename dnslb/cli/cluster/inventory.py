@@ -143,8 +143,8 @@ def parse_members(words: Sequence[str]) -> dict[str, str]:
     for name, address in members.items():
         if not address.port or address.host in UNSPECIFIED:
             raise DnslbError(
-                f"the other members cannot reach {name} at {address}: give a specific host address "
-                "and a non-zero port"
+                f"invalid address {address} for {name}: give a specific host address and a "
+                "non-zero port that the other members can reach"
             )
     return {name: str(address) for name, address in members.items()}
 

@@ -173,9 +173,9 @@ def _is_set_up(file: HostFile, etc: Path, settings: Settings, state: SiblingMemb
         )
     if not is_trusted:
         raise DnslbError(
-            f"{file.id} is a member of a different cluster: this host and the host file have "
-            "different CAs. If the old cluster is permanently gone, stop dnslb here and move "
-            f"{state.directory} away. Nothing was changed."
+            f"{file.id} is a member of a different cluster: the CA installed on this host "
+            "differs from the CA in the host file. If the old cluster is permanently gone, "
+            f"stop dnslb here and move {state.directory} away. Nothing was changed."
         )
     if not is_ours:
         raise DnslbError(

@@ -175,7 +175,9 @@ def remove(names: Sequence[str], directory: Path) -> None:
     before.require_known(names)
     hosts = before.without(names)
     hosts.write(directory)
-    print(f"Removed from {directory / HOSTS_NAME}. The running cluster is unchanged. Next:")
+    print(
+        f"Updated the inventory {directory / HOSTS_NAME}. The running cluster is unchanged. Next:"
+    )
     for name in dict.fromkeys(names):
         if name in before.members:
             print(f"  on another member: dnslbctl raft remove_server {name}")

@@ -48,9 +48,9 @@ def check_bindable(address: str, name: str, *, port_is_ours: bool) -> None:
             else:
                 return
     raise DnslbError(
-        f"this host does not have the address {host}: the host file is for {name}. If this is "
-        f"another host, use its own host file. If this is {name} behind NAT, add --listen with "
-        "its local address. Nothing was changed."
+        f"the host file is for {name} at {host}, but this host does not have that address. If "
+        f"this host is not {name}, use the correct host file. If it is {name} behind NAT, add "
+        "--listen with its local address. Nothing was changed."
     )
 
 

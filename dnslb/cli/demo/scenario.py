@@ -202,7 +202,7 @@ ENDPOINT_SCENARIO = DemoScenario(
     ),
     60.0,
     "50%",
-    "Watch the power outage there: most endpoints fail at once, so the change needs approval.",
+    "In the console, watch the simulated power outage: the DNS change will need approval.",
 )
 CLUSTER_SCENARIO = DemoScenario(
     (

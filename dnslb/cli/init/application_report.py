@@ -14,19 +14,20 @@ _SET_PATH = "set path to a health endpoint of the application"
 _ADVICE: Mapping[Obstacle | None, str] = {
     None: f"If there is an application, {_SET_PATH}",
     "login": f"The web server requires a login: set user and password, and {_SET_PATH}",
-    "rate-limit": "The web server answers rate-limited requests with status 503, which "
-    "counts as unhealthy. Adding a second check request could therefore get a "
-    "healthy server withdrawn. Make the rate limit return 429 instead, and "
-    "run dnslb init again",
+    "rate-limit": "dnslb did not add a second check request, because it could exceed the web "
+    "server's rate limit. The server would then return status 503 and be withdrawn "
+    "although it is healthy. Make the rate limit return 429 instead, and run dnslb "
+    "init again",
     "servers-differ": f"The servers respond differently to the same request: {_SET_PATH} that "
     "exists on all servers",
     "unfinished": f"dnslb gave up searching for a URL that reaches the application: {_SET_PATH}",
-    "cache": "A cache answers every request that dnslb tried: exclude a page of the application "
-    "from caching, and check that page with the key path",
+    "cache": "A cache answers every request that dnslb tried: exclude a page of the "
+    "application from caching, and set path to that page",
     "not-application": "The given path is answered by a static file or by the web server itself: "
     "change path to a health endpoint of the application",
-    "constant": "The given path returns the same response to every HTTP method, so the web server "
-    "may be answering it alone. Make sure that it reaches the application",
+    "constant": "The given path returns the same response to every HTTP method, so the response "
+    "may come from the web server itself. Make sure that this path reaches the "
+    "application",
 }
 _UNCERTAIN = (
     "dnslb cannot tell whether the application or the web server sends this response. To find out "
@@ -74,7 +75,7 @@ def _describe_failed_search(found: ApplicationCheck) -> str:
         text = "dnslb could not confirm that the check reaches an application."
     text += " A server whose application has failed may therefore stay in DNS."
     if found.given_path and found.obstacle not in ("rate-limit", *_ABOUT_GIVEN_PATH):
-        return f"{text} To find out, stop the application on one server and run dnslb check."
+        return f"{text} To test the check, stop the application on one server and run dnslb check."
     return f"{text} {_ADVICE[found.obstacle]}."
 
 
@@ -94,7 +95,8 @@ def _describe_get(found: ApplicationCheck, health: Evidence) -> list[str]:
         )
         if not passed_through_cache(health.response.headers):
             sentences.append(
-                "Make sure that no cache ignores the query, which would hide a failure"
+                "Make sure that no cache ignores the query string, since a cached "
+                "response would hide a failure"
             )
     if found.may_be_cached and is_cache_hit(health.response):
         return [
@@ -118,7 +120,10 @@ def _describe_options(options: Evidence, *, is_alone: bool) -> str:
             f"{_exchange(options)}. This response appears to come from the application "
             "and not from a cache, so the check should fail when the application stops or hangs"
         )
-    return f"{_exchange(options)}. This request is also checked, because most caches forward it"
+    return (
+        f"{_exchange(options)}. The check also sends this request, because most caches "
+        "pass it on to the application"
+    )
 
 
 def _exchange(evidence: Evidence) -> str:

@@ -179,9 +179,9 @@ async def _route53_settings(
             around = sorted((zone for zone in zones if is_within(name, zone)), key=len)
             if not around:
                 raise DnslbError(
-                    f"Route 53 has no hosted zone for {name} in this AWS account"
-                    f"{' and in route53-zones' if route53.zones else ''}: check that the "
-                    "credentials belong to the account that hosts the zone"
+                    f"Route 53 has no hosted zone for {name} in this AWS "
+                    f"account{' (among those listed in route53-zones)' if route53.zones else ''}: "
+                    "check that the credentials belong to the account that hosts the zone"
                 )
             by_name = zones[around[-1]]
             if place.hosts and not route53.zones:
@@ -198,9 +198,9 @@ async def _route53_settings(
             if others := [one for one in by_name if one.id != found.id]:
                 needs_ids = True
                 notes[name] = (
-                    f"this file updates the hosted zone {_describe([found])}, because this "
-                    "machine's resolver returned its name servers. It does not update "
-                    f"{_describe(others)}"
+                    f"this configuration updates the hosted zone {_describe([found])}, whose "
+                    "name servers match the NS records seen from this machine. It does not "
+                    f"update {_describe(others)}"
                 )
     except NoCredentials as error:
         if route53.profile or route53.credentials_file:
@@ -210,8 +210,8 @@ async def _route53_settings(
         if route53.zones or error_code_of(refusal) != "AccessDenied":
             raise
         raise DnslbError(
-            f"{str(refusal).rstrip('.')}. If the credentials may not list the zones, give the "
-            "hosted zone's id with --route53-zones ZONE=ID"
+            f"{str(refusal).rstrip('.')}. If the credentials lack permission to list zones, "
+            "give the hosted zone's id with --route53-zones ZONE=ID"
         ) from refusal
     finally:
         await api.aclose()

@@ -63,8 +63,8 @@ def confirm_probe_findings(site: SurveyedName) -> SurveyedName:
     if site.visit is not None and (lost := site.visit.lost):
         left = tuple(one for one in site.standing.addresses if one not in lost)
         question = (
-            f"{site.name} may no longer be hosted on {join_limited(lost, 5)}: the same page is "
-            "served there for any host name. Withdraw from DNS?"
+            f"{site.name} may no longer be hosted on {join_limited(lost, 5)}: requests for an "
+            "unrelated host name return the same page. Withdraw from DNS?"
         )
         if left and _confirms(question):
             standing = replace(site.standing, addresses=left)

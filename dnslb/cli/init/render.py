@@ -62,8 +62,8 @@ def render_config(sites: Sequence[SurveyedName], owner_id: str | None = None) ->
         lines += ["", *_comment(f"{install}, and set these variables:"), *octodns_lines(place)]
         if (kind := place.service.unsafe_write_behaviour) and ACCEPTS not in place.octodns:
             lines += _comment(
-                "this provider works only if you accept the risk of how it writes, by "
-                f"uncommenting the next line; first read {HOW_CLASSES_WRITE}:"
+                "this provider updates records in a way that may be unsafe for live traffic. "
+                f"Read {HOW_CLASSES_WRITE}, then uncomment the next line to accept the risk:"
             )
             lines.append(f'# {ACCEPTS} = "{kind}"')
     lines += ["", "[lb]"]
@@ -95,8 +95,8 @@ def other_owner_warning(site: SurveyedName) -> str:
     """Return the warning that another dnslb installation already manages the zone of this name."""
     return (
         f"another dnslb already manages {site.place.zone} with owner id {site.owner_id}. If "
-        "that dnslb stays in use, add the names to its configuration instead of using this "
-        "file. Addresses that it has withdrawn from DNS are missing from this file"
+        "you keep that installation, add the names to its configuration instead of using this "
+        "file. This file omits any addresses that it has currently withdrawn from DNS"
     )
 
 
@@ -160,8 +160,9 @@ def describe_findings(site: SurveyedName) -> str:
     if site.target is not None:
         if site.target.failure:
             return (
-                f"{name} is a CNAME for {standing.alias}, but the check {site.target.url} failed "
-                f"({site.target.failure}): enter a URL that the target passes"
+                f"{name} is a CNAME for {standing.alias}, but the check {site.target.url} "
+                f"failed ({site.target.failure}): enter a health check URL that works for this "
+                "target"
             )
         return (
             f"{name} is a CNAME for {standing.alias}, which is healthy. It cannot fail over until "
@@ -172,8 +173,8 @@ def describe_findings(site: SurveyedName) -> str:
     if standing.alias:
         return (
             f"{name} is a CNAME for {standing.alias}, so it cannot have address records. If "
-            f"you own that name, run dnslb init {standing.alias}; otherwise replace the CNAME "
-            "with address records"
+            f"you own {standing.alias}, run dnslb init {standing.alias}; otherwise replace the "
+            "CNAME with address records"
         )
     if not standing.addresses:
         return f"{name} is not in DNS yet: enter the addresses of its servers"

@@ -83,8 +83,8 @@ class ServiceCheck:
 CONNECT = ServiceCheck(
     "tcp",
     "by connecting",
-    coverage="This detects a stopped server, but a hung server, or a failed one behind a proxy, "
-    f"would stay in DNS. To detect those, set send and expect-text, or {EXEC_ADVICE}",
+    coverage="This detects a stopped server. It does not detect a hung server or a failed server "
+    f"behind a proxy. To detect those, set send and expect-text, or {EXEC_ADVICE}",
 )
 HALF_CLOSE = ServiceCheck(
     "tcp",
@@ -105,9 +105,9 @@ DNS = ServiceCheck(
     "dns",
     "with a DNS query that no cache can answer",
     "each query can add an entry to a cache",
-    coverage="This detects a stopped or hung name server, also behind a proxy such as dnsdist, "
-    "but not a missing zone or failing recursion. To detect those, add a name to each endpoint, "
-    "as in dns://ADDRESS/NAME",
+    coverage="This detects a stopped or hung name server, even behind a proxy such as dnsdist. It "
+    "does not detect a missing zone or failing recursion. To detect those, add a name to "
+    "query to each endpoint, as in dns://ADDRESS/NAME",
 )
 DNS_BY_NAME = ServiceCheck(
     "dns",
@@ -187,8 +187,8 @@ PING = Request(
     ServiceCheck(
         "redis",
         "with a Redis PING",
-        coverage="This detects a stopped or hung server, also behind a proxy that only "
-        "forwards connections, but not a server in the wrong replication role",
+        coverage="This detects a stopped or hung server, even behind a proxy that only forwards "
+        "connections. It does not detect a server in the wrong replication role",
     ),
     (6379, 26379),  # 26379 is Redis Sentinel
     (6380,),
@@ -244,8 +244,9 @@ HTTP = ServiceCheck(
     "with an HTTP request for /",
     MAY_BE_LOGGED,
     path="/",
-    coverage="This detects a stopped or hung web server. If / comes from a cache or a file, a "
-    "failed application stays in DNS; to detect that, put its health path in each endpoint",
+    coverage="This detects a stopped or hung web server. If / is served from a cache or a static "
+    "file, a server whose application has failed stays in DNS; to detect that, add the "
+    "application's health path to each endpoint",
 )
 TLS_PORTS = frozenset({443, 465, 993, 995, 5061, 5671}.union(*(r.tls_ports for r in REQUESTS)))
 _FIRST_WORD = re.compile(rb'2\d\d\b|\* OK|\+OK|["<@?]{0,2}[A-Za-z]{2,20}')

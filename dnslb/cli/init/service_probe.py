@@ -167,7 +167,10 @@ class _Servers:
             if False in await _each(monitors, lambda m: ask_server(m, asks, TIMEOUT_S)):
                 return replace(check, why_slow=catalog.LOGGED)
         elif request.check is catalog.POSTGRES:
-            coverage = f"{check.coverage}. A pooler such as PgBouncer counts as the server"
+            coverage = (
+                f"{check.coverage}. If a pooler such as PgBouncer is in front of the database, "
+                "only the pooler is checked"
+            )
             check = replace(check, coverage=coverage)
         elif request is catalog.DNS_OVER_TCP and not self.is_tls:
             return await self.find_dns() or check  # DNS over TCP: clients mostly use UDP

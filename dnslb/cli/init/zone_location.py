@@ -228,8 +228,8 @@ async def _locate_by_dns(name: str, machine: LocalNameServers) -> ZoneLocation:
     if machine.is_serving and (zone := await find_zone_on_server(HERE, name)):
         if machine.troubles:
             raise DnslbError(
-                f"{zone} is served by this machine, but its configuration is unreadable: "
-                f"{machine.troubles[0]}"
+                f"{zone} is served by this machine, but the name server's configuration is "
+                f"unreadable: {machine.troubles[0]}"
             )
         # The zone was added at run time or by a catalog zone, so no file lists it.
         missing = (
@@ -256,9 +256,9 @@ async def _locate_by_dns(name: str, machine: LocalNameServers) -> ZoneLocation:
         missing = (
             f"dnslb does not know how to update {zone}, whose name servers are "
             f"{join_limited(hosts, 3)}. If they are your own, specify the primary with "
-            f"{_HOW_TO_UPDATE}. If they belong to a hosted DNS service, look for its provider "
-            "in docs/providers/octodns.md. If it has none, delegate a subzone to your own "
-            "name server"
+            f"{_HOW_TO_UPDATE}. If they belong to a hosted DNS service, look it up in "
+            "docs/providers/octodns.md. If the service is not supported, delegate a subzone "
+            "to your own name server"
         )
     return ZoneLocation(zone, join_limited(hosts, 3), servers, missing=missing + unread)
 
