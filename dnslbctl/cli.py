@@ -135,7 +135,11 @@ OPTIONS = (
 )
 _ALL = Option("--all", "", "show all changes still in memory")
 _ASYNC = Option("--async", "", "print an operation token and exit without waiting")
-_AT = Option("--at", "TIME", "show an earlier time: 2026-01-31T03:12:00Z, 03:12 (UTC) or 15m (ago)")
+_AT = Option(
+    "--at",
+    "TIME",
+    "explain the state at a past time, such as 2026-01-31T03:12:00Z, 03:12 (UTC) or 15m (ago)",
+)
 _CHECK = Option(
     "--check",
     "",
@@ -148,7 +152,9 @@ _FOLLOW = Option("-f", "", "follow new events until the daemon stops")
 _LAST = Option("-n", "N", "show only the last N events")
 _PERIOD = Option("--since", "TIME", "start of the period, such as 24h or 30d (default: 7d)")
 _SINCE = Option(
-    "--since", "TIME", "show entries since 10m, 2d or 03:12 (UTC), even from before a restart"
+    "--since",
+    "TIME",
+    "start time, such as 10m, 2d or 03:12 (UTC); includes entries from before a restart",
 )
 _READ_ONLY = Option("--read-only", "", "disable all commands, for example on a wall display")
 _REASON = Option("--reason", "R", "reason to record and show in the status", required=True)
@@ -203,7 +209,7 @@ COMMANDS = (
         [_PERIOD, _CSV, _WATCH],
         "names",
     ),
-    CommandSpec("overrides", "list active drains, forces, pauses and approvals", options=[_WATCH]),
+    CommandSpec("overrides", "list active overrides and approvals", options=[_WATCH]),
     CommandSpec(
         "why",
         "explain why addresses are or are not in DNS",
@@ -259,7 +265,7 @@ COMMANDS = (
     CommandSpec("learn", "reset the auto-detected checks of a name", "NAME", completes="names"),
     CommandSpec("reload", "reload the configuration"),
     CommandSpec("raft", "manage a Raft cluster", "COMMAND [ARGUMENTS]", [_ASYNC], free=True),
-    CommandSpec("config", "convert the Go program's YAML to TOML", "convert F", free=True),
+    CommandSpec("config", "convert a YAML configuration to TOML", "convert F", free=True),
     CommandSpec("pki", "create a CA and issue certificates", "init|issue", free=True),
     CommandSpec(
         "completion",

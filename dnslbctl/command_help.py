@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-_PARTIAL_NAME = "NAME can be any part of a load balancer's name that is unique."
+_PARTIAL_NAME = "NAME can be a load balancer's full name or any unique part of it."
 _ENDPOINT = (
     "ENDPOINT is tcp://192.0.2.1:80, 192.0.2.1:80, 192.0.2.1 or a whole site (site:fra). The "
     "command applies to all endpoints that match, unless --lb selects one load balancer. On a "
@@ -98,8 +98,8 @@ COMMAND_HELP: dict[str, tuple[str, ...]] = {
     ),
     "resume": (
         (
-            "The pending changes are listed first. Give the same name or zone that you gave to "
-            "pause."
+            "It lists the pending DNS changes, then ends the pause. Use the same name or zone "
+            "as in the pause command."
         ),
         "resume",
         "resume example.org",
@@ -134,9 +134,9 @@ COMMAND_HELP: dict[str, tuple[str, ...]] = {
     ),
     "learn": (
         (
-            "dnslb accepts what the name's endpoints return now as their healthy response; "
-            "use it after an intended change. This applies only to endpoints that are "
-            "configured as a bare address."
+            "Run it after you intentionally change what a server returns: dnslb then treats "
+            "each endpoint's current response as healthy. This applies only to endpoints that "
+            "are configured as a bare address."
         ),
         "learn www.example.org",
     ),

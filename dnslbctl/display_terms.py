@@ -47,7 +47,7 @@ TREATED_AS = {
 """The label for each value of `counts_as`, an endpoint's state after damping and overrides."""
 RULE_LABELS = {
     "verdict": "publish the healthy addresses",
-    "min-published": "keep enough addresses for min-published",
+    "min-published": "keep extra addresses to satisfy min-published",
     "recovery": "keep addresses that may still recover",
     "replacement": "keep old addresses until their replacements' health is known",
     "unknown": "health is unknown, so keep the current addresses",

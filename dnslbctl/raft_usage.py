@@ -37,7 +37,7 @@ TEXTS = {
     "barrier": "wait until all earlier log entries are applied",
     "demote_voter": "demote a voter to a non-voter",
     "forget": "discard the result of an --async operation",
-    "get_configuration": "list the members with their addresses and suffrage",
+    "get_configuration": "list the members, their addresses and voting status",
     "last_contact": "show when this member last heard from the leader",
     "last_index": "show the index of this member's last log entry",
     "leader": "show the leader's id and address",
@@ -48,7 +48,7 @@ TEXTS = {
     "snapshot": "snapshot this member's state and compact its log",
     "state": "show this member's Raft state, such as leader",
     "stats": "show this member's Raft statistics",
-    "verify_leader": "confirm with a quorum that the leader still leads",
+    "verify_leader": "check that a quorum still recognizes the leader",
 }
 _EXAMPLE_ARGUMENTS = {
     "id": "ams-1",

@@ -203,8 +203,8 @@ def _why_endpoint(session: CommandSession) -> CommandOutput:
         return _why_page(session, told)
     if session.call.has("--at"):
         raise Refused(
-            f"{text} is an endpoint of {len(names)} names, but --at explains only one; give "
-            f"one name, such as {names[0]}"
+            f"--at needs a single load balancer, but {text} belongs to {len(names)}; specify "
+            f"one by name, such as {names[0]}"
         )
     reply.value = sort_endpoints(reply.value, ["state"])
     may_be_standby = any(one["priority"] and not one["published"] for one in reply.value)

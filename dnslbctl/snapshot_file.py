@@ -31,10 +31,7 @@ def save(path: str, response: Mapping[str, object]) -> str | None:
                 "no snapshot was saved, because the member has no records or overrides; use "
                 f"another member. {path} is unchanged"
             )
-        stale = (
-            "this member runs an older dnslb version, which cannot confirm that its state is "
-            "current"
-        )
+        stale = "this member's dnslb version is too old to report whether its state is up to date"
     try:
         _replace(path, str(text).encode())
     except OSError as error:

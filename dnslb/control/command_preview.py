@@ -193,7 +193,7 @@ class PreviewBuilder:
             self._warn_below_minimum(one)
         if self._preview["forbids"] is None and any(row.published for row in one.endpoints):
             zone = self._status.zones.get(one.view.zone or "")
-            follow = f"clients follow within the TTL ({one.view.ttl} s)"
+            follow = f"clients may use the cached address for {one.view.ttl} s (TTL)"
             if zone is not None and one.view.name in zone.proxied:
                 follow = "the name is proxied, so clients do not wait for a TTL"
             self._add_effect(f"withdrawn from DNS immediately; {follow}")
@@ -201,7 +201,9 @@ class PreviewBuilder:
 
     def _warn_below_minimum(self, one: TargetedEndpoints) -> None:
         if one.remainder == "few":
-            self._warn("fewer than min-published endpoints remain to take all the load")
+            self._warn(
+                "the remaining healthy endpoints (fewer than min-published) take all the load"
+            )
             self._preview["confirm"] = True
             self._preview["insist"] += one.orders
 
@@ -219,8 +221,8 @@ class PreviewBuilder:
         row = one.endpoints[0]
         if is_target(row.endpoint.address):
             self._add_effect(
-                "it counts as healthy if the agents have seen it resolve; the CNAME points to one "
-                "endpoint only"
+                "it counts as healthy, provided that agents have resolved its host name "
+                "before; the CNAME still points to only one target"
             )
         else:
             self._add_effect("it is published regardless of its health checks")
@@ -326,7 +328,10 @@ class PreviewBuilder:
                 f"{_pluralize(len(one.endpoints), 'endpoint')} forced into DNS", one.name
             )
             if dead:
-                self._warn(f"{dead} of them not healthy; clients will be sent there anyway")
+                self._warn(
+                    f"clients will be sent to {_pluralize(dead, 'endpoint')} not known to be "
+                    "healthy"
+                )
             self._preview["confirm"] |= dead > 0
         else:
             self._add_effect(_format_healthy_change(one), one.name)
@@ -351,7 +356,8 @@ class PreviewBuilder:
         mine = [row for row in held if row.override and not row.override.site]
         if of_site := len(held) - len(mine):
             self._warn(
-                f"{of_site} skipped: site-wide override; to clear it, press c on one endpoint",
+                f"{of_site} skipped (site-wide override); to clear the whole site, select just "
+                "one of its endpoints and press c",
                 one.name,
             )
         called = [normalize_selector(order.subjects[0]) for order in self._orders]
@@ -375,11 +381,13 @@ class PreviewBuilder:
     def _drain_site(self) -> None:
         endpoints = _pluralize(sum(len(one.endpoints) for one in self._matches), "endpoint")
         names = _pluralize(len(self._matches), "name")
-        self._add_effect(f"withdraws {endpoints} from {names}, and any added to the site later")
+        self._add_effect(
+            f"withdraws {endpoints} from {names}; endpoints added to the site later are drained too"
+        )
         if alone := [one.name for one in self._matches if one.living and not one.remain]:
             self._warn(
-                f"the site stays in DNS for {_abbreviate_list(alone)}: no healthy endpoint "
-                "elsewhere"
+                f"the site stays in DNS for {_abbreviate_list(alone)}: there is no healthy "
+                "endpoint outside this site"
             )
         few = [one.name for one in self._matches if 0 < len(one.remain) < one.view.min_published]
         if few:
@@ -463,7 +471,9 @@ class PreviewBuilder:
     def _release(self, order: Command) -> None:
         name = order.subjects[0]
         if name not in self._status.released:
-            self._preview["forbids"] = f"{name} is no longer waiting to be released"
+            self._preview["forbids"] = (
+                f"nothing to release: {name} was already released or is configured again"
+            )
         elif order.delete:
             self._warn("its records are deleted from DNS: the name stops resolving")
             self._preview["confirm"] = True

@@ -47,7 +47,7 @@ _SUBJECTS: Mapping[CommandKind, tuple[int, int, str]] = {
     "approve": (1, SUBJECTS_MAX, "the ids of held changes"),
     "drop": (1, SUBJECTS_MAX, "the ids of held changes"),
     "release": (1, 1, "one name"),
-    "sync": (0, SUBJECTS_MAX, "zones, or none for all"),
+    "sync": (0, SUBJECTS_MAX, "a list of zones (an empty list means all zones)"),
     "learn": (1, 1, "one name"),
 }
 

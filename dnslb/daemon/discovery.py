@@ -178,8 +178,8 @@ class Discovery:
             known = self.in_force.get(place, ())
             if is_unstored:
                 text = (
-                    f"the endpoints from {place} have changed, but dnslb could not save the new "
-                    f"list in its state within {STORE_S_MAX:g} s, so the change is not in effect"
+                    f"the new endpoint list from {place} is not in effect yet, because dnslb "
+                    f"could not save it within {STORE_S_MAX:g} s"
                 )
                 step = "run dnslbctl events to see why saving fails; dnslb keeps retrying"
                 self._raise_alert(place, text, len(known), step)

@@ -325,8 +325,8 @@ class RaftListener:
             alerts.clear(NOT_IN_FORCE, subject)
         else:
             sentence = (
-                f"{problem}; dnslb keeps using the old certificate for now, but cannot start "
-                "again until the files are fixed"
+                f"{problem}; dnslb keeps using the old certificate for now, but a restart will "
+                "fail until the files are fixed"
             )
             alerts.put(
                 "warning",

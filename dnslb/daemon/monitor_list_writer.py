@@ -155,8 +155,8 @@ class MonitorListWorker:
         if len(self._writes) >= RIVAL_WRITES:
             sentence = (
                 "another program keeps overwriting the agents' list of health checks in etcd, "
-                "so agents may check the wrong endpoints; dnslb restores the list each time, "
-                f"after up to {_CONFLICT_BACKOFF.max_s / 60:g} minutes"
+                "so agents may check the wrong endpoints; dnslb restores the list within "
+                f"{_CONFLICT_BACKOFF.max_s / 60:g} minutes each time"
             )
             step = (
                 "find and stop the other writer, such as a second dnslb installation or the Go "

@@ -12,8 +12,8 @@ from dnslb.ports import Alerts
 _TEXTS: Mapping[ReasonKind, tuple[str, str]] = {
     "connect-only": (
         (
-            "the protocol check has never succeeded with {endpoints}, so dnslb only tests "
-            "that the port accepts connections. If the server hangs, it will stay in DNS"
+            "the protocol-level health check has never passed on {endpoints}, so dnslb only "
+            "tests that the port accepts connections. A hung server would stay in DNS"
         ),
         (
             "run dnslbctl why NAME to see the server's response. If the port expects TLS, use "
@@ -22,8 +22,8 @@ _TEXTS: Mapping[ReasonKind, tuple[str, str]] = {
     ),
     "login-refused": (
         (
-            "the health check's MySQL login is refused by {endpoints}, so dnslb tries to log "
-            "in only every 5 minutes. If the server hangs, it could stay in DNS for that long"
+            "MySQL at {endpoints} refuses the health check's login, so dnslb tries to log in "
+            "only every 5 minutes. A hung server could stay in DNS for that long"
         ),
         (
             "on the MySQL server, create an account without password or privileges for the check: "

@@ -309,7 +309,8 @@ class CommandActions(App[None]):
                 return "this endpoint has no override to clear"
             if node := row.override.get("node"):
                 return (
-                    f"its node is cordoned; to end the drain, run kubectl uncordon {sanitize(node)}"
+                    "this endpoint is drained because its Kubernetes node is cordoned; run "
+                    f"kubectl uncordon {sanitize(node)}"
                 )
             return active_overrides.clear_form(key, row.override, self.picture.at)
 
@@ -406,7 +407,9 @@ class CommandActions(App[None]):
         elif released:
             await self.open_form(approvals.release_form(released[0]))
         else:
-            self._notify_once("there is no removed name to release")
+            self._notify_once(
+                "nothing to release: no name is left over from an earlier configuration"
+            )
 
     async def action_sync(self) -> None:
         if self._check_can_send_commands():

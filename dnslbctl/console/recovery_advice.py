@@ -135,7 +135,7 @@ class RecoveryAdvisor:
             ]
         if not absent:
             here = self.picture.status["instance_id"]
-            return [self._logs_step(here, "check the logs for errors between the members")]
+            return [self._logs_step(here, "check the logs for connection errors between members")]
         steps = [
             *(self._start(one) for one in absent),
             self._logs_step(absent[0], "check the logs for a crash or connection errors"),

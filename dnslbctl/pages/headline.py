@@ -43,7 +43,7 @@ def headline(status: messages.Status, members: Sequence[messages.Member] = ()) -
         return Headline("DEGRADED", "warn", f"Unreachable voters: {', '.join(lost)}.")
     kinds = {alert["kind"] for alert in status["attention"]}
     if found.word == HEALTHY and _RELOAD_UNTESTED in kinds:
-        detail = "All names are healthy; it is not confirmed that name servers reload zone files."
+        detail = "All names are healthy, but dnslb has not verified zone file reloads."
         return Headline("UNVERIFIED", "warn", detail)
     return found
 
@@ -66,7 +66,7 @@ def _blocking_state(status: messages.Status) -> Headline | None:
     if status["leader"] is None:
         return Headline("NO LEADER", "bad", "DNS is not being updated, so failover is unavailable.")
     if status["stale"]:
-        return Headline("STALE", "bad", "The leader is not responding; this may be out of date.")
+        return Headline("STALE", "bad", "The leader is not responding; this data may be outdated.")
     if "critical" in severities:
         return Headline(ACTION_REQUIRED, "bad", _count_alerts(status))
     if any(not pause["scope"] for pause in status["pauses"]):

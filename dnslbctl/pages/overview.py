@@ -89,7 +89,7 @@ def client_impact_lines(picture: ViewModel, sight: RenderContext) -> list[Line]:
     elif status["provider"] is not None and (unread := status["unread_names"]):
         said, tone = f"unknown: the records of {count(unread, 'name')} have not been read", "warn"
     elif unknown:
-        said = f"get no known failed addresses; health unknown for {count(unknown, 'endpoint')}"
+        said = f"get no address known to be down; health unknown for {count(unknown, 'endpoint')}"
         tone = "warn"
     elif status.get("dns", "unknown") in ("unasked", "unknown"):
         said, tone = f"{said} (not verified in DNS)", ""

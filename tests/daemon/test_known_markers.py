@@ -151,7 +151,7 @@ async def test_known_marker_is_taken_without_prior_read() -> None:
 
 async def test_failure_to_record_taken_marker_is_a_temporary_error() -> None:
     fence = EpochCheckingFence(Marker(None), Memory(fails=True), new_epoch=False)
-    with pytest.raises(ProviderTemporary, match="until a retry succeeds: no quorum"):
+    with pytest.raises(ProviderTemporary, match="and will retry: no quorum"):
         await fence.take("z", OURS)
 
 

@@ -71,7 +71,7 @@ def test_why_for_an_address_lists_its_endpoints_in_json(capsys: pytest.CaptureFi
         ("why example", 1, "example is ambiguous; it matches 2 names:\n  api.example.org\n  www"),
         ("why wwww.example.org", 1, "did you mean www.example.org?"),
         ("why 192.0.2.9", 1, "no endpoint matches 192.0.2.9"),
-        ("why 192.0.2.1 --at 5m", 1, "192.0.2.1 is an endpoint of 2 names"),
+        ("why 192.0.2.1 --at 5m", 1, "single load balancer, but 192.0.2.1 belongs to 2"),
         ("why https://ftp.example.net/", 1, "unknown load balancer ftp.example.net"),
         (
             "drain www --reason x",

@@ -92,7 +92,8 @@ class HistoryQueries:
             best.why["plan_id"] = best.why["plan_id"] or one.why["plan_id"]
             best.why["term"] = one.why["term"] if best.why["term"] is None else best.why["term"]
         return HistoryResult(
-            best.why, "" if best.led else others.gap_warning("the plan and its reasons")
+            best.why,
+            "" if best.led else others.gap_warning("the leader's decision and its reasons"),
         )
 
     async def changes(

@@ -183,7 +183,7 @@ def _why_out_of_sync(status: Status, name: str) -> str | None:
     if status.gate is not None:
         return status.gate
     if view.zone is None:
-        return "dnslb has not found its zone at the provider"
+        return "dnslb has not found the name's zone at the provider"
     return _why_left_alone(status, name) or _IN_PROGRESS
 
 

@@ -186,7 +186,9 @@ def why_too_late(
             f"{late}. The drain expires before then, so the address may return to DNS: "
             f"{_LONGER_DRAIN_ADVICE}"
         )
-    return f"{late}, after the timeout; wait until then, or use a longer --timeout"
+    return (
+        f"{late}. That is later than --timeout allows; wait until then, or use a longer --timeout"
+    )
 
 
 def describe_propagation(
@@ -215,8 +217,8 @@ def _verification_gaps(status: Status, answer: RespondToCommand) -> Iterator[str
             )
         elif zone.unasked:
             yield (
-                f"the change was not verified on these name servers of {name}, which dnslb "
-                f"cannot query: {explanations.join_limited(zone.unasked)}"
+                f"dnslb cannot query some name servers of {name}, so the change was not "
+                f"verified on them: {explanations.join_limited(zone.unasked)}"
             )
         if proxied := sorted(zone.proxied.intersection(answer.lbs)):
             yield (

@@ -85,7 +85,7 @@ class RaftCoordinator(Coordinator):
             harm = (
                 "the cluster has no leader"
                 if is_alone
-                else "the cluster must reach its quorum without this member"
+                else "the cluster has one less working voter"
             )
             daemon.alerts.put(
                 "warning",

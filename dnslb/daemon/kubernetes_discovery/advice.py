@@ -41,8 +41,8 @@ def _step(source: KubernetesSource, error: KubernetesError) -> str:
             return _permission_step(source)
         case KubernetesRefusal(status=401):
             return (
-                "renew the token or client certificate, which the API server rejects; dnslb "
-                "reloads it without a restart"
+                "the API server rejects the token or client certificate, so renew it; dnslb "
+                "loads the new one without a restart"
             )
         case KubernetesRefusal(status=None):
             return "fix the kubeconfig or service account; dnslb reloads it without a restart"
@@ -51,7 +51,10 @@ def _step(source: KubernetesSource, error: KubernetesError) -> str:
         case KubernetesRefusal(status=400):
             return "correct the source's URL in endpoints-from, and reload dnslb"
         case KubernetesRefusal() | KubernetesInvalidResponse():
-            return "check the API server's URL: another server may be responding in its place"
+            return (
+                "check that the configured URL points to the Kubernetes API server, not to "
+                "another service"
+            )
         case KubernetesThrottled():
             return "check the load on the API server; dnslb keeps retrying"
     return "check the API server, the network path to it, and TLS; dnslb keeps retrying"
@@ -68,7 +71,7 @@ def _permission_step(source: KubernetesSource) -> str:
         role, chart = "clusterrole dnslb-nodes", "set discovery.nodes=true"
     step = (
         f"grant list and watch on {resource}: run `kubectl create {role} {rule}` and bind that "
-        "role to the user in the error"
+        "role to the user named in the error message"
     )
     return step if source.kubeconfig else f"{step}, or {chart} in the Helm chart's values"
 

@@ -171,8 +171,8 @@ class SourceWatch:
         self._short_watches += 1
         if self._short_watches >= _SHORT_WATCHES_MAX:
             raise KubernetesTemporary(
-                f"The {call} keeps being closed within seconds, so dnslb sees endpoint changes "
-                "with a delay."
+                f"Endpoint changes are detected late, because the {call} keeps being closed "
+                "within seconds."
             )
         return ""
 

@@ -86,9 +86,9 @@ class EpochCheckingFence:
             await self._memory.record_marker(zone)
         except StoreError as error:
             raise ProviderTemporary(
-                f"This instance claimed the ownership marker of {zone}, but could not save "
-                "that fact in the cluster state. The zone is not updated until a retry "
-                f"succeeds: {error}"
+                f"Updates to {zone} are delayed: this instance claimed the zone's ownership "
+                "marker, but could not record the claim in the cluster state, and will retry: "
+                f"{error}"
             ) from error
         return listed
 

@@ -267,11 +267,11 @@ class DuplicateZoneFence:
                 self._is_separate[plain] = await self._fence.read(zone) != token
             if not self._is_separate[plain]:
                 raise ProviderRefusal(
-                    f"Nothing is written to {plain} through this provider, because the zone "
-                    "already has this dnslb's ownership marker. Probably another configured "
-                    "provider writes the same zone, or the zone is a copy. If the providers "
-                    "are two views on one server, give each the address or key that selects "
-                    "its view, then restart dnslb."
+                    f"dnslb will not write to {plain} through this provider: the zone already "
+                    "has this instance's ownership marker, so two configured providers "
+                    "probably point to the same zone (or one zone is a copy of the other). If "
+                    "the providers are two views on one server, give each provider the "
+                    "address or key that selects its view, then restart dnslb."
                 )
             return await self._fence.take(zone, token, how)
 

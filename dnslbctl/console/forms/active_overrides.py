@@ -96,7 +96,9 @@ class ActiveDrainForm(Form):
         else:
             so.append(text_line(f"the current drain expires at {clock(end, picture.at)}"))
             if length.seconds is not None and picture.now_s() + length.seconds < from_time(end):
-                so.append(warning_line("this shortens the drain: the duration counts from now"))
+                so.append(
+                    warning_line("this shortens the drain, because the new duration starts now")
+                )
         return FormEvaluation(
             verb, request, tuple(so), length.wrong or ("" if reason else REASON_REQUIRED)
         )

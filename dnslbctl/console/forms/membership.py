@@ -219,7 +219,7 @@ class DemoteOrRemoveForm(Form):
         elif self.command == "demote_voter":
             forbids = f"{sanitize(self.id)} is not a voter"
         if member["role"] == "leader":
-            so.append(warning_line("it is the leader: DNS updates pause while it hands over"))
+            so.append(warning_line("it is the leader: DNS updates pause until another takes over"))
         if self.command == "remove_server":
             so.append(
                 text_line("stop the member afterwards; add_voter can re-add it with its data")
