@@ -195,7 +195,7 @@ class Backoff:
         if self.factor < 1:
             raise ValueError(f"factor must be at least 1, not {self.factor}")
         if not 0 <= self.jitter <= 1:
-            raise ValueError(f"jitter must be within 0 and 1, not {self.jitter}")
+            raise ValueError(f"jitter must be between 0 and 1, not {self.jitter}")
 
     def delay_s(self, attempt: int, fraction: float) -> float:
         """Return the seconds to wait after failed attempt number ``attempt``, counted from 1.
@@ -203,9 +203,9 @@ class Backoff:
         ``fraction`` is a random number from 0 (shortest delay) to 1 (longest).
         """
         if attempt < 1:
-            raise ValueError(f"attempts are counted from 1, not {attempt}")
+            raise ValueError(f"attempt must be at least 1, not {attempt}")
         if not 0 <= fraction <= 1:
-            raise ValueError(f"fraction must be within 0 and 1, not {fraction}")
+            raise ValueError(f"fraction must be between 0 and 1, not {fraction}")
         try:
             whole_s = min(self.max_s, self.first_s * self.factor ** (attempt - 1))
         except OverflowError:

@@ -45,7 +45,9 @@ def split_address(text: str, *, host: str = LOOPBACK) -> tuple[str, int]:
     elif ":" in name or "[" in name or "]" in name:
         raise ValueError(f"{text!r}: write an IPv6 address with a port as [address]:port")
     if not (port_text.isascii() and port_text.isdecimal()) or int(port_text) > 65535:
-        raise ValueError(f"{text!r} is not host:port with a port from 0 to 65535")
+        raise ValueError(
+            f"invalid address {text!r}: expected host:port with a port from 0 to 65535"
+        )
     if not name.isascii():
         # Encode the name ourselves: Python's IDNA codec would map ß to ss, which is another domain.
         name = to_name(name)

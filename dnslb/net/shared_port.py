@@ -71,7 +71,9 @@ class SharedPort:
         on_refused: OnRefused = lambda kind, peer, sentence: None,
     ) -> None:
         if not others_first or set(others_first) & {*HTTP_FIRST, *TLS_FIRST}:
-            raise ValueError("others_first: bytes that begin neither HTTP nor TLS were expected")
+            raise ValueError(
+                "others_first must not be empty, or contain a byte that starts HTTP or TLS"
+            )
         self._http = http
         self._others = others
         self._others_first = others_first

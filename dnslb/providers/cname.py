@@ -42,10 +42,12 @@ def cname_conflict(name: str, zone: str, rtypes: Iterable[str]) -> Blocker | Non
     fix = "delete those records, or use another name"
     if set(others) <= set(ADDRESS_RTYPES):
         fix = (
-            "replace those records with a CNAME to one of the targets yourself; dnslb never "
-            "changes the record type of a name"
+            "manually replace those records with a CNAME to one of the configured targets; "
+            "dnslb never changes the record type of a name"
         )
-    cause = f"{name} has {' and '.join(others)} records, and a CNAME must be alone at its name"
+    cause = (
+        f"{name} has {' and '.join(others)} records, and a CNAME cannot coexist with other records"
+    )
     return Blocker(cause, fix, is_conflict=True)
 
 

@@ -49,7 +49,8 @@ def validate_api_url(setting: str, text: str, example: str) -> str:
         raise expected
     if url.userinfo:
         raise ConfigError(
-            f"{setting}: the URL must not contain credentials; use the separate settings"
+            f"{setting}: the URL must not contain credentials; put them in the provider's "
+            "credential settings"
         )
     if url.scheme == "http" and not _is_loopback(url.host):
         raise ConfigError(

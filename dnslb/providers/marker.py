@@ -33,8 +33,8 @@ _NAMES = "~names~"
 _APEX = "@"
 SINGLETON_TERM = 0
 _RESET = (
-    "If that instance is permanently stopped, remove its marker with 'dnslb fence reset "
-    "{zone} --config FILE', then restart this instance."
+    "If the instance that wrote the marker is permanently stopped, remove its marker with "
+    "'dnslb fence reset {zone} --config FILE', then restart this instance."
 )
 
 
@@ -242,7 +242,7 @@ def _check_owner(zone: str, held: FencingToken, token: FencingToken, over: str |
     if held.owner_id not in (token.owner_id, over):
         raise ProviderRefusal(
             f"The zone {zone} belongs to the owner id {held.owner_id!r}, but this installation "
-            f"uses {token.owner_id!r}, so it will not be updated. If the other installation "
-            f"has stopped, take the zone over with 'dnslb adopt {zone} --config FILE'. If you "
-            "need both, give each its own zone."
+            f"uses {token.owner_id!r}, so the zone will not be updated. If the other "
+            f"installation has stopped, take the zone over with 'dnslb adopt {zone} --config "
+            "FILE'. If you need both installations, give each its own zone."
         )

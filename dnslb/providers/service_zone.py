@@ -147,7 +147,7 @@ class ZoneSnapshot:
             if is_within(name, cut):
                 self.refused[name] = Blocker(
                     f"{name} {why}, so the zone {self.zone} does not serve it",
-                    f"delete that record of {cut}, or remove the name from the configuration",
+                    f"delete that record at {cut}, or remove the name from the configuration",
                 )
 
     def _add_address(self, key: RRsetKey, record: ServiceRecord) -> None:

@@ -337,7 +337,7 @@ async def _exchange(
         except (OSError, trio.BrokenResourceError) as e:
             why = f" ({_no_answer(e)})"
     return QueryFailure(
-        f"sends a truncated response and does not respond over TCP{why}", rcode=NO_TCP
+        f"sends a truncated UDP response and does not respond over TCP{why}", rcode=NO_TCP
     )
 
 

@@ -62,9 +62,9 @@ def credential(path: Path, **status: str) -> None:
             "Its credential plugin /bin/sh failed: it exited with ",
         ),
         ({"auth-provider": {"name": "azure", "config": {"x": SECRET}}}, "Its auth-provider azure"),
-        ({}, "current context a token"),
-        ({"token": ""}, "current context a token"),
-        ({"username": SECRET}, "current context a token"),
+        ({}, "context's user one of these: a token"),
+        ({"token": ""}, "context's user one of these: a token"),
+        ({"username": SECRET}, "context's user one of these: a token"),
     ],
 )
 async def test_missing_credentials_fail_at_startup_without_sending_a_request(
@@ -144,7 +144,7 @@ async def test_plugin_failure_during_refresh_is_reported_without_secrets(
         for _ in range(2):
             assert await client.read(ObjectKind.LEASE, NAME) is None
         (record,) = caplog.records
-        assert "could not refresh its credentials; trying the existing ones" in record.getMessage()
+        assert "fresh credentials, so dnslb is trying the existing ones" in record.getMessage()
         world.api.tokens.clear()
         for _ in range(2):
             with pytest.raises(KubernetesRefusal) as caught:

@@ -43,5 +43,5 @@ def test_invalid_bounds_are_rejected(bad: dict[str, float]) -> None:
 
 @pytest.mark.parametrize(("attempt", "luck"), [(0, 0.5), (1, -0.1), (1, 1.5)])
 def test_invalid_attempt_or_random_value_is_rejected(attempt: int, luck: float) -> None:
-    with pytest.raises(ValueError, match=r"counted from 1|within 0 and 1"):
+    with pytest.raises(ValueError, match=r"must be at least 1|between 0 and 1"):
         Backoff().delay_s(attempt, luck)

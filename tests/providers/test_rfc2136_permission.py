@@ -30,7 +30,7 @@ async def test_permission_check_of_hundreds_of_names_changes_nothing(named: Star
     sentence = await provider.rehearse(ZONE, NAMES)
     assert sentence.startswith(
         "the server lets the key 'dnslb-key' change the records of 450 names and the "
-        "ownership marker. With PowerDNS, or BIND before 9.18.11"
+        "ownership marker. On PowerDNS, or BIND before 9.18.11"
     )
     assert (server.serial(ZONE), server.records(ZONE)) == before
     await provider.aclose()

@@ -188,8 +188,8 @@ HOST = f"n1.{ZONE}. A 192.0.2.1"
         ([[HOST], [SOA]], "did not begin with the SOA"),
         ([[SOA, HOST, LATER]], "changed during the transfer"),
         ([[SOA, HOST], [LATER]], "changed during the transfer"),
-        ([[SOA, HOST, SOA, HOST]], "followed the final SOA"),
-        ([[SOA, HOST, SOA], [HOST]], "followed the final SOA"),
+        ([[SOA, HOST, SOA, HOST]], "data after the final SOA"),
+        ([[SOA, HOST, SOA], [HOST]], "data after the final SOA"),
     ],
 )
 def test_transfer_of_invalid_structure_or_mixed_versions_is_rejected(

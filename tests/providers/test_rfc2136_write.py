@@ -113,7 +113,7 @@ async def test_a_write_is_sent_once(named: StartNamed) -> None:
         prepared = await provider.prepare(plan(reading, a(WWW, "192.0.2.1")), TOKEN)
         await prepared.send()
         for _ in range(2):
-            with pytest.raises(RuntimeError, match="sent once"):
+            with pytest.raises(RuntimeError, match="sent only once"):
                 await prepared.send()
             await prepared.aclose()
 

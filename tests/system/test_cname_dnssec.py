@@ -243,7 +243,7 @@ def test_record_that_displaces_the_cname_is_reported_and_blocks_only_that_name(
         code, output = check_provider()
         assert (code, f"CNAME {TARGETS[0]}" in output) == (0, True), output
         server.change(ZONE, delete_then_add_text)
-        cause = f"{WWW[:-1]} has TXT records, and a CNAME must be alone at its name"
+        cause = f"{WWW[:-1]} has TXT records, and a CNAME cannot coexist with other records"
         assert cause in daemon.wait_row("not-ready")["sentence"]
         code, output = check_provider()
         assert (code, cause in output) == (1, True), output

@@ -118,7 +118,7 @@ async def test_mismatched_tcp_response_is_rejected(nursery: trio.Nursery) -> Non
     )
 
 
-NO_TCP = "sends a truncated response and does not respond over TCP"
+NO_TCP = "sends a truncated UDP response and does not respond over TCP"
 
 
 async def test_closed_tcp_connection_is_a_query_failure(nursery: trio.Nursery) -> None:

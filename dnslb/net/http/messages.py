@@ -94,9 +94,11 @@ class Response:
                 raise ValueError(f"not a header: {name!r}: {value!r}")
         for name, _value in self.headers:
             if name.lower() in _FRAMING:
-                raise ValueError(f"the {name} header is set by the server")
+                raise ValueError(
+                    f"a handler must not set the {name} header; it is set by the server"
+                )
         if self.heartbeat and self.heartbeat_s <= 0:
-            raise ValueError("a heartbeat needs a period in seconds")
+            raise ValueError("heartbeat_s must be above 0 when a heartbeat is set")
 
     @classmethod
     def text(

@@ -285,7 +285,7 @@ class ApiServerConnection:
         ):
             self._last_plugin_error = why
             log.warning(
-                "%s could not refresh its credentials; trying the existing ones. %s",
+                "%s did not provide fresh credentials, so dnslb is trying the existing ones. %s",
                 self._credentials_label,
                 credentials_advice(self._kubeconfig, words),
             )

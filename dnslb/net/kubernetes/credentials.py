@@ -86,8 +86,8 @@ def credentials_advice(kubeconfig: Path, words: list[str]) -> str:
             "get lease`, or replace it with an exec plugin."
         )
     return (
-        "Give the user in its current context a token, a client certificate (for https), a "
-        "username and password, or a credential plugin."
+        "In the kubeconfig, give the current context's user one of these: a token, a client "
+        "certificate (for https), a username and password, or a credential plugin."
     )
 
 

@@ -377,8 +377,8 @@ class BulkRequest:
         """
         if self.sent or self.ended.is_set():
             raise ProviderTemporary(
-                f"The update of {member.write.zone} was not sent: it was ready too late for "
-                "the current bulk request to AutoDNS, and will be retried."
+                f"The update of {member.write.zone} was not sent: it missed the current bulk "
+                "request to AutoDNS, and will be retried."
             )
         self._arrived.append(member)
         self.stop_waiting_for(member)
@@ -434,7 +434,7 @@ class BulkRequest:
             return self._error_for_all_zones(error)
         zones = [member.write.zone for member in self._arrived]
         fields = {"zones": len(zones), "stid": answer.stid, "ctid": ctid}
-        log.info("AutoDNS responded to the bulk request %s", what, extra={"fields": fields})
+        log.info("AutoDNS responded to the bulk request for %s", what, extra={"fields": fields})
         return bulk_errors(answer, zones)
 
     def _error_for_all_zones(self, error: ProviderError) -> Mapping[str, ProviderError | None]:

@@ -172,7 +172,9 @@ def _validated_zone_object(answer: AutoDnsResponse, zone: str, name_server: str)
         raise _invalid_response(zone, "it describes another zone")
     came = whole.get("virtualNameServer")
     if came is not None and str(came).lower() != name_server.lower():
-        raise _invalid_response(zone, "it describes the zone on another name server")
+        raise _invalid_response(
+            zone, "it describes a zone with the same name on another name server"
+        )
     if whole.get("action") == "SECONDARY":
         raise ProviderRefusal(
             f"{zone} is a secondary zone at AutoDNS and cannot be updated there: point dnslb "
@@ -275,7 +277,7 @@ class _ZoneParser:
         if lines is None:
             return
         if not isinstance(lines, list) or not all(isinstance(line, str) for line in lines):
-            raise _invalid_response(self._zone, "its free text is not a list of lines")
+            raise _invalid_response(self._zone, "its freeText field is not a list of lines")
         owner = self._zone
         for line in "\n".join(lines).splitlines():
             words = line.partition(";")[0].split()
@@ -287,7 +289,7 @@ class _ZoneParser:
             if owner in self._names:
                 self.no_cname[owner] = Blocker(
                     f"{owner} has a free-text entry at AutoDNS ({line.strip()[:60]!r}), and a "
-                    "CNAME must be alone at its name",
+                    "CNAME cannot coexist with other records",
                     "delete that line, or use another name",
                 )
             # $ORIGIN, $INCLUDE and $GENERATE can affect any name.

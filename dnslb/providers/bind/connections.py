@@ -247,9 +247,9 @@ class DnsServerClient:
         if found.name != server.key.name:
             # A key with another name may select another view, with different records.
             raise ProviderRefusal(
-                "The TSIG key in use was refused, and the key file now contains a different "
-                f"key, {found.name!r}: run 'dnslbctl reload' to use it. The refusal was: "
-                f"{refusal}"
+                "The server refused the current TSIG key, but the key file now contains a "
+                f"different key, {found.name!r}: run 'dnslbctl reload' to use it. The original "
+                f"error: {refusal}"
             ) from refusal
         self.switch_server(replace(server, key=found))
         self.raise_if_switched(server)

@@ -82,7 +82,9 @@ def _denial_blocker(link: DnsServerClient, zone: str, name: str, rtypes: Sequenc
     records = f"the {' and '.join(rtypes)} records of {name}"
     cause = f"the server {server} refuses to change {records} for {server.key_description}"
     if server.key is None:
-        return Blocker(cause, "set bind-key-file to a TSIG key that is allowed to change it")
+        return Blocker(
+            cause, "set bind-key-file to a TSIG key that is allowed to change these records"
+        )
     return Blocker(
         cause,
         f"add 'grant \"{server.key.name}.\" name {name}. {granted_types(rtypes)};' to the "

@@ -316,9 +316,9 @@ class Rfc2136Provider:
         what = "the records of " + ("1 name" if len(names) == 1 else f"{len(names)} names")
         what += " and the ownership marker" if marked else ""
         return (
-            f"the server lets {self._link.server.key_description} change {what}. With "
-            "PowerDNS, or BIND before 9.18.11, this test cannot detect that individual names "
-            "are denied; only a real change can"
+            f"the server lets {self._link.server.key_description} change {what}. On PowerDNS, "
+            "or BIND before 9.18.11, this test misses rules that deny individual names; only "
+            "a real update reveals those"
         )
 
     async def caveat(self, zone: str) -> Caveat | None:
@@ -414,7 +414,9 @@ class PreparedUpdate:
     async def _send(self) -> WriteReceipt:
         requests, self._requests = self._requests, []
         if self._checkout is None or not requests:
-            raise RuntimeError("a prepared update is sent once, before it is closed")
+            raise RuntimeError(
+                "a prepared update can be sent only once, and not after it is closed"
+            )
         for done, request in enumerate(requests):
             try:
                 answer = await self._checkout.send_update(request)
@@ -468,8 +470,8 @@ class PreparedUpdate:
             raise ProviderRefusal(
                 f"The server {self._link.server} accepted the update of {self._plan.zone}, but "
                 f"{which} is missing addresses. If the zone's 'update-policy' limits the "
-                "number of records, as in A(1), change it to A. Otherwise, another writer has "
-                "just changed the records."
+                "number of records, remove the limit (for example, change A(1) to A). "
+                "Otherwise, another writer has just changed the records."
             )
         return ()
 

@@ -343,10 +343,11 @@ class PrimaryZoneReader:
                 await self._query_names(zone, observed, again)
             suspects = dict.fromkeys(prerequisite.name for prerequisite in false)
         raise ProviderTemporary(
-            f"Cannot read {', '.join(list(suspects)[:3])} reliably: the responses of the "
-            f"server {self._link.server} keep differing from its stored copy of {zone}. Either "
-            "the records are changing constantly, or DNSSEC signing is lagging. If named logs "
-            "'no active private keys', restore the DNSSEC keys of the zone and restart named."
+            f"Cannot read {', '.join(list(suspects)[:3])} reliably: the server "
+            f"{self._link.server} keeps returning records that differ from its stored copy of "
+            f"{zone}. Either the records are changing constantly, or DNSSEC signing is "
+            "lagging. If named logs 'no active private keys', restore the DNSSEC keys of the "
+            "zone and restart named."
         )
 
     async def prerequisites_hold(self, zone: str, prerequisites: list[Prerequisite]) -> bool | None:
@@ -522,7 +523,7 @@ class TransferReader:
         invalid.
         """
         if self.done:
-            raise BadMessage("data followed the final SOA")
+            raise BadMessage("the server sent more data after the final SOA")
         message = DnsMessageReader(wire)
         message.check_is_response_to(self._request, is_transfer=True)
         for count, (section, owner, rtype, ttl, at, end) in enumerate(message.records(), 1):
@@ -537,7 +538,7 @@ class TransferReader:
         self, message: DnsMessageReader, owner: bytes, rtype: int, ttl: int, at: int, end: int
     ) -> None:
         if self.done:
-            raise BadMessage("data followed the final SOA")
+            raise BadMessage("the server sent more data after the final SOA")
         if rtype == SOA and owner == self._apex:
             self._add_soa(message.rdata(rtype, at, end))
             return

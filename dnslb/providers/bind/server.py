@@ -311,10 +311,10 @@ def unsigned_notauth(server: PrimaryServer) -> KeyRefused:
     """Return the error for an unsigned NOTAUTH, which is how PowerDNS rejects a signature."""
     origin = f" from {server.key.origin}" if server.key and server.key.origin else ""
     return KeyRefused(
-        f"The server {server} responded to {server.key_description}{origin} with an unsigned "
-        "NOTAUTH. PowerDNS does this for an unknown key or a wrong secret. Compare the key's "
-        "name, algorithm and secret with the server's ('pdnsutil list-tsig-keys'), and check "
-        "that it serves the zone."
+        f"The server {server} returned an unsigned NOTAUTH when dnslb used "
+        f"{server.key_description}{origin}. PowerDNS does this for an unknown key or a wrong "
+        "secret. Compare the key's name, algorithm and secret with the server's ('pdnsutil "
+        "list-tsig-keys'), and check that the server serves the zone."
     )
 
 
@@ -355,7 +355,7 @@ def invalid_hostname_error(server: PrimaryServer, zone: str, name: str) -> Provi
 def delegation_error(server: PrimaryServer, name: str, cut: str, zone: str) -> ProviderRefusal:
     return ProviderRefusal(
         f"{name} is below the NS or DNAME record of {cut} in {zone}, so the server {server} "
-        f"does not serve it. Set --bind-server to the primary of {cut}. If you manage names on "
+        f"does not serve it. Set --bind-server to the primary of {cut}. To manage names on "
         "both servers, configure one [provider.NAME] table for each."
     )
 
@@ -387,9 +387,9 @@ def _refused_message(server: PrimaryServer, zone: str, policy: str, *, rehearsed
     advice = f"the zone in its named.conf needs 'update-policy {{ {policy} }};'"
     if rehearsed:
         return (
-            f"{who}, although it accepts updates in general. Check whether {advice}, and "
-            "whether a rule denies this name. If the zone was just frozen, run 'rndc thaw "
-            f"{zone}'."
+            f"{who}, although it accepts updates in general. Check its named.conf: the zone "
+            f"needs 'update-policy {{ {policy} }};', and the update fails if a rule denies "
+            f"this name. If the zone was just frozen, run 'rndc thaw {zone}'."
         )
     return (
         f"{who}; check its log. Possible causes: {advice}; the zone is frozen (run 'rndc thaw "

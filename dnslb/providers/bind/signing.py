@@ -39,7 +39,7 @@ async def signing_caveat(link: DnsServerClient, zone: str, *, marked: bool) -> C
     if response.find(zone, RRSIG) is None:
         return None
     later = (
-        "tests signing when it writes the ownership marker"
+        "also tests signing, when it writes the ownership marker"
         if marked
         else "notices missing keys only when it first changes a record"
     )

@@ -204,7 +204,7 @@ class CloudflareService:
 
 def _unknown_proxy_setting(name: str) -> Blocker:
     return Blocker(
-        f"dnslb does not create {name}, because it cannot tell whether the name should be "
+        f"dnslb will not create {name}, because it cannot tell whether the name should be "
         "proxied. The zone uses Cloudflare's proxy, so an unproxied record could expose an "
         "origin server",
         "set proxied = true or proxied = false for this name",
@@ -262,8 +262,8 @@ class CloudflareProvider(HostedProvider):
         if found.status == "active":
             return reading
         inactive = Blocker(
-            f"the zone {zone} has the status {found.status!r} at Cloudflare, so clients probably "
-            "get their DNS responses elsewhere",
+            f"the zone {zone} has the status {found.status!r} at Cloudflare, so clients "
+            "probably still query other name servers",
             "delegate the zone to the name servers that Cloudflare's dashboard lists",
         )
         return replace(reading, blockers={**block_names(names, inactive), **reading.blockers})

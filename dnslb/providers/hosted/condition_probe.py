@@ -42,9 +42,9 @@ class BatchConditionProbe:
                 raise
             return ConditionResult(
                 "unsupported",
-                f"{who} rejected a valid conditional update (one that applies only if a test "
-                f"marker is unchanged), so dnslb sends unconditional updates. {_FALLBACK}. The "
-                f"response: {error}",
+                f"{who} does not support conditional updates: it rejected a valid one in this "
+                f"test, so dnslb sends unconditional updates. {_FALLBACK}. The response: "
+                f"{error}",
             )
         current = await self._set_text(zone, name, await self._read(zone, name), TEXTS[1])
         try:
@@ -55,14 +55,14 @@ class BatchConditionProbe:
             if _address_edit(name, await self._read(zone, name)) == _address_edit(name, current):
                 return ConditionResult(
                     "holds",
-                    f"{who} refused a conditional update after dnslb had changed a test "
-                    "ownership marker, so it would also refuse a write from a stalled former "
-                    "leader",
+                    f"{who} refused a conditional update, as it should: the test update was based "
+                    "on an outdated ownership marker. It would also refuse a write from a "
+                    "stalled former leader",
                 )
         return ConditionResult(
             "ignored",
-            f"{who} applied a conditional update although dnslb had changed the test ownership "
-            f"marker, so it does not stop a former leader. {_FALLBACK}",
+            f"{who} does not enforce conditional updates: it applied a test update based on an "
+            f"outdated ownership marker, so it does not stop a former leader. {_FALLBACK}",
         )
 
     async def clean(self, zone: str, name: str) -> None:

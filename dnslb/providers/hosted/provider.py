@@ -126,11 +126,11 @@ class HostedProvider(ServiceProvider):
                     "info",
                     UNCONDITIONAL_WRITES,
                     zone,
-                    f"{self.hosted.name} rejects updates of {zone} that depend on the ownership "
-                    "marker, so dnslb sends them without that condition. Failover still works, but "
-                    "a stalled former leader could write once before it is fenced out",
-                    "no action is required; the log has the service's response, and dnslb tries "
-                    "the condition again after a restart or a change of leader",
+                    f"{self.hosted.name} rejects conditional updates of {zone}, so dnslb sends "
+                    "unconditional ones. Failover still works, but a stalled former leader "
+                    "could write once before it is fenced out",
+                    "no action is required; the provider's response is in the log, and dnslb "
+                    "tries conditional updates again after a restart or a change of leader",
                 )
             await watched.wait_changed(watched.revision)
 
@@ -140,8 +140,8 @@ class HostedProvider(ServiceProvider):
 
 def _log_untested(zone: str, error: ProviderError) -> None:
     log.info(
-        "could not test whether the provider accepts updates of %s that are conditional on "
-        "the ownership marker; dnslb will find out at the next update: %s",
+        "could not test whether the provider supports conditional updates of %s; dnslb will "
+        "find out at the next update: %s",
         zone,
         error,
     )

@@ -75,10 +75,10 @@ class HostedZone:
                 ) from rejection
             self._set_accepts_condition(False)
             log.warning(
-                "%s rejected a test update of %s that was conditional on the ownership "
-                "marker, so dnslb will send unconditional updates. It still reads the marker "
-                "before and after each update, but a stalled former leader could write once. "
-                "The response: %s",
+                "%s rejected a conditional test update of %s, so dnslb will send "
+                "unconditional updates. dnslb still reads the ownership marker before and "
+                "after each update, but a stalled former leader could write once. The "
+                "response: %s",
                 self._api.name,
                 self._zone,
                 rejection,
@@ -177,8 +177,8 @@ class HostedSession:
                     await self._raise_if_outdated(zone, contents, edits, error)
                     raise
                 raise OutcomeUnknown(
-                    f"The update of {zone} needed several batches and was only partly written, so "
-                    f"the zone will be read again: {error}"
+                    f"The update of {zone} was only partly written, so the zone will be read "
+                    f"again. One of its batches ended with this error: {error}"
                 ) from error
 
     async def _raise_if_outdated(

@@ -203,7 +203,7 @@ def _check_change(change: Any | None, edit: RRsetEdit) -> None:
                 f"octoDNS would skip the change to {edit.key}: the octoDNS provider does not "
                 "support the record type, or the record is marked as ignored",
                 "if the record is marked as ignored, remove the 'ignored' flag; otherwise "
-                "remove these addresses from the configuration",
+                "remove the addresses of that record type from dnslb's configuration",
             )
         )
     if _values(change.existing) != before:

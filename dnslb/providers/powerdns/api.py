@@ -17,13 +17,13 @@ T = TypeVar("T")
 
 SERVER = "/api/v1/servers/localhost"
 ADVICE = {
-    401: "check --powerdns-key, and api-key in pdns.conf",
-    404: "check --powerdns-url, and api=yes in pdns.conf",
+    401: "check that --powerdns-key matches api-key in pdns.conf",
+    404: "check --powerdns-url, and that pdns.conf has api=yes",
     502: "check that PowerDNS is running, and that webserver-allow-from in pdns.conf lists the "
     "proxy",
 }
 HANG_UP_ADVICE = (
-    "first check that webserver-allow-from in pdns.conf lists this machine: PowerDNS closes "
+    "Check that webserver-allow-from in pdns.conf lists this machine: PowerDNS closes "
     "connections from other addresses"
 )
 SEARCH_RESULTS_MAX = 10_000

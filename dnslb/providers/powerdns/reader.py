@@ -153,7 +153,8 @@ class PowerDnsZoneReader:
         if found := await unless_malformed(self._api.zone(self._id, self._zone, name)):
             return found.rrsets
         self._no_cname[name] = Blocker(
-            f"{name} has a malformed record at PowerDNS, and a CNAME must be alone at its name",
+            f"{name} has a malformed record at PowerDNS, and a CNAME cannot coexist with other "
+            "records",
             f"run 'pdnsutil check-zone {self._zone}' and delete that record",
         )
         rrsets: list[ApiRRset] = []
@@ -203,7 +204,8 @@ class PowerDnsZoneReader:
             if one.type == CNAME and any(record.disabled for record in one.records):
                 name = normalize_name(one.name)
                 self._no_cname[name] = Blocker(
-                    f"{name} has a disabled CNAME record, and PowerDNS accepts no second CNAME",
+                    f"{name} has a disabled CNAME record, and PowerDNS does not allow a second "
+                    "CNAME",
                     "delete or enable that record",
                 )
         wildcards = find_wildcards(self._zone, wanted, served)

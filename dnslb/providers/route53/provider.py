@@ -158,7 +158,10 @@ class Route53Api:
 
     async def _look_up(self, zone: str, zone_id: str) -> HostedZone:
         advice = _needs("GetHostedZone", f"on hostedzone/{zone_id}")
-        advice[404] = "check its id in route53-zones, and the AWS account of the credentials"
+        advice[404] = (
+            "check the zone's id in route53-zones, and that the credentials belong to the right "
+            "AWS account"
+        )
         found = await self._get(f"/{zone_id}", f"looking up {zone}", advice, codec.parse_zone)
         if found.name != zone:
             raise ProviderRefusal(
@@ -169,7 +172,9 @@ class Route53Api:
     async def _list_zones(self) -> Mapping[str, Sequence[HostedZone]]:
         listed = [await self._look_up(name, zone_id) for name, zone_id in self._zone_ids.items()]
         if not self._zone_ids:
-            advice = _needs("ListHostedZones", "on all resources, unless route53-zones is set")
+            advice = _needs(
+                "ListHostedZones", "on all resources (not needed if route53-zones is set)"
+            )
             listed, _, _ = await self._pages("", "listing the zones", advice, codec.parse_zones)
         zones: dict[str, list[HostedZone]] = {}
         for one in listed:
@@ -180,8 +185,8 @@ class Route53Api:
                 # Someone has created a second hosted zone with this name. Keep using the first, so
                 # that failover continues to work.
                 log.warning(
-                    "%s dnslb keeps updating %s for now, but after a restart it would update "
-                    "none of them.",
+                    "%s dnslb keeps updating %s for now, but will stop after a restart unless "
+                    "the id is set.",
                     _ambiguity(zones[name]),
                     used.id,
                 )
@@ -343,6 +348,6 @@ class Route53Provider(HostedProvider):
         for at in range(0, len(keys), BATCH_VALUES_MAX):
             await self._route53.try_permission(zone, keys[at : at + BATCH_VALUES_MAX])
         return (
-            "IAM allows dnslb to update its names and the ownership marker (tested with a request "
-            "that cannot change any record)"
+            "IAM allows dnslb to update the configured names and the ownership marker (tested "
+            "with a request that cannot change any record)"
         )

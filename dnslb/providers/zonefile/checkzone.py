@@ -495,8 +495,8 @@ class BrokenFileMonitor:
                 "restart, if not sooner"
             )
             step += (
-                "; if your server is configured to load such a file, list it in "
-                "verify-servers so that dnslb can confirm that"
+                "; if your server's settings allow such a file, add the server to "
+                "verify-servers so that dnslb can confirm that the zone loads"
             )
         if self._check.command and not first.cure:
             command = ["named-checkzone", "-k", "fail", "-i", "local", zone, str(path)]

@@ -224,8 +224,8 @@ def read_included_file(path: Path, name: str) -> tuple[Path, tuple[int, ...], by
         state = "is ambiguous" if found else "was not found"
         raise ProviderRefusal(
             f"The file {name!r}, included by {path}, {state} ({there}). Use an absolute path "
-            "in the $INCLUDE line, so that dnslb can check whether that file has records for "
-            "its load balancers."
+            "in the $INCLUDE line, so that dnslb can check that file for records of the "
+            "managed names."
         )
     (file,) = found.values()
     snapshot, data = _read_file(file, file, "included file")

@@ -226,7 +226,7 @@ class ZoneTextEditor:
         if (by := self._generated_by.get(key)) is not None:
             article, what = ("a", CNAME) if key.rtype == CNAME else ("an", "address")
             cause = f"{article} {what} in {place} comes from {by}, which dnslb cannot edit"
-            fix = f"remove the {what} there, and add it as a regular record to the zone file"
+            fix = f"move the {what} from there into the zone file, as a regular record"
             raise WriteBlocked(Blocker(cause, fix), f"{key} in {place} comes from {by}; {fix}")
 
     def _with_anchors(self, changes: Sequence[Change], *, append: bool) -> _LineEdits:
@@ -583,8 +583,8 @@ def reject_unloadable_rrset(
         raise ProviderRefusal(
             f"{name} contains an underscore, and by default named refuses to load a zone with "
             "an address at such a name. Choose another name. If your server accepts "
-            f"underscores (check-names ignore), add the first such address to {place} "
-            "yourself; dnslb will then accept them too."
+            f"underscores (check-names ignore), add one such address record to {place} by "
+            "hand: dnslb takes that as proof that the server accepts them."
         )
     had = 0 if before is None else len(before.values)
     is_long = had <= RECORDS_MAX < count and _MAX_RECORDS not in lifted

@@ -77,7 +77,7 @@ def _may_exceed_limits(text: str) -> bool:
 
 def _entry_error(entry: ZoneFileEntry, aliases: set[str]) -> str | None:
     if entry.kind == "others":
-        return "this line has no type and no data"
+        return "this line has no record type and no data"
     if entry.kind == "gap":
         return None
     if not _TYPE.fullmatch(entry.rtype):

@@ -287,10 +287,12 @@ class ReloadProbe:
             return "the reload test has not run yet", "wait; dnslb starts it automatically"
         if self._dry_run:
             return (
-                "a dry run does not write the record that tests reloading",
+                "the reload test needs to write a test record, which a dry run does not do",
                 "run dnslb without --dry-run",
             )
-        why = "dnslb cannot write its test record while the zone is paused or cannot be changed"
+        why = (
+            "dnslb cannot write its test record, because updates of the zone are paused or blocked"
+        )
         return why, "resume DNS updates, or resolve the other alerts of the zone"
 
 

@@ -11,9 +11,9 @@ from dnslb.providers.octodns.adapters.adapter import Adapter
 from dnslb.providers.service_zone import ZoneContents
 
 _DELETES_FIRST = Blocker(
-    "dnslb does not write CNAMEs through octodns_bind.Rfc2136Provider, which deletes the old "
-    "CNAME before it adds the new one. In a zone that Knot signs, that leaves the name "
-    "without any record",
+    "dnslb does not write CNAMEs through octodns_bind.Rfc2136Provider. That provider deletes "
+    "the old CNAME before it adds the new one, which leaves the name without any record if "
+    "Knot signs the zone",
     'use provider = "bind" for this zone',
 )
 
