@@ -226,7 +226,7 @@ class ZoneTextEditor:
         if (by := self._generated_by.get(key)) is not None:
             article, what = ("a", CNAME) if key.rtype == CNAME else ("an", "address")
             cause = f"{article} {what} in {place} comes from {by}, which dnslb cannot edit"
-            fix = f"move the {what} from there into the zone file, as a regular record"
+            fix = f"remove the {what} from there, and add it to the zone file as a regular record"
             raise WriteBlocked(Blocker(cause, fix), f"{key} in {place} comes from {by}; {fix}")
 
     def _with_anchors(self, changes: Sequence[Change], *, append: bool) -> _LineEdits:
