@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from dnslb.model.auto_checks import is_options_check
 from dnslb.model.health import UP, Report
 from dnslb.model.monitor import HTTP_PROTOCOLS
 from dnslb.model.response_origin_advice import (
@@ -40,3 +41,6 @@ def _passing_checks(
             i = report.monitors.index_of.get(monitor)
             if i is not None and report.votes[i] == UP and monitor.protocol in HTTP_PROTOCOLS:
                 yield PassingCheck(endpoint.endpoint.address, monitor, report.origins.get(i))
+            elif is_options_check(monitor):
+                # While this check fails or has no result, it still covers the application.
+                yield PassingCheck(endpoint.endpoint.address, monitor, None)

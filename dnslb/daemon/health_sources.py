@@ -122,7 +122,7 @@ class HealthSources:
         """
         self._share(report)
         self._certificates.add_report(report, self._settings.agents)
-        self._origin_alerts.add_report(report, self._settings.agents)
+        self._origin_alerts.add_report(report, self._settings.agents, self._settings.loadbalancers)
         self._notices.add_report(report, self._settings.agents)
         if doubted := self._new_failures.add_report(report):
             self._request_rechecks(doubted, report.agent)

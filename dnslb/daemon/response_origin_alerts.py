@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 
 from dnslb.decide.explanations import join_limited
+from dnslb.model.auto_checks import is_options_check
 from dnslb.model.health import UP, Report
+from dnslb.model.loadbalancer import LoadBalancer
 from dnslb.model.monitor import HTTP_PROTOCOLS, Monitor
 from dnslb.model.response_origin import OriginNote
 from dnslb.model.response_origin_advice import checked_url, describe_origin, origin_advice
@@ -33,12 +35,15 @@ class ResponseOriginAlerts:
         # Each agent's latest report, and its checks that pass without reaching the application.
         self._latest: dict[str, tuple[Report, _Findings]] = {}
 
-    def add_report(self, report: Report, agents: Collection[str]) -> None:
+    def add_report(
+        self, report: Report, agents: Collection[str], lbs: Collection[LoadBalancer] = ()
+    ) -> None:
         """Update the alerts from a report, and forget agents that are not in ``agents``."""
         if not report.complete:
             return  # A newly started agent has not seen all responses yet.
         last, before = self._latest.get(report.agent, (None, frozenset()))
-        found = before if last is not None and _has_same_results(last, report) else _find(report)
+        is_same = last is not None and _has_same_results(last, report)
+        found = before if is_same else _find(report, lbs)
         self._latest[report.agent] = report, found
         removed = [name for name in self._latest if name not in agents]
         for name in removed:
@@ -68,13 +73,29 @@ def _has_same_results(last: Report, report: Report) -> bool:
     return is_same_list and last.votes == report.votes
 
 
-def _find(report: Report) -> _Findings:
-    """Return the checks in a report that pass without reaching the application."""
+def _find(report: Report, lbs: Collection[LoadBalancer]) -> _Findings:
+    """Return the checks in a report that pass without reaching the application.
+
+    A site with ``options-path`` is left out even while that check fails or has not started yet,
+    unless its response does not come from the application either.
+    """
+    if not report.origins:
+        return frozenset()
+    monitors = report.monitors.monitors
+    covered = {
+        _site(one.monitor) for lb in lbs if lb.visits.options_path for one in lb.visits.servers
+    } - {_site(monitors[i]) for i in report.origins if is_options_check(monitors[i])}
     return frozenset(
-        (note, report.monitors.monitors[i])
+        (note, monitors[i])
         for i, note in report.origins.items()
-        if report.votes[i] == UP and not _is_reached_by_another_check(report, i)
+        if report.votes[i] == UP
+        and _site(monitors[i]) not in covered
+        and not _is_reached_by_another_check(report, i)
     )
+
+
+def _site(monitor: Monitor) -> tuple[str, str | None]:
+    return monitor.host, monitor.host_header
 
 
 def _is_reached_by_another_check(report: Report, index: int) -> bool:

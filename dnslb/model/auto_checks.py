@@ -330,7 +330,9 @@ def describe_check(name: str, way: AutoCheck, path: str = "/") -> str:
             f"{name} is checked only with a TCP connection to port {way.port}, because its "
             "HTTP responses do not show whether a server is healthy"
         )
-    also = f"; status {way.status} counts as healthy" if way.status != 200 else ""
+    # Detection also stores NOT_FOUND for a default page, whose real status is 200.
+    default_page = " or a web server's default page" if way.status == NOT_FOUND else ""
+    also = f"; status {way.status}{default_page} counts as healthy" if way.status != 200 else ""
     also += f"; a redirect to {way.leads_to} counts as healthy" if way.leads_to else ""
     return f"{name} uses the auto-detected check {way.protocol}://{name}{path}{also}"
 
@@ -508,7 +510,10 @@ def detection_failure_advice(seen: Iterable[DetectionResult]) -> str:
     kinds = {one.problem.kind for one in seen if one.problem is not None}
     statuses = {one.status or (one.problem.status if one.problem else 0) for one in seen}
     if statuses & UNKNOWN_HERE:
-        return "add this host name to the web servers' configuration, or set host-header"
+        return (
+            "if the servers do not know this host name, add it to their configuration or set "
+            "host-header; if they reject only this path, set path to a page that works"
+        )
     if any(status >= 500 for status in statuses):
         return "check the servers' logs: they return an HTTP error"
     if "certificate-name" in kinds:

@@ -135,6 +135,11 @@ def test_names_that_need_manual_input_get_an_explanation() -> None:
     assert "no server returns a working page for gone.example.org" in text
 
 
+def test_website_without_any_working_check_is_not_a_success() -> None:
+    assert visited("www.example.org", DetectionResult("http", A, 400)).is_uncheckable
+    assert not visited("www.example.org", DetectionResult("http", A, 404)).is_uncheckable
+
+
 def test_non_http_service_gets_the_check_for_its_port() -> None:
     site = SurveyedName("db.example.org", PLACE, ExistingRecords((A, "2001:db8::1")), 5432)
     assert f'["postgres://{A}:5432", "postgres://[2001:db8::1]:5432"]' in text_of(site)

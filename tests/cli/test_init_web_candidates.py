@@ -9,6 +9,8 @@ import pytest
 from dnslb.cli.init.proxied_paths import find_proxied_paths
 from dnslb.cli.init.web_references import (
     is_safe_prefix,
+    named_files,
+    query_scripts,
     ranked_prefixes,
     referenced_paths,
     source_files,
@@ -54,6 +56,12 @@ def test_single_article_or_operation_is_not_a_prefix() -> None:
 def test_own_scripts_are_read_before_libraries() -> None:
     paths = ["/vendor.js", "/a.css", "/main.js", "/manifest.json"]
     assert source_files(paths) == ["/main.js", "/manifest.json", "/vendor.js"]
+
+
+def test_only_scripts_of_this_site_that_seem_to_read_are_candidates() -> None:
+    body = b"""["contact.php", "reset/status.php", "//example.net/ping.php", 'getIP.php?a']"""
+    files = named_files(body, HOST, ["/", "/js/worker.js"])
+    assert query_scripts(files) == ["/getIP.php", "/js/getIP.php"]
 
 
 def test_proxied_script_or_action_is_not_requested() -> None:

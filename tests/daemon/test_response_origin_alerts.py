@@ -5,7 +5,9 @@ from __future__ import annotations
 import pytest
 
 from dnslb.daemon.response_origin_alerts import ResponseOriginAlerts
+from dnslb.model.auto_checks import checks_before_detection, template_endpoint
 from dnslb.model.health import DOWN, UP, Report
+from dnslb.model.loadbalancer import LoadBalancer
 from dnslb.model.monitor import Monitor
 from dnslb.model.monitor_list import MonitorList
 from dnslb.model.response_origin import OriginNote
@@ -57,6 +59,14 @@ def test_warning_lasts_while_an_agent_reports_it(last: Report, agents: str) -> N
     alerts.add_report(report("b", None), "ab")
     assert list(warnings) == ["response-stale"]
     alerts.add_report(last, agents)
+    assert not warnings
+
+
+def test_no_alert_for_a_site_whose_options_check_is_not_passing_yet() -> None:
+    server = template_endpoint("example.org", "192.0.2.1")
+    lb = LoadBalancer("example.org", (server,), visits=checks_before_detection([server], "/"))
+    warnings = Warnings()
+    ResponseOriginAlerts(warnings).add_report(report("a", "file"), ["a"], [lb])
     assert not warnings
 
 

@@ -18,6 +18,7 @@ from typing import Literal, NamedTuple
 import trio
 
 from dnslb.cli.init.response_signs import (
+    WRONG_REQUEST,
     forbids_caching,
     has_application_headers,
     is_cache_hit,
@@ -25,17 +26,22 @@ from dnslb.cli.init.response_signs import (
     is_catch_all,
     is_from_application,
     is_same,
+    is_script_output,
     is_web_server,
 )
 from dnslb.cli.init.web_references import (
     is_read_only,
     is_safe_prefix,
+    linked_files,
+    named_files,
     prefixes_of,
+    query_scripts,
     ranked_prefixes,
     referenced_paths,
     same_origin_path,
     source_files,
 )
+from dnslb.model.auto_checks import PAGE, UNKNOWN_HERE
 from dnslb.model.http_options import Method
 from dnslb.model.response_origin import passed_through_cache
 from dnslb.model.unique_query import has_unique_query, request_target, with_unique_query
@@ -45,6 +51,7 @@ HEALTH_PATHS = (
     "/health",  # the health path of Mastodon and Synapse
     "/healthz",
     "/readyz",
+    "/healthcheck",
     "/up",  # the health path of Rails and Laravel
     "/api/health",  # the health path of Grafana and Metabase
     "/api/healthz",  # the health path of Gitea
@@ -54,6 +61,8 @@ HEALTH_PATHS = (
     "/health_check.php",  # the health path of Magento
     "/_matrix/client/versions",
     "/minio/health/live",
+    "/_health",
+    "/ping",
 )
 PREFIXED_HEALTH_PATHS = ("health", "healthz", "api/health", "actuator/health", "-/ready", "ping")
 UNKNOWN_PAGE = "dnslb-check"
@@ -79,6 +88,10 @@ CONVENTIONAL_PREFIXES = (
 PREFIXES_MAX = 16
 """The maximum number of prefixes taken from local configurations, and from the site's pages."""
 SOURCE_FILES_MAX = 5
+LINKED_FILES_MAX = 8
+"""The maximum number of further files to read, such as workers, imports and other pages."""
+SCRIPTS_MAX = 6
+"""The maximum number of server-side scripts to try."""
 REDIRECTS_MAX = 3
 REQUESTS_MAX = 120
 """The maximum number of requests per name and server, including retries."""
@@ -137,6 +150,20 @@ class ApplicationCheck:
     """The path that the operator chose, if any."""
     is_static: bool = False
     """Whether the front page, or the given path, evidently comes from the web server itself."""
+    front_status: int = 0
+    """The status of the front page; 0 if there was no response."""
+
+    @property
+    def expect(self) -> tuple[int, ...]:
+        """The status ranges for the ``expect`` key; empty if the default is sufficient."""
+        if self.health and self.health.path != "/":
+            status = self.health.response.status
+            is_needed = status == 404 or status in WRONG_REQUEST
+        else:
+            # For the front page, auto-detection accepts the other client errors by itself.
+            status = self.front_status
+            is_needed = status == 400 and not self.given_path and bool(self.health or self.options)
+        return tuple(sorted((*PAGE, status, status))) if is_needed else ()
 
     @property
     def keys(self) -> dict[str, object]:
@@ -144,8 +171,8 @@ class ApplicationCheck:
         keys: dict[str, object] = {}
         if self.health and self.health.path != "/":
             keys["path"] = self.health.path
-            if self.health.response.status == 404:
-                keys["expect"] = [200, 299, 401, 401, 404, 404, 429, 429]
+        if self.expect:
+            keys["expect"] = list(self.expect)
         if self.options:
             keys["options-path"] = self.options.path
         if self.limits_rate:
@@ -165,7 +192,7 @@ async def find_application_check(
 ) -> ApplicationCheck:
     """Search ``servers`` for requests that reach the application rather than only its web server.
 
-    All of ``servers`` must already pass the auto-detected check of the site ``host``. ``path`` is
+    All of ``servers`` must already respond to requests for the site ``host``. ``path`` is
     the health path that the operator has chosen, if any. ``proxied`` are the paths that a web
     server on this machine forwards to an application.
     """
@@ -199,6 +226,7 @@ class _Search:
         self._pauses: Counter[str] = Counter()
         self._obstacle: Obstacle | None = None
         self._is_static = False
+        self._front_status = 0
         # The prefixes at which an application responded to GET, but not to OPTIONS.
         self._reached: dict[str, None] = {}
         # Whether a server has returned 503 only because requests came too fast.
@@ -214,6 +242,7 @@ class _Search:
         servers.
         """
         front = await self._probe(server, "GET", "/")
+        self._front_status = front.status if front else 0
         is_bare = front is not None and is_web_server(front)
         needs_login = front is not None and front.status == 401 and is_bare
         self._is_static = is_bare
@@ -257,7 +286,17 @@ class _Search:
             limits_rate=self.limits_rate,
             given_path=self._given_path,
             is_static=self._is_static,
+            front_status=self._front_status,
         )
+
+    def _is_rejection(self, server: str, response: ClientResponse) -> bool:
+        """Return whether ``response`` is an application's rejection of the kind of request.
+
+        A server that has returned nothing but 400 may be rejecting the host name instead.
+        """
+        statuses = (_status(one) for key, one in self._responses.items() if key[0] == server)
+        knows_host = any(0 < status < 500 and status not in UNKNOWN_HERE for status in statuses)
+        return response.status in WRONG_REQUEST and knows_host and not is_web_server(response)
 
     async def _follow(self, server: str, path: str) -> list[tuple[str, ClientResponse]]:
         """Request ``path``, follow redirects within the site, and return each path and response."""
@@ -279,7 +318,11 @@ class _Search:
         """
         for path, page in pages:
             if not is_web_server(page):
-                if await self._is_constant(server, path, page) and not is_cache_hit(page):
+                is_constant = await self._is_constant(server, path, page)
+                if page.status in WRONG_REQUEST:
+                    evidence = Evidence("GET", self._given_path, page, may_be_fixed=is_constant)
+                    return evidence if self._is_rejection(server, page) else None
+                if is_constant and not is_cache_hit(page):
                     self._obstacle = "constant"
                     return None
                 return Evidence("GET", self._given_path, page)
@@ -324,7 +367,10 @@ class _Search:
             if page is None or is_web_server(page):
                 continue
             response = await self._probe(server, "OPTIONS", path)
-            if response is None or not is_from_application(response):
+            if response is None:
+                continue
+            is_rejection = response.status == 400 and self._is_rejection(server, response)
+            if not (is_rejection or is_from_application(response)):
                 continue
             if await self._is_stored(server, "OPTIONS", path, response):
                 continue
@@ -366,7 +412,10 @@ class _Search:
         """Return the GET and OPTIONS requests for the first prefix with an application."""
         if self._obstacle == "cache" and not self._is_static:
             return None, None  # The application is at the top level, and only the cache hides it.
-        referenced = await self._referenced_prefixes(server, pages) if self._is_static else []
+        references, files = await self._references(server, pages) if self._is_static else ([], [])
+        if script := await self._find_script(server, query_scripts(files)):
+            return None, script
+        referenced = ranked_prefixes(references)[:PREFIXES_MAX]
         landing = [prefix for path, _ in pages for prefix in prefixes_of(path)][:1]
         prefixes = [*landing, *self._proxied, *referenced, *CONVENTIONAL_PREFIXES]
         control = await self._probe(server, "GET", self._control_path)
@@ -397,21 +446,49 @@ class _Search:
                 break
         return None, None
 
-    async def _referenced_prefixes(
+    async def _references(
         self, server: str, pages: Sequence[tuple[str, ClientResponse]]
-    ) -> list[str]:
-        """Return the prefixes that the front page, its scripts and robots.txt refer to."""
+    ) -> tuple[list[str], list[str]]:
+        """Return the paths, and the files, that the site's static files refer to."""
         base, page = pages[-1]
         paths = referenced_paths(page.body, self._host, base)
-        for file in (*source_files(paths)[:SOURCE_FILES_MAX], "/robots.txt"):
+        files = named_files(page.body, self._host, [base])
+        first = [*source_files(paths)[:SOURCE_FILES_MAX], "/robots.txt"]
+        read = {base}
+        for _ in range(len(first) + LINKED_FILES_MAX):
+            file = next((one for one in (*first, *linked_files(files)) if one not in read), None)
+            if file is None:
+                break
+            read.add(file)
             source = await self._probe(server, "GET", file)
             if source is not None and source.status == 200 and not is_same(source, page):
                 paths += referenced_paths(source.body, self._host, base)
-        return ranked_prefixes(paths)[:PREFIXES_MAX]
+                files += named_files(source.body, self._host, [base, file])
+        return paths, files
+
+    async def _find_script(self, server: str, scripts: Sequence[str]) -> Evidence | None:
+        """Return an OPTIONS request that runs one of the server-side ``scripts``."""
+        for path in scripts[:SCRIPTS_MAX]:
+            response = await self._probe(server, "OPTIONS", path)
+            if response is None or not is_script_output(response, None):
+                continue
+            missing = f"{path.rpartition('/')[0]}/{UNKNOWN_PAGE}.{path.rpartition('.')[2]}"
+            evidence = Evidence("OPTIONS", path, response)
+            if (
+                is_script_output(response, await self._probe(server, "OPTIONS", missing))
+                and not await self._is_stored(server, "OPTIONS", path, response)
+                and await self._works_everywhere(evidence)
+            ):
+                return evidence
+        return None
 
     async def _find_last_resort(self, server: str) -> Evidence | None:
         """Return a GET request that reaches the application although no OPTIONS request does."""
         paths = ["/"]
+        for root in self._reached:
+            page = await self._probe(server, "GET", root)
+            if root != "/" and page is not None and self._is_rejection(server, page):
+                paths.append(root)
         # Under a prefix, request a page that never exists, since any real page may be removed.
         paths += (
             root if _is_page(root) else f"{root.rstrip('/')}/{UNKNOWN_PAGE}"
@@ -442,7 +519,8 @@ class _Search:
                 continue
             status = pages[-1][1].status
             is_missing = status == first.status == 404 and UNKNOWN_PAGE in path
-            if not (200 <= status < 300 or status == 401 or is_missing):
+            is_rejection = self._is_rejection(server, first)
+            if not (200 <= status < 300 or status == 401 or is_missing or is_rejection):
                 continue
             if await self._is_stored(server, "GET", target, first):
                 continue
@@ -550,6 +628,7 @@ def _matches(response: ClientResponse | Failure, evidence: Evidence) -> bool:
     if not isinstance(response, ClientResponse):
         return False
     if evidence.method == "OPTIONS":
-        return is_from_application(response)
+        is_rejection = response.status == evidence.response.status == 400
+        return is_from_application(response) or (is_rejection and not is_web_server(response))
     is_expected = 200 <= response.status < 300 or response.status == evidence.response.status
     return is_expected and not is_web_server(response)

@@ -10,6 +10,9 @@ from dnslb.net.http.client import ClientResponse
 # HTTP statuses that do not prove that the application responded: proxies also generate them, often
 # with a page that does not identify the proxy.
 _INCONCLUSIVE = frozenset({301, 308, 400, 403, 421, 429})
+WRONG_REQUEST = frozenset({400, 405, 406, 415, 422, 426})
+"""The statuses with which an RPC or WebSocket endpoint rejects a plain GET request."""
+SCRIPT_RESPONSE_BYTES_MAX = 16 * 1024
 _ORIGIN_HEADERS = ("etag", "last-modified", "server", "content-length", "content-type", "via")
 _NGINX_ETAG = re.compile(r'(W/)?"[0-9a-f]{8}-[0-9a-f]+"')
 _MAX_AGE = re.compile(r"max-?age=0*[1-9]", re.IGNORECASE)
@@ -73,6 +76,20 @@ def is_catch_all(
     # that changes with each request.
     is_generated = control is not None and control in pages and not is_web_server(control)
     return is_generated and "html" in response.headers.get("content-type", "")
+
+
+def is_script_output(response: ClientResponse, missing: ClientResponse | None) -> bool:
+    """Return whether a response to OPTIONS is the short output of a server-side script.
+
+    ``missing`` is the response to OPTIONS for a script that does not exist.
+    """
+    # Web servers respond to OPTIONS for a static file with an Allow header or an empty 405.
+    is_file = not response.body and ("allow" in response.headers or response.status == 405)
+    return (
+        is_from_application(response)
+        and not (is_file or response.status == 404 or is_same(response, missing))
+        and len(response.body) <= SCRIPT_RESPONSE_BYTES_MAX
+    )
 
 
 def is_from_application(response: ClientResponse) -> bool:

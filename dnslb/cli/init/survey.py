@@ -76,6 +76,8 @@ class SurveyedName:
         """Whether ``dnslb init`` has found no check that the name's servers could pass."""
         if self.target is not None:
             return bool(self.target.failure)
+        if self.visit is not None and self.visit.way is None and not self.port:
+            return True
         return self.found_nothing or (self.service is not None and not self.service.is_usable)
 
     @property

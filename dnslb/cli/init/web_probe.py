@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -12,8 +12,10 @@ import trio
 
 from dnslb.cli.init.application_check import ApplicationCheck, Failure, find_application_check
 from dnslb.cli.init.proxied_paths import find_proxied_paths
+from dnslb.cli.init.response_signs import WRONG_REQUEST
 from dnslb.model.auto_checks import (
     FIRST_PAGE,
+    LIVING,
     NO_SITE,
     PAGE,
     AutoCheck,
@@ -28,7 +30,7 @@ from dnslb.model.auto_checks import (
 from dnslb.model.check_failure_reason import Reason
 from dnslb.model.http_options import HttpOptions, Method
 from dnslb.model.loadbalancer import Endpoint
-from dnslb.model.monitor import Monitor, ProxyVersion
+from dnslb.model.monitor import HTTP_PORTS, Monitor, ProxyVersion
 from dnslb.net.http.client import (
     ClientResponse,
     HttpClient,
@@ -76,6 +78,8 @@ class WebProbeResult:
     """The requests that reach the application; None if no server returns a page."""
     proxy_protocol: ProxyVersion = ""
     """The version of the PROXY protocol that the servers expect, if any."""
+    path: str = ""
+    """The path that ``seen`` refers to, if the search replaced a front page that does not work."""
 
     @property
     def keys(self) -> dict[str, object]:
@@ -132,7 +136,7 @@ class WebProber:
                 nursery.start_soon(look, one.monitor)
         return any(results)
 
-    async def _probe_servers(self, servers: Sequence[Endpoint], path: str) -> WebProbeResult:
+    async def _detect(self, servers: Sequence[Endpoint]) -> tuple[DetectionResult, ...]:
         asked = detection_checks(servers)
         seen: dict[Endpoint, DetectionResult] = {}
 
@@ -142,19 +146,55 @@ class WebProber:
         async with trio.open_nursery() as nursery:
             for one in asked:
                 nursery.start_soon(look, one)
-        found = tuple(seen[one] for one in asked)
+        return tuple(seen[one] for one in asked)
+
+    async def _probe_servers(self, servers: Sequence[Endpoint], path: str) -> WebProbeResult:
+        found = await self._detect(servers)
         way = detect_check(found)
         if way is None or way.protocol == "tcp":
-            return WebProbeResult(found, way)
+            searched = await self._probe_rejecting_servers(servers, path, found)
+            return searched or WebProbeResult(found, way)
         lost = await self._servers_with_default_page(servers, found, way)
-        healthy = [one.host for one in healthy_results(way.protocol, found) if one.host not in lost]
-        if not healthy:
-            return WebProbeResult(found, way, lost)
-        page = servers[0].monitor
-        application = await self.find_application(
-            page.host_header or page.host, way, healthy, path, page.proxy_protocol
-        )
+        responding = [one.host for one in healthy_results(way.protocol, found)]
+        healthy = [host for host in responding if host not in lost]
+        application = await self._search(servers[0].monitor, way, healthy or responding, path)
+        if not healthy and (application.health or application.options):
+            lost = ()  # The default page was merely left in place beside the application.
         return WebProbeResult(found, way, lost, application)
+
+    async def _probe_rejecting_servers(
+        self, servers: Sequence[Endpoint], path: str, seen: Sequence[DetectionResult]
+    ) -> WebProbeResult | None:
+        """Search servers that reject the requested page with a status such as 400.
+
+        Returns None unless the search finds keys with which auto-detection succeeds.
+        """
+        rejecting = [
+            one
+            for one in seen
+            if (one.problem or one).status in WRONG_REQUEST and one.cause is None
+        ]
+        if not rejecting:
+            return None
+        counts = Counter(one.protocol for one in rejecting)
+        protocol = max(counts, key=lambda one: (counts[one], one == "https"))
+        hosts = [one.host for one in rejecting if one.protocol == protocol]
+        way = AutoCheck(protocol, HTTP_PORTS[protocol])
+        application = await self._search(servers[0].monitor, way, hosts, path)
+        path = application.health.path if application.health else path or "/"
+        expect = application.expect or LIVING
+        found = await self._detect(
+            [replace(s, monitor=replace(s.monitor, path=path, expect=expect)) for s in servers]
+        )
+        if (detected := detect_check(found)) is None or detected.protocol == "tcp":
+            return None
+        return WebProbeResult(found, detected, application=application, path=path)
+
+    async def _search(
+        self, page: Monitor, way: AutoCheck, addresses: Sequence[str], path: str
+    ) -> ApplicationCheck:
+        host = page.host_header or page.host
+        return await self.find_application(host, way, addresses, path, page.proxy_protocol)
 
     async def find_application(
         self,

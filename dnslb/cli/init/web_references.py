@@ -1,7 +1,8 @@
 """Derives the paths under which an application may run from what a website refers to. No I/O.
 
-A referenced URL is never requested as it stands, because it may change state or disappear with the
-next deployment. Only its leading path segments are used, and only if they are plain words.
+A referenced URL may change state or disappear with the next deployment, so only its leading path
+segments are used, and only if they are plain words. The exceptions are static files, and
+server-side scripts whose names suggest that they only read.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from __future__ import annotations
 import html
 import re
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from urllib.parse import urljoin, urlsplit
 
 REFERENCES_MAX = 2000
@@ -29,6 +30,14 @@ _SOURCE_FILE = re.compile(r".*(\.m?js|\.webmanifest|(manifest|config|env|setting
 _PLAIN_SEGMENT = re.compile(r"(?=.{1,24}\Z)(-|[_.]?[A-Za-z][A-Za-z_-]*[0-9]{0,2})")
 # Requesting a script runs it, whatever the method, so only scripts with these names are requested.
 _READ_ONLY_SCRIPT = re.compile(r"(index|api|search|status|health|ping|version)\.(php|cgi)")
+_QUERY_SCRIPT = re.compile(
+    r"empty|blank|ping|health|status|version|info|time|config|index|api|search|query|ajax|data"
+    r"|stats|feed|(get|list|load|fetch|read|show|view)[\w-]*",
+    re.IGNORECASE,
+)
+"""Matches the name, without extension, of a server-side script that probably changes nothing."""
+_FILE_LITERAL = re.compile(r"""["'`]([\w.~/:-]{1,200}\.(?:m?js|html?|php|cgi|pl|py))["'`?#]""")
+_SERVER_SCRIPTS = (".php", ".cgi", ".pl", ".py")
 _ACTION = re.compile(
     r"(log|sign)[_-]?(out|off)|delet|remov|destroy|purge|flush|clear|reset|revoke|subscribe|cancel"
     r"|restart|reboot|reload|shutdown|install|upgrade|update|migrat|cron|trigger|hook|token|confirm"
@@ -66,6 +75,36 @@ def referenced_paths(body: bytes, host: str, base: str) -> list[str]:
         references = [*map(html.unescape, _ATTRIBUTE.findall(text)), *references]
     unique = list(dict.fromkeys(references))[:REFERENCES_MAX]
     return list(filter(None, (same_origin_path(one, host, base) for one in unique)))
+
+
+def named_files(body: bytes, host: str, bases: Iterable[str]) -> list[str]:
+    """Return the paths of the pages and scripts on ``host`` whose names are quoted in ``body``.
+
+    A relative name is resolved against each of ``bases``, because a browser resolves it against
+    either the page or the script that contains it.
+    """
+    names = _FILE_LITERAL.findall(body.decode(errors="replace").replace("\\/", "/"))
+    unique = list(dict.fromkeys(names))[:REFERENCES_MAX]
+    paths = (same_origin_path(name, host, base) for base in bases for name in unique)
+    return list(filter(is_read_only, dict.fromkeys(filter(None, paths))))
+
+
+def linked_files(paths: Sequence[str]) -> list[str]:
+    """Return the browser scripts among ``paths``, followed by the HTML pages."""
+    return [*source_files(paths), *(one for one in paths if one.endswith((".html", ".htm")))]
+
+
+def query_scripts(paths: Iterable[str]) -> list[str]:
+    """Return the server-side scripts among ``paths`` whose names suggest that they only read.
+
+    PHP and CGI run a script whatever the request method, so other scripts are never requested.
+    """
+    return [
+        path
+        for path in dict.fromkeys(paths)
+        if path.endswith(_SERVER_SCRIPTS)
+        and _QUERY_SCRIPT.fullmatch(path.rpartition("/")[2].rpartition(".")[0])
+    ]
 
 
 def source_files(paths: Iterable[str]) -> list[str]:
