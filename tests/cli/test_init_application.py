@@ -22,7 +22,7 @@ from dnslb.cli.init.application_check import (
     find_application_check,
 )
 from dnslb.cli.init.application_report import describe_application_check
-from dnslb.cli.init.web_probe import WebProber
+from dnslb.cli.init.web_probe import WebProber, WebProbeResult
 from dnslb.model.auto_checks import AutoCheck, endpoints_of, template_endpoint
 from dnslb.model.http_options import Method
 from dnslb.model.monitor import HTTP_PORTS
@@ -64,6 +64,17 @@ LAYOUTS = {
         ),
         "",
     ),
+    "script-in-worker": (
+        f"index meter.html; location = /backend/empty.php {{ {PROXY} }}",
+        "/backend/empty.php",
+    ),
+    "rpc": (
+        f"location /api/ {{ if ($request_method = OPTIONS) {{ return 204; }} {PROXY} }}",
+        "",
+    ),
+    "bad-request": (f"location / {{ {CACHE} }}", "/healthcheck"),
+    "unknown-host": ("return 400 unknown;", ""),
+    "default-page": (f"index welcome.html; location /api/ {{ {PROXY} }}", "/api/health"),
     "login": ("auth_basic x; auth_basic_user_file /dev/null;", ""),
 }
 
@@ -81,6 +92,8 @@ class Application(BaseHTTPRequestHandler):
         self.path = self.path.partition("?")[0]
         if self.path in ("/", LAYOUTS[host][1]):
             status = 200 if self.command == "GET" else 405
+        if host in ("rpc", "bad-request") and self.path != LAYOUTS[host][1]:
+            status = 400
         # The front page is larger than what the search reads.
         body = f"{status} {self.path}".encode() * (20_000 if self.path == "/" else 1)
         self.send_response(status)
@@ -104,6 +117,10 @@ def way(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AutoCheck]:
     (directory / "html/blog.html").write_text('<script src="/comments/js/embed.js"></script>')
     (directory / "html/app.html").write_text('<script src="app.3f2a.js"></script>')
     (directory / "html/app.3f2a.js").write_text(" " * 100_000 + "fetch(`/shop/v3/items/${id}`)")
+    (directory / "html/welcome.html").write_text("<title>Welcome to nginx!</title>")
+    (directory / "html/meter.html").write_text('<script src="meter.js"></script>')
+    (directory / "html/meter.js").write_text('new Worker("worker.js?r=" + r)')
+    (directory / "html/worker.js").write_text('urls = ["mail.php", "backend/empty.php"]')
     (port,) = free_ports(1)
     with ThreadingHTTPServer((A, 0), Application) as application:
         threading.Thread(target=application.serve_forever, args=(0.01,)).start()
@@ -154,6 +171,7 @@ def is_healthy(way: AutoCheck, layout: str, keys: Keys) -> bool:
         ("fixed-health", Keys("", "/")),
         ("prefix-in-page", Keys("", "/comments/")),
         ("prefix-in-script", Keys("/shop/v3/health", "/shop/v3/health")),
+        ("script-in-worker", Keys("", "/backend/empty.php")),
         ("well-known", Keys("", "/dav/")),
         ("cors-with-query-cache", Keys("/?dnslb-unique")),
     ],
@@ -180,6 +198,36 @@ def test_without_such_a_check_init_says_that_only_the_web_server_is_checked(
     is_evident = layout != "fixed-response"
     assert text.startswith("Only the web server is checked" if is_evident else "dnslb could not")
     assert ("set user and password" in text) == (layout == "login")
+
+
+EXPECT_400 = [200, 299, 400, 400, 401, 401, 429, 429]
+
+
+@pytest.mark.parametrize(
+    ("layout", "path", "keys"),
+    [
+        ("bad-request", "", {"path": "/healthcheck", "options-path": "/healthcheck"}),
+        ("default-page", "", {"path": "/api/health"}),
+        ("rpc", "", {"path": "/api/?dnslb-unique", "expect": EXPECT_400}),
+        ("rpc", "/api/", {"path": "/api/", "expect": EXPECT_400}),
+        ("unknown-host", "", {}),
+    ],
+)
+def test_search_continues_if_the_requested_page_does_not_work(
+    way: AutoCheck, monkeypatch: pytest.MonkeyPatch, layout: str, path: str, keys: dict[str, object]
+) -> None:
+    monkeypatch.setitem(HTTP_PORTS, "http", way.port)
+    monkeypatch.setitem(HTTP_PORTS, "https", free_ports(1)[0])
+
+    async def probe() -> WebProbeResult:
+        prober = WebProber({A: [layout], B: [layout]})
+        await prober.load_ca_certificates()
+        return await prober.probe(layout, [A, B], path)
+
+    result = trio.run(probe)
+    assert result.keys == keys
+    assert (result.way is not None) == bool(keys)
+    assert not result.lost
 
 
 def test_report_names_the_request_the_response_and_what_it_proves(way: AutoCheck) -> None:
@@ -283,7 +331,7 @@ def test_search_ends_in_time_when_every_response_is_slow() -> None:
         await trio.sleep(4.9)
         return respond(404)
 
-    assert simulate(send, A) == ApplicationCheck(obstacle="unfinished")
+    assert simulate(send, A) == ApplicationCheck(obstacle="unfinished", front_status=404)
 
 
 def test_cache_that_answers_options_is_bypassed_with_a_unique_query() -> None:

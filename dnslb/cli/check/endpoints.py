@@ -231,6 +231,12 @@ def _origins(
             for check in checks
             if (response := responses.get(check.monitor)) is not None
         ]
+        # A failing options-path check shows that the application is checked.
+        passing += [
+            PassingCheck(check.address, check.monitor, None)
+            for check in checks
+            if is_options_check(check.monitor) and responses.get(check.monitor) is None
+        ]
         for note, sentence in summarize_origins(unreached_applications(passing)):
             yield name, note, sentence
 

@@ -56,6 +56,9 @@ def _describe_requests(found: ApplicationCheck) -> str:
         sentences += _describe_get(found, health)
     if options is not None:
         sentences.append(_describe_options(options, is_alone=health is None))
+    if found.expect:
+        status = health.response.status if health else found.front_status
+        sentences.append(f"The key expect makes status {status} count as healthy")
     if not found.given_path and (health is None or health.path.partition("?")[0] == "/"):
         sentences.append(f"To detect other failures, such as a lost database, {_SET_PATH}")
     if found.obstacle in ("rate-limit", *_ABOUT_GIVEN_PATH):

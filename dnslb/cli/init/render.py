@@ -189,7 +189,7 @@ def describe_findings(site: SurveyedName) -> str:
     own = [one for one in visit.seen if one.protocol == visit.way.protocol]
     living = [one for one in own if one.is_working]
     host = template_endpoint(name, own[0].host).monitor.host_header
-    url = f"{visit.way.protocol}://{host}{site.path or '/'}"
+    url = f"{visit.way.protocol}://{host}{visit.path or site.path or '/'}"
     text = f"{url}: {len(living)} of {plural(len(own), 'server')} healthy"
     dead = [f"{one.host} failed ({one})" for one in own if not one.is_working]
     text = "; ".join([text, *dead[:3]])
