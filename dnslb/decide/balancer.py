@@ -884,8 +884,8 @@ class Balancer:
                     text = f"{explanations.AWAITS_APPROVAL}; {text}"
                 elif verdict.state == "down" and one.lives_otherwise and not override:
                     text = (
-                        "this address counts as healthy, because it is also listed with "
-                        f"another priority and passes the check there; for this check, {text}"
+                        "this check fails, but the address counts as healthy because its "
+                        f"check at another priority passes; {text}"
                     )
                 elif verdict.state == "up" and one.standby_priority is not None:
                     text = f"standby (priority {one.standby_priority}); {text}"

@@ -34,7 +34,7 @@ def choose_target(
         return waiting
     why = "is the only healthy target"
     if any(c is not best and c.priority == best.priority for c in healthy):
-        why = "stays while it is healthy" if best.published else "is listed first"
+        why = "is already published and still healthy" if best.published else "is listed first"
     elif len(healthy) > 1:
         why = f"has the best priority ({best.priority}) of the healthy targets"
     elif best.spare:
@@ -85,7 +85,7 @@ def _await_replacement(
     if not (targets or sources):
         return None
     sentence = (
-        f"{past.removed[0]} stays in DNS, although no longer configured, until the health of "
+        f"{past.removed[0]} is no longer configured, but stays in DNS until the health of "
         f"{join_limited([*targets, *sources])} is known"
     )
     return DesiredAddresses(past.removed, "replacement", sentence, targets)

@@ -177,8 +177,8 @@ def describe_lag(lag: ServerLag) -> str:
             f"server {since}"
         )
     why = (
-        ". The primary returns the same to a query without the TSIG key, so this server may "
-        "be serving a different view"
+        ". This server may be serving a different view: its response matches what the primary "
+        "returns to queries without the TSIG key"
         if lag.other_view
         else ""
     )
@@ -201,11 +201,11 @@ def lag_next_step(lag: ServerLag, provider: str) -> str:
             "matches this host's"
         )
     if lag.rcode == "SERVFAIL":
-        return "check that server's log for why the zone failed to load or expired"
+        return "check that server's log: the zone may have failed to load, or may have expired"
     if lag.rcode and provider == "file" and lag.is_here:
         return (
-            "make that server load the zone file again; if other servers serve the zone, list "
-            "them in --verify-servers"
+            "reload the zone file on that server; if the zone is served by other servers "
+            "instead, list them in --verify-servers"
         )
     if lag.rcode:
         return (
@@ -220,9 +220,9 @@ def lag_next_step(lag: ServerLag, provider: str) -> str:
         )
     if lag.other_view:
         return (
-            "if that server has no views, check zone transfers to it (NOTIFY, TSIG, its log). "
-            "If it has views, make it select the view by TSIG key too. To skip it, list only "
-            "the other servers in --verify-servers"
+            "if that server uses views, configure it to select the view by TSIG key, as the "
+            "primary does. Otherwise, check zone transfers to it (NOTIFY, TSIG, its log). To "
+            "skip it, list only the other servers in --verify-servers"
         )
     behind = 0 if lag.serials is None else serial_distance(lag.serials.answers, lag.serials.newest)
     if provider == "file" and lag.is_here:
@@ -264,13 +264,13 @@ def missing_zone_next_step(name: str, provider: str | None) -> str:
         )
     if provider == "cloudflare":
         return (
-            "give the token access to the zone, and list the zone in cloudflare-zones if that is "
-            "set; if the name is not needed, remove it from the configuration"
+            "give the API token access to the zone. If cloudflare-zones is set, add the zone "
+            "to it. If the name is not needed, remove it from the configuration"
         )
     if provider == "route53":
         return (
-            "check that the AWS credentials belong to the zone's account, and list the zone in "
-            "route53-zones if that is set; if the name is not needed, remove it from the "
+            "check that the AWS credentials belong to the zone's account. If route53-zones is "
+            "set, add the zone to it. If the name is not needed, remove it from the "
             "configuration"
         )
     if provider != "file":

@@ -119,7 +119,7 @@ def held_for_wildcard(
     branch = wildcard.branch(name)
     others = f"all names below {name}"
     if branch != name:
-        others = f"{branch} and all other names below it"
+        others = f"{branch} and every name below {branch}"
     effect = f"stops the wildcard from matching {others}"
     if lost := sorted(set(wildcard.rtypes) - {d.key.rtype for d in different}):
         effect = (

@@ -240,5 +240,5 @@ def _reason_to_delete(d: RRsetDifference, others_live: bool) -> str | None:
     if others_live:
         return f"{d.key.name} still has addresses of the other IP version"
     if d.balancer.desired.rule == "none":
-        return "no address is healthy and when-all-down is none"
+        return 'no address is healthy, and the policy is when-all-down = "none"'
     return None

@@ -38,7 +38,7 @@ def type_conflicts(lb: LoadBalancer, zone: ZoneState) -> list[StatusAlert] | Non
     elif (blocker := zone.blockers.get(key)) is not None and blocker.is_conflict:
         return []
     elif name == zone.name:
-        text = "is the apex of its zone, which cannot be a CNAME"
+        text = "is the apex of its zone, where a CNAME is not allowed"
         step = 'remove record = "CNAME" to publish addresses instead'
     elif any((name, rtype) in zone.rrsets for rtype in ADDRESS_RTYPES):
         text = "is configured as a CNAME but has address records"

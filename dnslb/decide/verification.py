@@ -101,8 +101,8 @@ class PropagationTracker:
         for one in confirmed:
             self._journal.count("published")
             text = (
-                f"{one.key}: verified through the provider's API; the name is proxied, so the "
-                "change does not wait for a TTL"
+                f"{one.key}: change verified through the provider's API; the name is proxied, "
+                "so clients do not have to wait for a TTL to expire"
             )
             self._journal.log("published", text, now, plan=one.plan_id)
         return confirmed

@@ -39,6 +39,6 @@ class ResignationBackoff:
         self._count, self._last_at = 1 if is_calm else self._count + 1, mono
         pause_s = _PAUSE_BACKOFF.delay_s(self._count, 0.0)
         text = (
-            f"gave up the lease, so this instance will not update DNS for {pause_s:.0f} s: {reason}"
+            f"this instance gave up the lease and will not update DNS for {pause_s:.0f} s: {reason}"
         )
         return pause_s, text

@@ -115,7 +115,7 @@ class StateDirectoryMonitor:
             "running; dnslb has restored its lock and the current state"
         )
         if kept is not None:
-            text += f". The replacement file that dnslb found there was saved as {kept}"
+            text += f". dnslb found a different state file there and kept it as {kept}"
         self._note("state-store", text)
 
     def _set_taken(self, is_taken: bool) -> None:

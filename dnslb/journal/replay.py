@@ -58,7 +58,7 @@ def replay(directory: Path) -> Iterator[ReplayedStep | SkippedFile]:
             process = None
             yield SkippedFile(
                 file.path,
-                "the journal is missing earlier events from the dnslb process that wrote this file",
+                "this file continues an earlier one that is missing, incomplete or unreadable",
             )
             continue
         try:

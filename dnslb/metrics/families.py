@@ -77,7 +77,7 @@ class Counters:
     """The availability of each endpoint."""
     dns_sync_ms: Histogram = field(
         default_factory=lambda: _sync_ms(
-            "dnscontroller_dns_sync_time", "Time that a write to the provider takes, in ms."
+            "dnscontroller_dns_sync_time", "Duration of writes to the DNS provider, in ms."
         )
     )
     etcd_sync_ms: Histogram = field(
@@ -88,7 +88,7 @@ class Counters:
     etcd_monitor_sync_ms: Histogram = field(
         default_factory=lambda: _sync_ms(
             "etcdcontroller_etcd_monitor_sync_time",
-            "Time that writing the monitor list to etcd takes, in ms.",
+            "Duration of writes of the health check list to etcd, in ms.",
         )
     )
     decided_to_applied_s: Histogram = field(
@@ -477,8 +477,8 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     ),
     _counter(
         "dnslb_endpoint_withdrawal_seconds_total",
-        "Sum, over the endpoint's outages, of the time from the start of the outage until the "
-        "provider accepted its withdrawal.",
+        "Total time from the endpoint going down until the provider accepted its withdrawal, "
+        "summed over all outages.",
         _of_endpoints(lambda one: one.withdrawal_s),
         by=_ENDPOINT,
     ),
@@ -541,8 +541,8 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     ),
     _gauge(
         "dnslb_change_oldest_timestamp_seconds",
-        "Unix time at which the oldest DNS change in this state was created; absent if there "
-        "is none.",
+        "Unix time at which the oldest DNS change was created, by state; absent if no change "
+        "has that state.",
         _oldest_changes,
         by=("state",),
     ),
@@ -570,8 +570,8 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     ),
     _gauge(
         "dnslb_outages",
-        "Current outages (groups of endpoints that failed together). The alerts that they "
-        "cause are counted in `dnslb_attention`.",
+        "Current outages (groups of endpoints that failed together). The individual alerts of "
+        "an outage are counted in `dnslb_attention`.",
         lambda s: _count(
             (row.severity for row in s.status.attention if row.kind == OUTAGE), SEVERITIES
         ),
@@ -579,18 +579,19 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     ),
     _gauge(
         "dnslb_gate_closed",
-        "1 while DNS updates wait for startup, or for the previous leader's writes to finish.",
+        "1 while DNS updates are blocked until startup completes or the previous leader's "
+        "writes finish.",
         lambda s: s.status.gate is not None,
     ),
     _gauge(
         "dnslb_zone_last_success_timestamp_seconds",
-        "When the zone was last written; absent when it never was.",
+        "Unix time of the last successful write to the zone; absent if there has been none.",
         lambda s: {z.name: z.last_success_wall for z in s.zones if z.last_success_wall is not None},
         by=("zone",),
     ),
     _gauge(
         "dnslb_zone_last_read_timestamp_seconds",
-        "When the zone was last read; absent when it never was.",
+        "Unix time of the last successful read of the zone; absent if there has been none.",
         lambda s: {z.name: z.last_read_wall for z in s.zones if z.last_read_wall is not None},
         by=("zone",),
     ),
@@ -602,8 +603,8 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     ),
     _gauge(
         "dnslb_zone_down",
-        "1 while provider calls fail for the whole zone, so it has no failover; 0 if no names "
-        "or only some fail.",
+        "1 while provider calls fail for the whole zone, so it has no failover; 0 otherwise, "
+        "even if calls fail for individual names.",
         lambda s: {z.name: z.failures > 0 and not z.refused for z in s.zones},
         by=("zone",),
     ),

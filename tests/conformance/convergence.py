@@ -176,7 +176,7 @@ class ConvergenceSuite:
         assert row.sentence == (
             f"{served} resolves through the wildcard *.wild.{ZONE} (A, AAAA); publishing {A} there "
             "hides the wildcard's AAAA records for this name, and stops the wildcard from "
-            f"matching b.wild.{ZONE} and all other names below it"
+            f"matching b.wild.{ZONE} and every name below b.wild.{ZONE}"
         )
         assert driven.world.command("approve", row.subject).ok
         await driven.answer()

@@ -39,7 +39,7 @@ def test_refused_drain_lists_the_load_balancers_where_it_would_succeed() -> None
     world.wait(5)
     refused = world.command("drain", B).sentence
     assert refused.endswith(
-        "; to drain it only from a load balancer where that is safe, use --lb with one of "
+        "; it can be drained safely from some load balancers: use --lb with one of "
         "api.example.org, www.example.org"
     )
     assert world.command("drain", B, lb=names[0]).ok

@@ -313,8 +313,8 @@ def test_replacement_with_unknown_health_raises_a_warning_after_a_minute() -> No
     world.wait(20)
     ((severity, sentence),) = attention(world, "awaited")
     assert severity == "warning"
-    assert sentence.startswith(f"{WWW}: addresses that were removed from the configuration stay")
-    assert sentence.endswith(f"in DNS until the health of their replacement ({C}) is known")
+    assert sentence.startswith(f"{WWW}: waiting for health check results for {C}; until then")
+    assert sentence.endswith("addresses that were removed from the configuration stay in DNS")
     assert published(world) == (A, B)
     world.vote_all({C: "up"})
     world.wait(5)

@@ -118,7 +118,7 @@ def test_name_shadowed_by_a_new_zone_is_not_reported_as_published() -> None:
 @pytest.mark.parametrize(
     ("given", "sentence"),
     [
-        ({"hidden": frozenset({WWW})}, f"a zone other than {ORG} is authoritative for it"),
+        ({"hidden": frozenset({WWW})}, f"it belongs to another zone, not to {ORG}"),
         ({"cnames": {WWW: "elsewhere.example"}}, "it is a CNAME to elsewhere.example"),
         ({"zones": ("example.net",)}, "the provider has no zone for it"),
     ],

@@ -67,7 +67,7 @@ async def test_state_alert_includes_the_advice_for_the_api_error(
         await trio.sleep(0.1)
         said = holder.alerts.steps[NOTICE]
         assert step in said
-        assert said.endswith("; DNS is not updated unless another instance is the leader")
+        assert said.endswith("; until then, DNS is not updated by this instance")
         nursery.cancel_scope.cancel()
 
 
@@ -89,7 +89,7 @@ async def test_lease_and_watch_alerts_include_the_advice_for_the_api_error(
         nursery.start_soon(member.run)
         await trio.sleep(60)
         assert step in member.board.steps["kubernetes"]
-        assert "unless another instance holds it" in member.board.steps["kubernetes"]
+        assert "only if another instance holds it" in member.board.steps["kubernetes"]
         if isinstance(error, KubernetesRefusal):
             assert step in member.board.steps["kubernetes-watch"]
         nursery.cancel_scope.cancel()

@@ -91,7 +91,7 @@ async def test_rejected_token_fails_after_one_reload_and_retry(tmp_path: Path) -
         await client.load_config()
         world.api.tokens.clear()
         for _ in range(2):
-            with pytest.raises(KubernetesRefusal, match="rejects dnslb's token") as caught:
+            with pytest.raises(KubernetesRefusal, match="rejected dnslb's token") as caught:
                 await client.read(ObjectKind.LEASE, NAME)
             assert "token-of" not in str(caught.value)
         assert [seen.status for seen in world.api.seen] == [401] * 4

@@ -107,8 +107,8 @@ def load_balancer_alerts(view: LoadBalancerView, settings: Settings) -> list[Sta
     if view.awaited:
         shown = explanations.join_limited(view.awaited, 3)
         text = (
-            f"{view.name}: addresses that were removed from the configuration stay in DNS "
-            f"until the health of their replacement ({shown}) is known"
+            f"{view.name}: waiting for health check results for {shown}; until then, the old "
+            "addresses that were removed from the configuration stay in DNS"
         )
         step = "check that the agents have the same configuration and can reach the new address"
         rows.append(StatusAlert.new("warning", "awaited", view.name, text, step))
@@ -219,7 +219,7 @@ def _agent_next_step(agent: AgentView, *, is_anchor_seen: bool) -> str:
     is_dated = agent.report is not None and agent.report.via == "etcd"
     if _is_skewed(agent):
         clocks = f"the clock of agent {agent.name}{' and of its healthd' * is_dated}"
-        return f"compare {clocks} with this host's, and synchronize them with NTP"
+        return f"synchronize {clocks} and this host's clock with NTP"
     if agent.suspect:
         return (
             f"from the host of agent {agent.name}, try to connect to an endpoint that the "
@@ -483,10 +483,11 @@ def released_name_alerts(
         )
         if zones.published(name) == ():
             text = f"{name} is no longer configured, and has no addresses in DNS"
-            step = f"dnslbctl release {name} to stop managing it"
+            step = f"to stop managing it, run dnslbctl release {name}"
         if (order := operator.deletions.get(name)) is not None:
             text = (
-                f"the records of {name} have not been deleted yet, although {order.by} requested it"
+                f"{order.by} requested deletion of the records of {name}, but they have not "
+                "been deleted yet"
             )
             step = (
                 "to cancel the deletion (for example, if the zone no longer exists), run dnslbctl "
@@ -548,7 +549,8 @@ def override_and_pause_alerts(
         else:
             kind, text = f"ending-{override.kind}", f"{text}; this override expires soon"
             step = (
-                f"to extend it, run dnslbctl{only} {override.kind} {subject} --reason ... --for ..."
+                f"to extend the override, run dnslbctl{only} {override.kind} {subject} "
+                "--reason TEXT --for DURATION"
             )
         rows.append(StatusAlert.new("warning", kind, override.endpoint, text, step, facts))
     return rows
@@ -596,7 +598,7 @@ def fenced_out_alert(why: str) -> StatusAlert:
         f"this instance was fenced out and has stopped writing to DNS: {why}",
         "stop either this instance or the other writer. If the other writer is permanently "
         "gone, run dnslb fence reset ZONE --config FILE, then restart this instance. If both "
-        "must run, for different names, give each its own zone. Alternatively, turn off the "
+        "must run and they manage different names, give each its own zone, or turn off the "
         "ownership marker in both: set bind-ownership (octoDNS: dnslb-ownership) to off",
     )
 

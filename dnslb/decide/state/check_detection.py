@@ -332,8 +332,8 @@ def _never_passed_problem(balancer: Balancer, details: VoteDetails) -> Detection
     address, why = next(iter(failing.items()))
     others = f" and {len(failing) - 1} more" if len(failing) > 1 else ""
     return DetectionProblem(
-        f"{address}{others} never passed the health check of {lb.name} ({why}), so its health "
-        "is unknown and its record is unchanged",
+        f"{address}{others} never passed the health check of {lb.name} ({why}); dnslb treats "
+        "such an address as unknown and leaves its record unchanged",
         f"fix the server, or take it out of DNS with dnslbctl drain {address} --lb {lb.name} "
         "--reason down",
     )
@@ -357,7 +357,7 @@ def _changed_response_problem(
         return None
     answers = ", ".join(dict.fromkeys(str(one) for one in seen))
     return DetectionProblem(
-        f"all servers of {lb.name} respond ({answers}), but fail the auto-detected health "
-        "check, which expects the response that they gave earlier",
+        f"all servers of {lb.name} fail the auto-detected health check, because their response "
+        f"({answers}) has changed since the check was chosen",
         f"if the new response is correct, run dnslbctl learn {lb.name}",
     )

@@ -316,13 +316,13 @@ def _check_drains(found: list[Target], insist: bool, live: CommandContext) -> No
     why = refusals[0]
     if len(possible) == 1:
         why += (
-            "; to drain it only from the load balancer where that is safe, use --lb "
+            "; it can be drained safely from one load balancer only: use --lb "
             f"{live.settings.unambiguous_name(possible[0])}"
         )
     elif possible:
         names = [*map(live.settings.unambiguous_name, possible[:3]), *possible[3:]]
         why += (
-            "; to drain it only from a load balancer where that is safe, use --lb with one of "
+            "; it can be drained safely from some load balancers: use --lb with one of "
             f"{explanations.join_limited(names, 3)}"
         )
     raise CommandRefused(why)
@@ -474,8 +474,8 @@ def _learn(command: Command, live: CommandContext) -> AcceptedCommand:
     name, found = to_qualified_name(subject), _resolve_load_balancers(subject, live)
     if not (visited := [one for one in found if live.balancers[one].lb.visits.servers]):
         raise CommandRefused(
-            f"nothing to learn: {name} has no auto-detected check; its health checks are set "
-            "in the configuration"
+            f"{name} has no auto-detected check to learn again; its health checks are set in "
+            "the configuration"
         )
     sentence = (
         f"dnslb is choosing a new health check for {name}, based on its servers' current responses"

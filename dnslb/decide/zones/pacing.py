@@ -19,8 +19,8 @@ from dnslb.model.rate_limit import CallLimits, Cost, RoutineBudget
 from dnslb.model.records import Change
 
 WAITS_FOR_BUDGET = (
-    "the record was changed outside dnslb, and will be restored later: dnslb keeps non-urgent "
-    "requests within half of the provider's rate limit"
+    "the record was changed outside dnslb; restoring it is delayed, because dnslb uses at "
+    "most half of the provider's rate limit for non-urgent requests"
 )
 _GRANT_LIFETIME_S = 10.0
 _SCAN_RESERVE = 0.5

@@ -297,13 +297,13 @@ class ZoneRegistry:
         whose = f"provider {owner.name}" if owner.name else "no provider"
         name, result = plain_name(name), plain_name(result)
         step = (
-            f"add {result} to the zones key of provider {asked.name} if that provider should "
-            "manage it"
+            f"if provider {asked.name} should manage {result}, add that zone to the provider's "
+            "`zones` setting"
         )
         if owner.name:
             step = (
-                f"remove {name} from the zones key of provider {asked.name}, or move {result} "
-                "to that key"
+                f"remove {name} from the `zones` setting of provider {asked.name}, or move "
+                f"{result} to that setting"
             )
         return Failure(
             "refused",
@@ -591,7 +591,7 @@ class ZoneRegistry:
         if name in zone.came_from:
             return f"it has moved to zone {zone.name}, which could not be read yet"
         if name in zone.hidden:
-            return f"a zone other than {zone.name} is authoritative for it"
+            return f"it belongs to another zone, not to {zone.name}"
         lb = self._settings.by_name.get(name)
         if lb is not None and lb.policy.is_cname:
             if any((name, rtype) in zone.rrsets for rtype in ADDRESS_RTYPES):

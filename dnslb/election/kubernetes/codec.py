@@ -392,8 +392,8 @@ def _advice(call: ApiRequest, status: int) -> str:
     resource = _RESOURCES[call.kind]
     if status == 401:
         return (
-            "It rejects dnslb's token or client certificate. Renew the credentials; dnslb "
-            "reloads them without a restart."
+            "The API server rejected dnslb's token or client certificate. Renew the "
+            "credentials; dnslb reloads them without a restart."
         )
     if status == 403:
         group = resource.api_version.rpartition("/")[0]

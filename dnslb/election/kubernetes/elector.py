@@ -405,8 +405,8 @@ class KubernetesElector:
             pause_s, text = (
                 PAUSE_S_MIN,
                 (
-                    "releasing the Lease so that another instance can take over; this instance "
-                    f"will not try to acquire it for {PAUSE_S_MIN:g} s: {reason}"
+                    f"releasing the Lease for another instance to take over, because {reason}; "
+                    f"this instance will not try to reacquire it for {PAUSE_S_MIN:g} s"
                 ),
             )
         self._context.note("resigned", text)
@@ -470,8 +470,8 @@ class KubernetesElector:
 
 
 _WITHOUT_LEASE = (
-    "without the Lease, this instance cannot update DNS, so there is no failover unless "
-    "another instance holds it"
+    "this instance cannot update DNS without the Lease, so failover works only if another "
+    "instance holds it"
 )
 _DONE = {
     "create": "created the missing Lease {where}; no instance is the leader yet",

@@ -20,7 +20,9 @@ _ROLE_ADVICE = (
     "{namespace}"
 )
 _ADVICE_BY_STATUS = {None: _CREDENTIALS_ADVICE, 401: _CREDENTIALS_ADVICE, 403: _ROLE_ADVICE}
-_DEFAULT_ADVICE = "check the namespace {namespace} and the API server's error message"
+_DEFAULT_ADVICE = (
+    "read the API server's error message, and check that namespace {namespace} is correct"
+)
 
 
 def next_step(error: DnslbError, namespace: str) -> str:
@@ -28,9 +30,8 @@ def next_step(error: DnslbError, namespace: str) -> str:
     match error:
         case KubernetesAdmissionRefusal():
             return (
-                "the API server's error names a restriction, such as a quota or an admission "
-                "policy; remove it (to list quotas: kubectl describe resourcequota -n "
-                "{namespace})"
+                "remove the quota or admission policy restriction that the API server's error "
+                "names (to list quotas: kubectl describe resourcequota -n {namespace})"
             )
         case StoreImmutable(name=name):
             return (

@@ -195,9 +195,7 @@ class KubernetesStateStore:
             except KubernetesError as error:
                 failures += 1
                 sentence = f"{self._description} cannot be read: {error}"
-                step = self._next_step(
-                    error, f"{_DNS_NOT_UPDATED} unless another instance is the leader"
-                )
+                step = self._next_step(error, f"until then, {_DNS_NOT_UPDATED} by this instance")
                 self._set_alert(("critical", sentence, step))
             await trio.sleep(_RETRY_BACKOFF.delay_s(failures, random.random()))
 
@@ -415,8 +413,8 @@ class KubernetesStateStore:
             or not str(lease.payload.get("holderIdentity")).endswith(f"_{claim.nonce}")
         ):
             raise _Superseded(
-                f"{self._description} is unchanged: this instance no longer holds the Lease; "
-                "`dnslbctl status` shows the leader."
+                f"{self._description} was not updated: this instance no longer holds the "
+                "Lease; `dnslbctl status` shows the leader."
             )
 
     # ---------------------------------------------------------------------------- taking it over
@@ -484,7 +482,7 @@ class KubernetesStateStore:
                     self._set_alert(None)
                     return saved.state
                 raise StoreError(
-                    f"{self._description} is unchanged: another client keeps changing it."
+                    f"{self._description} could not be updated: another client keeps changing it."
                 )
             self._probe_soon()
             raise StoreUncertain(
@@ -580,13 +578,13 @@ class KubernetesStateStore:
         """
         await self._began_without_state.wait()
         sentence = (
-            f"{self._description} was missing or empty when this instance became the leader, "
-            "although this installation has written DNS before, so any earlier overrides "
-            "(drain, force, pause) are lost"
+            f"any earlier overrides (drain, force, pause) are lost: {self._description} was "
+            "missing or empty when this instance became the leader, although this "
+            "installation has written DNS before"
         )
         step = (
-            "dnslbctl overrides and dnslbctl changes show what is in effect now; reapply the "
-            "missing overrides. This alert clears after an hour"
+            "check what is in effect with dnslbctl overrides and dnslbctl changes, then "
+            "reapply the missing overrides. This alert clears after an hour"
         )
         self._alerts.put("warning", LOST, f"{self._namespace}/{self._name}", sentence, step)
         await trio.sleep(LOST_ALERT_S)

@@ -149,14 +149,14 @@ class LeaseSuccessors:
                     await trio.sleep(0.05)
                 except KubernetesError as error:
                     log.warning(
-                        "cannot find out which instances can reach the DNS providers, because "
-                        "the Lease that they report to cannot be read or updated: %s",
+                        "cannot find out which instances can reach the DNS providers: reading "
+                        "or updating the Lease, where they report this, failed: %s",
                         error,
                     )
                     return
         log.warning(
-            "cannot find out which instances can reach the DNS providers, because a request "
-            "for the Lease that they report to timed out"
+            "cannot find out which instances can reach the DNS providers: reading or updating "
+            "the Lease, where they report this, timed out"
         )
 
 

@@ -145,8 +145,8 @@ class MembershipChanges:
         if hello.cluster_id not in ("", us.cluster_id):
             raise CommandRefused(
                 f"{member_id} belongs to cluster {hello.cluster_id}, not to this cluster "
-                f"({us.cluster_id}). Before you add it, stop it, move its state directory "
-                "away, and start it without --raft-bootstrap."
+                f"({us.cluster_id}). Stop it, move its state directory away, start it without "
+                "--raft-bootstrap, and then add it."
             )
         return _validated_member(member_id, address, suffrage, hello.incarnation)
 
@@ -273,8 +273,8 @@ class MembershipChanges:
         now = self._node.member.journal.configuration_index
         if previous_index not in (0, now):
             raise CommandRefused(
-                f"Nothing was changed: you gave the previous index {previous_index}, but the "
-                f"cluster membership is at index {now}. Review it with `dnslbctl raft "
+                "Nothing was changed: the command expected the membership at index "
+                f"{previous_index}, but it is at index {now}. Review it with `dnslbctl raft "
                 "get_configuration` and try again."
             )
 

@@ -97,8 +97,8 @@ def unreachable_member_alert(
         step = f"{known_step}; otherwise {step}"
     if heard_by:
         step = (
-            f"fix the network between {member_id} and {leader}: {member_id} is running, and is "
-            f"connected to {_join_truncated(heard_by, ', ')}"
+            f"fix the network between {member_id} and {leader}; {member_id} is running and "
+            f"still connected to {_join_truncated(heard_by, ', ')}"
         )
     if copy_runs:
         step = (
@@ -195,9 +195,9 @@ def no_failure_tolerance_alert(
     """
     return AlertText(
         "warning",
-        f"failure tolerance 0: if {' or '.join(needed)} fails, no leader can be elected and "
-        f"DNS updates stop, because no other voter can reach a quorum ({majority} of {voters} "
-        f"voters). Not connected: {_join_truncated(unreached, ', ')}",
+        f"failure tolerance 0: if {' or '.join(needed)} fails, DNS updates stop, because the "
+        f"remaining voters could not form a quorum ({majority} of {voters} voters) to elect a "
+        f"leader. Not connected: {_join_truncated(unreached, ', ')}",
         "start the members that are down, and replace any that are permanently lost. Then "
         "check that all members can reach each other at the addresses that dnslbctl members "
         "lists",
@@ -236,8 +236,8 @@ def bootstrap_incomplete_alert(without_vote: Sequence[str]) -> AlertText:
     names, command = " and ".join(without_vote), f"{RAFT} remove_server {without_vote[0]}"
     return AlertText(
         "info",
-        f"bootstrap is waiting for {names} to catch up with the leader and join the voters; "
-        "DNS is not updated until then",
+        f"bootstrap is waiting for {names} to catch up with the leader and be promoted to "
+        "voter; DNS is not updated until then",
         f"start dnslb on {names}. To bootstrap without {without_vote[0]} instead, run: {command}",
         AlertFacts(command=command),
     )

@@ -61,7 +61,7 @@ async def _why_stale(node: RaftNode, execute: Execute) -> str | None:
     barrier: an empty log entry that commits after all earlier ones, and that every release
     supports.
     """
-    why = f"no leader with a quorum responded within {CONFIRM_S_MAX:g} s"
+    why = f"no leader confirmed within {CONFIRM_S_MAX:g} s that this member is up to date"
     with trio.move_on_after(CONFIRM_S_MAX):
         try:
             reply = await execute(ClusterCommand("barrier", (), "snapshot save"))

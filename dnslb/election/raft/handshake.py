@@ -531,8 +531,8 @@ class CloneDetector:
                 us = directory.identity().id
                 said = CloneCheckResult(
                     True,
-                    f"{us} has been started from another copy of this state directory since "
-                    "this copy was made",
+                    f"this directory was copied earlier, and {us} has since run from a "
+                    "different copy",
                 )
             if said.passing:
                 self._on_name_conflict(peer)

@@ -81,8 +81,8 @@ class RaftTimings:
         if promise_s(self.lease_s) > 2 * self.election_s_max:
             raise InvalidValue(
                 f"lease_s = {self.lease_s:g} is too long for election_s_max = "
-                f"{self.election_s_max:g}: a new leader would wait longer for its first write "
-                "than for its election"
+                f"{self.election_s_max:g}: waiting for the old lease to expire would take a "
+                "new leader longer than the election itself"
             )
 
 
@@ -252,8 +252,8 @@ class LeaseState(Struct, frozen=True):
             return self
         if not (0 <= left_s <= PROMISE_S_MAX):
             raise InvalidValue(
-                f"invalid vote from another member: it reports {left_s} s left on the previous "
-                "leader's lease"
+                "invalid vote from another member: the time left on the previous leader's "
+                f"lease ({left_s} s) is out of range"
             )
         if self.inherits:
             return self

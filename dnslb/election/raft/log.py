@@ -134,7 +134,7 @@ def why_change_refused(change: ConfigurationChange, *, leader: str) -> str | Non
     if new.cluster_id != old.cluster_id:
         return "The cluster id cannot be changed."
     if new.epoch < old.epoch:
-        return f"The cluster's epoch cannot be lowered from {old.epoch}."
+        return f"The cluster's epoch cannot be lowered from {old.epoch} to {new.epoch}."
     if len(old.voters ^ new.voters) > 1:
         return "Only one voter can be added or removed at a time."
     if leader not in new.voters:
@@ -445,7 +445,8 @@ class RaftLog:
         """Remove the entry at ``index`` and all later ones."""
         if index <= max(self.hard_state.commit, self.first):
             raise RaftInvariantError(
-                f"cannot remove entry {index}: the commit index is {self.hard_state.commit}"
+                f"cannot remove Raft log entry {index}: entries up to {self.hard_state.commit} "
+                "are already committed"
             )
         del self._entries[index - self.first :]
         self._changes = [one for one in self._changes if one[0] < index]
@@ -474,7 +475,8 @@ class RaftLog:
             raise RaftInvariantError(f"the term cannot decrease from {hard_state.term} to {term}")
         if term == hard_state.term and hard_state.voted not in ("", voted):
             raise RaftInvariantError(
-                f"voted for both {hard_state.voted} and {voted} in term {term}"
+                f"this member cannot change its vote from {hard_state.voted!r} to {voted!r} "
+                f"in term {term}"
             )
         self.hard_state = replace(hard_state, term=term, voted=voted)
 

@@ -173,8 +173,7 @@ class RaftElection:
         self, options: MemberOptions, rng: random.Random, dial: Dial, prove: VerifyPeer
     ) -> None:
         clock, around = self._clock, self._around
-        # The nonce is part of the fencing token in each ownership marker. It is random, so that a
-        # clone of the whole cluster gets different tokens.
+        # The nonce is random, so that a clone of the whole cluster gets different fencing tokens.
         nonce = secrets.token_hex(8)
         self._journal.begin_run(nonce)
         self._began_at_term = self._journal.hard_state.term
@@ -511,9 +510,9 @@ class RaftElection:
         wanted = next_epoch(self._clock.now().wall, epoch)
         if wanted > EPOCH_MAX:
             raise StoreError(
-                f"cannot take over {zone}: the epoch in its ownership marker ({epoch}) is so "
-                "high that dnslb cannot exceed it. Remove the marker with 'dnslb fence reset "
-                f"{zone} --config FILE'"
+                f"cannot take over {zone}: the epoch in its ownership marker ({epoch}) is at "
+                "or above the maximum that dnslb supports. Remove the marker with 'dnslb "
+                f"fence reset {zone} --config FILE'"
             )
         try:
             await self._membership.raise_epoch(wanted)
@@ -521,8 +520,8 @@ class RaftElection:
         except CommandRefused as refused:
             raise StoreError(str(refused)) from refused
         text = (
-            f"raised the cluster's epoch to {wanted}, above the epoch in the ownership marker of "
-            f"{zone}, so that this cluster can take over the zone"
+            f"raised the cluster's epoch to {wanted} to take over zone {zone}; a takeover "
+            "needs a higher epoch than the one in the zone's ownership marker"
         )
         self._around.note("fence", text, epoch=wanted)
         self.node.step_down()

@@ -462,20 +462,28 @@ def _find_inconsistency(stored: StoredMember) -> str | None:
             return f"entry {after.position} of term {after.term} follows {before.position}"
     first, last = entries[0], entries[-1]
     if snapshot is None and first.position != 1:
-        return f"its log begins at {first.position}, with no snapshot before it"
+        return (
+            f"its log begins at index {first.position}, but no snapshot covers the earlier entries"
+        )
     if snapshot is not None:
         if not first.position <= snapshot.index <= last.position:
-            return f"its snapshot ends at {snapshot.index}, its log begins at {first.position}"
+            return (
+                f"its snapshot index ({snapshot.index}) is outside its log (index {first.position} "
+                f"to {last.position})"
+            )
         if entries[snapshot.index - first.position].term != snapshot.term:
             return f"its snapshot does not match Raft log entry {snapshot.index}"
         if hard_state.commit < snapshot.index:
-            return f"its snapshot at {snapshot.index} is not committed"
+            return f"its snapshot (index {snapshot.index}) is ahead of its commit index"
     if hard_state.commit > last.position:
         return (
             f"entries up to {hard_state.commit} are committed, but its log ends at {last.position}"
         )
     if hard_state.term < last.term:
-        return f"its term {hard_state.term} is older than its log's {last.term}"
+        return (
+            f"its current term ({hard_state.term}) is lower than the term of its last log entry "
+            f"({last.term})"
+        )
     return None
 
 

@@ -364,7 +364,8 @@ class ReplicatedStateMachine:
                 marked |= frozenset(change.zones)
             elif isinstance(change, CommandPart):
                 raise InvalidValue(
-                    "a Raft log entry mixes one part of a large, split change with other changes"
+                    "invalid Raft log entry: it contains both a fragment of a large change "
+                    "and other changes"
                 )
             elif isinstance(change, DecisionStep):
                 if change.since_wall != self.composed_wall:
@@ -550,8 +551,8 @@ class RaftStateStore:
             )
         if finished.outcome == "replaced":
             raise StoreError(
-                "The leader changed before a quorum had confirmed the change, so nothing was "
-                "changed."
+                "The change was not applied: a new leader took over before a quorum had "
+                "confirmed it."
             )
         if finished.outcome == "unknown":
             raise StoreUncertain(

@@ -632,9 +632,9 @@ class ClusterStatus:
         me, member = self._me, self._node.member
         if member.leader is None:
             return (
-                "there is no leader to record the new address. If other members have also "
-                f'moved, list all moves in raft-moved = ["{old}={me.address}", ...] on each '
-                "moved member, and restart it"
+                "the new address cannot be recorded while there is no leader. If several "
+                "members have moved, list every address change in raft-moved = "
+                f'["{old}={me.address}", ...] on each of them, and restart them'
             )
         # The leader cannot change its own address while there are other voters.
         is_alone = member.configuration.voters == {me.id}

@@ -425,7 +425,9 @@ class Transport:
         reader.feed(head[len(MAGIC) :])
         hello = await _read_greeting(stream, reader)
         if isinstance(hello, HandshakeRefusal):
-            raise InvalidValue("received a refusal instead of a handshake")
+            raise InvalidValue(
+                "invalid Raft handshake: the connecting peer's first message was a refusal"
+            )
         us = self._handler.identity()
         unverified = self._verify_peer(stream, hello.id)
         refusal = why_refused(us, hello)

@@ -152,7 +152,7 @@ async def test_advice_does_not_suggest_starting_a_member_that_others_can_reach(
         await trio.sleep(12)
         row = "raft-silent", "b"
         assert a.steps[row] == (
-            "fix the network between b and a: b is running, and is connected to c"
+            "fix the network between b and a; b is running and still connected to c"
         )
         await made.shut(b)
         await trio.sleep(5)

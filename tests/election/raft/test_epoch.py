@@ -34,7 +34,7 @@ async def test_raised_epoch_takes_effect_in_the_next_term(
         assert successor.lease.token.epoch == seen + 1
         assert successor.lease.term > before.term
         assert successor.member.knows_marker("example.org")
-        assert f"raised the cluster's epoch to {seen + 1}," in str(a.events)
+        assert f"raised the cluster's epoch to {seen + 1} to take over" in str(a.events)
         # Another zone's, seen before that and not as new.
         await successor.member.take_over_zone("example.net", seen - 500)
         successor = await made.wait_lease()

@@ -125,16 +125,16 @@ def test_index_gap_older_term_and_truncating_a_committed_entry_are_refused() -> 
         made.append(entry(7))
     with pytest.raises(RaftInvariantError, match="term 0"):
         made.append(entry(6, 0))
-    with pytest.raises(RaftInvariantError, match="the commit index is 3"):
+    with pytest.raises(RaftInvariantError, match="entries up to 3 are already committed"):
         made.truncate_from(3)
     made.truncate_from(4)
 
 
 def test_a_vote_is_given_once_and_terms_only_rise() -> None:
     made, _ = journal()
-    with pytest.raises(RaftInvariantError, match="voted for both a and b"):
+    with pytest.raises(RaftInvariantError, match="cannot change its vote from 'a' to 'b'"):
         made.set_term(1, "b")
-    with pytest.raises(RaftInvariantError, match="voted for both a and "):
+    with pytest.raises(RaftInvariantError, match="cannot change its vote from 'a' to ''"):
         made.set_term(1, "")
     with pytest.raises(RaftInvariantError, match="cannot decrease from 1 to 0"):
         made.set_term(0, "")

@@ -282,7 +282,7 @@ def test_lan_and_wan_profiles_have_the_documented_timings() -> None:
         ((0.4, 0.8, 0.1, 0.29), "three heartbeats"),
         ((0.3, 0.8, 0.1, 0.4), "elections against a healthy leader"),
         ((0.4, 0.5, 0.1, 0.4), "split votes"),
-        ((0.4, 0.8, 0.1, 1.6), "wait longer"),
+        ((0.4, 0.8, 0.1, 1.6), "longer than the election itself"),
         ((0.4, 0.8, 0.0, 0.4), "heartbeat_s"),
         ((0.4, math.inf, 0.1, 0.4), "election_s_max"),
         ((0.4, 0.8, 0.1, math.nan), "lease_s"),

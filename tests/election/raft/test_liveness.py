@@ -117,7 +117,7 @@ async def test_disconnected_followers_raise_a_zero_failure_tolerance_alert(
         await trio.sleep(5.0)
         assert row not in a.rows, "a restart takes as long"
         await trio.sleep(10.0)
-        assert a.rows[row].startswith("failure tolerance 0: if a fails, no leader can be elected")
+        assert a.rows[row].startswith("failure tolerance 0: if a fails, DNS updates stop")
         assert a.rows[row].endswith("Not connected: b and c")
         made.hidden.clear()
         await trio.sleep(5.0)

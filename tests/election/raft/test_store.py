@@ -288,7 +288,7 @@ DAMAGES = {
     "delete from log": "its log is missing",
     "delete from facts": "term and vote are missing",
     "update facts set digest = 1": "checksum mismatch in table facts",
-    "delete from snapshot": "its log begins at 6, with no snapshot before it",
+    "delete from snapshot": "its log begins at index 6, but no snapshot covers the earlier entries",
     "update snapshot set content = x'00'": "checksum mismatch in table snapshot",
     "update runs set run = '0c'": "checksum mismatch in the run ids",
     "drop table log": "no such table: log",
