@@ -242,7 +242,8 @@ def _check_owner(zone: str, held: FencingToken, token: FencingToken, over: str |
     if held.owner_id not in (token.owner_id, over):
         raise ProviderRefusal(
             f"The zone {zone} belongs to the owner id {held.owner_id!r}, but this installation "
-            f"uses {token.owner_id!r}, so the zone will not be updated. If the other "
+            f"uses {token.owner_id!r}, so the zone will not be updated. If this is the same "
+            f"installation, set owner-id = {held.owner_id!r}. If the other "
             f"installation has stopped, take the zone over with 'dnslb adopt {zone} --config "
             "FILE'. If you need both installations, give each its own zone."
         )

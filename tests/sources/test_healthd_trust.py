@@ -73,7 +73,7 @@ async def test_rejected_agent_raises_alert_with_reason(
     stranger = stage.authority.issue(common_name="waw-1")
     async with stage.client(stranger, "waw-1") as client:
         await client.post("", json=[])
-    assert "which is not listed in `agents`" in rows()["waw-1"]
+    assert "that is not listed in `agents`" in rows()["waw-1"]
     monkeypatch.setattr(refusals, "TOLD_S", 0.0)
     ends_at = time.monotonic() + PATIENCE_S
     while rows():
@@ -105,7 +105,7 @@ async def test_unconfigured_agent_is_rejected(stage: Stage, name: str) -> None:
                 answer.text == f"Agent {name} is not listed in `agents` in dnslb's configuration.\n"
             )
         (alert,) = stage.alerts._rows.values()
-        assert f"reports as agent {name}, which is not listed in `agents`" in alert.sentence
+        assert f"as agent {name}, a name that is not listed in `agents`" in alert.sentence
         stage.agents = stage.agents | {name}
         assert (await client.post("", json=[status(HTTP, False)])).status_code == 200
         stage.agents = stage.agents - {name}

@@ -106,7 +106,7 @@ class ReadOnlyProviderCheck:
         elif capabilities.shared:
             sentence = (
                 "unfenced: the ownership marker is checked only before each write, so a stalled "
-                "former leader can still write once after another has taken over"
+                "former leader may be able to write once after another has taken over"
                 if capabilities.marked
                 else "unfenced: the ownership marker is not used, so nothing stops a stalled "
                 "former leader from writing after another has taken over"

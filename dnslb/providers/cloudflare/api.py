@@ -117,7 +117,7 @@ class CloudflareApi:
 
     async def zones(self) -> list[Zone]:
         """List the zones to which the token has access."""
-        advice = _needs("Zone:Zone:Read, or set cloudflare-zones")
+        advice = _needs("Zone:Zone:Read; a valid token without it needs cloudflare-zones")
         what = "listing the zones"
         zones, _ = await self._list("/zones", {"per_page": ZONES_PER_PAGE}, what, Zone, advice)
         return zones
