@@ -23,7 +23,8 @@ _TEXTS: Mapping[ReasonKind, tuple[str, str]] = {
     "login-refused": (
         (
             "MySQL at {endpoints} refuses the health check's login, so dnslb tries to log in "
-            "only every 5 minutes. A hung server could stay in DNS for that long"
+            "only every 5 minutes. A server that hangs, or that fails behind a proxy, could stay "
+            "in DNS for that long"
         ),
         (
             "on the MySQL server, create an account without password or privileges for the check: "

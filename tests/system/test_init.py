@@ -171,7 +171,11 @@ def test_init_generates_configuration_for_a_dynamic_zone(
         "lb": {
             "www.example.org": ["192.0.2.1", "192.0.2.2"],
             "api.example.org": ["192.0.2.1"],
-            "mail.example.org": {"endpoints": ["smtp://192.0.2.3:25"], "interval": 10},
+            "mail.example.org": {
+                "endpoints": ["smtp://192.0.2.3:25"],
+                "interval": 10,
+                "timeout": 3,
+            },
         },
     }
     assert "nothing would change" in done.stderr
