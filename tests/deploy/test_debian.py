@@ -150,13 +150,13 @@ def test_service_fails_over_at_cloudflare_and_at_two_aws_accounts(
         init = f"dnslb init {www} -o /etc/dnslb/dnslb.toml --verify-servers off --provider"
         output = host.run(
             f"CLOUDFLARE_API_TOKEN={SECRET} {init} cloudflare --cloudflare-url {cloudflare.url}\n"
-            "mv /etc/dnslb/dnslb.toml /root/cloudflare.toml"
+            "mv /etc/dnslb/dnslb.toml /tmp/cloudflare.toml"
         )
         output += host.run(
             f"export AWS_ACCESS_KEY_ID={KEY_ID} AWS_SECRET_ACCESS_KEY={SECRET}\n"
             f"AWS_EC2_METADATA_DISABLED=true {init} route53 --route53-url {by_key.url}"
         )
-        output += host.run("cat /root/cloudflare.toml /etc/dnslb/dnslb.toml")
+        output += host.run("cat /tmp/cloudflare.toml /etc/dnslb/dnslb.toml")
         assert SECRET not in output
         # Merge the two generated configurations into provider tables.
         host.run(f"""
@@ -166,7 +166,7 @@ election = "singleton"
 owner-id = "tests"
 [provider.edge]
 type = "cloudflare"
-$(grep ^cloudflare- /root/cloudflare.toml)
+$(grep ^cloudflare- /tmp/cloudflare.toml)
 [provider.key]
 type = "route53"
 $(grep ^route53- dnslb.toml)
