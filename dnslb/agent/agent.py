@@ -26,7 +26,8 @@ from dnslb.model.health import UNKNOWN, UP, Report
 from dnslb.model.monitor import Monitor
 from dnslb.model.monitor_list import MonitorList
 from dnslb.model.response_origin import OriginNote
-from dnslb.net.clock import Backoff, Clock
+from dnslb.net.backoff import Backoff
+from dnslb.net.clock import Clock
 from dnslb.net.watchable import Watchable
 from dnslb.ports import Source
 from dnslb.sources.receiver.codec import ANEW, FetchedMonitorList, read_monitors, write_statuses

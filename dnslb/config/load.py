@@ -21,10 +21,11 @@ from dnslb.config.config import (
 )
 from dnslb.config.errors import Problem, ProblemCollector
 from dnslb.config.flag_types import Address, is_host_name, is_loopback
+from dnslb.config.guard_table import read_guard
 from dnslb.config.http_options import secrets_in_headers
 from dnslb.config.loadbalancers import LoadBalancerReader
 from dnslb.config.notify import NotifyConfig, read_notify
-from dnslb.config.octodns_guard_tables import OctodnsTable, read_guard, read_octodns
+from dnslb.config.octodns_guard_tables import OctodnsTable, read_octodns
 from dnslb.config.precedence import gather_values
 from dnslb.config.providers import (
     ProviderParts,

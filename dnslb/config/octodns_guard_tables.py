@@ -1,4 +1,4 @@
-"""Parses the ``[octodns]`` and ``[guard]`` tables of the configuration file."""
+"""Parses the ``[octodns]`` table of the configuration file."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any, Literal
 
 from dnslb.config.errors import ProblemCollector, describe_found
-from dnslb.config.table_keys import GUARD_KEYS, OCTODNS_KEYS, read_keys
+from dnslb.config.table_keys import OCTODNS_KEYS, read_keys
 from dnslb.config.toml import FromFile
 from dnslb.config.value_parsing import (
     Secret,
@@ -19,7 +19,6 @@ from dnslb.config.value_parsing import (
     world_readable_warning,
 )
 from dnslb.errors import InvalidValue
-from dnslb.model.decision_settings import GuardSettings
 
 DEPTH_MAX = 8
 OWN_PREFIX = "dnslb-"
@@ -136,15 +135,3 @@ def reveal_secrets(value: object) -> Any:
         case list():
             return [reveal_secrets(inner) for inner in value]
     return value
-
-
-def read_guard(table: object, origin: FromFile, findings: ProblemCollector) -> GuardSettings:
-    """Parse the ``[guard]`` table.
-
-    An invalid value is recorded as an error and keeps its default.
-    """
-    if not isinstance(table, dict):
-        findings.error(origin.place(), f"expected a table [guard], {describe_found(table)}")
-        return GuardSettings()
-    unknown = "unknown [guard] key"
-    return GuardSettings(**read_keys(table, GUARD_KEYS, origin, {}, findings, unknown=unknown))

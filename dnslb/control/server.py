@@ -12,8 +12,9 @@ from functools import partial
 import trio
 
 from dnslb.api.codec import REQUEST_BYTES_MAX
+from dnslb.control.access_policy import AccessPolicy
 from dnslb.control.handlers import WATCHERS_MAX, ControlHandlers
-from dnslb.control.request_parsing import TIMEOUT_S_MAX, AccessPolicy
+from dnslb.control.request_parsing import TIMEOUT_S_MAX
 from dnslb.control.serializers import (
     HttpStatusLookup,
     InstanceInfo,

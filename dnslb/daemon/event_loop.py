@@ -17,7 +17,7 @@ from typing import Protocol
 
 import trio
 
-from dnslb.daemon.logs import EventLog
+from dnslb.daemon.event_log import EventLog
 from dnslb.daemon.monitor_list_writer import MonitorListWorker
 from dnslb.daemon.publish.zone_worker import WorkerContext, ZoneFinder, ZoneWorker
 from dnslb.decide.events import (

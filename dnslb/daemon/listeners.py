@@ -16,8 +16,8 @@ import trio
 from dnslb import __version__
 from dnslb.api.codec import to_time
 from dnslb.config.config import Config, RaftConfig
+from dnslb.control.access_policy import AccessPolicy
 from dnslb.control.handlers import ControlHandlers
-from dnslb.control.request_parsing import AccessPolicy
 from dnslb.control.serializers import (
     HttpStatusLookup,
     InstanceInfo,

@@ -18,7 +18,8 @@ from dnslb.daemon.publish.zone_worker import WriteGate
 from dnslb.decide.events import PublishMonitorList
 from dnslb.errors import SourceError
 from dnslb.model.lease import FencingToken
-from dnslb.net.clock import Backoff, Clock
+from dnslb.net.backoff import Backoff
+from dnslb.net.clock import Clock
 from dnslb.ports import Alerts, MonitorListStore, PreparedMonitorListWrite
 
 # Keep this logger name, although it differs from the module path: JSON logs show it.

@@ -25,8 +25,9 @@ from dnslb.decide.desired import (
     promote_spares,
 )
 from dnslb.decide.site_failures import count_by_site
+from dnslb.decide.total_outages import RETURN_S, OutageTracker
 from dnslb.decide.votes import VoteCount
-from dnslb.decide.withdrawal_guard import RETURN_S, OutageTracker, failback_id, is_approved
+from dnslb.decide.withdrawal_guard import failback_id, is_approved
 from dnslb.model.auto_checks import client_url, is_options_check
 from dnslb.model.current_time import Now
 from dnslb.model.health import DOWN, UNKNOWN, UP, VOTE_WORDS, VerdictState

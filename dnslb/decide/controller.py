@@ -51,6 +51,7 @@ from dnslb.decide.peer_changes import changes_between
 from dnslb.decide.provider_results import ProviderResults
 from dnslb.decide.rejections import lapsed_rejections
 from dnslb.decide.stalls import StallTracker
+from dnslb.decide.startup_gate import StartupGate
 from dnslb.decide.state.check_detection import CheckDetector
 from dnslb.decide.state.discovered import DiscoveredEndpoints
 from dnslb.decide.state.moved_zone_ownership import RelocatedOwnership
@@ -58,7 +59,6 @@ from dnslb.decide.state.operator_commands import CommandContext, validate_comman
 from dnslb.decide.state.store import CommandResult, StoreClient
 from dnslb.decide.status_builder import FencedOutLease, StatusBuilder
 from dnslb.decide.votes import AgentTracker
-from dnslb.decide.withdrawal_guard import StartupGate
 from dnslb.decide.write_dispatch import PassContext, WriteDispatcher
 from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.errors import CommandRefused

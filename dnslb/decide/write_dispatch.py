@@ -28,10 +28,11 @@ from dnslb.decide.record_diff import (
     owned_from_existing,
 )
 from dnslb.decide.record_type_conflicts import type_conflicts
+from dnslb.decide.startup_gate import StartupGate
 from dnslb.decide.state.active_config import ActiveConfiguration
 from dnslb.decide.state.store import StoreClient
 from dnslb.decide.verification import PropagationTracker
-from dnslb.decide.withdrawal_guard import StartupGate, Withdrawal
+from dnslb.decide.withdrawal_guard import Withdrawal
 from dnslb.decide.zones.pacing import WAITS_FOR_BUDGET
 from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.decide.zones.work_queues import DueTimes, WorkQueue

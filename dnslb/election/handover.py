@@ -19,7 +19,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from dnslb.model.leader_handover_messages import ProbeReply
-from dnslb.net.clock import Backoff
+from dnslb.net.backoff import Backoff
 
 SUCCESSES_MIN, SUCCESSES_MAX = 2, 10
 """Bounds on how many probes in a row a member must pass to take over from a leader that cannot

@@ -8,7 +8,8 @@ from __future__ import annotations
 import math
 
 from dnslb.model.current_time import Now
-from dnslb.net.clock import Backoff, wall_jump_s
+from dnslb.net.backoff import Backoff
+from dnslb.net.clock import wall_jump_s
 
 WALL_JUMP_S = 1.0
 """A wall clock jump larger than this invalidates the lease. NTP slewing stays far below it."""

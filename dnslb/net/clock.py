@@ -1,4 +1,4 @@
-"""Clock access, event loop stall detection and retry timing.
+"""Clock access and event loop stall detection.
 
 No other module reads the system clocks. A `Now` holds a reading of all three:
 
@@ -13,7 +13,6 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Callable
-from dataclasses import dataclass
 
 import trio
 
@@ -173,41 +172,3 @@ class ChangeThrottle:
         again = since_s < 2 * self._pause_s
         self._pause_s = min(2 * self._pause_s, self._max_s) if again else self._first_s
         return True
-
-
-@dataclass(frozen=True, slots=True)
-class Backoff:
-    """Exponential backoff with jitter.
-
-    The delay starts at ``first_s`` and is multiplied by ``factor`` after each failure, up to
-    ``max_s``. ``jitter`` (0 to 1) is the fraction of each delay that is random, which spreads out
-    clients that failed together. Invalid parameters raise ValueError.
-    """
-
-    first_s: float = 0.5
-    max_s: float = 60.0
-    factor: float = 2.0
-    jitter: float = 0.5
-
-    def __post_init__(self) -> None:
-        if not 0 < self.first_s <= self.max_s:
-            raise ValueError(f"first_s must be above 0 and at most max_s, not {self.first_s}")
-        if self.factor < 1:
-            raise ValueError(f"factor must be at least 1, not {self.factor}")
-        if not 0 <= self.jitter <= 1:
-            raise ValueError(f"jitter must be between 0 and 1, not {self.jitter}")
-
-    def delay_s(self, attempt: int, fraction: float) -> float:
-        """Return the seconds to wait after failed attempt number ``attempt``, counted from 1.
-
-        ``fraction`` is a random number from 0 (shortest delay) to 1 (longest).
-        """
-        if attempt < 1:
-            raise ValueError(f"attempt must be at least 1, not {attempt}")
-        if not 0 <= fraction <= 1:
-            raise ValueError(f"fraction must be between 0 and 1, not {fraction}")
-        try:
-            whole_s = min(self.max_s, self.first_s * self.factor ** (attempt - 1))
-        except OverflowError:
-            whole_s = self.max_s
-        return whole_s * (1 - self.jitter + self.jitter * fraction)

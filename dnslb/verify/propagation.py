@@ -26,7 +26,8 @@ from dnslb.model.records import (
     VerificationReport,
     is_newer_serial,
 )
-from dnslb.net.clock import Backoff, Clock
+from dnslb.net.backoff import Backoff
+from dnslb.net.clock import Clock
 from dnslb.net.own_address import is_local_address
 from dnslb.verify.dns_query import (
     NO_TCP,

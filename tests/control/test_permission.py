@@ -7,7 +7,7 @@ import json
 import pytest
 
 from dnslb.api.codec import Malformed
-from dnslb.control.request_parsing import (
+from dnslb.control.access_policy import (
     READ_ONLY_RAFT_COMMANDS,
     AccessDenied,
     AccessPolicy,

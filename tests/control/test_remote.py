@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 import trio
 
+from dnslb.control.access_policy import AccessPolicy
 from dnslb.control.handlers import WATCHERS_MAX
-from dnslb.control.request_parsing import AccessPolicy
 from dnslb.control.server import REMOTE_LIMITS, ControlServer, make_remote_server
 from dnslb.net.clock import FakeClock
 from dnslb.net.http.server_connection import HttpStats

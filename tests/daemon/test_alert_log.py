@@ -14,7 +14,8 @@ from trio.testing import MockClock
 
 from dnslb.daemon.alert_changes import BURST, INFO_S, STABLE_S, AlertChange, AlertChanges
 from dnslb.daemon.alert_log import AlertLog
-from dnslb.daemon.logs import EventLog, set_up_logging
+from dnslb.daemon.event_log import EventLog
+from dnslb.daemon.logs import set_up_logging
 from dnslb.decide.alert_list import AlertList
 from dnslb.decide.change_history import ChangeHistory
 from dnslb.decide.controller import Controller

@@ -24,7 +24,8 @@ from dnslb.model import loadbalancer
 from dnslb.model.decision_settings import Settings
 from dnslb.model.discovery import DiscoveredTargets, Target
 from dnslb.model.loadbalancer import EndpointSource, LoadBalancer
-from dnslb.net.clock import Backoff, Clock
+from dnslb.net.backoff import Backoff
+from dnslb.net.clock import Clock
 from dnslb.net.dns.name_watcher import LookupResult
 from dnslb.net.kubernetes import connection
 from dnslb.net.kubernetes.api import ApiResponse

@@ -16,7 +16,7 @@ import pytest
 import trio
 
 from dnslb.cli.ca import CertificateAuthority, CertificateRequest, create_ca
-from dnslb.control.request_parsing import AccessPolicy
+from dnslb.control.access_policy import AccessPolicy
 from dnslb.control.server import ControlServer, make_remote_server
 from dnslb.net.clock import wall_s
 from dnslb.net.http.server_connection import RejectionReason

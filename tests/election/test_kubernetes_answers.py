@@ -10,7 +10,7 @@ import trio
 from dnslb.election.kubernetes import client as kubernetes_client
 from dnslb.election.kubernetes.codec import ObjectKind
 from dnslb.errors import KubernetesError, KubernetesOutcomeUnknown
-from dnslb.net.clock import Backoff
+from dnslb.net.backoff import Backoff
 from dnslb.net.kubernetes import threads
 from tests.doubles.kubernetes_api.kinds import LEASES
 from tests.doubles.kubernetes_api.place import NAME, NAMESPACE

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from hypothesis import given, strategies as st
 
-from dnslb.net.clock import Backoff
+from dnslb.net.backoff import Backoff
 
 
 def test_doubles_up_to_the_maximum() -> None:

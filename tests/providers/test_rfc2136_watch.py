@@ -17,7 +17,8 @@ from hypothesis import given, strategies as st
 from dnslb.errors import ProviderError
 from dnslb.model.lease import Takeover
 from dnslb.model.records import RRsetKey
-from dnslb.net.clock import Backoff, Clock
+from dnslb.net.backoff import Backoff
+from dnslb.net.clock import Clock
 from dnslb.net.dns.wire import encode_name
 from dnslb.providers.bind import soa_polling as watch_module
 from dnslb.providers.bind.connections import UPDATES_MAX, DnsServerClient

@@ -16,7 +16,8 @@ from dnslb.daemon.logs import file_of
 from dnslb.model.health import VOTE_WORDS, Report
 from dnslb.model.monitor import Monitor
 from dnslb.model.monitor_list import MonitorList
-from dnslb.net.clock import Backoff, Clock
+from dnslb.net.backoff import Backoff
+from dnslb.net.clock import Clock
 from dnslb.net.tls import TlsFiles
 from dnslb.net.watchable import Watchable
 from dnslb.sources.etcd import source

@@ -24,7 +24,8 @@ from dnslb.errors import DnslbError, FenceLost, ProviderConflict, ProviderError,
 from dnslb.model.lease import NOBODYS_EPOCH, FencingToken
 from dnslb.model.names import MARKER_LABEL, plain_name
 from dnslb.model.records import Change, Plan, RRset, RRsetKey
-from dnslb.net.clock import Backoff, Clock
+from dnslb.net.backoff import Backoff
+from dnslb.net.clock import Clock
 from dnslb.verify.dns_query import DnsQueryClient, NameServer, Question, Records
 from dnslb.verify.servers import NameServersUnknown
 

@@ -20,7 +20,7 @@ from dnslb.daemon.commands.outcome import (
     is_settled,
     published_of,
 )
-from dnslb.daemon.logs import EventLog
+from dnslb.daemon.event_log import EventLog
 from dnslb.decide.events import CommandReceived, Event, RespondToCommand
 from dnslb.errors import CommandRefused, NoLeader
 from dnslb.model.current_time import Now

@@ -27,7 +27,7 @@ from dnslb.errors import (
     KubernetesTemporary,
     KubernetesThrottled,
 )
-from dnslb.net.clock import Backoff
+from dnslb.net.backoff import Backoff
 from dnslb.net.kubernetes.session import ApiSession, WatchStream, require_package
 from dnslb.net.kubernetes.threads import CALL_S_MAX
 from dnslb.net.watchable import Watchable

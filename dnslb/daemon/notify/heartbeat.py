@@ -19,7 +19,8 @@ from dnslb.config.notify import NotifyConfig
 from dnslb.config.value_parsing import Secret
 from dnslb.daemon.logs import file_of
 from dnslb.model.status import Status
-from dnslb.net.clock import Backoff, Clock
+from dnslb.net.backoff import Backoff
+from dnslb.net.clock import Clock
 from dnslb.ports import Alerts, Watched
 
 if TYPE_CHECKING:

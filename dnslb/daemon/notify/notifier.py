@@ -23,7 +23,8 @@ from dnslb.errors import StoreError
 from dnslb.model.notified_incidents import Incident
 from dnslb.model.status import Status
 from dnslb.model.stored_state import RecordIncidents, StateChange, StoredState
-from dnslb.net.clock import Backoff, Clock
+from dnslb.net.backoff import Backoff
+from dnslb.net.clock import Clock
 from dnslb.ports import Alerts, Watched
 
 if TYPE_CHECKING:

@@ -41,7 +41,7 @@ from dnslb.errors import (
     KubernetesTemporary,
     KubernetesThrottled,
 )
-from dnslb.net.clock import Backoff
+from dnslb.net.backoff import Backoff
 from dnslb.net.kubernetes.api import ApiResponse
 from dnslb.net.kubernetes.session import ApiSession, WatchStream
 

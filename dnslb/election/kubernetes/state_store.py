@@ -58,7 +58,8 @@ from dnslb.errors import (
 from dnslb.model.lease import Lease, next_epoch
 from dnslb.model.status import Severity
 from dnslb.model.stored_state import StateChange, StoredState
-from dnslb.net.clock import Backoff, Clock
+from dnslb.net.backoff import Backoff
+from dnslb.net.clock import Clock
 from dnslb.ports import Alerts, PublishState
 
 CONFLICTS_MAX = 5

@@ -49,10 +49,10 @@ from dnslb.election.raft.peers import (
     ReachablePeersMessage,
     ReadRequest,
     RelayedReport,
-    ReportRelay,
     SoftwareInfoMessage,
 )
 from dnslb.election.raft.removals import RemovalNotices
+from dnslb.election.raft.report_relay import ReportRelay
 from dnslb.election.raft.sibling_directories import last_stopped_sibling
 from dnslb.election.raft.sqlite_store import SqliteStore
 from dnslb.election.raft.state_machine import (

@@ -55,7 +55,8 @@ from dnslb.election.raft.messages import (
     to_bytes,
 )
 from dnslb.errors import CommandRefused, InvalidValue
-from dnslb.net.clock import Backoff, mono_s
+from dnslb.net.backoff import Backoff
+from dnslb.net.clock import mono_s
 from dnslb.net.dial_errors import describe_connect_error
 from dnslb.net.listeners import ConnectionSlots, read_peer, split_address
 from dnslb.net.tls import describe_handshake_error, is_hang_up

@@ -15,7 +15,8 @@ import trio
 
 from dnslb.errors import ProviderError
 from dnslb.model.records import serial_distance
-from dnslb.net.clock import Backoff, ChangeThrottle, Clock
+from dnslb.net.backoff import Backoff
+from dnslb.net.clock import ChangeThrottle, Clock
 from dnslb.net.dns.wire import (
     AUTHORITATIVE,
     CNAME,

@@ -13,7 +13,7 @@ from pathlib import Path
 import trio
 
 from dnslb.errors import ConfigError
-from dnslb.net.clock import Backoff
+from dnslb.net.backoff import Backoff
 from dnslb.net.subprocesses import run_command
 from dnslb.ports import Alerts
 from dnslb.providers.zonefile.versions import ZoneVersionStore

@@ -16,7 +16,8 @@ from typing import NamedTuple
 import trio
 
 from dnslb.model.records import Change, Plan, Rollback, RRsetKey, ServerSerial, is_newer_serial
-from dnslb.net.clock import Backoff, Clock
+from dnslb.net.backoff import Backoff
+from dnslb.net.clock import Clock
 from dnslb.net.own_address import is_local_address
 from dnslb.ports import Alerts
 from dnslb.providers.zonefile.versions import Zones

@@ -18,9 +18,9 @@ from dnslb.election.raft.peers import (
     MonitorIdsMessage,
     PeerMessage,
     RelayedReport,
-    ReportRelay,
     SoftwareInfoMessage,
 )
+from dnslb.election.raft.report_relay import ReportRelay
 from dnslb.errors import InvalidValue
 from dnslb.model.health import DOWN, UNKNOWN, UP, Report
 from dnslb.model.monitor import Monitor

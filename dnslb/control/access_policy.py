@@ -1,0 +1,99 @@
+"""Decides which control API requests a client may make, by the roles in its certificate. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from ipaddress import ip_address
+
+from dnslb.api.version import PREFIX
+from dnslb.control.request_parsing import parse_cluster_command
+from dnslb.net.http.messages import ServerRequest
+from dnslb.net.listeners import PeerIdentity
+
+OPERATOR = "operator"
+READ_ROLES = frozenset((OPERATOR, "viewer", "member"))
+READ_ONLY_RAFT_COMMANDS = frozenset(
+    (
+        *("applied_index", "get_configuration", "last_contact", "last_index", "leader"),
+        *("state", "stats", "verify_leader"),
+    )
+)
+
+
+class AccessDenied(Exception):
+    """The client is not authorized to make this request (HTTP 403).
+
+    ``kind`` and ``more`` are added to the error response.
+    """
+
+    def __init__(self, sentence: str, kind: str = "denied", **more: str) -> None:
+        super().__init__(sentence)
+        self.kind = kind
+        self.more: Mapping[str, str] = more
+
+
+@dataclass(frozen=True, slots=True)
+class AccessPolicy:
+    """Authorizes requests on a network port by the roles in the client's certificate.
+
+    Any request that is not known to be read-only requires the operator role. No role implies
+    another. The control socket does not use this class; its file mode controls access.
+    """
+
+    socket: str
+    """Path of the control socket, which error messages point to."""
+    insecure: bool = False
+    """Whether to serve remote clients without TLS (``--raft-insecure``)."""
+
+    def check(self, request: ServerRequest) -> None:
+        """Raise `AccessDenied` if the client may not make this request, or `Malformed` if it cannot
+        be parsed.
+        """
+        changes = not is_read_only(request)
+        if request.peer.certificate is None:
+            self._check_plain(request.peer, changes)
+        else:
+            _check_roles(request.peer, request.peer.certificate.roles, changes)
+
+    def _check_plain(self, peer: PeerIdentity, changes: bool) -> None:
+        if not (self.insecure or _is_local(peer)):
+            raise AccessDenied(
+                "this member has no TLS certificate, so it accepts only local clients. Run "
+                "the command on its host. For remote access, create certificates with dnslb pki "
+                "init, and set --raft-ca, --raft-crt and --raft-key on all members"
+            )
+        if changes:
+            raise AccessDenied(
+                "without TLS, this port is read-only: send commands through the control "
+                f"socket {self.socket} on the member's host",
+                "control-socket",
+                socket=self.socket,
+            )
+
+
+def _check_roles(peer: PeerIdentity, roles: frozenset[str], changes: bool) -> None:
+    if roles & (READ_ROLES if not changes else {OPERATOR}):
+        return
+    having = f"role {', '.join(sorted(roles))}" if roles else "no role"
+    wanted = OPERATOR if changes else f"viewer or {OPERATOR}"
+    may = "has read-only access" if roles & READ_ROLES else "has no access"
+    raise AccessDenied(
+        f"{peer} {may}: its certificate has {having}, but this request requires {wanted}. "
+        f"Issue such a certificate with: dnslb pki issue NAME --role {wanted.split()[0]}"
+    )
+
+
+def is_read_only(request: ServerRequest) -> bool:
+    """Return whether the request is read-only. Raises `Malformed` for an invalid Raft command."""
+    if request.method in ("GET", "HEAD"):
+        return True
+    if (request.method, request.path) == ("POST", f"{PREFIX}/preview"):
+        return True
+    if (request.method, request.path) != ("POST", f"{PREFIX}/raft"):
+        return False
+    return parse_cluster_command(request.body, "").name in READ_ONLY_RAFT_COMMANDS
+
+
+def _is_local(peer: PeerIdentity) -> bool:
+    return peer.address is not None and ip_address(peer.address[0].split("%")[0]).is_loopback
