@@ -68,9 +68,9 @@ def run_read_command(session: CommandSession) -> int:
 
 
 def events(session: CommandSession) -> int:
-    from dnslbctl import event_stream  # noqa: PLC0415 - only this verb needs it
+    from dnslbctl import events_command  # noqa: PLC0415 - only this verb needs it
 
-    return event_stream.events(session)
+    return events_command.events(session)
 
 
 def availability(session: CommandSession) -> int:
@@ -189,10 +189,10 @@ def save_snapshot(session: CommandSession, arguments: list[str]) -> int:
     """Run `raft snapshot save FILE`, replacing the file atomically."""
     if len(arguments) != 1:
         raise cli.UsageError("raft snapshot save requires exactly one FILE", "raft")
-    from dnslbctl import snapshot_file  # noqa: PLC0415 - rare
+    from dnslbctl import raft_backup_writer  # noqa: PLC0415 - rare
 
     path = arguments[0]
-    if stale := snapshot_file.save(path, session.get("/snapshot").value):
+    if stale := raft_backup_writer.save(path, session.get("/snapshot").value):
         sys.stderr.write(
             f"dnslbctl: warning: the snapshot may be stale: {output.sanitize(stale)}\n"
         )

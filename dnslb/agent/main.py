@@ -30,10 +30,10 @@ from dnslb.errors import InvalidValue, LocalError, leaf_exceptions
 from dnslb.metrics.families import CheckCounters, Counters
 from dnslb.metrics.server import LIMITS, make_agent_handler
 from dnslb.net.clock import Clock, wall_s
+from dnslb.net.fd_limit_and_malloc import raise_descriptor_limit
 from dnslb.net.http.server import HttpServer
 from dnslb.net.journald import JournaldFormatter, is_journald_stream, print_error
 from dnslb.net.listeners import bound_port, join_address, open_tcp
-from dnslb.net.resource_limits import raise_descriptor_limit
 from dnslb.net.sdnotify import SystemdNotifier
 from dnslb.net.tls import ReloadingContext, TlsError, TlsFiles, client_context
 from dnslb.sources.prober.checks.http import TrustStore

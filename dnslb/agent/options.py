@@ -25,8 +25,8 @@ from dnslb.config.flag_types import (
     repeated,
     text_matching,
 )
-from dnslb.config.help_page import HelpPage
-from dnslb.config.setting_values import RawValue, SettingValues, read_value
+from dnslb.config.help_page_format import HelpPage
+from dnslb.config.raw_and_parsed_values import RawValue, SettingValues, read_value
 from dnslb.errors import InvalidValue
 from dnslb.net.listeners import split_address
 from dnslb.net.tls import TlsFiles

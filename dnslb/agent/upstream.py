@@ -13,7 +13,7 @@ from dataclasses import dataclass
 import httpx
 
 from dnslb.errors import SourceError
-from dnslb.model.bounded_text import bounded_message
+from dnslb.model.sanitize_text import bounded_message
 from dnslb.net.http.client import (
     ClientResponse,
     HttpClient,

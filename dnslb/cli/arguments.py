@@ -10,7 +10,7 @@ from dnslb.config.arguments import format_flag, scan_arguments, unknown_flag_err
 from dnslb.config.config import FLAGS_BY_NAME
 from dnslb.config.errors import ConfigProblems, FromFlag, Problem, ProblemCollector, describe_found
 from dnslb.config.flag_types import Flag
-from dnslb.config.setting_values import RawValue, SettingValues, read_value
+from dnslb.config.raw_and_parsed_values import RawValue, SettingValues, read_value
 from dnslb.errors import DnslbError
 
 T = TypeVar("T")

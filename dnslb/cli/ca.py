@@ -22,9 +22,9 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from dnslb.cli.certificate_profile import DAYS, Role
+from dnslb.cli.certificate_roles_lifetimes import DAYS, Role
 from dnslb.errors import DnslbError, LocalError
-from dnslb.net.file_access import read_file
+from dnslb.net.file_io_timeouts import read_file
 from dnslb.net.tls import INSTANCE_PREFIX, ROLE_PREFIX
 
 BACKDATE_S = 3600.0

@@ -10,11 +10,11 @@ import shlex
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from dnslb.cli.help_index import PAGES, find_page, subcommands, top_level_pages
+from dnslb.cli.help_lookup import PAGES, find_page, subcommands, top_level_pages
 from dnslb.cli.help_pages import COMPLETION
 from dnslb.config.arguments import format_flag, scan_arguments
 from dnslb.config.flag_types import PATH, Flag
-from dnslb.config.help_page import HelpPage
+from dnslb.config.help_page_format import HelpPage
 from dnslb.errors import DnslbError
 
 FILES = ":files"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dnslb.cli import options
-from dnslb.config.help_page import HelpPage
+from dnslb.config.help_page_format import HelpPage
 
 RUN = HelpPage(
     "run",

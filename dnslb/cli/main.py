@@ -127,7 +127,7 @@ def _dispatch(argv: list[str]) -> int:
 
         return print_candidates(argv[1:])
     if _HELP.intersection(argv):
-        from dnslb.cli.help_index import requested_help  # noqa: PLC0415 - lazy: only for the help
+        from dnslb.cli.help_lookup import requested_help  # noqa: PLC0415 - lazy: only for the help
 
         if (text := requested_help(argv)) is not None:
             print(text)

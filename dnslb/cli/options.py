@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from dnslb.cli.certificate_profile import CA_DAYS, DAYS, ROLES, Role
+from dnslb.cli.certificate_roles_lifetimes import CA_DAYS, DAYS, ROLES, Role
 from dnslb.config.flag_types import (
     HOST,
     NAME,

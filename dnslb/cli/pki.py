@@ -17,7 +17,7 @@ from dnslb.cli.ca import (
     CertificateRequest,
     create_ca,
 )
-from dnslb.cli.certificate_profile import CA_DAYS
+from dnslb.cli.certificate_roles_lifetimes import CA_DAYS
 from dnslb.cli.help_pages import PKI_INIT, PKI_ISSUE
 from dnslb.cli.options import DEFAULT_PKI_DIRECTORY, HOSTS, PKI_DIRECTORY, ROLE, VALID_DAYS
 from dnslb.config.errors import describe_found, typo_hint

@@ -13,14 +13,14 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 
 from dnslb.cli.arguments import parse_arguments
-from dnslb.cli.help_index import render
+from dnslb.cli.help_lookup import render
 from dnslb.cli.help_pages import RAFT_RECOVER
 from dnslb.cli.options import DEAD, FROM_SNAPSHOT
 from dnslb.cli.provider_access import load_command_config, prompt_operator, with_provider
 from dnslb.cli.raft_restore import restore_snapshot
 from dnslb.config.config import Config
 from dnslb.daemon import factory
-from dnslb.daemon.publish.provider_bundle import ProviderBundle
+from dnslb.daemon.publish.provider_with_hooks import ProviderBundle
 from dnslb.election.raft.log import RaftConfiguration, RaftInvariantError, RaftLog, RaftServer
 from dnslb.election.raft.recovery import LostCluster, inspect_lost_cluster, recover_cluster
 from dnslb.election.raft.sqlite_store import SqliteStore, why_no_store

@@ -19,7 +19,7 @@ from dnslb.election.state_directory import StateDirectory
 from dnslb.errors import DnslbError
 from dnslb.model.lease import next_epoch
 from dnslb.net.clock import wall_s
-from dnslb.net.file_access import read_file
+from dnslb.net.file_io_timeouts import read_file
 
 SNAPSHOT_BYTES_MAX = 256 << 20
 

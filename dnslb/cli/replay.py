@@ -15,12 +15,12 @@ from dnslb.cli.provider_access import load_command_config
 from dnslb.control.why import parse_past_time
 from dnslb.decide.explanations import plural
 from dnslb.errors import DnslbError
-from dnslb.journal.decision_filter import DecisionFilter
+from dnslb.journal.comparable_decisions import DecisionFilter
 from dnslb.journal.files import DIRECTORY, list_journal_files
 from dnslb.journal.queries import JournalArchive
 from dnslb.journal.reader import translate_read_errors
 from dnslb.journal.replay import SkippedFile, replay
-from dnslb.journal.what_if import simulate_what_if
+from dnslb.journal.what_if_config import simulate_what_if
 from dnslb.journal.what_if_diff import ChangeComparison, compare
 from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import Settings

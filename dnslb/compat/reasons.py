@@ -15,8 +15,8 @@ import re
 from collections.abc import Mapping
 from functools import lru_cache
 
-from dnslb.model.bounded_text import bounded_message
 from dnslb.model.check_failure_reason import Cause, Reason, ReasonKind, join_cause
+from dnslb.model.sanitize_text import bounded_message
 
 _PHRASES: Mapping[ReasonKind, str] = {
     "refused": "connection refused",

@@ -10,7 +10,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from dnslb.model.auto_checks import AutoCheck, StoredAutoCheck
-from dnslb.model.discovery import Target
+from dnslb.model.merge_discovered_endpoints import Target
+from dnslb.model.provider_suffix_rules import ZoneHolder
 from dnslb.model.records import RRsetKey
 from dnslb.model.stored_state import (
     Flaps,
@@ -21,7 +22,6 @@ from dnslb.model.stored_state import (
     RecordDecisions,
     WithdrawalWindow,
 )
-from dnslb.model.unsuffixed_provider import ZoneHolder
 
 
 @dataclass(frozen=True, slots=True)

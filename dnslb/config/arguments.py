@@ -18,7 +18,7 @@ from dnslb.config.errors import (
     lookalike_hint,
 )
 from dnslb.config.flag_types import Flag
-from dnslb.config.setting_values import RawValue
+from dnslb.config.raw_and_parsed_values import RawValue
 
 CONFIG_SUFFIXES = (".toml", ".yaml", ".yml")
 CONFIG_FLAG = "cfg"

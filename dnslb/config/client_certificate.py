@@ -6,7 +6,7 @@ from pathlib import Path
 
 from dnslb.errors import InvalidValue
 from dnslb.model.http_options import ClientCertificate
-from dnslb.net.file_access import read_file
+from dnslb.net.file_io_timeouts import read_file
 
 PEM_BYTES_MAX = 1_000_000
 

@@ -49,7 +49,7 @@ from dnslb.config.flag_types import (
     split_lb_items,
 )
 from dnslb.config.notify import NotifyConfig
-from dnslb.config.octodns_guard_tables import OctodnsTable
+from dnslb.config.octodns_table import OctodnsTable
 from dnslb.config.value_parsing import Secret
 from dnslb.model.decision_settings import DriftPolicy, GuardSettings, ProviderSettings, Settings
 from dnslb.model.fingerprint import digest_of
@@ -59,7 +59,7 @@ from dnslb.model.names import of_closest_zone, plain_name, provider_in
 from dnslb.model.records import Capabilities
 
 if TYPE_CHECKING:
-    from dnslb.providers.bind.server import TsigKey
+    from dnslb.providers.bind.server_config_and_errors import TsigKey
 
 Election = Literal["singleton", "k8s", "raft"]
 INTERVAL_S_MAX = 7 * 86400

@@ -28,10 +28,10 @@ from dnslb.config.value_parsing import (
     world_readable_warning,
 )
 from dnslb.errors import InvalidValue
+from dnslb.model.endpoint_input_parsing import read_address, read_url
 from dnslb.model.fingerprint import record
 from dnslb.model.monitor import Monitor
 from dnslb.model.names import to_name
-from dnslb.model.normalize_endpoints import read_address, read_url
 
 T = TypeVar("T")
 LIST_LENGTH_MAX = 1000

@@ -16,8 +16,8 @@ from dnslb.config.value_parsing import Secret, is_world_readable, read_secret
 from dnslb.errors import InvalidValue
 from dnslb.model.http_options import SourcedValue
 from dnslb.model.loadbalancer import LoadBalancer
-from dnslb.net.file_access import read_file
-from dnslb.net.pem import find_damage
+from dnslb.net.file_io_timeouts import read_file
+from dnslb.net.pem_diagnosis import find_damage
 
 CA_BYTES_MAX = 256 * 1024
 _SECRET_HEADERS = frozenset({"authorization", "proxy-authorization", "cookie"})

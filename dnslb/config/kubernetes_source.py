@@ -15,7 +15,7 @@ from urllib.parse import quote, unquote, unquote_plus
 from dnslb.config.errors import typo_hint
 from dnslb.errors import InvalidValue
 from dnslb.model.monitor import HTTP_PORTS
-from dnslb.model.sites import to_site
+from dnslb.model.site_names import to_site
 
 K8S = "k8s://"
 K8S_FEATURE = "Endpoint discovery with k8s://"

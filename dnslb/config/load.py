@@ -25,7 +25,7 @@ from dnslb.config.guard_table import read_guard
 from dnslb.config.http_options import secrets_in_headers
 from dnslb.config.loadbalancers import LoadBalancerReader
 from dnslb.config.notify import NotifyConfig, read_notify
-from dnslb.config.octodns_guard_tables import OctodnsTable, read_octodns
+from dnslb.config.octodns_table import OctodnsTable, read_octodns
 from dnslb.config.precedence import gather_values
 from dnslb.config.providers import (
     ProviderParts,
@@ -34,13 +34,13 @@ from dnslb.config.providers import (
     read_providers,
     with_providers,
 )
-from dnslb.config.setting_values import SettingValues
+from dnslb.config.raw_and_parsed_values import SettingValues
 from dnslb.config.table_keys import DEFAULT_KEYS, read_keys
 from dnslb.config.toml import FromFile
 from dnslb.config.validation import validate_settings
 from dnslb.model.decision_settings import GuardSettings
 from dnslb.model.loadbalancer import LoadBalancer
-from dnslb.net.file_access import call_with_timeout
+from dnslb.net.file_io_timeouts import call_with_timeout
 
 SYSTEM_SOCKETS = Path("/run/dnslb")
 SYSTEM_STATE = Path("/var/lib/dnslb")

@@ -26,7 +26,7 @@ from dnslb.config.toml import FromFile
 from dnslb.config.value_parsing import Secret, world_readable_warning
 from dnslb.errors import InvalidValue
 from dnslb.model.http_options import HttpOptions, SourcedValue
-from dnslb.net.file_access import call_with_timeout
+from dnslb.net.file_io_timeouts import call_with_timeout
 
 KEY_BYTES_MIN, KEY_BYTES_MAX = 24, 64
 """The signing key lengths that the Standard Webhooks specification allows."""

@@ -11,15 +11,15 @@ from typing import TYPE_CHECKING
 from dnslb.config.arguments import read_arguments
 from dnslb.config.config import FLAGS, FLAGS_BY_KEY, FLAGS_BY_NAME, TABLES, BindConfig, Config
 from dnslb.config.errors import FromVariable, KeyPath, Problem, ProblemCollector
-from dnslb.config.octodns_guard_tables import OWN_PREFIX
-from dnslb.config.setting_values import RawValue, SettingValues, read_value
+from dnslb.config.octodns_table import OWN_PREFIX
+from dnslb.config.raw_and_parsed_values import RawValue, SettingValues, read_value
 from dnslb.config.table_keys import DEFAULT_KEYS, GUARD_KEYS, KEYS, unknown_key_hint
 from dnslb.config.toml import Document, FromFile, read_document
 from dnslb.config.value_parsing import is_world_readable, world_readable_warning
 from dnslb.errors import ConfigError
 
 if TYPE_CHECKING:
-    from dnslb.providers.bind.server import TsigKey
+    from dnslb.providers.bind.server_config_and_errors import TsigKey
 
 
 def gather_values(
@@ -131,7 +131,7 @@ def read_tsig_key(values: SettingValues, findings: ProblemCollector) -> TsigKey 
     path = values[BindConfig.key_file]
     if values[Config.provider] != "bind" or path is None:
         return None
-    from dnslb.providers.bind.server import load_key  # noqa: PLC0415 - lazy: start-up cost
+    from dnslb.providers.bind.server_config_and_errors import load_key  # noqa: PLC0415 - lazy: start-up cost
 
     try:
         key = load_key(path)

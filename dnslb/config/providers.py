@@ -31,9 +31,9 @@ from dnslb.config.errors import (
     format_key_path,
 )
 from dnslb.config.flag_types import NAME, ValueKind, ValueReader
-from dnslb.config.octodns_guard_tables import OctodnsTable, read_octodns, secrets_within
+from dnslb.config.octodns_table import OctodnsTable, read_octodns, secrets_within
 from dnslb.config.precedence import read_tsig_key
-from dnslb.config.setting_values import RawValue, SettingValues, read_value
+from dnslb.config.raw_and_parsed_values import RawValue, SettingValues, read_value
 from dnslb.config.table_keys import ZONES, unknown_key_hint
 from dnslb.config.toml import FromFile
 from dnslb.config.validation import validate_provider_table

@@ -9,7 +9,7 @@ from typing import Any
 from dnslb.config.arguments import format_flag
 from dnslb.config.config import FLAGS
 from dnslb.config.flag_types import SHARE, SWITCH, Flag
-from dnslb.config.help_page import format_option
+from dnslb.config.help_page_format import format_option
 from dnslb.config.table_keys import (
     LB_KEYS,
     CheckKeys,

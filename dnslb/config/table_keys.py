@@ -40,7 +40,7 @@ from dnslb.model.loadbalancer import ADDRESSES_MAX, ALL_DOWN_POLICIES, FAILBACKS
 from dnslb.model.monitor import TEXT_LENGTH_MAX
 from dnslb.model.names import to_name
 from dnslb.model.service_protocols import ROLES
-from dnslb.model.sites import to_site
+from dnslb.model.site_names import to_site
 
 
 def _zone(text: str) -> str:

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from functools import cached_property
 
 from dnslb.config.errors import KeyPath, Problem, format_key_path, lookalike_hint
-from dnslb.net.file_access import decode_text, read_file
+from dnslb.net.file_io_timeouts import decode_text, read_file
 
 FILE_BYTES_MAX = 4 * 1024 * 1024
 _ERROR_POSITION = re.compile(r" \(at (?:line (\d+), column (\d+)|end of document)\)")

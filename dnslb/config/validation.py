@@ -31,13 +31,13 @@ from dnslb.config.config import (
 )
 from dnslb.config.errors import ProblemCollector, format_key_path
 from dnslb.config.flag_types import PATH, VERIFY_OFF, ZONE_FILES, Address, Flag, is_loopback
-from dnslb.config.setting_values import SettingValues
+from dnslb.config.raw_and_parsed_values import SettingValues
 from dnslb.config.value_parsing import format_duration, is_world_readable, world_readable_warning
 from dnslb.model.config_warnings import find_config_warnings
 from dnslb.model.decision_settings import AGENTS_MAX
 from dnslb.model.exec_check import EXEC
 from dnslb.model.loadbalancer import ANY_ADDRESS, LoadBalancer
-from dnslb.net import file_access
+from dnslb.net import file_io_timeouts
 
 _CLOCK_DRIFT = 0.1  # the clock drift between members that safety.md assumes
 _RETRY_JITTER = 1.2  # As in client-go, jitter may stretch a retry period by this factor.
@@ -326,11 +326,11 @@ def _check_paths(
 ) -> None:
     """Check all paths concurrently, so that a hung mount costs only one timeout."""
     begun = [
-        (flag, path, file_access.BackgroundCall(partial(look, path)))
+        (flag, path, file_io_timeouts.BackgroundCall(partial(look, path)))
         for flag, look in looks
         if (path := values.get(flag)) is not None
     ]
-    wait_s = file_access.FILE_S_MAX
+    wait_s = file_io_timeouts.FILE_S_MAX
     for flag, path, attempt in begun:
         try:
             why = attempt.result(wait_s)

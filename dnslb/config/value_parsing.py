@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import NoReturn
 
 from dnslb.errors import InvalidValue
-from dnslb.net.file_access import call_with_timeout, decode_text, read_file
+from dnslb.net.file_io_timeouts import call_with_timeout, decode_text, read_file
 
 EXPECTED_DURATION = "a duration such as 30 (seconds), 250ms, 1.5s or 1h30m"
 EXPECTED_SHARE = 'a percentage from 0% to 100%, such as "50%"'

@@ -11,16 +11,16 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import NamedTuple
 
 from dnslb.api import messages
-from dnslb.compat.overrides import decode_subject
+from dnslb.compat.address_override_encoding import decode_subject
 from dnslb.control.serializers import VoteLookup
 from dnslb.errors import InvalidValue
 from dnslb.model.cname import is_target
 from dnslb.model.current_time import Now
 from dnslb.model.drain_safety import DrainRemainder, classify_remainder
+from dnslb.model.endpoint_input_parsing import normalize_selector
 from dnslb.model.names import name_spellings, plain_name, to_qualified_name
-from dnslb.model.normalize_endpoints import normalize_selector
 from dnslb.model.operator_commands import Command, Cordon
-from dnslb.model.sites import site_in, to_subject
+from dnslb.model.site_names import site_in, to_subject
 from dnslb.model.status import EndpointView, LoadBalancerView, Status
 
 SHOWN_MAX = 5

@@ -29,7 +29,7 @@ from dnslb.api.version import (
 from dnslb.control import serializers
 from dnslb.control.access_policy import AccessDenied, AccessPolicy
 from dnslb.control.command_preview import PreviewBuilder, find_targets
-from dnslb.control.history.backfill import append_older_changes, load_recent_changes
+from dnslb.control.history.load_recent_changes import append_older_changes, load_recent_changes
 from dnslb.control.history.queries import HistoryQueries, HistoryResult
 from dnslb.control.request_parsing import (
     parse_cluster_command,

@@ -19,17 +19,17 @@ import msgspec
 from dnslb.api import messages
 from dnslb.api.codec import to_time
 from dnslb.api.messages import AgentVote, Vote
-from dnslb.compat.overrides import encode_subject
+from dnslb.compat.address_override_encoding import encode_subject
 from dnslb.control.alert_facts import about_message
 from dnslb.control.served_records import served_dns_message
 from dnslb.model.availability import AvailabilityStats
 from dnslb.model.cluster import ClusterView
 from dnslb.model.current_time import Now
+from dnslb.model.endpoint_input_parsing import normalize_selector
 from dnslb.model.exec_check import EXEC, NOT_RUN_BY_AGENTS
 from dnslb.model.health import UNKNOWN, Report
 from dnslb.model.loadbalancer import Endpoint
 from dnslb.model.monitor import Monitor
-from dnslb.model.normalize_endpoints import normalize_selector
 from dnslb.model.operator_commands import Approval, Cordon, Override, Pause
 from dnslb.model.status import (
     AgentView,

@@ -18,7 +18,11 @@ from dnslb.api import messages
 from dnslb.api.codec import Malformed, decode, to_time
 from dnslb.api.version import PREFIX
 from dnslb.control import serializers
-from dnslb.control.history.backfill import ChangeList, append_older_changes, applied_in_last_hour
+from dnslb.control.history.load_recent_changes import (
+    ChangeList,
+    append_older_changes,
+    applied_in_last_hour,
+)
 from dnslb.control.serializers import InstanceInfo, VoteLookup, status_message
 from dnslb.errors import CommandRefused, NoLeader, NotLeader
 from dnslb.model.cluster import ClusterView, MemberView

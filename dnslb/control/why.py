@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from dnslb.api import messages
 from dnslb.api.codec import Malformed, from_time, to_second_of_day, to_time
-from dnslb.control.response_origin_notes import origin_notes
 from dnslb.control.serializers import (
     BuiltInAgent,
     VoteLookup,
@@ -19,6 +18,7 @@ from dnslb.control.serializers import (
     pause_message,
 )
 from dnslb.control.served_records import served_addresses
+from dnslb.control.shallow_http_check_notes import origin_notes
 from dnslb.errors import HistoryUnavailable
 from dnslb.model.cname import MANAGED_RTYPES
 from dnslb.model.current_time import Now

@@ -10,7 +10,8 @@ from collections.abc import Callable, Mapping
 
 import trio
 
-from dnslb.daemon.alert_changes import (
+from dnslb.daemon.alert_log_fields import AlertSubjects
+from dnslb.daemon.alert_log_throttle import (
     LINES_PER_S,
     STABLE_S,
     AlertChange,
@@ -18,7 +19,6 @@ from dnslb.daemon.alert_changes import (
     AlertKey,
     Backlog,
 )
-from dnslb.daemon.alert_fields import AlertSubjects
 from dnslb.model.status import MORE, Severity, Status, StatusAlert
 
 TICK_S = 1.0

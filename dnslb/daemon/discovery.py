@@ -16,21 +16,21 @@ from typing import TypeVar
 import trio
 
 from dnslb.config.endpoint_sources import SRV
+from dnslb.config.file_sd_labels import TargetWarning
+from dnslb.config.file_sd_targets import ListedTarget, read_targets
 from dnslb.config.kubernetes_source import K8S, read_place
 from dnslb.config.loadbalancers import ENDPOINTS_MAX
-from dnslb.config.target_file import ListedTarget, read_targets
-from dnslb.config.target_labels import TargetWarning
 from dnslb.daemon.kubernetes_discovery.advice import resolution_step
 from dnslb.daemon.kubernetes_discovery.watch import SourceWatch
 from dnslb.decide.explanations import plural
 from dnslb.errors import DnslbError, InvalidValue
 from dnslb.model.decision_settings import Settings
-from dnslb.model.discovery import DiscoveredTargets, Target, discovery_sources
 from dnslb.model.loadbalancer import PRIORITY_MAX, address_limit
+from dnslb.model.merge_discovered_endpoints import DiscoveredTargets, Target, discovery_sources
 from dnslb.model.status import Severity
 from dnslb.net.clock import Clock
 from dnslb.net.dns.name_watcher import RecordTracker, Resolver, SrvRecord
-from dnslb.net.file_access import FILE_S_MAX, BackgroundCall
+from dnslb.net.file_io_timeouts import FILE_S_MAX, BackgroundCall
 from dnslb.net.watchable import Watchable
 from dnslb.ports import Alerts
 

@@ -20,7 +20,7 @@ import trio
 from dnslb.daemon.event_log import EventLog
 from dnslb.daemon.monitor_list_writer import MonitorListWorker
 from dnslb.daemon.publish.zone_worker import WorkerContext, ZoneFinder, ZoneWorker
-from dnslb.decide.events import (
+from dnslb.decide.events_and_actions import (
     Action,
     ApplyPlan,
     CancelWrite,
@@ -52,11 +52,11 @@ from dnslb.errors import StoreError, StoreUncertain
 from dnslb.model.auto_checks import AutoChecks
 from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import Settings
-from dnslb.model.discovery import DiscoveredTargets
 from dnslb.model.health import Report
+from dnslb.model.merge_discovered_endpoints import DiscoveredTargets
+from dnslb.model.provider_suffix_rules import Naming
 from dnslb.model.records import ExpectedRRset, RRsetKey
 from dnslb.model.status import Status
-from dnslb.model.unsuffixed_provider import Naming
 from dnslb.net.clock import Clock, mono_s
 from dnslb.ports import Elector, StateStore, Verifier
 

@@ -24,11 +24,11 @@ from dnslb.config.config import (
     PowerdnsConfig,
     Route53Config,
 )
-from dnslb.config.octodns_guard_tables import reveal_secrets, secrets_within
+from dnslb.config.octodns_table import reveal_secrets, secrets_within
 from dnslb.daemon.coordinators.base import Coordinator
 from dnslb.daemon.logs import file_of, log_exchange, mask_secret
-from dnslb.daemon.publish.named_provider_adapters import NameMappingVerifier, with_name_mapping
-from dnslb.daemon.publish.provider_bundle import ProviderBundle
+from dnslb.daemon.publish.provider_name_mapping import NameMappingVerifier, with_name_mapping
+from dnslb.daemon.publish.provider_with_hooks import ProviderBundle
 from dnslb.decide.explanations import missing_zone_next_step
 from dnslb.election.interfaces import DaemonServices
 from dnslb.errors import ConfigError, ProviderError
@@ -49,7 +49,7 @@ from dnslb.ports import (
 )
 
 if TYPE_CHECKING:
-    from dnslb.providers.bind.server import TsigKey
+    from dnslb.providers.bind.server_config_and_errors import TsigKey
     from dnslb.providers.zonefile.reload_verification import Ask
     from dnslb.verify.dns_query import DnsQueryClient
     from dnslb.verify.servers import ServerFinder
@@ -264,7 +264,7 @@ def names_without_zone(config: Config) -> Iterator[tuple[str, str]]:
 
 def _bind(bind: BindConfig, owner_id: str, clock: Clock) -> ProviderBundle:
     from dnslb.providers.bind.provider import Rfc2136Provider  # noqa: PLC0415 - lazy: start-up
-    from dnslb.providers.bind.server import load_key  # noqa: PLC0415 - lazy: start-up
+    from dnslb.providers.bind.server_config_and_errors import load_key  # noqa: PLC0415 - lazy: start-up
 
     key_file = bind.key_file
 

@@ -12,8 +12,8 @@ import trio
 from dnslb.config.config import Config
 from dnslb.daemon import factory
 from dnslb.daemon.endpoint_cert_alerts import ExpiringCertificates
-from dnslb.daemon.response_origin_alerts import ResponseOriginAlerts
-from dnslb.daemon.service_check_alerts import ServiceCheckNotices
+from dnslb.daemon.shallow_http_check_alerts import ResponseOriginAlerts
+from dnslb.daemon.shallow_service_check_alerts import ServiceCheckNotices
 from dnslb.decide.balancer import find_override
 from dnslb.metrics.families import CheckCounters, Counters
 from dnslb.model.decision_settings import Settings

@@ -20,7 +20,7 @@ from typing import TextIO
 
 from dnslb.api.text import JOINERS
 from dnslb.config.value_parsing import HIDDEN, Secret
-from dnslb.net.file_access import SecretFile
+from dnslb.net.file_io_timeouts import SecretFile
 from dnslb.net.journald import JournaldFormatter, is_journald_stream
 
 LINE_LENGTH_MAX = 16_384

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from dnslb.decide.events import Event, LoopStalled, PublicationChecked, WriteEnded
+from dnslb.decide.events_and_actions import Event, LoopStalled, PublicationChecked, WriteEnded
 from dnslb.metrics.families import Counters
 from dnslb.model.records import WriteReceipt
 from dnslb.model.status import (

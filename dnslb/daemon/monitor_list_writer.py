@@ -15,7 +15,7 @@ from collections.abc import Callable
 import trio
 
 from dnslb.daemon.publish.zone_worker import WriteGate
-from dnslb.decide.events import PublishMonitorList
+from dnslb.decide.events_and_actions import PublishMonitorList
 from dnslb.errors import SourceError
 from dnslb.model.lease import FencingToken
 from dnslb.net.backoff import Backoff

@@ -25,8 +25,8 @@ from dnslb.daemon.instance import Instance
 from dnslb.daemon.reload import Reloader, supervisor_status
 from dnslb.decide import explanations
 from dnslb.errors import DnslbError, LocalError, leaf_exceptions
-from dnslb.net.file_access import BackgroundCall
-from dnslb.net.resource_limits import raise_descriptor_limit, return_freed_memory
+from dnslb.net.fd_limit_and_malloc import raise_descriptor_limit, return_freed_memory
+from dnslb.net.file_io_timeouts import BackgroundCall
 from dnslb.net.sdnotify import SystemdNotifier
 
 log = logging.getLogger(__name__)

@@ -10,8 +10,8 @@ from collections.abc import Container, Iterable, Sequence
 from itertools import chain, islice
 
 from dnslb.decide.alerts import readiness, wording
-from dnslb.decide.alerts.outages import OutageGrouper
-from dnslb.decide.change_history import ChangeHistory
+from dnslb.decide.alerts.outage_grouping import OutageGrouper
+from dnslb.decide.change_status_tracker import ChangeHistory
 from dnslb.decide.zones.failure_backoff import FailureStreak
 from dnslb.decide.zones.work_queues import DueTimes
 from dnslb.decide.zones.zone import ZoneState

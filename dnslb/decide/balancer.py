@@ -44,7 +44,7 @@ from dnslb.model.operator_commands import (
     Pause,
     covering_scopes,
 )
-from dnslb.model.sites import to_subject
+from dnslb.model.site_names import to_subject
 from dnslb.model.status import (
     Decision,
     DownAddress,

@@ -17,7 +17,8 @@ from dnslb.api.legacy_text import change_event
 from dnslb.decide import explanations
 from dnslb.decide.balancer_set import BalancerSet
 from dnslb.decide.event_log import EventLogBuffer
-from dnslb.decide.events import (
+from dnslb.decide.event_loop_stalls import StallTracker
+from dnslb.decide.events_and_actions import (
     Action,
     CommandReceived,
     CommitFailed,
@@ -49,14 +50,13 @@ from dnslb.decide.events import (
 )
 from dnslb.decide.peer_changes import changes_between
 from dnslb.decide.provider_results import ProviderResults
-from dnslb.decide.rejections import lapsed_rejections
-from dnslb.decide.stalls import StallTracker
+from dnslb.decide.rejection_expiry import lapsed_rejections
 from dnslb.decide.startup_gate import StartupGate
 from dnslb.decide.state.check_detection import CheckDetector
 from dnslb.decide.state.discovered import DiscoveredEndpoints
-from dnslb.decide.state.moved_zone_ownership import RelocatedOwnership
 from dnslb.decide.state.operator_commands import CommandContext, validate_command
-from dnslb.decide.state.store import CommandResult, StoreClient
+from dnslb.decide.state.ownership_after_migration import RelocatedOwnership
+from dnslb.decide.state.store_client import CommandResult, StoreClient
 from dnslb.decide.status_builder import FencedOutLease, StatusBuilder
 from dnslb.decide.votes import AgentTracker
 from dnslb.decide.write_dispatch import PassContext, WriteDispatcher
@@ -65,9 +65,9 @@ from dnslb.errors import CommandRefused
 from dnslb.model.auto_checks import AutoChecks
 from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import Settings
-from dnslb.model.discovery import DiscoveredTargets
 from dnslb.model.health import LONG_STALL_S
 from dnslb.model.lease import Lease
+from dnslb.model.merge_discovered_endpoints import DiscoveredTargets
 from dnslb.model.operator_commands import ANY_SCOPE
 from dnslb.model.records import Failure
 from dnslb.model.status import Status

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dnslb.decide.events import Action, Log
+from dnslb.decide.events_and_actions import Action, Log
 from dnslb.model.current_time import Now
 from dnslb.model.records import Failure
 from dnslb.model.status import LogEntry

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from dnslb.api import legacy_text
-from dnslb.decide.change_history import build_change_view, change_id
+from dnslb.decide.change_status_tracker import build_change_view, change_id
 from dnslb.model.records import Change, RRset, RRsetKey
 from dnslb.model.status import ChangeView
 from dnslb.model.stored_state import Checkpoint, OwnedRRset

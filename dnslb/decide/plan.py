@@ -32,7 +32,7 @@ from dnslb.decide.record_type_conflicts import type_conflicts, upgrade_wait
 from dnslb.decide.rewrite_backoff import RepairBackoff, can_delay_repair
 from dnslb.decide.site_failures import SiteLosses
 from dnslb.decide.state.active_config import ActiveConfiguration
-from dnslb.decide.state.store import WriteAheadState
+from dnslb.decide.state.store_client import WriteAheadState
 from dnslb.decide.withdrawal_guard import (
     HoldEpisode,
     Withdrawal,

@@ -8,15 +8,15 @@ from dnslb.api.legacy_text import change_event
 from dnslb.decide import explanations
 from dnslb.decide.balancer_set import BalancerSet
 from dnslb.decide.event_log import EventLogBuffer
-from dnslb.decide.events import (
+from dnslb.decide.events_and_actions import (
     MarkerClaimEnded,
     MarkerRead,
     WriteEnded,
     ZoneLookupEnded,
     ZoneRead,
 )
-from dnslb.decide.state.moved_zone_ownership import RelocatedOwnership
-from dnslb.decide.state.store import StoreClient
+from dnslb.decide.state.ownership_after_migration import RelocatedOwnership
+from dnslb.decide.state.store_client import StoreClient
 from dnslb.decide.write_dispatch import WriteDispatcher
 from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.model.current_time import Now

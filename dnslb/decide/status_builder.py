@@ -12,9 +12,9 @@ from typing import NamedTuple
 from dnslb.decide.alert_list import AlertList
 from dnslb.decide.alerts import wording
 from dnslb.decide.balancer import Balancer
-from dnslb.decide.events import Action, ApplyPlan, RespondToCommand
+from dnslb.decide.events_and_actions import Action, ApplyPlan, RespondToCommand
 from dnslb.decide.state.check_detection import CheckDetector
-from dnslb.decide.state.store import StoreClient
+from dnslb.decide.state.store_client import StoreClient
 from dnslb.decide.votes import AgentTracker, VoteCount
 from dnslb.decide.write_dispatch import FEW_NAMES, PassContext, WriteDispatcher
 from dnslb.decide.zones.registry import ZoneRegistry
@@ -23,7 +23,7 @@ from dnslb.model.decision_settings import Settings
 from dnslb.model.health import VOTE_WORDS
 from dnslb.model.lease import FencingToken
 from dnslb.model.operator_commands import ANY_SCOPE, OperatorState
-from dnslb.model.sites import to_subject
+from dnslb.model.site_names import to_subject
 from dnslb.model.status import (
     AgentView,
     ChangeView,

@@ -7,9 +7,9 @@ from collections.abc import Iterator, Mapping
 
 from dnslb.decide import explanations
 from dnslb.decide.event_log import EventLogBuffer
-from dnslb.decide.events import Action, VerifyPropagation
+from dnslb.decide.events_and_actions import Action, VerifyPropagation
 from dnslb.decide.record_diff import matches_our_write
-from dnslb.decide.state.store import StoreClient
+from dnslb.decide.state.store_client import StoreClient
 from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.current_time import Now

@@ -16,9 +16,9 @@ from dnslb.api import legacy_text
 from dnslb.decide import explanations
 from dnslb.decide.alerts import wording
 from dnslb.decide.balancer import Balancer
-from dnslb.decide.change_history import ChangeHistory, FailureDurationLookup
+from dnslb.decide.change_status_tracker import ChangeHistory, FailureDurationLookup
 from dnslb.decide.event_log import EventLogBuffer
-from dnslb.decide.events import Action, ApplyPlan, CancelWrite
+from dnslb.decide.events_and_actions import Action, ApplyPlan, CancelWrite
 from dnslb.decide.plan import KeptAddresses, Planner, PlanningInputs, ZoneDraft, ZonePlan
 from dnslb.decide.record_diff import (
     diff_load_balancer,
@@ -30,7 +30,7 @@ from dnslb.decide.record_diff import (
 from dnslb.decide.record_type_conflicts import type_conflicts
 from dnslb.decide.startup_gate import StartupGate
 from dnslb.decide.state.active_config import ActiveConfiguration
-from dnslb.decide.state.store import StoreClient
+from dnslb.decide.state.store_client import StoreClient
 from dnslb.decide.verification import PropagationTracker
 from dnslb.decide.withdrawal_guard import Withdrawal
 from dnslb.decide.zones.pacing import WAITS_FOR_BUDGET

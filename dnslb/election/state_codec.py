@@ -14,7 +14,7 @@ from itertools import starmap
 
 import msgspec
 
-from dnslb.compat.overrides import decode_override, encode_override
+from dnslb.compat.address_override_encoding import decode_override, encode_override
 from dnslb.compat.stored_state import (
     StoredFlaps,
     decode_auto_checks,
@@ -26,7 +26,7 @@ from dnslb.compat.stored_state import (
     is_auto_check_source,
 )
 from dnslb.errors import StoreError
-from dnslb.model.discovery import Target
+from dnslb.model.merge_discovered_endpoints import Target
 from dnslb.model.notified_incidents import Incident
 from dnslb.model.operator_commands import Approval, OperatorState, Override, Pause
 from dnslb.model.records import RRsetKey

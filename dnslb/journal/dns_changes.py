@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from dnslb.decide.events import Committed, StateLoaded
+from dnslb.decide.events_and_actions import Committed, StateLoaded
 from dnslb.decide.peer_changes import changes_between
 from dnslb.journal.input_codec import EventReader, is_cluster_settings
 from dnslb.journal.line_format import (

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from dnslb.decide.events import LeaseChanged
+from dnslb.decide.events_and_actions import LeaseChanged
 from dnslb.decide.zones.failure_backoff import REFUSED_S_MAX
 from dnslb.journal.line_format import (
     AnyLine,

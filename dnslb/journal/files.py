@@ -19,7 +19,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from dnslb.journal.line_format import CorruptLine
-from dnslb.net.file_access import sync_directory
+from dnslb.net.file_io_timeouts import sync_directory
 
 DIRECTORY = "journal"
 _NAME = re.compile(r"(\d{8})\.jsonl(\.gz)?")

@@ -18,7 +18,7 @@ from weakref import WeakValueDictionary
 import msgspec
 
 from dnslb.compat.reasons import decode_reason, encode_reason
-from dnslb.decide.events import (
+from dnslb.decide.events_and_actions import (
     CommandReceived,
     CommitFailed,
     Committed,

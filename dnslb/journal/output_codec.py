@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 
-from dnslb.compat.overrides import encode_override
-from dnslb.decide.events import Action, ApplyPlan, Log, PublishStatus
+from dnslb.compat.address_override_encoding import encode_override
+from dnslb.decide.events_and_actions import Action, ApplyPlan, Log, PublishStatus
 from dnslb.journal.line_format import (
     AgentsLine,
     AgentStatusEntry,

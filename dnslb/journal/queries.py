@@ -13,8 +13,8 @@ from pathlib import Path
 
 from dnslb.api.codec import to_time
 from dnslb.errors import HistoryUnavailable
-from dnslb.journal.availability import TimelineReader
 from dnslb.journal.dns_changes import ChangeCollector
+from dnslb.journal.health_timeline import TimelineReader
 from dnslb.journal.line_format import CorruptionMarker, InputLine, LoadBalancerLine, LogEntryLine
 from dnslb.journal.reader import JournalFile, all_files, files_since, read_lines
 from dnslb.journal.reconstruct import ReconstructedState

@@ -6,8 +6,8 @@ from collections import deque
 from collections.abc import Iterator
 from dataclasses import replace
 
-from dnslb.compat.overrides import decode_override
-from dnslb.decide.events import (
+from dnslb.compat.address_override_encoding import decode_override
+from dnslb.decide.events_and_actions import (
     Committed,
     LeaseChanged,
     PublicationChecked,

@@ -17,7 +17,7 @@ from typing import NamedTuple
 import trio
 
 from dnslb.decide.controller import Controller
-from dnslb.decide.events import Action, Event
+from dnslb.decide.events_and_actions import Action, Event
 from dnslb.journal.files import JournalFileWriter
 from dnslb.journal.line_format import FORMAT, HeaderLine, JournalLine, to_bytes
 from dnslb.journal.output_codec import encode_log_entry

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from dnslb.decide.controller import Controller
-from dnslb.decide.events import Action, ApplyPlan
+from dnslb.decide.events_and_actions import Action, ApplyPlan
 from dnslb.journal.files import file_number
 from dnslb.journal.input_codec import EventReader
 from dnslb.journal.line_format import (

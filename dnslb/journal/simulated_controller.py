@@ -12,7 +12,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from dnslb.decide.controller import Controller
-from dnslb.decide.events import (
+from dnslb.decide.events_and_actions import (
     Action,
     ApplyPlan,
     ClaimMarker,

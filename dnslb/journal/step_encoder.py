@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from dnslb.decide.events import Action, Event, PublishStatus
+from dnslb.decide.events_and_actions import Action, Event, PublishStatus
 from dnslb.journal.input_codec import EventWriter
 from dnslb.journal.line_format import JournalLine, SnapshotEndLine
 from dnslb.journal.output_codec import OutputWriter

@@ -6,16 +6,16 @@ from collections.abc import Container, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
-from dnslb.decide.events import ReportArrived
+from dnslb.decide.events_and_actions import ReportArrived
 from dnslb.errors import InvalidValue
 from dnslb.journal.failover_time import DetectionTime, estimate_detection_time
 from dnslb.journal.reconstruct import ReconstructedState
 from dnslb.journal.simulated_controller import SimulatedChange, Simulation, with_arrival_time
 from dnslb.model.check_failure_reason import Reason
+from dnslb.model.endpoint_input_parsing import normalize_selector
 from dnslb.model.health import DOWN, Report
 from dnslb.model.monitor import Monitor
-from dnslb.model.normalize_endpoints import normalize_selector
-from dnslb.model.sites import site_in
+from dnslb.model.site_names import site_in
 from dnslb.model.status import ChangeView, StatusAlert
 
 SETTLE_S = 120.0

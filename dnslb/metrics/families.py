@@ -16,7 +16,7 @@ from functools import cached_property
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from dnslb.metrics import process
-from dnslb.metrics.endpoints import EndpointTally, EndpointTotals
+from dnslb.metrics.endpoint_availability import EndpointTally, EndpointTotals
 from dnslb.metrics.exposition import Family, Histogram, Kind
 from dnslb.model.cluster import ClusterView
 from dnslb.model.current_time import Now

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from functools import lru_cache
 from typing import Literal, NamedTuple
 
-from dnslb.model.bounded_text import bounded_message
+from dnslb.model.sanitize_text import bounded_message
 
 ReasonKind = Literal[
     "other",  # any other reason; `Reason.detail` has the whole text

@@ -11,14 +11,18 @@ from typing import TYPE_CHECKING, Literal
 
 from dnslb.errors import InvalidValue
 from dnslb.model.auto_checks import AutoChecks, ExpansionCache, with_auto_checks
-from dnslb.model.discovery import DiscoveredTargets, EndpointCache, with_discovered_endpoints
 from dnslb.model.fingerprint import record
 from dnslb.model.loadbalancer import LoadBalancer
+from dnslb.model.merge_discovered_endpoints import (
+    DiscoveredTargets,
+    EndpointCache,
+    with_discovered_endpoints,
+)
 from dnslb.model.monitor import Monitor
 from dnslb.model.monitor_list import MonitorList
 from dnslb.model.names import of_closest_zone, plain_name, provider_in, qualify_name
+from dnslb.model.provider_suffix_rules import Naming, naming_for
 from dnslb.model.records import Capabilities
-from dnslb.model.unsuffixed_provider import Naming, naming_for
 
 # Import these only for type checking, so that `dnslb check` does not load msgspec.
 if TYPE_CHECKING:
@@ -190,7 +194,7 @@ class Settings:
         one.
 
         The suffix is needed if several providers host a zone; see
-        `dnslb.model.unsuffixed_provider`. ``before`` and ``places`` are the ``naming`` and
+        `dnslb.model.provider_suffix_rules`. ``before`` and ``places`` are the ``naming`` and
         ``places`` of the stored checkpoint.
         """
         has_tables = any(one.name for one in self.providers)

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field, replace
 from typing import Literal, get_args
 
 from dnslb.model.names import name_spellings
-from dnslb.model.sites import site_in
+from dnslb.model.site_names import site_in
 
 OverrideKind = Literal["drain", "force-up", "force-down"]
 ANY_SCOPE = ""

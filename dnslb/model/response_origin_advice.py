@@ -6,9 +6,9 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from dnslb.model.auto_checks import is_options_check, is_page_check
+from dnslb.model.http_cache_busting import has_unique_query, with_unique_query
 from dnslb.model.monitor import Monitor
 from dnslb.model.response_origin import OriginNote
-from dnslb.model.unique_query import has_unique_query, with_unique_query
 
 _ORIGIN_TEXTS: Mapping[OriginNote, str] = {
     "cache": "comes from a cache, which can hide a failed application",

@@ -12,11 +12,11 @@ from dataclasses import dataclass, field, replace
 from msgspec import UNSET, UnsetType
 
 from dnslb.model.auto_checks import AutoChecks, StoredAutoCheck
-from dnslb.model.discovery import DiscoveredTargets, Target
+from dnslb.model.merge_discovered_endpoints import DiscoveredTargets, Target
 from dnslb.model.notified_incidents import Incident
 from dnslb.model.operator_commands import OperatorChange, OperatorState
+from dnslb.model.provider_suffix_rules import Naming, ZoneHolder
 from dnslb.model.records import RecordAttributes, RRsetKey
-from dnslb.model.unsuffixed_provider import Naming, ZoneHolder
 
 EARLIER_MAX = 4
 """The maximum number of earlier unconfirmed writes that are remembered per RRset."""

@@ -20,7 +20,7 @@ from dnslb.model.records import Change, RecordAttributes, RRset, RRsetKey, Write
 from dnslb.model.wildcards import Wildcard
 from dnslb.providers import marker
 from dnslb.providers.cname import cname_conflict, conflict_error, stored_target
-from dnslb.providers.readiness import block_names, refused_changes, trial_withdrawal
+from dnslb.providers.readiness_trial import block_names, refused_changes, trial_withdrawal
 
 VALUE_SHOWN_MAX = 60
 _ALIASES = frozenset({"ALIAS", "LUA", "PROCEED", "PROCEED_MUC", "URLFWD"})

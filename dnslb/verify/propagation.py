@@ -28,7 +28,7 @@ from dnslb.model.records import (
 )
 from dnslb.net.backoff import Backoff
 from dnslb.net.clock import Clock
-from dnslb.net.own_address import is_local_address
+from dnslb.net.local_address import is_local_address
 from dnslb.verify.dns_query import (
     NO_TCP,
     Answer,

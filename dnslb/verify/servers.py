@@ -17,7 +17,7 @@ from dnslb.errors import ProviderError
 from dnslb.model.records import ExpectedRRset, ServerSerial
 from dnslb.net.dns.name_watcher import LookupFailed
 from dnslb.net.dns.wire import CHAOS
-from dnslb.net.own_address import is_local_address
+from dnslb.net.local_address import is_local_address
 from dnslb.verify.dns_query import (
     DnsQueryClient,
     NameServer,

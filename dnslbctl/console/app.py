@@ -30,7 +30,7 @@ from textual.widgets import Input
 from textual.worker import WorkerFailed
 
 from dnslbctl.client import Broken, Failed, query
-from dnslbctl.console import background, details, row_selection, screen_export
+from dnslbctl.console import background, details, row_filter_sort, screen_export
 from dnslbctl.console.actions import READ_ONLY
 from dnslbctl.console.diff_writer import DiffingDriver
 from dnslbctl.console.help import help_text
@@ -89,7 +89,7 @@ class Console(PaneLayout):
     BINDINGS: ClassVar[list[BindingType]] = [
         *(
             _ordered_binding(str(i), f"'pane', '{pane}'")
-            for i, pane in enumerate(row_selection.PANES, 1)
+            for i, pane in enumerate(row_filter_sort.PANES, 1)
         ),
         *(_ordered_binding(key, f"'{action}'") for key, action in _KEYS.items()),
         _ordered_binding("left", "'fold', True"),
@@ -218,8 +218,8 @@ class Console(PaneLayout):
         self._base.set_focus(self._panes[name].rows)
 
     def action_next_pane(self, by: int) -> None:
-        place = row_selection.PANES.index(self.active) + by
-        self.action_pane(row_selection.PANES[place % len(row_selection.PANES)])
+        place = row_filter_sort.PANES.index(self.active) + by
+        self.action_pane(row_filter_sort.PANES[place % len(row_filter_sort.PANES)])
 
     @on(DescendantFocus)
     def _follow_focus(self) -> None:
@@ -274,7 +274,7 @@ class Console(PaneLayout):
 
     def action_sort(self) -> None:
         """Switch the active pane to its next sort order."""
-        if sorts := [*row_selection.SORTS.get(self.active, ())]:
+        if sorts := [*row_filter_sort.SORTS.get(self.active, ())]:
             at = sorts.index(self._sorts[self.active])
             self._sorts[self.active] = sorts[(at + 1) % len(sorts)]
             self._rebuild_list(self.active)
@@ -282,7 +282,7 @@ class Console(PaneLayout):
     @on(HeadingClicked)
     def _sort_by(self, event: HeadingClicked) -> None:
         pane = str(event.rows.id)
-        for sort, column in row_selection.SORTS.get(pane, {}).items():
+        for sort, column in row_filter_sort.SORTS.get(pane, {}).items():
             if column == event.column:
                 self._sorts[pane] = sort
                 self._rebuild_list(pane)
@@ -503,7 +503,7 @@ class Console(PaneLayout):
 
     def get_system_commands(self, screen: Screen[object]) -> Iterable[SystemCommand]:
         yield from super().get_system_commands(screen)
-        for pane in row_selection.PANES:
+        for pane in row_filter_sort.PANES:
             title = f"Show {pane.capitalize()}"
             yield SystemCommand(title, "", lambda pane=pane: self.action_pane(pane))
         yield SystemCommand("Save the screen as text", "", self.action_save)

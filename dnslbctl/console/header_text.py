@@ -8,9 +8,9 @@ from __future__ import annotations
 from rich.style import Style
 from rich.text import Text
 
-from dnslbctl.console import header_bars
-from dnslbctl.console.header_bars import Disconnection
-from dnslbctl.console.row_selection import PANES
+from dnslbctl.console import header_content
+from dnslbctl.console.header_content import Disconnection
+from dnslbctl.console.row_filter_sort import PANES
 from dnslbctl.console.rows import DECIDE, RowFormatter
 from dnslbctl.console.styles import TextStyler
 from dnslbctl.console.widgets.styled_text import GO
@@ -69,15 +69,17 @@ class BarRenderer:
         ink, rows = self._ink, self._rows
         text = Text(no_wrap=True, overflow="crop")
         text.append(" dnslb ", ink.style("bold"))
-        text.append(ink.displayable(f"{header_bars.installation_name(rows)} "), ink.style("bold"))
-        word, tone = header_bars.status_label(rows, trouble)
+        text.append(
+            ink.displayable(f"{header_content.installation_name(rows)} "), ink.style("bold")
+        )
+        word, tone = header_content.status_label(rows, trouble)
         text.append(f" {word} " if ink.colour else f"[{word}]", ink.label(tone))
         if self._read_only:
             text.append(" ")
             text.append("READ-ONLY", ink.style("held"))
-        clock = header_bars.clock(rows)
+        clock = header_content.clock(rows)
         left = width - text.cell_len - len(clock) - 3
-        for words, span_tone in header_bars.header_fields(rows, left):
+        for words, span_tone in header_content.header_fields(rows, left):
             text.append(ink.displayable(words), ink.style(span_tone))
         text.append(" " * max(width - text.cell_len - len(clock) - 1, 1))
         text.append(clock, ink.style("dim"))
@@ -95,7 +97,7 @@ class BarRenderer:
 
     def _tabs(self, active: str, gap: int, *, numbers: bool, wrong: bool) -> Text:
         ink = self._ink
-        counts = header_bars.tab_counts(self._rows)
+        counts = header_content.tab_counts(self._rows)
         text = Text(no_wrap=True, overflow="crop")
         for i, pane in enumerate(PANES, 1):
             number, (trouble, tone) = counts.get(pane, ("", ("", "")))

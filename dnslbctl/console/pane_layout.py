@@ -15,7 +15,7 @@ from textual.containers import Horizontal, Vertical
 from textual.screen import Screen
 from textual.widgets import Label
 
-from dnslbctl.console import background, details, header_bars, row_selection, theme
+from dnslbctl.console import background, details, header_content, row_filter_sort, theme
 from dnslbctl.console.actions import CommandActions
 from dnslbctl.console.columns import AGENT_COLUMNS_MAX, columns
 from dnslbctl.console.connection import DaemonConnection
@@ -93,7 +93,7 @@ class PaneLayout(CommandActions):
         self.ink = TextStyler(
             colour=terminal.colour, unicode=terminal.unicode, light=terminal.light
         )
-        self.active = row_selection.PANES[0]
+        self.active = row_filter_sort.PANES[0]
         self.offline = "not connected yet"
         self.read_only = read_only
         self.marks = {
@@ -108,7 +108,7 @@ class PaneLayout(CommandActions):
         """The panes whose row lists must be rebuilt."""
         self._painted_at = -PAINT_S
         self._paint_due = False
-        self._sorts = {pane: next(iter(sorts)) for pane, sorts in row_selection.SORTS.items()}
+        self._sorts = {pane: next(iter(sorts)) for pane, sorts in row_filter_sort.SORTS.items()}
         self._words: dict[str, str] = {}
         self._led_to: dict[str, tuple[Hashable, tuple[str, str], str]] = {}
         """For each pane, the row that the user jumped to from an alert, with that alert's key and
@@ -153,7 +153,7 @@ class PaneLayout(CommandActions):
                 self.ink,
                 is_told=pane == "now",
             )
-            for i, pane in enumerate(row_selection.PANES, 1)
+            for i, pane in enumerate(row_filter_sort.PANES, 1)
         }
 
     # ------------------------------------------------------------------------------------ layout
@@ -286,12 +286,12 @@ class PaneLayout(CommandActions):
     # ---------------------------------------------------------------------------------- painting
 
     @property
-    def disconnection(self) -> header_bars.Disconnection | None:
+    def disconnection(self) -> header_content.Disconnection | None:
         """The details of the lost connection, or None while connected."""
         if not self.offline:
             return None
         age_s = self._clock() - self._heard_at if self.picture.known else None
-        return header_bars.Disconnection(self.offline, age_s)
+        return header_content.Disconnection(self.offline, age_s)
 
     def paint(self) -> None:
         """Repaint everything visible that has changed."""
@@ -362,12 +362,12 @@ class PaneLayout(CommandActions):
 
     def _keys_of(self, pane: str) -> list[Hashable]:
         text = self._words.get(pane, "")
-        words = row_selection.parse_filter(text)
+        words = row_filter_sort.parse_filter(text)
         frame, sort = self._panes[pane], self._sorts.get(pane, "")
-        frame.rows.sorted_by = row_selection.SORTS[pane][sort] if sort else ""
+        frame.rows.sorted_by = row_filter_sort.SORTS[pane][sort] if sort else ""
         if pane == "endpoints":
-            return row_selection.endpoint_keys(self.picture, words, sort, self.rows.folded)
-        return row_selection.KEYS[pane](self.picture, words, sort)
+            return row_filter_sort.endpoint_keys(self.picture, words, sort, self.rows.folded)
+        return row_filter_sort.KEYS[pane](self.picture, words, sort)
 
     def _paint_subtitle(self, pane: str) -> None:
         """Show the pane's sort order or filter, and its number of marks, in its bottom border."""
@@ -377,7 +377,7 @@ class PaneLayout(CommandActions):
             said = f"{len(marks)} marked (esc unmarks){'; ' if said else ''}{said}"
         self._panes[pane].set_subtitle(said)
 
-    def _paint_bars(self, trouble: header_bars.Disconnection | None) -> None:
+    def _paint_bars(self, trouble: header_content.Disconnection | None) -> None:
         width = self._base.size.width
         self._bars["header"].show_text(self._frame.header(width, trouble))
         self._bars["tabs"].show_text(self._frame.tabs(width, self.active))
@@ -385,7 +385,7 @@ class PaneLayout(CommandActions):
         bar = self._bars["banner"]
         banner = None
         if self.picture.known or trouble is not None:
-            banner = header_bars.banner(self.rows, trouble)
+            banner = header_content.banner(self.rows, trouble)
         bar.set_class(banner is not None, "shown")
         for tone in ("bad", "held", "warn"):
             bar.set_class(banner is not None and banner[1] == tone, tone)

@@ -6,7 +6,11 @@ import pytest
 
 from dnslb.api import legacy_text
 from dnslb.api.about import about
-from dnslb.providers.bind.server import PrimaryServer, no_response_error, unreachable_error
+from dnslb.providers.bind.server_config_and_errors import (
+    PrimaryServer,
+    no_response_error,
+    unreachable_error,
+)
 
 NAMES = {"www.example.org", "api.example.org"}
 

@@ -14,7 +14,7 @@ from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
 
-from dnslb.decide.events import DeadlineReached, ReportArrived
+from dnslb.decide.events_and_actions import DeadlineReached, ReportArrived
 from dnslb.model.health import DOWN, UP, Report
 from tests.decide.world import World, balancer, settings
 

@@ -32,8 +32,8 @@ from dnslb.cli import main as command_line
 from dnslb.daemon.alerts import ActiveAlerts
 from dnslb.daemon.discovery import Discovery
 from dnslb.model.decision_settings import Settings
-from dnslb.model.discovery import DiscoveredTargets
 from dnslb.model.loadbalancer import ANY_ADDRESS, EndpointSource, LoadBalancer
+from dnslb.model.merge_discovered_endpoints import DiscoveredTargets
 from dnslb.net.clock import Clock
 from dnslb.net.dns.resolv_conf import ResolvConf
 from dnslb.net.dns.resolver import SystemResolver

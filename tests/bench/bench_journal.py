@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from dnslb.decide.events import Event, ReportArrived
+from dnslb.decide.events_and_actions import Event, ReportArrived
 from dnslb.journal.files import JournalFileWriter
 from dnslb.journal.line_format import to_bytes
 from dnslb.journal.recorder import SYNC_EVERY_S, WRITE_EVERY_S

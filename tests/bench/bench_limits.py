@@ -33,7 +33,7 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
-from dnslb.decide.events import (
+from dnslb.decide.events_and_actions import (
     Action,
     DeadlineReached,
     Event,

@@ -35,7 +35,7 @@ import trio
 from dnslb.model.health import Report
 from dnslb.model.monitor import Monitor
 from dnslb.model.monitor_list import MonitorList
-from dnslb.net.resource_limits import raise_descriptor_limit
+from dnslb.net.fd_limit_and_malloc import raise_descriptor_limit
 from dnslb.net.watchable import Watchable
 from dnslb.sources.prober.check_runner import CheckRunner
 from dnslb.sources.prober.checks.http import TrustStore

@@ -18,7 +18,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from dnslb.cli import main as command_line
-from dnslb.decide.events import (
+from dnslb.decide.events_and_actions import (
     Action,
     DeadlineReached,
     Event,

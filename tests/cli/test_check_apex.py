@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.cli.check import apex
+from dnslb.cli.check import apex_cname_warning
 from dnslb.net.dns.resolv_conf import ResolvConf
 from dnslb.net.dns.resolver import SystemResolver
 from tests.patience import PATIENCE_S
@@ -16,8 +16,8 @@ __all__ = ["named"]
 async def test_only_a_name_with_its_own_ns_records_is_an_apex(
     named: StartNamed, monkeypatch: pytest.MonkeyPatch
 ):
-    monkeypatch.setattr(apex, "LOOK_S_MAX", PATIENCE_S)
+    monkeypatch.setattr(apex_cname_warning, "LOOK_S_MAX", PATIENCE_S)
     server = named(NamedZone("example.org", "www CNAME example.org.\n"))
     resolver = SystemResolver(ResolvConf((server.address[0],), timeout_s=PATIENCE_S), server.port)
     names = ["www.example.org", "example.org", "new.example.org", "refused.example.net"]
-    assert await apex.find_apexes(names, resolver) == ["example.org"]
+    assert await apex_cname_warning.find_apexes(names, resolver) == ["example.org"]

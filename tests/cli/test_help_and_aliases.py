@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.cli.help_index import PAGES, find_page
+from dnslb.cli.help_lookup import PAGES, find_page
 from dnslb.cli.main import COMMAND_MODULES, run
 from dnslb.config.arguments import format_flag, scan_arguments
 from dnslb.config.config import FLAGS, Config

@@ -6,8 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.cli.init.proxied_paths import find_proxied_paths
-from dnslb.cli.init.web_references import (
+from dnslb.cli.init.app_path_candidates import (
     is_safe_prefix,
     named_files,
     query_scripts,
@@ -15,6 +14,7 @@ from dnslb.cli.init.web_references import (
     referenced_paths,
     source_files,
 )
+from dnslb.cli.init.proxied_paths import find_proxied_paths
 
 HOST = "www.example.org"
 

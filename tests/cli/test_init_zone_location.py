@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.cli.init import local_zone as kept_module
+from dnslb.cli.init import local_zone_model as kept_module
 from dnslb.cli.init.local_servers import discover_local_servers
-from dnslb.cli.init.local_zone import ConfigPermissionError, LocalZone
+from dnslb.cli.init.local_zone_model import ConfigPermissionError, LocalZone
 from dnslb.cli.init.named_conf import named_zones
 from dnslb.cli.init.nsd_knot_conf import knot_zones, nsd_zones
 from dnslb.cli.init.powerdns_conf import read_powerdns

@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from dnslb.control.serializers import override_list_entry
-from dnslb.decide.events import SettingsChanged
+from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.election import state_codec
 from dnslb.election.raft.state_machine import from_bytes, to_bytes
 from dnslb.model.loadbalancer import Endpoint, LoadBalancer

@@ -14,6 +14,7 @@ from dnslb.election.raft.state_machine import (
     version_needed,
 )
 from dnslb.model.auto_checks import AutoCheck, StoredAutoCheck
+from dnslb.model.provider_suffix_rules import ZoneHolder
 from dnslb.model.stored_state import (
     Flaps,
     GuardMemory,
@@ -21,7 +22,6 @@ from dnslb.model.stored_state import (
     RecordDecisions,
     StoredState,
 )
-from dnslb.model.unsuffixed_provider import ZoneHolder
 
 MEMBER = ("www.example.org", "192.0.2.1")
 RECORD = RecordDecisions(

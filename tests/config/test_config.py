@@ -10,7 +10,7 @@ import pytest
 from dnslb.config.errors import PROBLEMS_MAX, ConfigProblems
 from dnslb.config.flag_types import Address
 from dnslb.config.load import load_config
-from dnslb.config.octodns_guard_tables import OctodnsTable, reveal_secrets
+from dnslb.config.octodns_table import OctodnsTable, reveal_secrets
 from dnslb.config.value_parsing import Secret
 from dnslb.errors import ConfigError
 from dnslb.model.decision_settings import GuardSettings

@@ -11,7 +11,7 @@ from dnslb.cli import config_convert as convert
 from dnslb.cli.check import main
 from dnslb.config import validation
 from dnslb.errors import DnslbError
-from dnslb.net import file_access
+from dnslb.net import file_io_timeouts
 from tests.config.loading import Loader
 
 BIND = 'provider = "bind"\nowner-id = "o"\nbind-server = "127.0.0.1"\n'
@@ -20,7 +20,7 @@ HUNG = "file access timed out"
 
 @pytest.fixture(autouse=True)
 def hasty(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(file_access, "FILE_S_MAX", 0.2)
+    monkeypatch.setattr(file_io_timeouts, "FILE_S_MAX", 0.2)
 
 
 @pytest.fixture
@@ -60,7 +60,7 @@ def test_many_hanging_paths_share_one_timeout(
     loader: Loader, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def hang(path: Path) -> str | None:
-        return file_access.read_file(tmp_path / "pipe", 1).decode()
+        return file_io_timeouts.read_file(tmp_path / "pipe", 1).decode()
 
     os.mkfifo(tmp_path / "pipe")
     monkeypatch.setattr(validation, "_why_unreadable", hang)

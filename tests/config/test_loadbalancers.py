@@ -22,8 +22,8 @@ from dnslb.config.table_keys import (
 )
 from dnslb.errors import InvalidValue
 from dnslb.model.auto_checks import checks_before_detection, detection_checks, template_endpoint
-from dnslb.model.discovery import Target, with_discovered_endpoints
 from dnslb.model.loadbalancer import Endpoint, LoadBalancer, Policy
+from dnslb.model.merge_discovered_endpoints import Target, with_discovered_endpoints
 from dnslb.model.monitor import Monitor
 from tests.config.loading import MINIMAL, Loader
 

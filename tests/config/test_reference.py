@@ -11,7 +11,7 @@ from pathlib import Path
 
 from dnslb.config.config import FLAGS, FLAGS_BY_NAME
 from dnslb.config.errors import ProblemCollector
-from dnslb.config.help_page import format_option
+from dnslb.config.help_page_format import format_option
 from dnslb.config.loadbalancers import LoadBalancerReader
 from dnslb.config.reference import flag_tables, help_lines, loadbalancer_table, sections
 from dnslb.config.table_keys import GUARD_KEYS, LB_KEYS

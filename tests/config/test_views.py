@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from dnslb.config.config import Config
+from dnslb.config.file_sd_targets import parse_targets
 from dnslb.config.load import load_config
-from dnslb.config.target_file import parse_targets
 from dnslb.errors import InvalidValue
 from dnslb.model.records import Capabilities
 from tests.config.loading import MINIMAL, Loader

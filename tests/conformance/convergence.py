@@ -7,7 +7,13 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from dnslb.decide.events import Event, SettingsChanged, WriteEnded, ZoneRead, ZonesPossiblyChanged
+from dnslb.decide.events_and_actions import (
+    Event,
+    SettingsChanged,
+    WriteEnded,
+    ZoneRead,
+    ZonesPossiblyChanged,
+)
 from dnslb.model.loadbalancer import LoadBalancer
 from dnslb.model.rate_limit import CallLimits, RateLimit
 from dnslb.model.records import Capabilities, ReadOutcome, RRset, RRsetKey, WriteOutcome

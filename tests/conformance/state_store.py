@@ -14,7 +14,7 @@ import trio
 
 from dnslb.errors import StoreError, StoreUncertain
 from dnslb.model.auto_checks import AutoCheck, StoredAutoCheck
-from dnslb.model.discovery import Target
+from dnslb.model.merge_discovered_endpoints import Target
 from dnslb.model.notified_incidents import Incident
 from dnslb.model.operator_commands import Approval, Approve, Override, Pause, SetOverrides, SetPause
 from dnslb.model.records import RRsetKey

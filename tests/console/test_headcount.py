@@ -8,7 +8,7 @@ import pytest
 
 from dnslb.api.messages import Attention
 from dnslb.control.watch import snapshot_chunks
-from dnslbctl.console import details, header_bars
+from dnslbctl.console import details, header_content
 from dnslbctl.console.rows import RowFormatter
 from dnslbctl.output import Terminal
 from dnslbctl.pages.overview import overview
@@ -34,7 +34,7 @@ def counted(*others: bool | None, needs: tuple[Attention, ...] = ()) -> tuple[st
 
 def words(found: ViewModel) -> tuple[str, str]:
     rows = RowFormatter(found, Terminal(width=120, colour=True, unicode=True))
-    head = "".join(text for text, _ in header_bars.header_fields(rows, 200))
+    head = "".join(text for text, _ in header_content.header_fields(rows, 200))
     [line] = details.cluster_summary(rows)
     return head, "".join(text for text, _ in line)
 

@@ -19,7 +19,7 @@ from textual.message_pump import MessagePump
 
 from dnslb.model.cluster import ClusterView, MemberView
 from dnslb.model.status import StatusAlert
-from dnslbctl.console import header_bars
+from dnslbctl.console import header_content
 from dnslbctl.console.columns import columns
 from dnslbctl.console.rows import RowFormatter
 from dnslbctl.output import Terminal
@@ -291,7 +291,7 @@ def test_banner_adds_no_full_stop_after_question_mark() -> None:
         ("is dnslb running?", "is dnslb running? R"),
         ("it is gone", "it is gone. R"),
     ):
-        banner = header_bars.banner(rows, header_bars.Disconnection(why, None))
+        banner = header_content.banner(rows, header_content.Disconnection(why, None))
         assert banner is not None
         assert said in banner[0]
 

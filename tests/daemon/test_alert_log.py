@@ -12,14 +12,14 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.daemon.alert_changes import BURST, INFO_S, STABLE_S, AlertChange, AlertChanges
 from dnslb.daemon.alert_log import AlertLog
+from dnslb.daemon.alert_log_throttle import BURST, INFO_S, STABLE_S, AlertChange, AlertChanges
 from dnslb.daemon.event_log import EventLog
 from dnslb.daemon.logs import set_up_logging
 from dnslb.decide.alert_list import AlertList
-from dnslb.decide.change_history import ChangeHistory
+from dnslb.decide.change_status_tracker import ChangeHistory
 from dnslb.decide.controller import Controller
-from dnslb.decide.events import SettingsChanged
+from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import Settings
 from dnslb.model.records import RRsetKey

@@ -7,7 +7,7 @@ from dataclasses import replace
 from dnslb.daemon.alerts import ActiveAlerts
 from dnslb.daemon.publish.zone_worker import ZoneChangeForwarder
 from dnslb.decide.controller import Controller
-from dnslb.decide.events import SettingsChanged, ZonesPossiblyChanged
+from dnslb.decide.events_and_actions import SettingsChanged, ZonesPossiblyChanged
 from dnslb.errors import ServerUnresponsive
 from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import Settings

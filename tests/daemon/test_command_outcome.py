@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from dnslb.daemon.commands.outcome import describe_result, is_settled
-from dnslb.decide.events import RespondToCommand
+from dnslb.decide.events_and_actions import RespondToCommand
 from dnslb.decide.write_dispatch import WRITTEN_SOON
 from dnslb.model.operator_commands import Command
 from dnslb.model.status import ZoneView

@@ -13,8 +13,8 @@ from dnslb.daemon.alerts import ActiveAlerts
 from dnslb.daemon.discovery import Discovery, TargetFile
 from dnslb.errors import InvalidValue
 from dnslb.model.decision_settings import Settings
-from dnslb.model.discovery import DiscoveredTargets, Target
 from dnslb.model.loadbalancer import ANY_ADDRESS, EndpointSource, LoadBalancer
+from dnslb.model.merge_discovered_endpoints import DiscoveredTargets, Target
 from dnslb.model.status import Status
 from dnslb.net.clock import Clock
 from dnslb.net.dns.name_watcher import LookupFailed, LookupResult, SrvRecord

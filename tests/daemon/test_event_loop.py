@@ -11,7 +11,14 @@ import trio.testing
 from trio.testing import MockClock
 
 from dnslb.daemon.event_loop import FOLLOWER_REST_S, CommitQueue, Mailbox, Reconciler
-from dnslb.decide.events import Action, Commit, DeadlineReached, Event, LeaseChanged, ReportArrived
+from dnslb.decide.events_and_actions import (
+    Action,
+    Commit,
+    DeadlineReached,
+    Event,
+    LeaseChanged,
+    ReportArrived,
+)
 from dnslb.model.current_time import Now
 from dnslb.net.clock import Clock
 from tests.daemon.pieces import lease, report

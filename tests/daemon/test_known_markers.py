@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 import trio
 
-from dnslb.daemon.publish.epoch_checking_fence import EpochCheckingFence
+from dnslb.daemon.publish.cloned_cluster_fence import EpochCheckingFence
 from dnslb.errors import FenceLost, ProviderRefusal, ProviderTemporary, StoreError
 from dnslb.model.lease import NOBODYS_EPOCH, FencingToken, Takeover
 

@@ -22,13 +22,13 @@ from dnslb.daemon.kubernetes_discovery.requests import SourceRequest
 from dnslb.daemon.kubernetes_discovery.watch import SourceWatch
 from dnslb.model import loadbalancer
 from dnslb.model.decision_settings import Settings
-from dnslb.model.discovery import DiscoveredTargets, Target
 from dnslb.model.loadbalancer import EndpointSource, LoadBalancer
+from dnslb.model.merge_discovered_endpoints import DiscoveredTargets, Target
 from dnslb.net.backoff import Backoff
 from dnslb.net.clock import Clock
 from dnslb.net.dns.name_watcher import LookupResult
 from dnslb.net.kubernetes import connection
-from dnslb.net.kubernetes.api import ApiResponse
+from dnslb.net.kubernetes.request_response_types import ApiResponse
 from tests.decide.world import World, settings
 from tests.patience import PATIENCE_S
 from tests.system.kube_namespace import Namespace

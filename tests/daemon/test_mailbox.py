@@ -7,7 +7,7 @@ import trio
 from trio.testing import MockClock
 
 from dnslb.daemon.event_loop import Mailbox, MailboxFull
-from dnslb.decide.events import (
+from dnslb.decide.events_and_actions import (
     CommandReceived,
     DeadlineReached,
     Event,

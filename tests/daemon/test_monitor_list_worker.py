@@ -12,7 +12,7 @@ from trio.testing import MockClock
 from dnslb.daemon.alerts import ActiveAlerts
 from dnslb.daemon.monitor_list_writer import CONTESTED, FAILED, SEND_S_MAX, MonitorListWorker
 from dnslb.daemon.publish.zone_worker import MARGIN_S, WriteGate
-from dnslb.decide.events import PublishMonitorList
+from dnslb.decide.events_and_actions import PublishMonitorList
 from dnslb.errors import SourceError
 from dnslb.model.monitor import Monitor
 from dnslb.model.monitor_list import MonitorList

@@ -17,7 +17,7 @@ from dnslb.daemon.notify.delivery import DeliveryFailure
 from dnslb.daemon.notify.incidents import CALM_S, GONE_S, START_S, Notification
 from dnslb.daemon.notify.notifier import FAILED, AlertNotifier, Deliver
 from dnslb.decide.controller import Controller
-from dnslb.decide.events import SettingsChanged
+from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.errors import StoreError
 from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import Settings

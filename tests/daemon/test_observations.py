@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dnslb.daemon.metrics_observer import MetricsObserver
-from dnslb.decide.events import PublicationChecked
+from dnslb.decide.events_and_actions import PublicationChecked
 from dnslb.metrics.families import Counters
 from dnslb.model.records import ConfirmedRRset, ExpectedRRset, RRsetKey, VerificationReport
 

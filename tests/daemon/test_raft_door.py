@@ -15,7 +15,7 @@ import trio
 import trio.testing
 
 from dnslb.cli.ca import CertificateAuthority, CertificateRequest, create_ca
-from dnslb.cli.certificate_profile import Role
+from dnslb.cli.certificate_roles_lifetimes import Role
 from dnslb.config.config import RaftConfig, TlsPaths
 from dnslb.config.flag_types import Address
 from dnslb.control.handlers import ControlHandlers

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.daemon.response_origin_alerts import ResponseOriginAlerts
+from dnslb.daemon.shallow_http_check_alerts import ResponseOriginAlerts
 from dnslb.model.auto_checks import checks_before_detection, template_endpoint
 from dnslb.model.health import DOWN, UP, Report
 from dnslb.model.loadbalancer import LoadBalancer

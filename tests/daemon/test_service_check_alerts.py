@@ -8,7 +8,7 @@ from unittest.mock import Mock
 import pytest
 
 from dnslb.cli.check.endpoints import check_endpoints_once
-from dnslb.daemon.service_check_alerts import ServiceCheckNotices
+from dnslb.daemon.shallow_service_check_alerts import ServiceCheckNotices
 from dnslb.model.check_failure_reason import Reason
 from dnslb.model.health import UP, Report
 from dnslb.model.loadbalancer import Endpoint, LoadBalancer

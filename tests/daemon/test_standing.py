@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.daemon.publish.published_records import StatusPublishedRecords
-from dnslb.decide.events import Event, ZonesPossiblyChanged
+from dnslb.daemon.publish.records_for_verifier import StatusPublishedRecords
+from dnslb.decide.events_and_actions import Event, ZonesPossiblyChanged
 from dnslb.model.records import RRsetKey
 from dnslb.net.watchable import Watchable
 from tests.doubles.operations import ANSWERED, ep, lb, picture

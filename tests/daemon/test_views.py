@@ -8,8 +8,8 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.daemon.publish.named_provider_adapters import DuplicateZoneFence, with_name_mapping
-from dnslb.daemon.publish.provider_bundle import ProviderBundle
+from dnslb.daemon.publish.provider_name_mapping import DuplicateZoneFence, with_name_mapping
+from dnslb.daemon.publish.provider_with_hooks import ProviderBundle
 from dnslb.errors import ProviderRefusal, ProviderTemporary
 from dnslb.model.lease import FencingToken, Takeover
 from dnslb.model.records import Change, Plan, RRset, RRsetKey

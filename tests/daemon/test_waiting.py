@@ -13,8 +13,8 @@ from dnslb.daemon.commands.propagation_wait import (
     why_blocked,
     why_too_late,
 )
-from dnslb.decide.change_history import DONE_MAX
-from dnslb.decide.events import RespondToCommand
+from dnslb.decide.change_status_tracker import DONE_MAX
+from dnslb.decide.events_and_actions import RespondToCommand
 from dnslb.model.operator_commands import Command, OperatorState, Override, Pause
 from dnslb.model.status import ChangeView, EndpointView, Status
 from tests.doubles.operations import ANSWERED, WALL, change, ep, lb, picture

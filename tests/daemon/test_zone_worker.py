@@ -16,7 +16,7 @@ from dnslb.daemon.publish.zone_worker import (
     SEND_S_MAX,
     JobLimiters,
 )
-from dnslb.decide.events import ReadZone, WriteEnded, ZoneRead
+from dnslb.decide.events_and_actions import ReadZone, WriteEnded, ZoneRead
 from dnslb.errors import (
     FenceLost,
     OutcomeUnknown,

@@ -6,7 +6,13 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.decide.events import MarkerClaimEnded, MarkerRead, ReadMarker, ReadZone, ZoneRead
+from dnslb.decide.events_and_actions import (
+    MarkerClaimEnded,
+    MarkerRead,
+    ReadMarker,
+    ReadZone,
+    ZoneRead,
+)
 from dnslb.errors import (
     FenceLost,
     OutcomeUnknown,

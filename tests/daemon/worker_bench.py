@@ -10,7 +10,7 @@ from typing import Any
 import trio
 
 from dnslb.daemon.publish.zone_worker import WorkerContext, WriteGate, ZoneWorker
-from dnslb.decide.events import Event, WriteEnded
+from dnslb.decide.events_and_actions import Event, WriteEnded
 from dnslb.model.operator_commands import Pause
 from dnslb.model.records import Failure, WriteReceipt
 from dnslb.net.clock import FakeClock

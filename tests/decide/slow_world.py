@@ -11,7 +11,7 @@ from collections import deque
 from dataclasses import dataclass, field
 
 from dnslb.decide.controller import Controller
-from dnslb.decide.events import (
+from dnslb.decide.events_and_actions import (
     Action,
     ApplyPlan,
     CancelWrite,

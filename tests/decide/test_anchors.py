@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.decide.events import SettingsChanged
+from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.model.monitor import Monitor
 from tests.decide.world import World, balancer, settings
 from tests.reasons import decoded

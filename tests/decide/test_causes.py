@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dnslb.decide.alerts.root_causes import link_to_root_causes
-from dnslb.decide.events import SettingsChanged
+from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.model.records import Failure
 from dnslb.model.status import AlertFacts, ZoneView
 from tests.decide.world import World, balancer, settings

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.decide.events import LoopStalled
+from dnslb.decide.events_and_actions import LoopStalled
 from tests.decide.world import World, balancer, settings
 
 WWW = "www.example.org"

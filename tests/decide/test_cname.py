@@ -6,8 +6,12 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.compat.overrides import decode_subject, encode_stored_subject
-from dnslb.decide.events import MemberConfigsCompared, SettingsChanged, ZonesPossiblyChanged
+from dnslb.compat.address_override_encoding import decode_subject, encode_stored_subject
+from dnslb.decide.events_and_actions import (
+    MemberConfigsCompared,
+    SettingsChanged,
+    ZonesPossiblyChanged,
+)
 from dnslb.model.check_failure_reason import Reason
 from dnslb.model.loadbalancer import Endpoint, LoadBalancer, cname_endpoint
 from dnslb.model.monitor import Monitor

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.decide.events import DeadlineReached, SettingsChanged
+from dnslb.decide.events_and_actions import DeadlineReached, SettingsChanged
 from tests.decide.world import World, balancer, endpoint, settings
 
 WWW = "www.example.org"

@@ -9,7 +9,7 @@ from types import FrameType
 
 import pytest
 
-from dnslb.decide.events import (
+from dnslb.decide.events_and_actions import (
     DeadlineReached,
     LeaseChanged,
     LoopStalled,

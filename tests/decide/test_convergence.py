@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.decide.events import SettingsChanged, WriteEnded, ZonesPossiblyChanged
+from dnslb.decide.events_and_actions import SettingsChanged, WriteEnded, ZonesPossiblyChanged
 from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
 from dnslb.model.decision_settings import Settings
 from dnslb.model.records import Plan, RRset, RRsetKey, WriteOutcome, WriteReceipt

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from dnslb.control.why import why_message
-from dnslb.decide.events import EndpointsDiscovered
-from dnslb.model.discovery import Target
+from dnslb.decide.events_and_actions import EndpointsDiscovered
 from dnslb.model.loadbalancer import ANY_ADDRESS, EndpointSource, LoadBalancer, Policy
+from dnslb.model.merge_discovered_endpoints import Target
 from dnslb.model.status import EndpointView
 from tests.decide.world import World, endpoint, settings
 

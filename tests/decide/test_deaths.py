@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.decide.alerts.outages import OUTAGE_GAP_S, OUTAGE_SPAN_S_MAX
-from dnslb.decide.events import SettingsChanged
+from dnslb.decide.alerts.outage_grouping import OUTAGE_GAP_S, OUTAGE_SPAN_S_MAX
+from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.model.loadbalancer import LoadBalancer
 from dnslb.model.status import StatusAlert
 from tests.decide.world import World, balancer, settings

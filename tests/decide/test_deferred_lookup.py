@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 import pytest
 
-from dnslb.decide.events import Action, Event, FindZones, ZoneLookupEnded
+from dnslb.decide.events_and_actions import Action, Event, FindZones, ZoneLookupEnded
 from dnslb.model.records import Failure
 from tests.decide.world import World, balancer, settings
 

@@ -7,7 +7,12 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.decide.events import CommandReceived, LeaseChanged, SettingsChanged, StateLoaded
+from dnslb.decide.events_and_actions import (
+    CommandReceived,
+    LeaseChanged,
+    SettingsChanged,
+    StateLoaded,
+)
 from dnslb.model.decision_settings import Settings
 from dnslb.model.operator_commands import Command, CommandKind
 from dnslb.model.records import RRsetKey

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.decide.events import StateLoaded
+from dnslb.decide.events_and_actions import StateLoaded
 from dnslb.model.operator_commands import Override
 from tests.decide.world import World, balancer, settings
 

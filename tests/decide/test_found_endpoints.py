@@ -5,9 +5,14 @@ from __future__ import annotations
 from dataclasses import replace
 
 from dnslb.control.why import why_message
-from dnslb.decide.events import EndpointsDiscovered, LeaseChanged, SettingsChanged, StateLoaded
-from dnslb.model.discovery import Target, with_discovered_endpoints
+from dnslb.decide.events_and_actions import (
+    EndpointsDiscovered,
+    LeaseChanged,
+    SettingsChanged,
+    StateLoaded,
+)
 from dnslb.model.loadbalancer import ANY_ADDRESS, Endpoint, EndpointSource, LoadBalancer, Policy
+from dnslb.model.merge_discovered_endpoints import Target, with_discovered_endpoints
 from dnslb.model.monitor import Monitor
 from tests.decide.world import World, balancer, endpoint, settings
 

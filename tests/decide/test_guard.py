@@ -7,7 +7,7 @@ from fractions import Fraction
 
 import pytest
 
-from dnslb.decide.events import SettingsChanged
+from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.decide.withdrawal_guard import Withdrawal, WithdrawalGuard
 from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import GuardSettings

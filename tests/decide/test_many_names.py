@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections import deque
 from dataclasses import replace
 
-from dnslb.decide.change_history import DONE_MAX
-from dnslb.decide.events import (
+from dnslb.decide.change_status_tracker import DONE_MAX
+from dnslb.decide.events_and_actions import (
     CommandReceived,
     DeadlineReached,
     Event,

@@ -6,7 +6,7 @@ from collections import deque
 
 import pytest
 
-from dnslb.decide.events import (
+from dnslb.decide.events_and_actions import (
     ApplyPlan,
     DeadlineReached,
     Event,

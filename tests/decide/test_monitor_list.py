@@ -4,7 +4,12 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from dnslb.decide.events import Action, LeaseChanged, PublishMonitorList, SettingsChanged
+from dnslb.decide.events_and_actions import (
+    Action,
+    LeaseChanged,
+    PublishMonitorList,
+    SettingsChanged,
+)
 from dnslb.model.decision_settings import Settings
 from tests.decide.world import World, balancer, settings
 

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.decide.events import LeaseChanged, SettingsChanged
+from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged
 from dnslb.model.operator_commands import CommandKind
 from dnslb.model.status import Status
 from tests.decide.world import World, balancer, endpoint, settings

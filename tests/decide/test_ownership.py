@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from dnslb.decide import explanations
-from dnslb.decide.events import LeaseChanged, ZonesPossiblyChanged
+from dnslb.decide.events_and_actions import LeaseChanged, ZonesPossiblyChanged
 from dnslb.decide.record_diff import earlier_possible_values
 from dnslb.model.records import Failure, RRsetKey
 from dnslb.model.stored_state import EARLIER_MAX, OwnedRRset

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from dataclasses import replace
 
-from dnslb.decide.events import WriteEnded, ZonesPossiblyChanged
+from dnslb.decide.events_and_actions import WriteEnded, ZonesPossiblyChanged
 from dnslb.model.rate_limit import CallLimits, RateLimit
 from dnslb.model.records import Capabilities, Failure, Plan, ZoneReading
 from tests.decide.world import World, balancer, settings

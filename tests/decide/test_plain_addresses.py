@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.decide.events import LeaseChanged, SettingsChanged
+from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged
 from tests.decide.visitors import CLOSED, REFUSED, WWW, Answers, report, visited
 from tests.decide.world import World, balancer, settings
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.decide.events import (
+from dnslb.decide.events_and_actions import (
     CommandReceived,
     LeaseChanged,
     MemberConfigsCompared,

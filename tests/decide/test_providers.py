@@ -6,11 +6,18 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import replace
 
-from dnslb.decide.events import Action, Event, FindZones, ReadMarker, ReadZone, SettingsChanged
+from dnslb.decide.events_and_actions import (
+    Action,
+    Event,
+    FindZones,
+    ReadMarker,
+    ReadZone,
+    SettingsChanged,
+)
 from dnslb.model.decision_settings import ProviderSettings
+from dnslb.model.provider_suffix_rules import PLACE_OF_ALL
 from dnslb.model.records import Capabilities, RRsetKey
 from dnslb.model.stored_state import StoredState
-from dnslb.model.unsuffixed_provider import PLACE_OF_ALL
 from tests.decide.world import World, balancer, settings
 
 WWW, CORP = "www.example.org", "db.corp.example"

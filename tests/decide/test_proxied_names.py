@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.decide.events import WriteEnded, ZonesPossiblyChanged
+from dnslb.decide.events_and_actions import WriteEnded, ZonesPossiblyChanged
 from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
 from dnslb.model.loadbalancer import LoadBalancer
 from dnslb.model.records import Failure, Plan, WriteReceipt, ZoneReading

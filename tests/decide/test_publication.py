@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from dnslb.decide import explanations
-from dnslb.decide.events import (
+from dnslb.decide.events_and_actions import (
     DeadlineReached,
     LeaseChanged,
     PublicationChecked,

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.decide.events import SettingsChanged, WriteEnded
+from dnslb.decide.events_and_actions import SettingsChanged, WriteEnded
 from dnslb.model.records import Failure, Plan, WriteOutcome
 from tests.decide.world import World, balancer, settings
 

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.decide.events import LeaseChanged, SettingsChanged, WriteEnded
+from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged, WriteEnded
 from dnslb.model.rate_limit import CallLimits, RateLimit
 from dnslb.model.readiness import Blocker
 from dnslb.model.records import Capabilities, Failure, Plan, RRsetKey, WriteOutcome, ZoneReading

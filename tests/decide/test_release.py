@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dnslb.decide.events import SettingsChanged
+from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.model.loadbalancer import LoadBalancer
 from tests.decide.world import World, balancer, settings
 

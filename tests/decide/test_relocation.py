@@ -6,11 +6,11 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.decide.events import LeaseChanged, SettingsChanged
+from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged
 from dnslb.model.lease import NOBODYS_EPOCH, FencingToken
+from dnslb.model.provider_suffix_rules import PLACE_OF_ALL
 from dnslb.model.records import Capabilities, Failure, RRsetKey
 from dnslb.model.stored_state import StoredState
-from dnslb.model.unsuffixed_provider import PLACE_OF_ALL
 from tests.decide.world import World, balancer, settings
 
 NAME, OTHER, GONE = "www.example.org", "www.example.net", "old.example.org"

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 import pytest
 
-from dnslb.decide.events import (
+from dnslb.decide.events_and_actions import (
     Action,
     ClaimMarker,
     Event,

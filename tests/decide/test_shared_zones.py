@@ -8,10 +8,10 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.decide.events import LeaseChanged, SettingsChanged, StateLoaded
+from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged, StateLoaded
 from dnslb.model.decision_settings import ProviderSettings, Settings
+from dnslb.model.provider_suffix_rules import PLACE_OF_ALL
 from dnslb.model.records import Capabilities
-from dnslb.model.unsuffixed_provider import PLACE_OF_ALL
 from tests.decide.test_found_endpoints import find, following
 from tests.decide.world import World, balancer, endpoint, settings
 

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.decide.events import DeadlineReached, SettingsChanged
+from dnslb.decide.events_and_actions import DeadlineReached, SettingsChanged
 from dnslb.model.decision_settings import GuardSettings
 from dnslb.model.loadbalancer import Endpoint, LoadBalancer
 from tests.decide.world import World, balancer, endpoint, settings

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from dnslb.decide.events import LeaseChanged
-from dnslb.decide.state.store import StoreClient
+from dnslb.decide.events_and_actions import LeaseChanged
+from dnslb.decide.state.store_client import StoreClient
 from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import GuardSettings
 from dnslb.model.records import RRsetKey

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from dnslb.decide.events import ZonesPossiblyChanged
+from dnslb.decide.events_and_actions import ZonesPossiblyChanged
 from dnslb.model.loadbalancer import LoadBalancer
 from dnslb.model.records import Failure, RRsetKey, ZoneReading
 from dnslb.model.wildcards import find_wildcards

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.decide.events import LeaseChanged, SettingsChanged
+from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged
 from dnslb.decide.zones.failure_backoff import BACKOFF_S_MAX, REFUSED_S_MAX, backoff_s
 from dnslb.model.records import Failure, FailureKind, ZoneReading
 from tests.decide.world import World, balancer, settings

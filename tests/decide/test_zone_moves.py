@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from dnslb.decide.events import WriteEnded
+from dnslb.decide.events_and_actions import WriteEnded
 from dnslb.model.records import Capabilities, Failure, Plan, RRsetKey, WriteOutcome, ZoneReading
 from tests.decide.world import World, balancer, settings
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from dnslb.decide.events import (
+from dnslb.decide.events_and_actions import (
     Action,
     Event,
     FindZones,

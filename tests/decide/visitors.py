@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from dnslb.decide.events import ReportArrived
+from dnslb.decide.events_and_actions import ReportArrived
 from dnslb.model.auto_checks import checks_before_detection, template_endpoint
 from dnslb.model.health import DOWN, UP, Report
 from dnslb.model.loadbalancer import LoadBalancer, Policy

@@ -8,7 +8,7 @@ from __future__ import annotations
 import random
 from collections.abc import Callable, Mapping
 
-from dnslb.decide.events import LeaseChanged, LoopStalled
+from dnslb.decide.events_and_actions import LeaseChanged, LoopStalled
 from dnslb.model.health import DOWN, UNKNOWN, UP
 from dnslb.model.loadbalancer import LoadBalancer
 from dnslb.model.names import longest_zone

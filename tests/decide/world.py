@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, fields, replace
 from functools import cache
 
 from dnslb.decide.controller import Controller
-from dnslb.decide.events import (
+from dnslb.decide.events_and_actions import (
     Action,
     ApplyPlan,
     CancelWrite,

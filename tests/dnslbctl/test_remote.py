@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from dnslb.cli.ca import CertificateRequest
-from dnslb.cli.certificate_profile import Role
+from dnslb.cli.certificate_roles_lifetimes import Role
 from dnslb.model.cluster import ClusterReply
 from dnslb.net.tls import TlsFiles, server_context
 from dnslbctl.client import split_address

@@ -11,7 +11,7 @@ import pytest
 from dnslb.election.state_codec import SavedState, to_bytes
 from dnslb.model.operator_commands import Pause, SetPause
 from dnslb.model.stored_state import StoredState
-from dnslbctl import snapshot_file
+from dnslbctl import raft_backup_writer
 from dnslbctl.client import Failed
 
 EMPTY = to_bytes(SavedState()).decode()
@@ -26,18 +26,18 @@ def file(tmp_path: Path) -> Path:
 
 @pytest.mark.parametrize("stale", [None, "no leader is known"])
 def test_file_is_replaced_and_staleness_is_returned(file: Path, stale: str | None) -> None:
-    assert snapshot_file.save(str(file), {"snapshot": PAUSED, "stale": stale}) == stale
+    assert raft_backup_writer.save(str(file), {"snapshot": PAUSED, "stale": stale}) == stale
     assert (file.read_text(), os.listdir(file.parent)) == (PAUSED, ["backup"])
 
 
 def test_snapshot_of_an_older_release_may_be_stale(file: Path) -> None:
-    assert snapshot_file.save(str(file), {"snapshot": PAUSED})
+    assert raft_backup_writer.save(str(file), {"snapshot": PAUSED})
 
 
 @pytest.mark.parametrize("text", [EMPTY, "", PAUSED[:-20], None])
 def test_empty_or_damaged_snapshot_is_refused(file: Path, text: str | None) -> None:
     with pytest.raises(Failed, match="is unchanged"):
-        snapshot_file.save(str(file), {"snapshot": text})
+        raft_backup_writer.save(str(file), {"snapshot": text})
     assert file.read_text() == "good"
 
 
@@ -47,12 +47,12 @@ def test_full_disk_leaves_only_the_old_file(file: Path, monkeypatch: pytest.Monk
 
     monkeypatch.setattr(os, "fsync", fail)
     with pytest.raises(Failed, match="No space left"):
-        snapshot_file.save(str(file), {"snapshot": PAUSED, "stale": None})
+        raft_backup_writer.save(str(file), {"snapshot": PAUSED, "stale": None})
     assert (file.read_text(), os.listdir(file.parent)) == ("good", ["backup"])
 
 
 def test_symbolic_link_stays_and_its_target_is_replaced(file: Path) -> None:
     link = file.with_name("link")
     link.symlink_to(file.name)
-    snapshot_file.save(str(link), {"snapshot": PAUSED, "stale": None})
+    raft_backup_writer.save(str(link), {"snapshot": PAUSED, "stale": None})
     assert (link.is_symlink(), file.read_text()) == (True, PAUSED)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from dnslb.election.kubernetes.codec import KubernetesObject
+from dnslb.election.kubernetes.api_codec import KubernetesObject
 from dnslb.election.kubernetes.lease import (
     Jitter,
     LeaseElection,

@@ -11,7 +11,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable
 
-from dnslb.election.kubernetes.codec import KubernetesObject
+from dnslb.election.kubernetes.api_codec import KubernetesObject
 from dnslb.election.kubernetes.lease import LeaseRecord, from_spec, micro_time, to_spec
 from tests.election.kubernetes_town import Conflict, House
 

@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 
 import trio
 
-from dnslb.election.kubernetes.codec import KubernetesObjects, ObjectKind
+from dnslb.election.kubernetes.api_codec import KubernetesObjects, ObjectKind
 from dnslb.election.kubernetes.elector import ElectorContext, KubernetesElector, LeaseIdentity
 from dnslb.election.kubernetes.lease import LeaseElection, LeaseTiming
 from dnslb.errors import StoreError

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dnslb.election.kubernetes.codec import JsonValue, KubernetesObject, ObjectKind
+from dnslb.election.kubernetes.api_codec import JsonValue, KubernetesObject, ObjectKind
 from dnslb.election.kubernetes.lease import LeaseElection, LeaseTiming, Wait, WriteLease, micro_time
 from dnslb.model.current_time import Now
 

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
 
-from dnslb.election.kubernetes.codec import KubernetesObject, ObjectKind, Payload
+from dnslb.election.kubernetes.api_codec import KubernetesObject, ObjectKind, Payload
 from dnslb.election.kubernetes.lease import LeaseElection, LeaseTiming, ReadLease, Wait, WriteLease
 from dnslb.model.current_time import Now
 

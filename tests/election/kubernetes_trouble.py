@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from dnslb.election.kubernetes.codec import JsonValue
+from dnslb.election.kubernetes.api_codec import JsonValue
 
 if TYPE_CHECKING:
     from tests.election.kubernetes_town import House, Town

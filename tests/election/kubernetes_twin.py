@@ -11,7 +11,7 @@ from typing import Literal
 
 import trio
 
-from dnslb.election.kubernetes.codec import (
+from dnslb.election.kubernetes.api_codec import (
     Changes,
     JsonValue,
     KubernetesObject,
@@ -54,7 +54,7 @@ class MemoryServer:
 
 
 class Door:
-    """Implements `dnslb.election.kubernetes.codec.KubernetesObjects` for one instance."""
+    """Implements `dnslb.election.kubernetes.api_codec.KubernetesObjects` for one instance."""
 
     def __init__(self, server: MemoryServer, fate: Callable[[str], Fate] = lambda verb: "done"):
         self.server = server

@@ -2,7 +2,12 @@
 
 from __future__ import annotations
 
-from dnslb.election.resignation import PAUSE_S_MAX, PAUSE_S_MIN, ResignationBackoff, was_clock_set
+from dnslb.election.resignation_backoff import (
+    PAUSE_S_MAX,
+    PAUSE_S_MIN,
+    ResignationBackoff,
+    was_clock_set,
+)
 from dnslb.model.current_time import Now
 
 

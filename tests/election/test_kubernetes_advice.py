@@ -9,8 +9,8 @@ import trio
 import trio.lowlevel
 from trio.testing import MockClock
 
+from dnslb.election.kubernetes.api_codec import ObjectKind
 from dnslb.election.kubernetes.client import KubernetesClient
-from dnslb.election.kubernetes.codec import ObjectKind
 from dnslb.election.kubernetes.error_advice import next_step
 from dnslb.election.kubernetes.state_store import NOTICE
 from dnslb.errors import (

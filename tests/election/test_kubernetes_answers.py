@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from dnslb.election.kubernetes import client as kubernetes_client
-from dnslb.election.kubernetes.codec import ObjectKind
+from dnslb.election.kubernetes.api_codec import ObjectKind
 from dnslb.errors import KubernetesError, KubernetesOutcomeUnknown
 from dnslb.net.backoff import Backoff
 from dnslb.net.kubernetes import threads

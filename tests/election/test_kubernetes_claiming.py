@@ -6,7 +6,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.election.kubernetes.codec import ObjectKind
+from dnslb.election.kubernetes.api_codec import ObjectKind
 from tests.election.kubernetes_stage import Member, holding, running, spec, wait_holder
 from tests.election.kubernetes_twin import MemoryServer
 

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from dnslb.election.kubernetes.api_codec import KubernetesObject, ObjectKind, Payload
 from dnslb.election.kubernetes.client import KubernetesClient
-from dnslb.election.kubernetes.codec import KubernetesObject, ObjectKind, Payload
 from dnslb.errors import (
     KubernetesConflict,
     KubernetesError,

@@ -6,8 +6,8 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from dnslb.election.kubernetes.api_codec import ObjectKind
 from dnslb.election.kubernetes.cluster_status import KubernetesCluster, instance_id_of
-from dnslb.election.kubernetes.codec import ObjectKind
 from dnslb.errors import CommandRefused
 from dnslb.model.cluster import ClusterCommand
 from tests.election.kubernetes_stage import Member, wait_holder

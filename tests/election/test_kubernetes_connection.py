@@ -12,8 +12,8 @@ from types import SimpleNamespace
 import pytest
 import trio
 
+from dnslb.election.kubernetes.api_codec import ObjectKind
 from dnslb.election.kubernetes.client import KubernetesClient
-from dnslb.election.kubernetes.codec import ObjectKind
 from dnslb.errors import (
     ConfigError,
     KubernetesOutcomeUnknown,

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
+from dnslb.election.kubernetes.api_codec import ObjectKind
 from dnslb.election.kubernetes.client import KubernetesClient
-from dnslb.election.kubernetes.codec import ObjectKind
 from dnslb.errors import ConfigError, KubernetesRefusal
-from dnslb.net.kubernetes.credentials import captured_root_log
+from dnslb.net.kubernetes.credentials_advice import captured_root_log
 from dnslb.net.kubernetes.session import connector
 from tests.doubles.kubernetes_api.place import NAME, NAMESPACE
 from tests.doubles.kubernetes_api.serving import World, serving

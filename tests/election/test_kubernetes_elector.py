@@ -8,7 +8,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.election.kubernetes.codec import ObjectKind
+from dnslb.election.kubernetes.api_codec import ObjectKind
 from dnslb.errors import KubernetesRefusal, KubernetesThrottled
 from dnslb.model.lease import FencingToken
 from tests.election.kubernetes_stage import EPOCH, Member, holding, running, spec, wait_holder

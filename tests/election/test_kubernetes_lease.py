@@ -6,7 +6,7 @@ import math
 
 import pytest
 
-from dnslb.election.kubernetes.codec import JsonValue, KubernetesObject, ObjectKind
+from dnslb.election.kubernetes.api_codec import JsonValue, KubernetesObject, ObjectKind
 from dnslb.election.kubernetes.lease import ReadLease, Wait, micro_time
 from dnslb.errors import InvalidValue
 from tests.election.kubernetes_steps import (

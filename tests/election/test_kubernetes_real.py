@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 import trio
 
+from dnslb.election.kubernetes.api_codec import ObjectKind
 from dnslb.election.kubernetes.client import KubernetesClient
-from dnslb.election.kubernetes.codec import ObjectKind
 from dnslb.election.kubernetes.lease import LeaseTiming, from_spec
 from dnslb.election.kubernetes.state_store import KubernetesStateStore
 from dnslb.errors import KubernetesConflict, KubernetesRefusal

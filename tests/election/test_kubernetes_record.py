@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.election.kubernetes.codec import JsonValue
+from dnslb.election.kubernetes.api_codec import JsonValue
 from dnslb.election.kubernetes.lease import LeaseRecord, from_spec, micro_time, to_spec
 from dnslb.errors import InvalidValue
 

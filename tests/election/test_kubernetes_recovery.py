@@ -9,8 +9,8 @@ from contextlib import asynccontextmanager
 import pytest
 import trio
 
+from dnslb.election.kubernetes.api_codec import ObjectKind
 from dnslb.election.kubernetes.client import KubernetesClient
-from dnslb.election.kubernetes.codec import ObjectKind
 from dnslb.election.kubernetes.configmap_codec import STATE
 from dnslb.election.kubernetes.error_advice import next_step
 from dnslb.election.kubernetes.state_store import NOTICE, KubernetesStateStore

@@ -9,7 +9,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.election.kubernetes.codec import KubernetesObject, ObjectKind
+from dnslb.election.kubernetes.api_codec import KubernetesObject, ObjectKind
 from dnslb.election.kubernetes.configmap_codec import (
     ADDITIONS,
     CLAIM,

@@ -6,7 +6,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.election.kubernetes.codec import ObjectKind
+from dnslb.election.kubernetes.api_codec import ObjectKind
 from dnslb.election.kubernetes.state_store import NOTICE
 from dnslb.errors import KubernetesRefusal, KubernetesTemporary
 from tests.conformance.state_store import DRAIN, PAUSE, applied, running

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from dnslb.election.kubernetes.codec import Changes, KubernetesObject, ObjectKind
+from dnslb.election.kubernetes.api_codec import Changes, KubernetesObject, ObjectKind
 from dnslb.errors import KubernetesInvalidResponse, KubernetesTemporary
 from dnslb.net.kubernetes.session import WATCHES_MAX
 from tests.doubles.kubernetes_api.kinds import CONFIG_MAPS, LEASES, Document, Resource

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.election.kubernetes.codec import KubernetesObject, ObjectKind
+from dnslb.election.kubernetes.api_codec import KubernetesObject, ObjectKind
 from dnslb.election.kubernetes.configmap_codec import (
     ADDITIONS,
     STATE,
@@ -26,9 +26,9 @@ from dnslb.election.raft.state_machine import ReplicatedStateMachine
 from dnslb.election.singleton import StateFileStore
 from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
 from dnslb.errors import StoreError
+from dnslb.model.provider_suffix_rules import PLACE_OF_ALL
 from dnslb.model.records import RRsetKey
 from dnslb.model.stored_state import GuardMemory, OwnedRRset, RecordDecisions, StoredState
-from dnslb.model.unsuffixed_provider import PLACE_OF_ALL
 from dnslb.net.clock import FakeClock
 
 STORED = Path(__file__).parent / "stored"

@@ -6,7 +6,14 @@ import random
 from pathlib import Path
 
 from dnslb.decide.controller import Controller
-from dnslb.decide.events import Action, Committed, Event, LeaseChanged, LoopStalled, StateLoaded
+from dnslb.decide.events_and_actions import (
+    Action,
+    Committed,
+    Event,
+    LeaseChanged,
+    LoopStalled,
+    StateLoaded,
+)
 from dnslb.journal.files import JournalFileWriter
 from dnslb.journal.line_format import FORMAT, HeaderLine, to_bytes
 from dnslb.journal.output_codec import encode_log_entry

@@ -7,13 +7,13 @@ from typing import get_args
 
 import pytest
 
-from dnslb.decide import events
+from dnslb.decide import events_and_actions
 from dnslb.journal.input_codec import EventReader, EventWriter
 from dnslb.journal.line_format import from_bytes, to_bytes
 from dnslb.model.current_time import Now
-from dnslb.model.discovery import Target
 from dnslb.model.health import DOWN, UP, Report
 from dnslb.model.lease import FencingToken, Lease
+from dnslb.model.merge_discovered_endpoints import Target
 from dnslb.model.operator_commands import Command
 from dnslb.model.readiness import Blocker
 from dnslb.model.records import (
@@ -47,13 +47,13 @@ FAILURE = Failure("temporary", "no answer", 2.5)
 SETTINGS = settings(balancer(NAME, "192.0.2.1", "192.0.2.2"))
 FOUND = {"srv://_http._tcp.example.org": (Target("192.0.2.7", 80),)}
 EVENTS = (
-    events.SettingsChanged(SETTINGS),
-    events.EndpointsDiscovered(FOUND),
-    events.MemberConfigsCompared("digest"),
-    events.ReportArrived(
+    events_and_actions.SettingsChanged(SETTINGS),
+    events_and_actions.EndpointsDiscovered(FOUND),
+    events_and_actions.MemberConfigsCompared("digest"),
+    events_and_actions.ReportArrived(
         Report("a1", SETTINGS.monitors, bytes((UP, DOWN)), 1.0, 2.0, decoded({1: "no"}))
     ),
-    events.ReportArrived(
+    events_and_actions.ReportArrived(
         Report(
             "a2",
             SETTINGS.monitors,
@@ -69,30 +69,30 @@ EVENTS = (
             {0: 5.0},
         )
     ),
-    events.LoopStalled(0.5, 1.25),
-    events.LeaseChanged(Lease("us", TOKEN, clean_start=True, runs=frozenset({"r1.x"}))),
-    events.LeaseChanged(None),
-    events.StateLoaded(StoredState(), 7.5),
-    events.Committed(4, StoredState()),
-    events.CommitFailed(5, "the disk is full", uncertain=True),
-    events.ZoneLookupEnded(NAME, ZONE),
-    events.ZoneLookupEnded(NAME, None),
-    events.ZoneLookupEnded(NAME, FAILURE),
-    events.MarkerClaimEnded(ZONE, TOKEN, FAILURE, ("a", "b")),
-    events.MarkerRead(ZONE, TOKEN),
-    events.ZoneRead(ReadOutcome(ZONE, FAILURE)),
-    events.ZoneRead(
+    events_and_actions.LoopStalled(0.5, 1.25),
+    events_and_actions.LeaseChanged(Lease("us", TOKEN, clean_start=True, runs=frozenset({"r1.x"}))),
+    events_and_actions.LeaseChanged(None),
+    events_and_actions.StateLoaded(StoredState(), 7.5),
+    events_and_actions.Committed(4, StoredState()),
+    events_and_actions.CommitFailed(5, "the disk is full", uncertain=True),
+    events_and_actions.ZoneLookupEnded(NAME, ZONE),
+    events_and_actions.ZoneLookupEnded(NAME, None),
+    events_and_actions.ZoneLookupEnded(NAME, FAILURE),
+    events_and_actions.MarkerClaimEnded(ZONE, TOKEN, FAILURE, ("a", "b")),
+    events_and_actions.MarkerRead(ZONE, TOKEN),
+    events_and_actions.ZoneRead(ReadOutcome(ZONE, FAILURE)),
+    events_and_actions.ZoneRead(
         ReadOutcome(
             ZONE,
             ZoneReading(ZONE, frozenset({NAME}), {KEY: RRSET}, {"a": "b"}, None, frozenset({"c"})),
         )
     ),
-    events.ZoneRead(
+    events_and_actions.ZoneRead(
         ReadOutcome(
             ZONE, ZoneReading(ZONE, frozenset({NAME}), {}, blockers={KEY: Blocker("why", "fix")})
         )
     ),
-    events.ZoneRead(
+    events_and_actions.ZoneRead(
         ReadOutcome(
             ZONE,
             ZoneReading(
@@ -106,15 +106,17 @@ EVENTS = (
             ),
         )
     ),
-    events.ZonesPossiblyChanged((ZONE,)),
-    events.WriteEnded(WriteOutcome(PLAN, WriteReceipt((RRSET,), None, ("reload failed",)), 0.25)),
-    events.WriteEnded(
+    events_and_actions.ZonesPossiblyChanged((ZONE,)),
+    events_and_actions.WriteEnded(
+        WriteOutcome(PLAN, WriteReceipt((RRSET,), None, ("reload failed",)), 0.25)
+    ),
+    events_and_actions.WriteEnded(
         WriteOutcome(
             PLAN, WriteReceipt(proxied=frozenset({NAME}), attributes={KEY: (("192.0.2.1", "{}"),)})
         )
     ),
-    events.WriteEnded(WriteOutcome(PLAN, FAILURE)),
-    events.PublicationChecked(
+    events_and_actions.WriteEnded(WriteOutcome(PLAN, FAILURE)),
+    events_and_actions.PublicationChecked(
         VerificationReport(
             ZONE,
             (ConfirmedRRset(ExpectedRRset(KEY, RRSET, PLAN.id, 1.0, 2.0), 0.5),),
@@ -135,9 +137,11 @@ EVENTS = (
             not_serving=("ns3 answers REFUSED",),
         )
     ),
-    events.ZoneResultBatch((events.ZoneLookupEnded(NAME, ZONE), events.MarkerRead(ZONE, None))),
-    events.CommandReceived(9, Command("drain", ("192.0.2.1",), "kim", "disk")),
-    events.DeadlineReached(),
+    events_and_actions.ZoneResultBatch(
+        (events_and_actions.ZoneLookupEnded(NAME, ZONE), events_and_actions.MarkerRead(ZONE, None))
+    ),
+    events_and_actions.CommandReceived(9, Command("drain", ("192.0.2.1",), "kim", "disk")),
+    events_and_actions.DeadlineReached(),
 )
 
 
@@ -154,7 +158,7 @@ def test_event_survives_encoding_round_trip(event) -> None:
 
 
 def test_examples_cover_every_event_type() -> None:
-    assert {type(event) for event in EVENTS} == {*get_args(events.Event)}
+    assert {type(event) for event in EVENTS} == {*get_args(events_and_actions.Event)}
 
 
 @pytest.mark.parametrize(
@@ -195,7 +199,9 @@ def test_changed_state_is_written_as_delta_and_read_back_complete() -> None:
         owned = {k: o for k, o in owned.items() if k.name != f"w{turn}.example.org"}
         owned[KEY] = OwnedRRset(ZONE, 60 + turn, ("192.0.2.2",))
         state = StoredState().apply(RecordDecisions(owned, GuardMemory()))
-        (line,) = writer.lines(events.StateLoaded(state, 0.0), NOW)
+        (line,) = writer.lines(events_and_actions.StateLoaded(state, 0.0), NOW)
         lengths.append(len(to_bytes(line)))
-        assert reader.decode(from_bytes(to_bytes(line))) == events.StateLoaded(state, 0.0)
+        assert reader.decode(from_bytes(to_bytes(line))) == events_and_actions.StateLoaded(
+            state, 0.0
+        )
     assert lengths[1] < lengths[0] / 3

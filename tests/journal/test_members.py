@@ -16,7 +16,7 @@ from dnslb.control.history.availability import compute_availability, merge_timel
 from dnslb.control.history.merge import KnownChanges, MemberEvents, merged_changes, merged_events
 from dnslb.control.history.queries import HistoryQueries
 from dnslb.control.serializers import change_message
-from dnslb.decide.events import LeaseChanged, StateLoaded
+from dnslb.decide.events_and_actions import LeaseChanged, StateLoaded
 from dnslb.journal.queries import JournalArchive
 from dnslb.model.cluster import MemberAnswers
 from dnslb.model.records import RRsetKey

@@ -17,7 +17,7 @@ from dnslb.control.history.availability import compute_availability
 from dnslb.control.history.queries import HistoryQueries
 from dnslb.control.serializers import change_message
 from dnslb.control.why import why_message
-from dnslb.decide.events import (
+from dnslb.decide.events_and_actions import (
     EndpointsDiscovered,
     LeaseChanged,
     PublicationChecked,
@@ -32,9 +32,9 @@ from dnslb.journal.queries import JournalArchive
 from dnslb.journal.reader import read_lines
 from dnslb.model.availability import AvailabilityStats
 from dnslb.model.cluster import MemberAnswers
-from dnslb.model.discovery import Target
 from dnslb.model.http_options import HttpOptions, SourcedValue
 from dnslb.model.loadbalancer import ANY_ADDRESS, Endpoint, EndpointSource, LoadBalancer
+from dnslb.model.merge_discovered_endpoints import Target
 from dnslb.model.monitor import Monitor
 from dnslb.model.records import Failure, RRsetKey, ServerLag, VerificationReport
 from dnslb.model.status import LogEntry

@@ -7,7 +7,7 @@ import os
 import pytest
 import trio
 
-from dnslb.decide.events import SettingsChanged
+from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.errors import HistoryUnavailable
 from dnslb.journal import recorder
 from dnslb.journal.files import JournalFileWriter, list_journal_files

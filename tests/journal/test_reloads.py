@@ -8,13 +8,13 @@ from itertools import permutations
 import pytest
 
 from dnslb.control.why import why_message
-from dnslb.decide.events import EndpointsDiscovered, SettingsChanged
+from dnslb.decide.events_and_actions import EndpointsDiscovered, SettingsChanged
 from dnslb.journal.queries import JournalArchive
 from dnslb.journal.replay import replay
-from dnslb.journal.what_if import simulate_what_if
+from dnslb.journal.what_if_config import simulate_what_if
 from dnslb.journal.what_if_outage import simulate_outage
-from dnslb.model.discovery import Target
 from dnslb.model.loadbalancer import ANY_ADDRESS, Endpoint, EndpointSource, LoadBalancer
+from dnslb.model.merge_discovered_endpoints import Target
 from dnslb.model.monitor import Monitor
 from tests.decide.world import World, balancer, settings
 from tests.journal.recorded import record

@@ -9,7 +9,7 @@ import pytest
 from dnslb.errors import HistoryUnavailable
 from dnslb.journal.queries import JournalArchive
 from dnslb.journal.simulated_controller import SimulatedChange
-from dnslb.journal.what_if import simulate_what_if
+from dnslb.journal.what_if_config import simulate_what_if
 from dnslb.journal.what_if_diff import ChangeComparison, compare
 from dnslb.model.records import Change, RRset, RRsetKey
 from dnslb.model.status import ChangeView

@@ -9,7 +9,7 @@ import trio
 from trio.testing import wait_all_tasks_blocked
 
 from dnslb.daemon.metrics_observer import MetricsObserver
-from dnslb.metrics.endpoints import ENDPOINTS_MAX, EndpointTally
+from dnslb.metrics.endpoint_availability import ENDPOINTS_MAX, EndpointTally
 from dnslb.metrics.families import Counters, families
 from dnslb.model.status import LoadBalancerView
 from tests.doubles.operations import ALONE, NOW, change, ep, lb, picture

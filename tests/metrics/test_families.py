@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from dnslb.metrics.endpoints import EndpointTally
+from dnslb.metrics.endpoint_availability import EndpointTally
 from dnslb.metrics.exposition import Histogram
 from dnslb.metrics.families import (
     SYNC_MS_BOUNDS,

@@ -9,13 +9,13 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.net import file_access
-from dnslb.net.file_access import call_with_timeout, read_file
+from dnslb.net import file_io_timeouts
+from dnslb.net.file_io_timeouts import call_with_timeout, read_file
 
 
 @pytest.fixture(autouse=True)
 def hasty(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(file_access, "FILE_S_MAX", 0.1)
+    monkeypatch.setattr(file_io_timeouts, "FILE_S_MAX", 0.1)
 
 
 def test_a_file_is_read_to_one_byte_beyond_its_limit(tmp_path: Path) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.net.pem import find_damage
+from dnslb.net.pem_diagnosis import find_damage
 
 A = b"-----BEGIN CERTIFICATE-----\nQQ==\n-----END CERTIFICATE-----\n"
 KEY = b"-----BEGIN PRIVATE KEY-----\r\nQQ==\r\n-----END PRIVATE KEY-----\r\n"

@@ -14,7 +14,7 @@ from dnslb.model.records import Change, Plan, RRset, RRsetKey, WriteReceipt, Zon
 from dnslb.net.clock import Clock
 from dnslb.ports import Fence
 from dnslb.providers.bind.provider import Rfc2136Provider
-from dnslb.providers.bind.server import TsigKey
+from dnslb.providers.bind.server_config_and_errors import TsigKey
 from tests.system.named import KEY, Named
 
 ZONE, WWW, API = "example.org", "www.example.org", "api.example.org"

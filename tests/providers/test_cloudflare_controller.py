@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from dnslb.decide.events import ZonesPossiblyChanged
+from dnslb.decide.events_and_actions import ZonesPossiblyChanged
 from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
 from tests.conformance.convergence import A, B, C, Driven
 from tests.conformance.provider import WWW, ZONE

@@ -18,7 +18,7 @@ from dnslb.errors import (
 )
 from dnslb.model.lease import FencingToken
 from dnslb.model.records import Change, Plan, RRset, RRsetKey
-from dnslb.net.file_access import SecretFile
+from dnslb.net.file_io_timeouts import SecretFile
 from dnslb.providers import marker
 from dnslb.providers.powerdns.provider import PowerDnsProvider, PowerDnsService
 from dnslb.providers.redaction import HIDDEN

@@ -85,7 +85,7 @@ async def test_servfail_of_a_zone_without_private_keys_names_that_cause(named: S
 async def test_inline_signed_zone_that_does_not_serve_the_marker_is_blocked(
     named: StartNamed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("dnslb.providers.bind.signing.TICK_S", 0.02)
+    monkeypatch.setattr("dnslb.providers.bind.dnssec_signing_check.TICK_S", 0.02)
     server, clock, news = await signed_without_keys(named, "yes"), ShiftedClock(), News()
     async with (
         provider_on(server, takes=TOKEN, clock=clock) as provider,

@@ -10,7 +10,12 @@ from pathlib import Path
 import pytest
 
 from dnslb.errors import ConfigError
-from dnslb.providers.bind.server import FILE_BYTES_MAX, TsigKey, load_key, parse_key
+from dnslb.providers.bind.server_config_and_errors import (
+    FILE_BYTES_MAX,
+    TsigKey,
+    load_key,
+    parse_key,
+)
 
 SECRET = base64.b64encode(b"nobody may see this").decode()
 WRITTEN = f"""key "dnslb-key." {{

@@ -14,7 +14,7 @@ from dnslb.model.records import Change, Plan, RRset
 from dnslb.providers.bind import connections
 from dnslb.providers.bind.connections import DnsServerClient
 from dnslb.providers.bind.provider import Rfc2136Provider
-from dnslb.providers.bind.server import (
+from dnslb.providers.bind.server_config_and_errors import (
     PrimaryServer,
     TsigKey,
     query_error,

@@ -28,7 +28,7 @@ from dnslb.providers.bind.provider import (
     TRANSFER_NAMES_MIN,
 )
 from dnslb.providers.bind.reader import ObservedRecords, TransferReader, read_by_axfr
-from dnslb.providers.bind.server import PrimaryServer, TsigKey
+from dnslb.providers.bind.server_config_and_errors import PrimaryServer, TsigKey
 from tests.providers.rfc2136_peer import Peer
 from tests.providers.rfc2136_stage import WWW, ZONE, ShiftedClock, change, provider_on
 from tests.system.named import ADMIN, KEY, POLICY, Named, NamedZone, StartNamed, dns_key

@@ -33,7 +33,7 @@ from dnslb.providers.zonefile import (
     reload as reload_module,
 )
 from dnslb.providers.zonefile.provider import FULL_CHECK_BYTES_MAX, ZoneFileProvider
-from dnslb.providers.zonefile.versions import StaleSerialMonitor
+from dnslb.providers.zonefile.serial_store import StaleSerialMonitor
 from tests.providers.board import Board
 
 # ruff: noqa: ASYNC240 -- a test may block its own loop for a small file

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.providers.zonefile.permissions import (
+from dnslb.providers.zonefile.named_read_access import (
     NamedProcess,
     find_denied_process,
     running_named_processes,

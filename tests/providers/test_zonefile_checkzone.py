@@ -17,7 +17,7 @@ from dnslb.net.clock import FakeClock
 from dnslb.providers.zonefile import checkzone as checkzone_module
 from dnslb.providers.zonefile.checkzone import KIND, ROWS_MAX, NewZoneFileCheck
 from dnslb.providers.zonefile.lint import find_limit_violations, find_zone_errors
-from dnslb.providers.zonefile.permissions import NamedProcess
+from dnslb.providers.zonefile.named_read_access import NamedProcess
 from dnslb.providers.zonefile.provider import ZoneFileProvider
 from dnslb.providers.zonefile.reload_verification import Ask
 from tests.patience import PATIENCE_S

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from dnslb.control.serializers import change_message, status_message, to_json
-from dnslb.decide.events import (
+from dnslb.decide.events_and_actions import (
     LoopStalled,
     MemberConfigsCompared,
     SettingsChanged,

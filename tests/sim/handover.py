@@ -13,8 +13,8 @@ import trio
 from dnslb.daemon.alerts import ActiveAlerts
 from dnslb.daemon.handover.context import HandoverContext
 from dnslb.daemon.handover.leader import Handover
-from dnslb.daemon.publish.provider_bundle import ProviderBundle
-from dnslb.decide.events import WriteEnded, ZoneRead
+from dnslb.daemon.publish.provider_with_hooks import ProviderBundle
+from dnslb.decide.events_and_actions import WriteEnded, ZoneRead
 from dnslb.errors import CommandRefused, ProviderError, ProviderRefusal, ProviderTemporary
 from dnslb.model.decision_settings import ProviderSettings, Settings
 from dnslb.model.loadbalancer import Endpoint, LoadBalancer

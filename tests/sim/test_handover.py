@@ -9,8 +9,8 @@ import trio
 import trio.testing
 
 from dnslb.election.handover import HandoverPolicy
-from dnslb.model.leader_handover_messages import ProbeRequest, ProbeTarget
 from dnslb.model.rate_limit import CallLimits, RateLimit
+from dnslb.model.successor_probe_messages import ProbeRequest, ProbeTarget
 from tests.sim.handover import DENIED, DOWN, HANGS, OK, THROTTLED, Member, World
 
 FAULT_AT = 20.0

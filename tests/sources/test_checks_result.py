@@ -6,7 +6,7 @@ import errno
 
 import pytest
 
-from dnslb.model.bounded_text import MESSAGE_LENGTH_MAX
+from dnslb.model.sanitize_text import MESSAGE_LENGTH_MAX
 from dnslb.sources.prober.result import failed_at_once, failed_later, not_checked, timed_out
 from tests.reasons import outcome
 

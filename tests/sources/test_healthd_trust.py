@@ -12,7 +12,7 @@ import trio
 import trio.testing
 
 from dnslb.cli.ca import CertificateAuthority as OwnAuthority, CertificateRequest, create_ca
-from dnslb.cli.certificate_profile import Role
+from dnslb.cli.certificate_roles_lifetimes import Role
 from dnslb.net.http.server_connection import RejectionReason
 from dnslb.net.tls import TlsFiles, client_context
 from dnslb.sources.receiver import refusals

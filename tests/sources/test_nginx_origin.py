@@ -13,7 +13,7 @@ import trio
 import trustme
 
 from dnslb.cli.check.endpoints import check_endpoints_once
-from dnslb.cli.check.http_results import accepted_response
+from dnslb.cli.check.http_diagnosis import accepted_response
 from dnslb.model.auto_checks import (
     PAGE,
     describe_detection_failure,
@@ -27,7 +27,7 @@ from dnslb.model.monitor import Monitor, Protocol
 from dnslb.model.monitor_list import MonitorList
 from dnslb.net.watchable import Watchable
 from dnslb.sources.prober.checks import http
-from dnslb.sources.prober.checks.proxy_detection import expects_proxy_protocol
+from dnslb.sources.prober.checks.proxy_protocol_detection import expects_proxy_protocol
 from dnslb.sources.prober.checks.registry import CheckContext
 from dnslb.sources.prober.prober import Prober
 from tests.doubles.nginx import free_ports, nginx

@@ -17,7 +17,7 @@ import trio
 from trio.testing import MockClock
 
 from dnslb.compat.reasons import decode_reason
-from dnslb.decide.events import DeadlineReached, LoopStalled, ReportArrived
+from dnslb.decide.events_and_actions import DeadlineReached, LoopStalled, ReportArrived
 from dnslb.model.health import DOWN, LONG_STALL_S, STALL_S, Report
 from dnslb.model.monitor import Monitor
 from dnslb.net.clock import FakeClock

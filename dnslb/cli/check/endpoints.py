@@ -10,8 +10,8 @@ from typing import NamedTuple
 
 import trio
 
-from dnslb.cli.check.http_results import accepted_response, passing_check, with_cause
-from dnslb.cli.check.service_check_warnings import service_notices
+from dnslb.cli.check.http_diagnosis import accepted_response, passing_check, with_cause
+from dnslb.cli.check.shallow_check_warnings import service_notices
 from dnslb.model.auto_checks import (
     PAGE_S,
     DetectionResult,

@@ -27,8 +27,8 @@ from dnslb.config.load import load_config
 from dnslb.config.value_parsing import format_duration
 from dnslb.decide.explanations import join_limited
 from dnslb.errors import InvalidValue
-from dnslb.model.discovery import discovery_sources
 from dnslb.model.loadbalancer import UP_AFTER_S
+from dnslb.model.merge_discovered_endpoints import discovery_sources
 from dnslb.model.names import plain_name
 
 if TYPE_CHECKING:
@@ -94,7 +94,7 @@ def _apex_warnings(config: Config) -> tuple[str, ...]:
     if not names:
         return ()
     from dnslb.cli.async_runner import run_async  # noqa: PLC0415 - importing trio is slow
-    from dnslb.cli.check.apex import APEX_WARNING, find_apexes  # noqa: PLC0415
+    from dnslb.cli.check.apex_cname_warning import APEX_WARNING, find_apexes  # noqa: PLC0415
 
     apexes = run_async(partial(find_apexes, names))
     return tuple(str(Problem(format_key_path(("lb", name)), APEX_WARNING)) for name in apexes)
@@ -179,7 +179,7 @@ def _targets_file_warnings(config: Config) -> Iterator[str]:
 
 def _list_warnings(path: str) -> list[str]:
     """Return why a targets file is unusable, or else its first warnings."""
-    from dnslb.config.target_file import read_targets  # noqa: PLC0415 - lazy: start-up
+    from dnslb.config.file_sd_targets import read_targets  # noqa: PLC0415 - lazy: start-up
 
     ignored: list[str] = []
     converted: list[str] = []

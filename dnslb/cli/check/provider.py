@@ -23,7 +23,7 @@ from dnslb.cli.provider_access import (
 from dnslb.config.arguments import asks_for_help
 from dnslb.config.config import Config
 from dnslb.config.flag_types import SWITCH, TEXT, Flag
-from dnslb.daemon.publish.provider_bundle import ProviderBundle
+from dnslb.daemon.publish.provider_with_hooks import ProviderBundle
 from dnslb.errors import DnslbError, InvalidValue, ProviderError
 from dnslb.model.names import to_name
 from dnslb.net.clock import Clock

@@ -19,7 +19,7 @@ import trio
 from dnslb.cli.check.provider_readonly import Level, ProviderFinding, ReportFinding
 from dnslb.config.config import Config
 from dnslb.daemon import factory
-from dnslb.daemon.publish.provider_bundle import ProviderBundle
+from dnslb.daemon.publish.provider_with_hooks import ProviderBundle
 from dnslb.errors import DnslbError, FenceLost, ProviderConflict, ProviderError, ProviderRefusal
 from dnslb.model.lease import NOBODYS_EPOCH, FencingToken
 from dnslb.model.names import MARKER_LABEL, plain_name

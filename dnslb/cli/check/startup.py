@@ -21,7 +21,7 @@ from dnslb.config.errors import Problem
 from dnslb.config.flag_types import PATH, Flag
 from dnslb.config.kubernetes_source import K8S, K8S_FEATURE
 from dnslb.errors import ConfigError, DnslbError
-from dnslb.model.discovery import discovery_sources
+from dnslb.model.merge_discovered_endpoints import discovery_sources
 
 LOOPBACK = "127.0.0.1"
 

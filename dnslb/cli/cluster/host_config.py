@@ -13,7 +13,7 @@ from typing import Any
 from dnslb.cli.cluster.host_file import SECRETS
 from dnslb.config.load import load_config
 from dnslb.errors import DnslbError, LocalError
-from dnslb.net.file_access import decode_text, read_file
+from dnslb.net.file_io_timeouts import decode_text, read_file
 
 ETC = "/etc/dnslb"
 STATE = "/var/lib/dnslb"

@@ -14,7 +14,7 @@ import msgspec
 
 from dnslb.config.value_parsing import is_world_readable
 from dnslb.errors import DnslbError, LocalError
-from dnslb.net.file_access import read_file
+from dnslb.net.file_io_timeouts import read_file
 
 FORMAT = 1
 FILE_BYTES_MAX = 16 << 20

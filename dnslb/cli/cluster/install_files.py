@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from dnslb.errors import LocalError
-from dnslb.net.file_access import sync_directory
+from dnslb.net.file_io_timeouts import sync_directory
 
 
 def has_only_comments(path: Path) -> bool:

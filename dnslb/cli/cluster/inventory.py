@@ -15,7 +15,7 @@ from dnslb.config.errors import describe_found
 from dnslb.config.flag_types import HOST, NAME, host_port
 from dnslb.election.raft.log import MEMBERS_MAX
 from dnslb.errors import DnslbError, LocalError
-from dnslb.net.file_access import read_file
+from dnslb.net.file_io_timeouts import read_file
 
 RAFT_PORT = 3648
 HOSTS_NAME = "cluster.json"

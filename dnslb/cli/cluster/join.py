@@ -19,8 +19,8 @@ import trio
 
 from dnslb.api.codec import to_time
 from dnslb.api.messages import Status
-from dnslb.cli.cluster import host_file, rejoin, this_host
-from dnslb.cli.cluster.from_single_instance import release_zones
+from dnslb.cli.cluster import certificate_renewal, host_file, systemd_and_address_checks
+from dnslb.cli.cluster.certificate_renewal import CA_FILES, InstallPlan
 from dnslb.cli.cluster.host_config import ETC, STATE, Settings, override_settings
 from dnslb.cli.cluster.host_file import SECRETS, SETTINGS, HostFile
 from dnslb.cli.cluster.install_files import (
@@ -30,8 +30,8 @@ from dnslb.cli.cluster.install_files import (
     replace_files,
 )
 from dnslb.cli.cluster.manage_hosts import REPORT_PORT
-from dnslb.cli.cluster.rejoin import CA_FILES, InstallPlan
-from dnslb.cli.cluster.this_host import FileOwnership, SystemdService
+from dnslb.cli.cluster.single_instance_zone_handover import release_zones
+from dnslb.cli.cluster.systemd_and_address_checks import FileOwnership, SystemdService
 from dnslb.cli.control_client import call_control_api
 from dnslb.config.errors import ConfigProblems, describe_found
 from dnslb.config.flag_types import Address, host_port
@@ -41,7 +41,7 @@ from dnslb.election.raft.status import WAITING
 from dnslb.election.state_directory import is_in_use
 from dnslb.errors import DnslbError, LocalError
 from dnslb.net.clock import wall_s
-from dnslb.net.file_access import check_can_create, decode_text
+from dnslb.net.file_io_timeouts import check_can_create, decode_text
 from dnslb.net.listeners import join_address, split_address
 
 CLOCK_S_MAX = 60.0
@@ -138,7 +138,7 @@ def _check_addresses(file: HostFile, settings: Settings, roots: set[Path]) -> No
     listens += [settings["healthd-listen"]] if "healthd-listen" in settings else []
     is_running = any(is_in_use(one) for root in roots for one in root.glob("*/"))
     for address in listens:
-        this_host.check_bindable(str(address), file.id, port_is_ours=is_running)
+        systemd_and_address_checks.check_bindable(str(address), file.id, port_is_ours=is_running)
 
 
 def _check_no_other_member(file: HostFile, there: dict[str, SiblingMember]) -> None:
@@ -162,8 +162,8 @@ def _is_set_up(file: HostFile, etc: Path, settings: Settings, state: SiblingMemb
     if "raft-ca" not in settings:
         return False
     ca_file = Path(str(settings["raft-ca"]))
-    is_trusted = rejoin.trusts_cluster_ca(ca_file, file)
-    is_ours = rejoin.uses_managed_certificate(settings, "raft", etc)
+    is_trusted = certificate_renewal.trusts_cluster_ca(ca_file, file)
+    is_ours = certificate_renewal.uses_managed_certificate(settings, "raft", etc)
     if state is None:
         return is_trusted and is_ours and settings.get("instance-identifier") == file.id
     if not ca_file.exists():
@@ -214,15 +214,19 @@ def _join_member(file: HostFile, places: InstallTarget) -> None:
     there = {one.id: one for root in roots for one in sibling_members(root)}
     has_state = file.id in there
     is_set_up = _is_set_up(file, etc, settings, there.get(file.id))
-    has_moved = is_set_up and has_state and rejoin.has_moved(file, settings)
+    has_moved = is_set_up and has_state and certificate_renewal.has_moved(file, settings)
     if not is_set_up:
         text = file.files[SETTINGS].decode()
     elif has_moved or not has_state:
-        text = rejoin.with_updated_addresses(file, text, has_state=has_state)
+        text = certificate_renewal.with_updated_addresses(file, text, has_state=has_state)
     is_renewal = is_set_up or (
-        not settings and rejoin.trusts_cluster_ca(etc / CA_FILES["member"], file)
+        not settings and certificate_renewal.trusts_cluster_ca(etc / CA_FILES["member"], file)
     )
-    update = rejoin.plan_member_renewal(file, etc, text) if is_renewal else InstallPlan(file.files)
+    update = (
+        certificate_renewal.plan_member_renewal(file, etc, text)
+        if is_renewal
+        else InstallPlan(file.files)
+    )
     # Check the address first. If the host file was copied to the wrong machine, the next check
     # would wrongly advise moving another member's directory away.
     _check_addresses(file, tomllib.loads(text), roots)
@@ -271,7 +275,7 @@ def _read_settings(file: HostFile, etc: Path) -> tuple[str, Settings]:
         text = decode_text(read_installed(etc / SETTINGS) or b"")
         return text, tomllib.loads(text)
     except (UnicodeDecodeError, tomllib.TOMLDecodeError) as error:
-        if rejoin.trusts_cluster_ca(etc / CA_FILES["member"], file):
+        if certificate_renewal.trusts_cluster_ca(etc / CA_FILES["member"], file):
             raise DnslbError(
                 f"{etc / SETTINGS} is not valid TOML: {error}. Correct it, or move it away to "
                 "install the one in the host file. Nothing was changed."
@@ -338,11 +342,13 @@ def _ensure_directory(directory: Path, mode: int) -> None:
 
 
 def _join_agent(file: HostFile, places: InstallTarget) -> None:
-    if rejoin.is_agent_set_up(file, places.etc):
-        update = rejoin.plan_agent_renewal(file, places.etc)
+    if certificate_renewal.is_agent_set_up(file, places.etc):
+        update = certificate_renewal.plan_agent_renewal(file, places.etc)
     else:
         if file.address:
-            this_host.check_bindable(join_address(file.address, 0), file.id, port_is_ours=False)
+            systemd_and_address_checks.check_bindable(
+                join_address(file.address, 0), file.id, port_is_ours=False
+            )
         update = InstallPlan(file.files)
         _back_up_replaced_files(update, places.etc)
     changed = _install_files(update, places.etc, FileOwnership())
@@ -350,7 +356,7 @@ def _join_agent(file: HostFile, places: InstallTarget) -> None:
     service = places.service
     if service is None:
         flags = " ".join(f"--{one} {places.etc}/agent/{name}" for one, name in AGENT_FILES.items())
-        words = rejoin.agent_flags(places.etc)
+        words = certificate_renewal.agent_flags(places.etc)
         print(f"Next, start it: dnslb agent {flags} {words}")
     elif changed or not service.is_running:
         service.start()

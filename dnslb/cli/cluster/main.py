@@ -8,7 +8,7 @@ from pathlib import Path
 from dnslb.cli.arguments import Arguments, parse_arguments
 from dnslb.cli.cluster import manage_hosts
 from dnslb.cli.cluster.join import join
-from dnslb.cli.help_index import render, subcommands
+from dnslb.cli.help_lookup import render, subcommands
 from dnslb.cli.help_pages import CLUSTER, CLUSTER_NEW
 from dnslb.cli.options import AGENTS, CLUSTER_DIRECTORY, INSTALL_DIRECTORY, LISTEN, SHARED_CONFIG
 from dnslb.config.errors import describe_found, typo_hint

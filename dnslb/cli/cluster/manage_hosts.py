@@ -20,7 +20,7 @@ from dnslb.cli.ca import (
     create_ca,
     create_files_exclusively,
 )
-from dnslb.cli.certificate_profile import CA_DAYS
+from dnslb.cli.certificate_roles_lifetimes import CA_DAYS
 from dnslb.cli.cluster import host_file
 from dnslb.cli.cluster.host_config import (
     ETC,

@@ -17,19 +17,7 @@ from typing import Literal, NamedTuple
 
 import trio
 
-from dnslb.cli.init.response_signs import (
-    WRONG_REQUEST,
-    forbids_caching,
-    has_application_headers,
-    is_cache_hit,
-    is_cacheable,
-    is_catch_all,
-    is_from_application,
-    is_same,
-    is_script_output,
-    is_web_server,
-)
-from dnslb.cli.init.web_references import (
+from dnslb.cli.init.app_path_candidates import (
     is_read_only,
     is_safe_prefix,
     linked_files,
@@ -41,10 +29,22 @@ from dnslb.cli.init.web_references import (
     same_origin_path,
     source_files,
 )
+from dnslb.cli.init.app_response_detection import (
+    WRONG_REQUEST,
+    forbids_caching,
+    has_application_headers,
+    is_cache_hit,
+    is_cacheable,
+    is_catch_all,
+    is_from_application,
+    is_same,
+    is_script_output,
+    is_web_server,
+)
 from dnslb.model.auto_checks import PAGE, UNKNOWN_HERE
+from dnslb.model.http_cache_busting import has_unique_query, request_target, with_unique_query
 from dnslb.model.http_options import Method
 from dnslb.model.response_origin import passed_through_cache
-from dnslb.model.unique_query import has_unique_query, request_target, with_unique_query
 from dnslb.net.http.client import ClientResponse
 
 HEALTH_PATHS = (

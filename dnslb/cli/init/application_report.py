@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from dnslb.cli.init.app_response_detection import is_cache_hit
 from dnslb.cli.init.application_check import ApplicationCheck, Evidence, Obstacle
-from dnslb.cli.init.response_signs import is_cache_hit
 from dnslb.decide.explanations import join_limited
+from dnslb.model.http_cache_busting import PARAMETER, has_unique_query
 from dnslb.model.response_origin import passed_through_cache
-from dnslb.model.unique_query import PARAMETER, has_unique_query
 
 _SET_PATH = "set path to a health endpoint of the application"
 _ADVICE: Mapping[Obstacle | None, str] = {

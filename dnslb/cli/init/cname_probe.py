@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from dnslb.cli.init.service_catalog import check_for_port
+from dnslb.cli.init.service_check_presets import check_for_port
 from dnslb.model.cname import to_target
+from dnslb.model.endpoint_input_parsing import read_url
 from dnslb.model.loadbalancer import Endpoint, cname_endpoint
 from dnslb.model.monitor import HTTP_PORTS, Monitor
-from dnslb.model.normalize_endpoints import read_url
 from dnslb.sources.prober.checks.http import TrustStore
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
 from dnslb.sources.prober.result import CheckResult

@@ -11,7 +11,11 @@ from pathlib import Path
 from typing import NamedTuple
 
 from dnslb.cli.async_runner import run_async
-from dnslb.cli.init.native_providers import TOKEN_VARIABLE, CredentialsMissing, aws_credentials
+from dnslb.cli.init.cloudflare_route53_settings import (
+    TOKEN_VARIABLE,
+    CredentialsMissing,
+    aws_credentials,
+)
 from dnslb.cli.init.prompts import is_interactive
 from dnslb.cli.init.survey import SurveyedName
 from dnslb.config.config import Config, Route53Config

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from dnslb.cli.cluster.host_config import ETC
-from dnslb.cli.cluster.this_host import SystemdService
+from dnslb.cli.cluster.systemd_and_address_checks import SystemdService
 from dnslb.cli.init.named_conf import SESSION_KEY
 from dnslb.errors import LocalError
 

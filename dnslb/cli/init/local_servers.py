@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
 
-from dnslb.cli.init.local_zone import NO_CHROOT, ConfigPermissionError, LocalZone
+from dnslb.cli.init.local_zone_model import NO_CHROOT, ConfigPermissionError, LocalZone
 from dnslb.cli.init.named_conf import named_zones
 from dnslb.cli.init.nsd_knot_conf import KNOT_CONF, NSD_CONF, knot_zones, nsd_zones
 from dnslb.cli.init.powerdns_conf import CONFIG_DIRECTORIES, PowerDnsSettings, read_powerdns

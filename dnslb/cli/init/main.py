@@ -22,6 +22,7 @@ from dnslb.cli.async_runner import run_async
 from dnslb.cli.cluster.host_file import SECRETS
 from dnslb.cli.cluster.install_files import has_only_comments
 from dnslb.cli.help_pages import INIT
+from dnslb.cli.init.cloudflare_route53_settings import is_for_native_provider
 from dnslb.cli.init.credentials import look_up_with_prompt, save_credentials, with_credentials_file
 from dnslb.cli.init.debian_package import (
     check_zone_file_writable,
@@ -30,7 +31,6 @@ from dnslb.cli.init.debian_package import (
     with_copied_keys,
 )
 from dnslb.cli.init.local_servers import discover_local_servers
-from dnslb.cli.init.native_providers import is_for_native_provider
 from dnslb.cli.init.prompts import (
     confirm_probe_findings,
     confirm_unsafe_writes,

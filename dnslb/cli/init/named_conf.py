@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from dnslb.cli.init.local_zone import (
+from dnslb.cli.init.local_zone_model import (
     DNS_PORT,
     NO_CHROOT,
     LocalZone,

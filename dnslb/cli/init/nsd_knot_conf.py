@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from dnslb.cli.init.local_zone import (
+from dnslb.cli.init.local_zone_model import (
     DNS_PORT,
     LocalZone,
     choose_query_address,

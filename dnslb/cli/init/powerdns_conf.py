@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from ipaddress import ip_address
 from pathlib import Path
 
-from dnslb.cli.init.local_zone import (
+from dnslb.cli.init.local_zone_model import (
     DNS_PORT,
     LocalZone,
     choose_query_address,

@@ -14,7 +14,7 @@ from dnslb.cli.init.survey import SurveyedName
 from dnslb.cli.init.zone_location import ZoneLocation
 from dnslb.decide.explanations import join_limited
 from dnslb.errors import DnslbError, InvalidValue
-from dnslb.model.normalize_endpoints import read_address
+from dnslb.model.endpoint_input_parsing import read_address
 from dnslb.providers.octodns.write_behaviour import DANGER
 
 

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from dnslb.cli.init.dns_queries import ExistingRecords
 from dnslb.config.config import Config
 from dnslb.daemon.factory import make_provider_bundle
-from dnslb.daemon.publish.provider_bundle import ProviderBundle
+from dnslb.daemon.publish.provider_with_hooks import ProviderBundle
 from dnslb.decide.explanations import missing_zone_next_step
 from dnslb.errors import DnslbError
 from dnslb.model.cname import CNAME

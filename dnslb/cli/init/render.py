@@ -8,7 +8,7 @@ import textwrap
 from collections.abc import Iterator, Sequence
 
 from dnslb.cli.init.application_report import describe_application_check
-from dnslb.cli.init.service_catalog import UDP_ADVICE, ServiceCheck, check_for_port
+from dnslb.cli.init.service_check_presets import UDP_ADVICE, ServiceCheck, check_for_port
 from dnslb.cli.init.survey import SurveyedName
 from dnslb.cli.init.zone_location import octodns_lines, provider_toml_lines
 from dnslb.decide.explanations import join_limited, plural

@@ -14,11 +14,11 @@ from typing import TypeVar
 
 import trio
 
-from dnslb.cli.init import service_catalog as catalog
-from dnslb.cli.init.service_catalog import CONNECT, DNS, DNS_PORT, Request, ServiceCheck
+from dnslb.cli.init import service_check_presets as catalog
+from dnslb.cli.init.service_check_presets import CONNECT, DNS, DNS_PORT, Request, ServiceCheck
+from dnslb.model.endpoint_input_parsing import read_url
 from dnslb.model.http_options import HttpOptions
 from dnslb.model.monitor import Monitor
-from dnslb.model.normalize_endpoints import read_url
 from dnslb.model.service_protocols import service_named
 from dnslb.sources.prober.checks import dns, postgres
 from dnslb.sources.prober.checks.http import TrustStore

@@ -8,16 +8,16 @@ from typing import Literal, NamedTuple
 
 import trio
 
-from dnslb.cli.init.cname_probe import TargetCheck, probe_target
-from dnslb.cli.init.dns_queries import AuthoritativeLookup, ExistingRecords
-from dnslb.cli.init.local_servers import LocalNameServers
-from dnslb.cli.init.native_providers import (
+from dnslb.cli.init.cloudflare_route53_settings import (
     NATIVE_SERVICES,
     connect_native_provider,
     find_native_place,
 )
+from dnslb.cli.init.cname_probe import TargetCheck, probe_target
+from dnslb.cli.init.dns_queries import AuthoritativeLookup, ExistingRecords
+from dnslb.cli.init.local_servers import LocalNameServers
 from dnslb.cli.init.provider_read import read_names
-from dnslb.cli.init.service_catalog import DNS_PORT, ServiceCheck
+from dnslb.cli.init.service_check_presets import DNS_PORT, ServiceCheck
 from dnslb.cli.init.service_probe import choose_check, responds_to_dns
 from dnslb.cli.init.web_probe import WebProber, WebProbeResult
 from dnslb.cli.init.zone_location import ChosenProvider, ZoneLocation, find_place

@@ -10,9 +10,9 @@ from functools import partial
 
 import trio
 
+from dnslb.cli.init.app_response_detection import WRONG_REQUEST
 from dnslb.cli.init.application_check import ApplicationCheck, Failure, find_application_check
 from dnslb.cli.init.proxied_paths import find_proxied_paths
-from dnslb.cli.init.response_signs import WRONG_REQUEST
 from dnslb.model.auto_checks import (
     FIRST_PAGE,
     LIVING,
@@ -40,7 +40,7 @@ from dnslb.net.http.client import (
 )
 from dnslb.sources.prober.checks.http import TrustStore, first_target, send_request, server_name
 from dnslb.sources.prober.checks.http_codec import HUNG_UP
-from dnslb.sources.prober.checks.proxy_detection import expects_proxy_protocol
+from dnslb.sources.prober.checks.proxy_protocol_detection import expects_proxy_protocol
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
 from dnslb.sources.prober.checks.tcp import check_tcp
 from dnslb.sources.prober.result import CheckFailed

@@ -21,9 +21,9 @@ from dnslb.config.flag_types import NAME, Flag, SensitiveValueError, ValueKind, 
 from dnslb.config.legacy.yaml_nodes import Node, YamlFile
 from dnslb.config.loadbalancers import EXPECTED_ENDPOINT
 from dnslb.errors import InvalidValue
+from dnslb.model.endpoint_input_parsing import read_url
 from dnslb.model.monitor import Monitor
 from dnslb.model.names import MARKER_LABEL, to_name
-from dnslb.model.normalize_endpoints import read_url
 
 
 class KeyMapping(NamedTuple):

@@ -14,7 +14,7 @@ from typing import NamedTuple
 import yaml
 
 from dnslb.config.errors import Problem, lookalike_hint
-from dnslb.net.file_access import decode_text, read_file
+from dnslb.net.file_io_timeouts import decode_text, read_file
 
 FILE_BYTES_MAX = 1024 * 1024
 DEPTH_MAX = 20

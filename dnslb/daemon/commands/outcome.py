@@ -10,13 +10,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 
 from dnslb.decide.alerts.wording import SINGLE_NAME_KINDS
-from dnslb.decide.events import RespondToCommand
+from dnslb.decide.events_and_actions import RespondToCommand
 from dnslb.decide.explanations import join_limited
 from dnslb.decide.write_dispatch import WRITTEN_SOON
 from dnslb.errors import InvalidValue
 from dnslb.model.names import longest_zone, to_qualified_name
 from dnslb.model.operator_commands import ANY_SCOPE, Command
-from dnslb.model.sites import site_in
+from dnslb.model.site_names import site_in
 from dnslb.model.status import ChangeView, EndpointView, LoadBalancerView, Status, ZoneView
 
 Published = Mapping[str, tuple[str, ...] | None]

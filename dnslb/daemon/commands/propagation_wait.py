@@ -13,8 +13,8 @@ from itertools import takewhile
 from dnslb.daemon.commands.outcome import has_unconfirmed_write, why_held, why_stopped
 from dnslb.decide import explanations
 from dnslb.decide.balancer import find_override
-from dnslb.decide.change_history import DONE_MAX
-from dnslb.decide.events import RespondToCommand
+from dnslb.decide.change_status_tracker import DONE_MAX
+from dnslb.decide.events_and_actions import RespondToCommand
 from dnslb.model.loadbalancer import rtype_of
 from dnslb.model.operator_commands import Command, Cordon, Override
 from dnslb.model.proxied_names import PROXY_SETTLE_S

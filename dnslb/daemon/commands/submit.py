@@ -21,10 +21,10 @@ from dnslb.daemon.commands.outcome import (
     published_of,
 )
 from dnslb.daemon.event_log import EventLog
-from dnslb.decide.events import CommandReceived, Event, RespondToCommand
+from dnslb.decide.events_and_actions import CommandReceived, Event, RespondToCommand
 from dnslb.errors import CommandRefused, NoLeader
 from dnslb.model.current_time import Now
-from dnslb.model.normalize_endpoints import normalize_selector
+from dnslb.model.endpoint_input_parsing import normalize_selector
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.model.status import LogEntry, Status
 from dnslb.net.clock import Clock

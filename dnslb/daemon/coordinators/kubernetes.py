@@ -30,9 +30,9 @@ from dnslb.election.kubernetes.state_store import KubernetesStateStore
 from dnslb.election.kubernetes.successor_probes import LeaseSuccessors
 from dnslb.errors import CommandRefused
 from dnslb.metrics.families import Counters
-from dnslb.model.leader_handover_messages import PROVIDER_UNREACHABLE
 from dnslb.model.lease import Lease
 from dnslb.model.operator_commands import Command, CommandReply
+from dnslb.model.successor_probe_messages import PROVIDER_UNREACHABLE
 from dnslb.net.clock import Clock
 from dnslb.net.kubernetes.session import connector
 

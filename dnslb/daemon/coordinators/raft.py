@@ -16,9 +16,9 @@ from dnslb.control.handlers import ControlHandlers
 from dnslb.daemon.alerts import CONFIG_REFUSED
 from dnslb.daemon.coordinators.base import Coordinator
 from dnslb.daemon.listeners import RaftListener
-from dnslb.daemon.publish.epoch_checking_fence import EpochCheckingFence
+from dnslb.daemon.publish.cloned_cluster_fence import EpochCheckingFence
 from dnslb.election.interfaces import DaemonServices
-from dnslb.election.raft.member import MemberOptions, RaftElection
+from dnslb.election.raft.member_assembly import MemberOptions, RaftElection
 from dnslb.election.raft.status import ADDRESS, LEADERLESS, REMOVED, MemberInfo
 from dnslb.election.raft.transport import dial_tcp
 from dnslb.election.state_directory_monitor import STATE_DIRECTORY

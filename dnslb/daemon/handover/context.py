@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 
-from dnslb.daemon.publish.provider_bundle import ProviderBundle
+from dnslb.daemon.publish.provider_with_hooks import ProviderBundle
 from dnslb.election.interfaces import EventRecorder
 from dnslb.model.decision_settings import Settings
 from dnslb.model.status import ChangeView

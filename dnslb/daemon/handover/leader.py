@@ -18,8 +18,8 @@ import trio
 
 from dnslb.daemon.handover.context import HandoverContext, unreachable
 from dnslb.daemon.handover.follower import TICK_S, Follower
-from dnslb.daemon.handover.probe import ProviderProbe, ProviderProbes
-from dnslb.decide.events import (
+from dnslb.daemon.handover.provider_probe import ProviderProbe, ProviderProbes
+from dnslb.decide.events_and_actions import (
     Event,
     MarkerClaimEnded,
     MarkerRead,
@@ -30,8 +30,8 @@ from dnslb.decide.events import (
 from dnslb.election.handover import HandoverPolicy
 from dnslb.election.interfaces import Successors
 from dnslb.errors import CommandRefused
-from dnslb.model.leader_handover_messages import ROUND_S, ProbeReply, ProbeRequest, ProbeTarget
 from dnslb.model.records import Failure, WriteReceipt, ZoneReading
+from dnslb.model.successor_probe_messages import ROUND_S, ProbeReply, ProbeRequest, ProbeTarget
 from dnslb.net.clock import mono_s
 
 POLL_S = 2.0

@@ -12,14 +12,14 @@ from typing import NamedTuple
 
 import msgspec
 
+from dnslb.config.file_sd_targets import ListedTarget
 from dnslb.config.kubernetes_source import KubernetesSource
-from dnslb.config.target_file import ListedTarget
 from dnslb.errors import InvalidValue
-from dnslb.model.discovery import Target
 from dnslb.model.loadbalancer import rtype_of
+from dnslb.model.merge_discovered_endpoints import Target
 from dnslb.model.monitor import to_address
 from dnslb.model.names import to_name
-from dnslb.model.sites import to_site
+from dnslb.model.site_names import to_site
 
 
 class _Fields(msgspec.Struct, frozen=True, rename="camel"):

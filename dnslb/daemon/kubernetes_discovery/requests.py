@@ -21,7 +21,11 @@ from dnslb.errors import (
     KubernetesTemporary,
     KubernetesThrottled,
 )
-from dnslb.net.kubernetes.api import ApiResponse, error_message, parse_retry_after
+from dnslb.net.kubernetes.request_response_types import (
+    ApiResponse,
+    error_message,
+    parse_retry_after,
+)
 
 PAGE_SIZE = 25
 """The objects per list response. A Node can take 50 kB, and a whole page is held in memory."""

@@ -15,7 +15,7 @@ from types import TracebackType
 
 import trio
 
-from dnslb.decide.events import (
+from dnslb.decide.events_and_actions import (
     Event,
     MarkerClaimEnded,
     MarkerRead,

@@ -26,7 +26,7 @@ from dnslb.model.loadbalancer import share_of
 from dnslb.model.long_ttl import long_ttl
 from dnslb.model.operator_commands import OperatorState, Override, Pause
 from dnslb.model.records import RRset, RRsetKey
-from dnslb.model.sites import to_subject
+from dnslb.model.site_names import to_subject
 from dnslb.model.status import (
     DRIFT_RESTORED,
     MORE,

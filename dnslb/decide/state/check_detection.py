@@ -9,9 +9,9 @@ from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 from dnslb.decide.balancer import Balancer
-from dnslb.decide.events import Commit
+from dnslb.decide.events_and_actions import Commit
 from dnslb.decide.explanations import STORE_NEXT_STEP
-from dnslb.decide.state.store import StoreClient
+from dnslb.decide.state.store_client import StoreClient
 from dnslb.decide.votes import VoteDetails
 from dnslb.model.auto_checks import (
     AutoCheck,

@@ -10,18 +10,18 @@ import re
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass
 
-from dnslb.compat.overrides import decode_subject, encode_subject
+from dnslb.compat.address_override_encoding import decode_subject, encode_subject
 from dnslb.decide import explanations
 from dnslb.decide.balancer import Balancer, find_override, find_pause
 from dnslb.decide.held_changes import HeldChange
-from dnslb.decide.state.inherited_drains import providers_by_name
+from dnslb.decide.state.new_provider_overrides import providers_by_name
 from dnslb.errors import CommandRefused, InvalidValue
 from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import Settings
 from dnslb.model.drain_safety import classify_remainder
+from dnslb.model.endpoint_input_parsing import normalize_selector
 from dnslb.model.loadbalancer import Endpoint
 from dnslb.model.names import name_spellings, plain_name, to_qualified_name
-from dnslb.model.normalize_endpoints import normalize_selector
 from dnslb.model.operator_commands import (
     ANY_SCOPE,
     Approval,
@@ -41,7 +41,7 @@ from dnslb.model.operator_commands import (
     SetPause,
 )
 from dnslb.model.records import RRsetKey
-from dnslb.model.sites import site_in, to_subject
+from dnslb.model.site_names import site_in, to_subject
 from dnslb.model.stored_state import (
     ActivateConfig,
     ConfigDigests,

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Set as AbstractSet
 from dataclasses import dataclass, field
 
-from dnslb.decide.events import Action, ClaimMarker, FindZones, ReadZone
+from dnslb.decide.events_and_actions import Action, ClaimMarker, FindZones, ReadZone
 from dnslb.decide.zones.failure_backoff import (
     FailureStreak,
     add_failure,
@@ -22,7 +22,6 @@ from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.cname import ADDRESS_RTYPES, CNAME, MANAGED_RTYPES
 from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import NO_PROVIDER, Settings
-from dnslb.model.failover_rrsets import failover_rrsets
 from dnslb.model.lease import FencingToken
 from dnslb.model.names import plain_name
 from dnslb.model.operator_commands import covering_scopes
@@ -30,6 +29,7 @@ from dnslb.model.records import (
     Failure,
     RRsetKey,
 )
+from dnslb.model.writable_rrsets import failover_rrsets
 
 _UNSERVED_RETRY_S = 30.0
 """How often to repeat the lookup for a name whose zone does not exist."""

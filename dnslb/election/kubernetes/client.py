@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from dnslb.election.kubernetes.codec import (
+from dnslb.election.kubernetes.api_codec import (
     ApiRequest,
     KubernetesObject,
     ObjectKind,
@@ -42,7 +42,7 @@ from dnslb.errors import (
     KubernetesThrottled,
 )
 from dnslb.net.backoff import Backoff
-from dnslb.net.kubernetes.api import ApiResponse
+from dnslb.net.kubernetes.request_response_types import ApiResponse
 from dnslb.net.kubernetes.session import ApiSession, WatchStream
 
 if TYPE_CHECKING:

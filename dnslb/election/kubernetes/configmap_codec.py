@@ -17,7 +17,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import NamedTuple
 
-from dnslb.election.kubernetes.codec import KubernetesObject, Payload
+from dnslb.election.kubernetes.api_codec import KubernetesObject, Payload
 from dnslb.election.state_codec import (
     SavedState,
     from_bytes,

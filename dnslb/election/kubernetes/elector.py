@@ -15,7 +15,7 @@ from typing import Protocol
 import trio
 
 from dnslb.election.interfaces import DnsWriters, EventRecorder
-from dnslb.election.kubernetes.codec import KubernetesObject, KubernetesObjects, ObjectKind
+from dnslb.election.kubernetes.api_codec import KubernetesObject, KubernetesObjects, ObjectKind
 from dnslb.election.kubernetes.error_advice import next_step
 from dnslb.election.kubernetes.lease import (
     PAUSE_S_MAX,
@@ -26,7 +26,7 @@ from dnslb.election.kubernetes.lease import (
     Wait,
     WriteLease,
 )
-from dnslb.election.resignation import PAUSE_S_MIN, ResignationBackoff, was_clock_set
+from dnslb.election.resignation_backoff import PAUSE_S_MIN, ResignationBackoff, was_clock_set
 from dnslb.errors import (
     CommandRefused,
     InvalidValue,

@@ -24,7 +24,7 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import Literal
 
-from dnslb.election.kubernetes.codec import JsonValue, KubernetesObject, Payload, version_of
+from dnslb.election.kubernetes.api_codec import JsonValue, KubernetesObject, Payload, version_of
 from dnslb.errors import InvalidValue
 from dnslb.model.current_time import Now
 

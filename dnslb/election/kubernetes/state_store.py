@@ -27,7 +27,7 @@ from typing import Literal
 import trio
 
 from dnslb.election.interfaces import EventRecorder, NewestEpoch
-from dnslb.election.kubernetes.codec import (
+from dnslb.election.kubernetes.api_codec import (
     KubernetesObject,
     KubernetesObjects,
     ObjectKind,

@@ -20,16 +20,16 @@ import msgspec
 import trio
 
 from dnslb.election.interfaces import Probe
-from dnslb.election.kubernetes.cluster_status import instance_id_of
-from dnslb.election.kubernetes.codec import (
+from dnslb.election.kubernetes.api_codec import (
     JsonValue,
     KubernetesObject,
     KubernetesObjects,
     ObjectKind,
 )
+from dnslb.election.kubernetes.cluster_status import instance_id_of
 from dnslb.election.kubernetes.elector import KubernetesElector, LeaseIdentity
 from dnslb.errors import KubernetesConflict, KubernetesError
-from dnslb.model.leader_handover_messages import REPLY_S_MAX, ROUND_S, ProbeReply, ProbeRequest
+from dnslb.model.successor_probe_messages import REPLY_S_MAX, ROUND_S, ProbeReply, ProbeRequest
 
 # this logger name appears in JSON logs
 log = logging.getLogger("dnslb.election.kubernetes.successors")

@@ -15,7 +15,7 @@ import trio
 from dnslb.election.interfaces import EventRecorder
 from dnslb.election.raft.elector import RaftElector
 from dnslb.election.raft.forwarding import LeaderForwarding
-from dnslb.election.raft.joining import may_join
+from dnslb.election.raft.join_version_check import may_join
 from dnslb.election.raft.log import RaftConfiguration, RaftServer, Suffrage, majority
 from dnslb.election.raft.node import RaftNode, await_outcome
 from dnslb.election.raft.removals import RemovalNotices

@@ -18,7 +18,7 @@ import trio
 from dnslb.election.raft import alert_text
 from dnslb.election.raft.admin import MembershipChanges
 from dnslb.election.raft.handshake import Hello
-from dnslb.election.raft.joining import may_join
+from dnslb.election.raft.join_version_check import may_join
 from dnslb.election.raft.lease import PROFILES, promise_s
 from dnslb.election.raft.log import BOOTSTRAP_EPOCH, RaftConfiguration, RaftServer
 from dnslb.election.raft.node import RaftNode

@@ -14,7 +14,7 @@ import trio
 from dnslb.election.interfaces import DnsWriters, EventRecorder
 from dnslb.election.raft.core import RaftMember
 from dnslb.election.raft.node import RaftNode
-from dnslb.election.resignation import ResignationBackoff
+from dnslb.election.resignation_backoff import ResignationBackoff
 from dnslb.errors import CommandRefused, NoLeader
 from dnslb.model.lease import FencingToken, Lease
 from dnslb.net.clock import Clock

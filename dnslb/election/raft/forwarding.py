@@ -15,11 +15,10 @@ import trio
 
 from dnslb.api.version import HERE
 from dnslb.election.interfaces import EventRecorder
-from dnslb.election.raft import peers
+from dnslb.election.raft import peer_messages
 from dnslb.election.raft.messages import PEER_PAYLOAD_BYTES_MAX, PeerPayload
 from dnslb.election.raft.node import RaftNode
-from dnslb.election.raft.peer_queries import LOCAL_QUERY_PATHS
-from dnslb.election.raft.peers import (
+from dnslb.election.raft.peer_messages import (
     LeaderReply,
     LeaderRequest,
     OperatorCommandRequest,
@@ -27,6 +26,7 @@ from dnslb.election.raft.peers import (
     RaftCommandRequest,
     ReadRequest,
 )
+from dnslb.election.raft.peer_queries import LOCAL_QUERY_PATHS
 from dnslb.errors import CommandRefused, NoLeader, NotLeader
 from dnslb.model.cluster import ClusterCommand, ClusterReply, MemberAnswers
 from dnslb.model.operator_commands import Command, CommandReply
@@ -225,7 +225,7 @@ class LeaderForwarding:
         An oversized message, which its own limits should prevent, is dropped and logged once per
         message type.
         """
-        data = peers.to_bytes(message)
+        data = peer_messages.to_bytes(message)
         if len(data) <= PEER_PAYLOAD_BYTES_MAX:
             self._node.transport.send(peer, PeerPayload(data))
         elif type(message) not in self._oversized_types:

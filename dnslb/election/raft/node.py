@@ -47,7 +47,7 @@ from dnslb.election.raft.transport import (
     accept_any_peer,
     dial_tcp,
 )
-from dnslb.election.resignation import was_clock_set
+from dnslb.election.resignation_backoff import was_clock_set
 from dnslb.errors import CommandRefused, StoreError
 from dnslb.model.current_time import Now
 from dnslb.net.clock import Clock

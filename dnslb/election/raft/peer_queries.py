@@ -14,7 +14,7 @@ import msgspec
 import trio
 from msgspec import Meta
 
-from dnslb.election.raft.peers import ALERT_FACTS, ALERTS_MAX, Alert
+from dnslb.election.raft.peer_messages import ALERT_FACTS, ALERTS_MAX, Alert
 from dnslb.errors import CommandRefused
 from dnslb.model.status import NO_FACTS, AlertFacts, Severity
 from dnslb.ports import Alerts

@@ -13,7 +13,7 @@ from dnslb.api.codec import to_time
 from dnslb.election.interfaces import EventRecorder
 from dnslb.election.raft.handshake import ConnectionFailure
 from dnslb.election.raft.node import RaftNode
-from dnslb.election.raft.peers import MemberRemovedMessage, PeerMessage
+from dnslb.election.raft.peer_messages import MemberRemovedMessage, PeerMessage
 from dnslb.net.clock import Clock
 
 REMEMBERED_MAX = 64

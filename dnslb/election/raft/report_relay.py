@@ -10,15 +10,15 @@ from itertools import islice
 import trio
 
 from dnslb.compat.reasons import decode_reason, encode_reason
-from dnslb.election.raft.peers import (
+from dnslb.election.raft.peer_messages import (
     REPORT_MESSAGES_MAX,
     MonitorIdsMessage,
     PeerMessage,
     RelayedReport,
 )
-from dnslb.model.bounded_text import bounded_message
 from dnslb.model.health import UNKNOWN, VOTE_WORDS, Report
 from dnslb.model.monitor_list import MonitorList
+from dnslb.model.sanitize_text import bounded_message
 from dnslb.net.clock import Clock
 from dnslb.ports import Deliver, Watched
 

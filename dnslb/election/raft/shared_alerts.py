@@ -5,7 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from dnslb.election.raft.alert_text import AlertText
-from dnslb.election.raft.peers import Alert, LeaderAlerts, LeaderAlertsWithFacts, SharedFacts
+from dnslb.election.raft.peer_messages import (
+    Alert,
+    LeaderAlerts,
+    LeaderAlertsWithFacts,
+    SharedFacts,
+)
 from dnslb.model.status import AlertFacts, StatusAlert
 
 

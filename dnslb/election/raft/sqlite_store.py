@@ -31,7 +31,7 @@ from dnslb.election.raft.log import (
 )
 from dnslb.election.state_directory import REPLACED_SUFFIX, FileStamp, open_for_owner, stamp_at
 from dnslb.errors import StoreError
-from dnslb.net.file_access import sync_directory
+from dnslb.net.file_io_timeouts import sync_directory
 
 DATABASE_NAME = "raft.sqlite"
 APPLICATION_ID = 0x646E736C

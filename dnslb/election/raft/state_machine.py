@@ -14,7 +14,7 @@ from itertools import islice
 import msgspec
 import trio
 
-from dnslb.compat.overrides import (
+from dnslb.compat.address_override_encoding import (
     decode_override,
     decode_subject,
     encode_override,
@@ -31,9 +31,9 @@ from dnslb.compat.stored_state import (
 )
 from dnslb.election import state_codec
 from dnslb.election.raft.core import ProposalResult
+from dnslb.election.raft.decision_diff import DecisionStep, diff_decisions
 from dnslb.election.raft.log import COMMAND_BYTES_MAX
 from dnslb.election.raft.node import RaftNode, await_outcome
-from dnslb.election.raft.state_diff import DecisionStep, diff_decisions
 from dnslb.election.state_codec import SavedState
 from dnslb.errors import CommandRefused, InvalidValue, StoreError, StoreUncertain
 from dnslb.model.operator_commands import (

@@ -23,8 +23,7 @@ from dnslb.election.raft.handshake import ConnectionFailure
 from dnslb.election.raft.lease import WAN
 from dnslb.election.raft.log import RaftServer, majority
 from dnslb.election.raft.node import RaftNode
-from dnslb.election.raft.peer_queries import ASK_EVERY_S, PeerPoller
-from dnslb.election.raft.peers import (
+from dnslb.election.raft.peer_messages import (
     ALERT_FACTS,
     ALERTS_MAX,
     REACHABLE_PEERS_SINCE,
@@ -36,6 +35,7 @@ from dnslb.election.raft.peers import (
     ReachablePeersMessage,
     SoftwareInfoMessage,
 )
+from dnslb.election.raft.peer_queries import ASK_EVERY_S, PeerPoller
 from dnslb.election.raft.removals import RemovalNotices
 from dnslb.election.raft.sibling_directories import SiblingMember
 from dnslb.model.cluster import ClusterView, MemberView, Role, Suffrage

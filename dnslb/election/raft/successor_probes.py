@@ -14,7 +14,7 @@ from dnslb.election.raft.forwarding import LeaderForwarding
 from dnslb.election.raft.node import RaftNode
 from dnslb.election.raft.peer_queries import PROBE
 from dnslb.errors import CommandRefused
-from dnslb.model.leader_handover_messages import ROUND_S, ProbeReply, ProbeRequest
+from dnslb.model.successor_probe_messages import ROUND_S, ProbeReply, ProbeRequest
 
 log = logging.getLogger("dnslb.election.raft.successors")  # JSON logs show this name
 _REQUEST = "request"

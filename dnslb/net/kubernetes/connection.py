@@ -43,13 +43,13 @@ from dnslb.errors import (
 )
 from dnslb.net.clock import boot_s
 from dnslb.net.http.proxy import proxy_for
-from dnslb.net.kubernetes.api import BYTES_MAX, ApiResponse, Request, one_line
-from dnslb.net.kubernetes.credentials import (
+from dnslb.net.kubernetes.credentials_advice import (
     captured_root_log,
     credentials_advice,
     describe_plugin_failure,
     is_about_plugin,
 )
+from dnslb.net.kubernetes.request_response_types import BYTES_MAX, ApiResponse, Request, one_line
 from dnslb.net.kubernetes.static_config import StaticConfig, read_kubeconfig, read_service_account
 from dnslb.net.kubernetes.threads import CancellableCall
 from dnslb.net.tls import trust_as_curl_does

@@ -17,7 +17,7 @@ import trio
 
 from dnslb.errors import ConfigError, KubernetesRefusal
 from dnslb.net.clock import mono_s
-from dnslb.net.kubernetes.api import ApiResponse, Request
+from dnslb.net.kubernetes.request_response_types import ApiResponse, Request
 from dnslb.net.kubernetes.threads import CancellableCall, cancellable_call, run_in_thread
 
 if TYPE_CHECKING:

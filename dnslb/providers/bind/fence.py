@@ -30,7 +30,7 @@ from dnslb.providers.bind.reader import (
     WireRRset,
     interpret_response,
 )
-from dnslb.providers.bind.server import UNMET, update_error
+from dnslb.providers.bind.server_config_and_errors import UNMET, update_error
 from dnslb.providers.bind.soa_polling import SoaPoll, SoaPoller
 from dnslb.providers.bind.update_messages import (
     DynamicUpdate,

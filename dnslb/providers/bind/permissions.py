@@ -17,7 +17,12 @@ from dnslb.model.names import marker_name
 from dnslb.model.readiness import Blocker, blocker_of
 from dnslb.model.records import RRsetKey
 from dnslb.providers.bind.connections import DnsServerClient
-from dnslb.providers.bind.server import UNMET, KeyRefused, granted_types, update_error
+from dnslb.providers.bind.server_config_and_errors import (
+    UNMET,
+    KeyRefused,
+    granted_types,
+    update_error,
+)
 from dnslb.providers.bind.update_messages import (
     DynamicUpdate,
     Prerequisite,

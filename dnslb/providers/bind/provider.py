@@ -47,6 +47,7 @@ from dnslb.providers.bind.connections import (
     ConnectionCheckout,
     DnsServerClient,
 )
+from dnslb.providers.bind.dnssec_signing_check import ZoneSigningMonitor, signing_caveat
 from dnslb.providers.bind.fence import Rfc2136Fence
 from dnslb.providers.bind.permissions import check_permission, denied_rrsets
 from dnslb.providers.bind.reader import (
@@ -59,14 +60,13 @@ from dnslb.providers.bind.reader import (
     read_by_axfr,
     with_checkpoints,
 )
-from dnslb.providers.bind.server import (
+from dnslb.providers.bind.server_config_and_errors import (
     UNMET,
     PrimaryServer,
     TsigKey,
     invalid_hostname_error,
     update_error,
 )
-from dnslb.providers.bind.signing import ZoneSigningMonitor, signing_caveat
 from dnslb.providers.bind.soa_polling import SoaPoller
 from dnslb.providers.bind.update_messages import (
     DynamicUpdate,
@@ -76,7 +76,7 @@ from dnslb.providers.bind.update_messages import (
 )
 from dnslb.providers.bind.wildcards import WildcardFinder
 from dnslb.providers.cname import cname_names, stored_target, with_cname_blockers
-from dnslb.providers.readiness import block_names
+from dnslb.providers.readiness_trial import block_names
 
 BATCH_MAX = 200
 REFUSED_S_MAX = 10.0

@@ -47,7 +47,7 @@ from dnslb.providers.bind.connections import (
     DnsConnection,
     DnsServerClient,
 )
-from dnslb.providers.bind.server import (
+from dnslb.providers.bind.server_config_and_errors import (
     UNMET,
     PrimaryServer,
     delegation_error,

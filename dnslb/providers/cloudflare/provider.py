@@ -14,7 +14,7 @@ from dnslb.model.rate_limit import RateLimit
 from dnslb.model.readiness import Blocker, WriteBlocked
 from dnslb.model.records import RRsetKey, ZoneReading
 from dnslb.net.clock import Clock
-from dnslb.net.file_access import SecretFile
+from dnslb.net.file_io_timeouts import SecretFile
 from dnslb.providers import http_api
 from dnslb.providers.call_budget import CallBudget
 from dnslb.providers.cloudflare import batch as batches
@@ -23,7 +23,7 @@ from dnslb.providers.generic_provider import ZONE_HIT_AGE_S_MAX, ZONE_MISS_AGE_S
 from dnslb.providers.hosted.api import Batch, Listing
 from dnslb.providers.hosted.provider import HostedProvider
 from dnslb.providers.http_dump import Dump
-from dnslb.providers.readiness import block_names
+from dnslb.providers.readiness_trial import block_names
 from dnslb.providers.service_zone import RRsetEdit
 
 log = logging.getLogger(__name__)

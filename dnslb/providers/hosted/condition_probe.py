@@ -11,7 +11,7 @@ from dnslb.errors import ProviderConflict, ProviderRefusal
 from dnslb.model.readiness import ConditionResult
 from dnslb.model.records import RRsetKey
 from dnslb.providers.hosted.api import Batch, HostedApi
-from dnslb.providers.hosted.session import text_records
+from dnslb.providers.hosted.generic_provider_adapter import text_records
 from dnslb.providers.http_api import is_denied
 from dnslb.providers.service_zone import RRsetEdit, ZoneContents
 

@@ -23,7 +23,7 @@ from dnslb.providers.call_budget import urgent_calls
 from dnslb.providers.generic_provider import MarkerWrite, PendingEdits, ServiceProvider, ZoneWrite
 from dnslb.providers.hosted.api import HostedApi
 from dnslb.providers.hosted.condition_probe import BatchConditionProbe
-from dnslb.providers.hosted.session import HostedService, HostedSession
+from dnslb.providers.hosted.generic_provider_adapter import HostedService, HostedSession
 from dnslb.providers.suspend_guard import check_not_suspended
 
 log = logging.getLogger(__name__)

@@ -15,7 +15,7 @@ from dnslb.model.cname import CNAME
 from dnslb.model.readiness import Blocker, WriteBlocked, blocker_of
 from dnslb.model.records import RRsetKey
 from dnslb.providers.octodns.adapters.adapter import Adapter
-from dnslb.providers.octodns.zone import absolute_name, relative_name, values_of
+from dnslb.providers.octodns.zone_conversion import absolute_name, relative_name, values_of
 from dnslb.providers.service_zone import RRsetEdit
 
 THRESHOLDS = ("update_pcent_threshold", "delete_pcent_threshold")

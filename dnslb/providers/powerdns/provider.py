@@ -13,7 +13,7 @@ from dnslb.model.loadbalancer import address_of
 from dnslb.model.readiness import Blocker
 from dnslb.model.records import Capabilities, RRsetKey
 from dnslb.net.clock import Clock
-from dnslb.net.file_access import SecretFile
+from dnslb.net.file_io_timeouts import SecretFile
 from dnslb.net.tls import TlsFiles
 from dnslb.providers import http_api
 from dnslb.providers.generic_provider import ServiceProvider

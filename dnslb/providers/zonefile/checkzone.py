@@ -27,9 +27,9 @@ from dnslb.ports import Alerts
 from dnslb.providers.zonefile import disk
 from dnslb.providers.zonefile.disk import Signatures
 from dnslb.providers.zonefile.lint import find_limit_violations, find_zone_errors
-from dnslb.providers.zonefile.permissions import find_denied_process, running_named_processes
+from dnslb.providers.zonefile.named_read_access import find_denied_process, running_named_processes
 from dnslb.providers.zonefile.reload_verification import Ask
-from dnslb.providers.zonefile.versions import Zones
+from dnslb.providers.zonefile.serial_store import Zones
 
 AT_ONCE_MAX = 2
 TIMEOUT_S = 10.0

@@ -33,7 +33,7 @@ from dnslb.errors import (
 from dnslb.model.readiness import Blocker, WriteBlocked
 from dnslb.model.records import is_newer_serial
 from dnslb.net.clock import Clock
-from dnslb.net.file_access import sync_directory
+from dnslb.net.file_io_timeouts import sync_directory
 from dnslb.ports import ZoneChangeListener
 
 BYTES_MAX = 64 * 1024 * 1024

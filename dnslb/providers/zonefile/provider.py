@@ -31,7 +31,7 @@ from dnslb.model.records import Capabilities, Plan, Rollback, RRsetKey, WriteRec
 from dnslb.net.clock import Clock
 from dnslb.ports import Alerts, ZoneChangeListener
 from dnslb.providers.cname import cname_names, with_cname_blockers
-from dnslb.providers.readiness import block_names
+from dnslb.providers.readiness_trial import block_names
 from dnslb.providers.zonefile import disk
 from dnslb.providers.zonefile.checkzone import BrokenFileMonitor, FileVersion, NewZoneFileCheck
 from dnslb.providers.zonefile.disk import (
@@ -76,9 +76,9 @@ from dnslb.providers.zonefile.reload_verification import (
     risky_changes,
     rollback_plan,
 )
-from dnslb.providers.zonefile.versions import StaleSerialMonitor, ZoneVersionStore
+from dnslb.providers.zonefile.serial_store import StaleSerialMonitor, ZoneVersionStore
 from dnslb.providers.zonefile.wildcards import wildcards_of
-from dnslb.providers.zonefile.zone_lookup import BatchedZoneLookup
+from dnslb.providers.zonefile.zone_lookup_batching import BatchedZoneLookup
 
 FULL_CHECK_BYTES_MAX = 256 * 1024
 """The largest edited file that is fully parsed again as a safety check (10 ms).

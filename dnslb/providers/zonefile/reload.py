@@ -16,7 +16,7 @@ from dnslb.errors import ConfigError
 from dnslb.net.backoff import Backoff
 from dnslb.net.subprocesses import run_command
 from dnslb.ports import Alerts
-from dnslb.providers.zonefile.versions import ZoneVersionStore
+from dnslb.providers.zonefile.serial_store import ZoneVersionStore
 
 TIMEOUT_S = 10.0
 CANCEL_GRACE_S = 2.0

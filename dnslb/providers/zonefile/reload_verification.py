@@ -18,9 +18,9 @@ import trio
 from dnslb.model.records import Change, Plan, Rollback, RRsetKey, ServerSerial, is_newer_serial
 from dnslb.net.backoff import Backoff
 from dnslb.net.clock import Clock
-from dnslb.net.own_address import is_local_address
+from dnslb.net.local_address import is_local_address
 from dnslb.ports import Alerts
-from dnslb.providers.zonefile.versions import Zones
+from dnslb.providers.zonefile.serial_store import Zones
 
 LOAD_S_MAX = 10.0
 LOAD_BYTES_PER_S = 1 << 20

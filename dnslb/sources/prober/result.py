@@ -11,8 +11,8 @@ import os
 from functools import lru_cache
 from typing import NamedTuple, Protocol
 
-from dnslb.model.bounded_text import bounded_message
 from dnslb.model.check_failure_reason import Reason
+from dnslb.model.sanitize_text import bounded_message
 
 
 class CheckResult(NamedTuple):

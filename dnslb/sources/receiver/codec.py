@@ -21,7 +21,6 @@ import msgspec
 
 from dnslb.compat.reasons import decode_reason, encode_reason
 from dnslb.errors import InvalidValue, SourceError
-from dnslb.model.bounded_text import MESSAGE_LENGTH_MAX, bounded_message
 from dnslb.model.check_failure_reason import Reason
 from dnslb.model.cname import CnameCheck
 from dnslb.model.exec_check import EXEC
@@ -30,6 +29,7 @@ from dnslb.model.http_options import AGENT_CERTIFICATE, HttpOptions, Method, Sou
 from dnslb.model.monitor import Monitor, ProxyVersion
 from dnslb.model.monitor_list import MonitorList
 from dnslb.model.response_origin import OriginNote
+from dnslb.model.sanitize_text import MESSAGE_LENGTH_MAX, bounded_message
 from dnslb.model.service_protocols import Role, service_named
 
 MONITORS_TYPE = "application/vnd.dnslb.monitors+json"

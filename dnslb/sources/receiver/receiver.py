@@ -17,11 +17,11 @@ from dataclasses import dataclass, field
 import trio
 
 from dnslb.errors import SourceError
-from dnslb.model.bounded_text import bounded_message
 from dnslb.model.current_time import Now
 from dnslb.model.health import Report
 from dnslb.model.monitor import Monitor
 from dnslb.model.monitor_list import MonitorList
+from dnslb.model.sanitize_text import bounded_message
 from dnslb.model.status import Severity
 from dnslb.net.clock import Clock
 from dnslb.net.http.messages import HttpError, Response, ServerRequest

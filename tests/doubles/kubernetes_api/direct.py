@@ -1,6 +1,7 @@
 """The door to the double's objects without a wire between: strict, and at home on a mock clock.
 
-Implements `dnslb.election.kubernetes.codec.KubernetesObjects`, by the codec that the client has.
+Implements `dnslb.election.kubernetes.api_codec.KubernetesObjects`, by the codec that the client
+has.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from functools import partial
 
 import trio
 
-from dnslb.election.kubernetes.codec import (
+from dnslb.election.kubernetes.api_codec import (
     ApiRequest,
     Changes,
     KubernetesObject,
@@ -25,7 +26,7 @@ from dnslb.election.kubernetes.codec import (
     encode_update,
 )
 from dnslb.errors import KubernetesError
-from dnslb.net.kubernetes.api import ApiResponse
+from dnslb.net.kubernetes.request_response_types import ApiResponse
 from tests.doubles.kubernetes_api.kinds import CONFIG_MAPS, LEASES, Document, Refused, Resource
 from tests.doubles.kubernetes_api.objects import Objects, read_body
 

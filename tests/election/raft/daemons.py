@@ -16,7 +16,7 @@ import trio.testing
 
 from dnslb.api import legacy_text
 from dnslb.election.interfaces import DaemonServices
-from dnslb.election.raft.member import MemberOptions, RaftElection
+from dnslb.election.raft.member_assembly import MemberOptions, RaftElection
 from dnslb.election.raft.status import MemberInfo
 from dnslb.election.raft.transport import Dial, accept_any_peer
 from dnslb.errors import CommandRefused

@@ -118,7 +118,7 @@ async def test_a_member_of_another_cluster_is_refused(autojump_clock: Clock) -> 
 async def test_older_member_that_reads_all_commands_may_join_and_is_listed(
     autojump_clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("dnslb.election.raft.joining.READS_ALL_COMMANDS_SINCE", 1)
+    monkeypatch.setattr("dnslb.election.raft.join_version_check.READS_ALL_COMMANDS_SINCE", 1)
     async with node_cluster() as (made, _):
         await made.stop("a")
         made.places["a"].version = 2

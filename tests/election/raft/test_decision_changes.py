@@ -7,9 +7,9 @@ from dataclasses import replace
 import pytest
 
 from dnslb.decide.withdrawal_guard import Withdrawal, WithdrawalGuard
-from dnslb.election.raft import state_diff
+from dnslb.election.raft import decision_diff
+from dnslb.election.raft.decision_diff import AGE_S_OFF_MAX, DecisionStep
 from dnslb.election.raft.log import COMMAND_BYTES_MAX
-from dnslb.election.raft.state_diff import AGE_S_OFF_MAX, DecisionStep
 from dnslb.election.raft.state_machine import ReplicatedStateMachine, to_bytes
 from dnslb.errors import InvalidValue
 from dnslb.model.current_time import Now
@@ -112,7 +112,7 @@ def test_delta_for_elapsed_time_alone_is_under_100_bytes() -> None:
 def test_applying_the_delta_yields_the_new_guard_state(
     monkeypatch: pytest.MonkeyPatch, new: GuardMemory, rows: int
 ) -> None:
-    monkeypatch.setattr(state_diff, "ROWS_MAX", rows)
+    monkeypatch.setattr(decision_diff, "ROWS_MAX", rows)
     machine = started(memory())
     recorded(machine, RecordDecisions({}, new), 57.0)
     assert now(machine) == new
@@ -160,7 +160,7 @@ def test_no_intermediate_step_assigns_an_unverified_zone_to_the_new_location(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Its foreign records would be taken for ours after a change of leader."""
-    monkeypatch.setattr(state_diff, "ROWS_MAX", 1)
+    monkeypatch.setattr(decision_diff, "ROWS_MAX", 1)
     machine = ReplicatedStateMachine()
     owned = {RRsetKey(f"www.{zone}", "A"): OwnedRRset(zone, 60, ("192.0.2.1",)) for zone in "xyz"}
     recorded(machine, RecordDecisions(dict(owned), GuardMemory(), {"": "old"}), 50.0)
@@ -187,7 +187,7 @@ def test_new_leader_has_the_same_withdrawal_budget_after_any_partial_step(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Nothing was written yet, so all of it is asked for again; the budget is spent once."""
-    monkeypatch.setattr(state_diff, "ROWS_MAX", 7)
+    monkeypatch.setattr(decision_diff, "ROWS_MAX", 7)
     lbs = [f"www{n}.example.org" for n in range(60)]
     shared, settings = frozenset({"192.0.2.1"}), GuardSettings(max_withdraw_total=0.5)
     asked = [

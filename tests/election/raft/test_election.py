@@ -11,7 +11,7 @@ import trio.testing
 
 from dnslb.election.raft.lease import LAN, promise_s
 from dnslb.election.raft.state_machine import RecordMarkers
-from dnslb.election.resignation import PAUSE_S_MIN
+from dnslb.election.resignation_backoff import PAUSE_S_MIN
 from dnslb.errors import CommandRefused, StoreError, StoreUncertain
 from dnslb.model.operator_commands import Command, Override, SetOverrides
 from dnslb.model.records import RRsetKey

@@ -11,7 +11,8 @@ from typing import get_args
 
 import pytest
 
-from dnslb.election.raft import messages, peers, state_machine
+from dnslb.election.raft import messages, peer_messages, state_machine
+from dnslb.election.raft.decision_diff import DecisionStep
 from dnslb.election.raft.handshake import (
     CloneCheckResult,
     Greeting,
@@ -47,7 +48,7 @@ from dnslb.election.raft.messages import (
     StaleTermMessage,
     TimeoutNow,
 )
-from dnslb.election.raft.peers import (
+from dnslb.election.raft.peer_messages import (
     Alert,
     ClusterProgressMessage,
     LeaderAlerts,
@@ -66,7 +67,6 @@ from dnslb.election.raft.peers import (
     SoftwareInfoMessage as PeerFacts,
 )
 from dnslb.election.raft.sqlite_store import DATABASE_NAME, SqliteStore
-from dnslb.election.raft.state_diff import DecisionStep
 from dnslb.election.raft.state_machine import CommandPart, RecordMarkers
 from dnslb.model.auto_checks import AutoCheck, StoredAutoCheck
 from dnslb.model.cluster import ClusterCommand, ClusterReply
@@ -241,8 +241,8 @@ def test_greeting_encoding_is_stable(greeting: Greeting | RunCheck, data: bytes)
 
 @pytest.mark.parametrize(("message", "data"), BESIDE_RAFT)
 def test_non_raft_peer_message_encoding_is_stable(message: PeerMessage, data: bytes) -> None:
-    assert peers.to_bytes(message) == data
-    assert peers.from_bytes(data) == message
+    assert peer_messages.to_bytes(message) == data
+    assert peer_messages.from_bytes(data) == message
 
 
 def test_a_command_of_an_older_member_is_understood() -> None:
@@ -251,7 +251,9 @@ def test_a_command_of_an_older_member_is_understood() -> None:
         b"eason\xa0\xa2lb\xc0\xacexpires_wall\xc0\xa6insist\xc2\xa6delete\xc2\xcb?\xf8\x00"
         b"\x00\x00\x00\x00\x00"
     )
-    assert peers.from_bytes(data) == OperatorCommandRequest(2, Command("drop", ("h1",), "eve"), 1.5)
+    assert peer_messages.from_bytes(data) == OperatorCommandRequest(
+        2, Command("drop", ("h1",), "eve"), 1.5
+    )
 
 
 def test_every_message_type_has_an_encoding_sample() -> None:

@@ -10,8 +10,8 @@ import trio.lowlevel
 import trio.testing
 
 from dnslb.election.raft import forwarding
+from dnslb.election.raft.peer_messages import LeaderReply
 from dnslb.election.raft.peer_queries import ASK_EVERY_S
-from dnslb.election.raft.peers import LeaderReply
 from dnslb.errors import CommandRefused, NoLeader, NotLeader
 from dnslb.model.cluster import ClusterCommand, ClusterReply
 from dnslb.model.operator_commands import Command

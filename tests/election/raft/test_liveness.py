@@ -9,8 +9,8 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.election.raft import peers
-from dnslb.election.raft.peers import ClusterProgressMessage, MemberProgress
+from dnslb.election.raft import peer_messages
+from dnslb.election.raft.peer_messages import ClusterProgressMessage, MemberProgress
 from dnslb.election.raft.status import (
     REPORT_AGE_S_MAX,
     PeerContact,
@@ -100,9 +100,9 @@ async def test_without_a_progress_report_from_the_leader_direct_contact_is_shown
 
 @pytest.mark.parametrize("age_s", [-1.0, math.nan, math.inf])
 def test_progress_message_with_an_invalid_age_is_rejected(age_s: float) -> None:
-    data = peers.to_bytes(ClusterProgressMessage(1, (MemberProgress("a", age_s, 1, True),)))
+    data = peer_messages.to_bytes(ClusterProgressMessage(1, (MemberProgress("a", age_s, 1, True),)))
     with pytest.raises(InvalidValue):
-        peers.from_bytes(data)
+        peer_messages.from_bytes(data)
 
 
 async def test_disconnected_followers_raise_a_zero_failure_tolerance_alert(

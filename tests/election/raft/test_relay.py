@@ -10,9 +10,9 @@ import trio
 import trio.testing
 
 from dnslb.config.loadbalancers import ENDPOINTS_MAX
-from dnslb.election.raft import peers
+from dnslb.election.raft import peer_messages
 from dnslb.election.raft.messages import PEER_PAYLOAD_BYTES_MAX
-from dnslb.election.raft.peers import (
+from dnslb.election.raft.peer_messages import (
     REPORT_MESSAGES_MAX,
     LeaderReply,
     MonitorIdsMessage,
@@ -66,7 +66,7 @@ async def hand(given: Report, ours: MonitorList, later_s: float = 0.0) -> list[R
         nursery.start_soon(there.run, deliver, Watchable(ours))
         await trio.testing.wait_all_tasks_blocked()
         for aside in said:
-            heard = peers.from_bytes(peers.to_bytes(aside))
+            heard = peer_messages.from_bytes(peer_messages.to_bytes(aside))
             assert isinstance(heard, MonitorIdsMessage | RelayedReport)
             there.receive("a", heard)
         await trio.testing.wait_all_tasks_blocked()
@@ -148,19 +148,20 @@ async def test_votes_without_a_monitor_list_or_with_the_wrong_length_are_ignored
 
 @pytest.mark.parametrize("age_s", [-1.0, math.nan, math.inf])
 def test_relayed_report_with_an_invalid_age_is_rejected(age_s: float) -> None:
-    data = peers.to_bytes(RelayedReport("a", b"", age_s, None, True, {}))
+    data = peer_messages.to_bytes(RelayedReport("a", b"", age_s, None, True, {}))
     with pytest.raises(InvalidValue):
-        peers.from_bytes(data)
+        peer_messages.from_bytes(data)
 
 
 @pytest.mark.parametrize(
-    "data", [b"", b"\xc0", peers.to_bytes(["farewell"]), peers.to_bytes(["facts", "x"])]
+    "data",
+    [b"", b"\xc0", peer_messages.to_bytes(["farewell"]), peer_messages.to_bytes(["facts", "x"])],
 )
 def test_malformed_peer_message_is_rejected(data: bytes) -> None:
     with pytest.raises(InvalidValue, match="invalid peer message"):
-        peers.from_bytes(data)
-    assert peers.from_bytes(
-        peers.to_bytes(SoftwareInfoMessage("0.1.0", "ab"))
+        peer_messages.from_bytes(data)
+    assert peer_messages.from_bytes(
+        peer_messages.to_bytes(SoftwareInfoMessage("0.1.0", "ab"))
     ) == SoftwareInfoMessage("0.1.0", "ab")
 
 
@@ -258,8 +259,8 @@ def test_the_largest_report_of_the_largest_configuration_fits() -> None:
     messages = dict.fromkeys(range(9_000, 9_000 + REPORT_MESSAGES_MAX), "\U0001f600" * 200)
     worst = RelayedReport("a" * 300, bytes(ENDPOINTS_MAX), 1.5, 1.5, True, messages)
     for aside in (ids, worst):
-        data = peers.to_bytes(aside)
-        assert peers.from_bytes(data) == aside
+        data = peer_messages.to_bytes(aside)
+        assert peer_messages.from_bytes(data) == aside
         assert len(data) < PEER_PAYLOAD_BYTES_MAX / 2
 
 

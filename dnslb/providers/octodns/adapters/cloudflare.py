@@ -16,7 +16,7 @@ from dnslb.model.loadbalancer import address_of
 from dnslb.providers.octodns.adapters.adapter import Adapter
 from dnslb.providers.octodns.http_trace import DENIED
 from dnslb.providers.octodns.worker_protocol import Attributes, RecordMetadata
-from dnslb.providers.octodns.zone import absolute_name
+from dnslb.providers.octodns.zone_conversion import absolute_name
 from dnslb.providers.service_zone import RRsetEdit, ZoneContents
 
 AUTO_TTL, AUTO_TTL_S = 1, 300

@@ -12,7 +12,7 @@ from dnslb.model.loadbalancer import address_of
 from dnslb.model.readiness import Blocker
 from dnslb.providers.octodns.adapters.adapter import Adapter
 from dnslb.providers.octodns.http_trace import DENIED
-from dnslb.providers.octodns.zone import absolute_name
+from dnslb.providers.octodns.zone_conversion import absolute_name
 from dnslb.providers.service_zone import ZoneContents
 
 TTL_MIN_S = 60

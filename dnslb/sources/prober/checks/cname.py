@@ -20,10 +20,10 @@ from typing import NamedTuple
 
 import trio
 
-from dnslb.model.bounded_text import bounded_message
 from dnslb.model.check_failure_reason import Reason
 from dnslb.model.loadbalancer import rtype_of
 from dnslb.model.monitor import Monitor
+from dnslb.model.sanitize_text import bounded_message
 from dnslb.net.clock import mono_s
 from dnslb.net.dns.name_watcher import TTL_S_MAX, TTL_S_MIN, LookupFailed
 from dnslb.net.dns.resolver import SystemResolver

@@ -9,10 +9,10 @@ from __future__ import annotations
 import math
 import os
 
-from dnslb.model.bounded_text import bounded_message
 from dnslb.model.check_failure_reason import Reason
 from dnslb.model.exec_check import CRITICAL, OK, WARNING
 from dnslb.model.monitor import Monitor
+from dnslb.model.sanitize_text import bounded_message
 from dnslb.net.subprocesses import run_command, without_secrets
 from dnslb.sources.prober.result import SUCCESS, CheckResult, failed, not_checked
 

@@ -22,13 +22,13 @@ import trio
 
 from dnslb.errors import ConfigError, InvalidValue
 from dnslb.model.auto_checks import HAS_SITE, NO_SITE
-from dnslb.model.bounded_text import bounded_message
 from dnslb.model.check_failure_reason import Reason
+from dnslb.model.http_cache_busting import request_target
 from dnslb.model.http_options import AGENT_CERTIFICATE, ClientCertificate, Method
 from dnslb.model.monitor import DEFAULT_PATH, Monitor, to_address
 from dnslb.model.names import to_name
 from dnslb.model.response_origin import OriginSign
-from dnslb.model.unique_query import request_target
+from dnslb.model.sanitize_text import bounded_message
 from dnslb.net.clock import OLDEST_WALL, wall_s
 from dnslb.net.tls import (
     ReloadingContext,

@@ -22,7 +22,7 @@ from dnslb.model.response_origin import (
     is_stale,
     origin_of,
 )
-from dnslb.sources.prober.checks.http_body import decompress, to_utf8
+from dnslb.sources.prober.checks.http_body_decoding import decompress, to_utf8
 from dnslb.sources.prober.result import CheckFailed, CheckResult, failed
 
 HEAD_BYTES_MAX = 300 * 1024

@@ -22,7 +22,10 @@ from dnslb.model.monitor import DEFAULT_PATH, Monitor, to_address
 from dnslb.sources.prober.checks import http
 from dnslb.sources.prober.checks.http import TrustStore
 from dnslb.sources.prober.checks.http_codec import HUNG_UP, NOT_HTTP
-from dnslb.sources.prober.checks.proxy_detection import EXPECTS_PROXY, expects_proxy_protocol
+from dnslb.sources.prober.checks.proxy_protocol_detection import (
+    EXPECTS_PROXY,
+    expects_proxy_protocol,
+)
 from dnslb.sources.prober.result import CheckFailed
 
 WORDS_LENGTH_MAX = 80

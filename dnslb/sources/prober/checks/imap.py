@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dnslb.sources.prober.checks.connection import Connection, unexpected
+from dnslb.sources.prober.checks.buffered_connection import Connection, unexpected
 from dnslb.sources.prober.result import CheckFailed, failed
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dnslb.sources.prober.checks.connection import Connection, unexpected
+from dnslb.sources.prober.checks.buffered_connection import Connection, unexpected
 from dnslb.sources.prober.result import CheckFailed, failed
 
 _BIND = bytes.fromhex("300c 020101 6007 020103 0400 8000")

@@ -22,7 +22,7 @@ from dnslb.model.check_failure_reason import Reason
 from dnslb.model.monitor import Monitor
 from dnslb.net.clock import mono_s
 from dnslb.sources.prober.checks import proxy_header, service_base, tcp
-from dnslb.sources.prober.checks.connection import Connection, unexpected
+from dnslb.sources.prober.checks.buffered_connection import Connection, unexpected
 from dnslb.sources.prober.checks.http import CheckServices
 from dnslb.sources.prober.checks.service_base import ServerState, ServerStates
 from dnslb.sources.prober.result import SUCCESS, CheckFailed, CheckResult, failed

@@ -7,7 +7,7 @@ from functools import partial
 
 from dnslb.model.monitor import Monitor
 from dnslb.sources.prober.checks import service_base
-from dnslb.sources.prober.checks.connection import Connection, unexpected
+from dnslb.sources.prober.checks.buffered_connection import Connection, unexpected
 from dnslb.sources.prober.checks.http import CheckServices
 from dnslb.sources.prober.result import CheckFailed, CheckResult, failed, not_checked
 

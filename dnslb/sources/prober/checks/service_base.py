@@ -18,7 +18,7 @@ from dnslb.model.check_failure_reason import Reason
 from dnslb.model.monitor import Monitor
 from dnslb.net.clock import mono_s
 from dnslb.sources.prober.checks import proxy_header
-from dnslb.sources.prober.checks.connection import Connection
+from dnslb.sources.prober.checks.buffered_connection import Connection
 from dnslb.sources.prober.checks.http import CheckServices
 from dnslb.sources.prober.result import SUCCESS, CheckFailed, CheckResult
 

@@ -11,7 +11,7 @@ import trio
 
 from dnslb.model.monitor import Monitor
 from dnslb.sources.prober.checks import mysql, proxy_header, tls
-from dnslb.sources.prober.checks.connection import Connection
+from dnslb.sources.prober.checks.buffered_connection import Connection
 from dnslb.sources.prober.checks.http import TrustStore
 from dnslb.sources.prober.checks.tcp_script import goodbye_for
 from dnslb.sources.prober.result import CheckFailed, CheckResult

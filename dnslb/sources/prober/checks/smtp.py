@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from dnslb.sources.prober.checks.connection import Connection, unexpected
+from dnslb.sources.prober.checks.buffered_connection import Connection, unexpected
 from dnslb.sources.prober.result import CheckFailed, failed
 
 _REPLY = re.compile(rb"([2-5][0-9]{2})([- ]|$)")

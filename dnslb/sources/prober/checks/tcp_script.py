@@ -7,7 +7,7 @@ import socket
 
 from dnslb.model.monitor import END_OF_INPUT, Monitor
 from dnslb.sources.prober.checks import mqtt, proxy_header, service_base
-from dnslb.sources.prober.checks.connection import CLOSED, TOO_LONG, Connection
+from dnslb.sources.prober.checks.buffered_connection import CLOSED, TOO_LONG, Connection
 from dnslb.sources.prober.checks.http import CheckServices
 from dnslb.sources.prober.result import SUCCESS, CheckFailed, CheckResult, failed
 

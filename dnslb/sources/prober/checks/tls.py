@@ -16,7 +16,7 @@ import trio
 from dnslb.model.monitor import Monitor
 from dnslb.net.clock import mono_s
 from dnslb.sources.prober.checks import http, proxy_header, service_base, tcp_script
-from dnslb.sources.prober.checks.connection import CLOSE_S_MAX, Connection
+from dnslb.sources.prober.checks.buffered_connection import CLOSE_S_MAX, Connection
 from dnslb.sources.prober.checks.http import CheckServices, TrustStore
 from dnslb.sources.prober.result import SUCCESS, CheckFailed, CheckResult
 

@@ -11,8 +11,8 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from dnslb import __version__
-from dnslb.cli.help_index import PAGES as HELP_PAGES, SUMMARY
-from dnslb.config.help_page import HelpPage, format_option
+from dnslb.cli.help_lookup import PAGES as HELP_PAGES, SUMMARY
+from dnslb.config.help_page_format import HelpPage, format_option
 from dnslb.config.reference import default_text, option_default, sections
 from dnslb.config.table_keys import LB_KEYS
 from dnslbctl import cli, help_text, raft_usage

@@ -18,7 +18,7 @@ import trio
 
 from dnslb.model.records import is_newer_serial
 from dnslb.net.clock import Clock
-from dnslb.net.file_access import read_file
+from dnslb.net.file_io_timeouts import read_file
 from dnslb.ports import Alerts
 
 Zones = Callable[[], Collection[str]]
@@ -26,7 +26,7 @@ Zones = Callable[[], Collection[str]]
 BYTES_MAX = 64 * 1024 * 1024
 SAVE_S = 2.0
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("dnslb.providers.zonefile.versions")  # JSON logs show this name
 
 
 class _Version(NamedTuple):

@@ -15,7 +15,7 @@ from pathlib import Path
 import trio
 
 from dnslb.election.interfaces import DaemonServices
-from dnslb.election.raft import peers
+from dnslb.election.raft import peer_messages as peers
 from dnslb.election.raft.admin import (
     READ_ONLY,
     AsyncOperations,
@@ -25,19 +25,18 @@ from dnslb.election.raft.admin import (
 from dnslb.election.raft.backup import take_backup
 from dnslb.election.raft.bootstrap import ClusterBootstrap
 from dnslb.election.raft.core import RaftMember, RaftSettings, bootstrap_cluster
-from dnslb.election.raft.database_restore import (
-    RESTART_ADVICE,
-    MemberFiles,
-    hand_over_on_directory_conflict,
-)
 from dnslb.election.raft.elector import RaftElector
 from dnslb.election.raft.forwarding import LeaderForwarding
 from dnslb.election.raft.handshake import ConnectionFailure
 from dnslb.election.raft.lease import PROFILES
 from dnslb.election.raft.log import BOOTSTRAP_EPOCH, RaftConfiguration, RaftLog
+from dnslb.election.raft.lost_database_rewrite import (
+    RESTART_ADVICE,
+    MemberFiles,
+    hand_over_on_directory_conflict,
+)
 from dnslb.election.raft.node import RaftNode
-from dnslb.election.raft.peer_queries import LOCAL_QUERY_PATHS, PROBE, OwnAlerts, Parts
-from dnslb.election.raft.peers import (
+from dnslb.election.raft.peer_messages import (
     ClusterProgressMessage,
     LeaderAlerts,
     LeaderAlertsWithFacts,
@@ -51,6 +50,7 @@ from dnslb.election.raft.peers import (
     RelayedReport,
     SoftwareInfoMessage,
 )
+from dnslb.election.raft.peer_queries import LOCAL_QUERY_PATHS, PROBE, OwnAlerts, Parts
 from dnslb.election.raft.removals import RemovalNotices
 from dnslb.election.raft.report_relay import ReportRelay
 from dnslb.election.raft.sibling_directories import last_stopped_sibling

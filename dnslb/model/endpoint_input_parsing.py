@@ -10,7 +10,7 @@ from dnslb.model.cname import CNAME, to_target
 from dnslb.model.exec_check import EXEC
 from dnslb.model.loadbalancer import Endpoint, address_of
 from dnslb.model.monitor import HTTP_PORTS, PROTOCOLS, Monitor, to_address
-from dnslb.model.sites import site_in, to_subject
+from dnslb.model.site_names import site_in, to_subject
 
 TCP_PORTS = {
     "amqp": 5672,

@@ -13,7 +13,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 
-from dnslb.net.kubernetes.api import one_line
+from dnslb.net.kubernetes.request_response_types import one_line
 
 _EXIT_STATUS = re.compile(r"(?:exec|cmd-path): process returned (-?\d+)")
 _NOT_STARTED = re.compile(r"\[Errno \d+\] ([A-Za-z ]+)")

@@ -15,13 +15,13 @@ import contextlib
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 
-from dnslb.compat.overrides import decode_subject, encode_subject
+from dnslb.compat.address_override_encoding import decode_subject, encode_subject
 from dnslb.errors import InvalidValue
 from dnslb.model.decision_settings import Settings
 from dnslb.model.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.names import plain_name
 from dnslb.model.operator_commands import Override
-from dnslb.model.sites import to_subject
+from dnslb.model.site_names import to_subject
 
 Overrides = Mapping[tuple[str, str], Override]
 

@@ -13,14 +13,14 @@ from typing import NamedTuple
 
 from dnslb.config.endpoint_sources import split_host_name
 from dnslb.config.errors import Problem
+from dnslb.config.file_sd_labels import GroupReader, Warn
 from dnslb.config.legacy.yaml_nodes import FILE_BYTES_MAX, YamlFile, parse_yaml
-from dnslb.config.target_labels import GroupReader, Warn
 from dnslb.errors import InvalidValue
-from dnslb.model.discovery import Target
+from dnslb.model.endpoint_input_parsing import read_url
 from dnslb.model.loadbalancer import ADDRESSES_MAX, ANY_ADDRESS
+from dnslb.model.merge_discovered_endpoints import Target
 from dnslb.model.monitor import Monitor
-from dnslb.model.normalize_endpoints import read_url
-from dnslb.net.file_access import decode_text, read_file
+from dnslb.net.file_io_timeouts import decode_text, read_file
 
 _TARGET_LENGTH_MAX = 2048
 _EXPECTED = 'expected a list of groups such as {"targets": ["10.1.0.2:80"]}'

@@ -27,7 +27,7 @@ from dnslb.providers.bind.update_messages import Prerequisite
 TICK_S = 5.0
 SIGN_S_MAX = 15.0
 """How long a server may take to serve an update that it has accepted."""
-log = logging.getLogger(__name__)
+log = logging.getLogger("dnslb.providers.bind.signing")  # JSON logs show this name
 
 
 async def signing_caveat(link: DnsServerClient, zone: str, *, marked: bool) -> Caveat | None:

@@ -15,8 +15,8 @@ from typing import NamedTuple, TypeVar
 from dnslb.config.errors import typo_hint
 from dnslb.config.legacy.yaml_nodes import Node, YamlFile
 from dnslb.errors import InvalidValue
-from dnslb.model.normalize_endpoints import read_address
-from dnslb.model.sites import to_site
+from dnslb.model.endpoint_input_parsing import read_address
+from dnslb.model.site_names import to_site
 
 _GROUP_KEYS = ("targets", "labels")
 _LABELS = ("address", "priority", "site")

@@ -28,7 +28,7 @@ from dnslb.providers.hosted.reader import HostedReader
 from dnslb.providers.http_api import is_denied
 from dnslb.providers.service_zone import RRsetEdit, ServiceRecord, ZoneContents
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("dnslb.providers.hosted.session")  # JSON logs show this name
 
 
 def text_records(contents: ZoneContents, name: str) -> tuple[ServiceRecord, ...]:

@@ -9,11 +9,11 @@ from __future__ import annotations
 from functools import partial
 from pathlib import Path
 
-from dnslb.cli.cluster.this_host import SystemdService
+from dnslb.cli.cluster.systemd_and_address_checks import SystemdService
 from dnslb.cli.markers import ZoneMarkers, apply_to_zones, collect_markers, remove_marker
 from dnslb.cli.provider_access import load_command_config, with_provider
 from dnslb.config.config import Config
-from dnslb.daemon.publish.provider_bundle import ProviderBundle
+from dnslb.daemon.publish.provider_with_hooks import ProviderBundle
 from dnslb.election.singleton import STATE_NAME
 from dnslb.election.state_directory import is_in_use
 from dnslb.errors import DnslbError

@@ -12,9 +12,9 @@ from dataclasses import dataclass
 
 from dnslb.model.auto_checks import AutoChecks
 from dnslb.model.decision_settings import Settings
-from dnslb.model.discovery import DiscoveredTargets
 from dnslb.model.health import Report
 from dnslb.model.lease import FencingToken, Lease
+from dnslb.model.merge_discovered_endpoints import DiscoveredTargets
 from dnslb.model.monitor_list import MonitorList
 from dnslb.model.operator_commands import Command
 from dnslb.model.records import (

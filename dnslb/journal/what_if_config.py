@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from dnslb.decide.events import (
+from dnslb.decide.events_and_actions import (
     Committed,
     Event,
     LeaseChanged,

@@ -25,7 +25,7 @@ from dnslb.errors import (
     KubernetesTemporary,
     KubernetesThrottled,
 )
-from dnslb.net.kubernetes.api import (
+from dnslb.net.kubernetes.request_response_types import (
     ApiResponse,
     error_message,
     parse_json_object,

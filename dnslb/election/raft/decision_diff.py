@@ -23,6 +23,7 @@ from dnslb.compat.stored_state import (
     encode_flaps,
     encode_places,
 )
+from dnslb.model.provider_suffix_rules import PLACE_OF_ALL
 from dnslb.model.records import RRsetKey
 from dnslb.model.stored_state import (
     Checkpoint,
@@ -33,7 +34,6 @@ from dnslb.model.stored_state import (
     RecordDecisions,
     WithdrawalWindow,
 )
-from dnslb.model.unsuffixed_provider import PLACE_OF_ALL
 
 AGE_S_OFF_MAX = 0.5
 """When two versions of the state are compared, ages that differ by at most this many seconds count

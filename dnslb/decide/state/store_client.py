@@ -12,8 +12,8 @@ from typing import NamedTuple
 from msgspec import UNSET
 
 from dnslb.decide.balancer import Balancer
-from dnslb.decide.events import Action, Commit
-from dnslb.decide.state.inherited_drains import inherited_overrides
+from dnslb.decide.events_and_actions import Action, Commit
+from dnslb.decide.state.new_provider_overrides import inherited_overrides
 from dnslb.decide.state.operator_commands import AcceptedCommand
 from dnslb.decide.state.override_expiry import OverrideExpiry
 from dnslb.decide.state.record_attributes import RecordMemory
@@ -34,6 +34,7 @@ from dnslb.model.operator_commands import (
     RequestDeletion,
     SetOverrides,
 )
+from dnslb.model.provider_suffix_rules import PLACE_OF_ALL, ZoneHolder
 from dnslb.model.records import RecordAttributes, RRset, RRsetKey
 from dnslb.model.stored_state import (
     ActivateConfig,
@@ -46,7 +47,6 @@ from dnslb.model.stored_state import (
     StateChange,
     StoredState,
 )
-from dnslb.model.unsuffixed_provider import PLACE_OF_ALL, ZoneHolder
 
 _RETRY_S = 1.0
 _RETRY_S_MAX = 60.0

@@ -14,7 +14,7 @@ from dataclasses import replace
 
 import trio
 
-from dnslb.daemon.publish.provider_bundle import ProviderBundle
+from dnslb.daemon.publish.provider_with_hooks import ProviderBundle
 from dnslb.errors import ProviderRefusal, ProviderTemporary
 from dnslb.model.lease import FencingToken, Takeover
 from dnslb.model.names import plain_name, provider_in, qualify_if_known, qualify_name

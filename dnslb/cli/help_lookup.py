@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dnslb.agent.options import HELP_PAGE as AGENT
 from dnslb.cli import help_pages as pages
 from dnslb.config.arguments import scan_arguments
-from dnslb.config.help_page import DAEMON_FLAGS_NOTE, HelpPage, two_columns
+from dnslb.config.help_page_format import DAEMON_FLAGS_NOTE, HelpPage, two_columns
 from dnslb.config.reference import help_lines
 
 SUMMARY = "DNS failover controller that keeps only healthy endpoints in DNS"

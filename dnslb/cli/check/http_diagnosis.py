@@ -12,7 +12,10 @@ from dnslb.model.monitor import HTTP_PROTOCOLS, Monitor
 from dnslb.model.response_origin_advice import PassingCheck
 from dnslb.sources.prober.checks.http import HttpSuccess
 from dnslb.sources.prober.checks.http_codec import HUNG_UP
-from dnslb.sources.prober.checks.proxy_detection import EXPECTS_PROXY, expects_proxy_protocol
+from dnslb.sources.prober.checks.proxy_protocol_detection import (
+    EXPECTS_PROXY,
+    expects_proxy_protocol,
+)
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
 from dnslb.sources.prober.result import CheckResult
 

@@ -20,7 +20,7 @@ from dnslb.cli.cluster.host_file import AGENT, AGENT_ENV, SECRETS, SETTINGS, Hos
 from dnslb.cli.cluster.install_files import read_installed
 from dnslb.config.flag_types import Address, host_port
 from dnslb.errors import DnslbError
-from dnslb.net.file_access import decode_text
+from dnslb.net.file_io_timeouts import decode_text
 from dnslb.net.tls import OwnCertificateRejected, TlsError, TlsFiles, read_own_certificate
 
 CA_FILES = {"member": f"{SECRETS}/ca.crt", "agent": f"{AGENT}/ca.crt"}

@@ -13,7 +13,7 @@ from ipaddress import ip_address
 from pathlib import Path
 
 from dnslb.errors import DnslbError
-from dnslb.net.file_access import decode_text, read_file
+from dnslb.net.file_io_timeouts import decode_text, read_file
 
 BYTES_MAX = 16 * 1024 * 1024
 DNS_PORT = 53

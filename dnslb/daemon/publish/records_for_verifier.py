@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 
-from dnslb.decide.events import Event, ZonesPossiblyChanged
+from dnslb.decide.events_and_actions import Event, ZonesPossiblyChanged
 from dnslb.model.loadbalancer import rtype_of
 from dnslb.model.names import plain_name, qualify_if_known
 from dnslb.model.records import RRsetKey
