@@ -48,7 +48,7 @@ TREATED_AS = {
 RULE_LABELS = {
     "verdict": "publish the healthy addresses",
     "min-published": "keep extra addresses to satisfy min-published",
-    "recovery": "keep addresses that may still recover",
+    "recovery": "grace period after a total outage",
     "replacement": "keep old addresses until their replacements' health is known",
     "unknown": "health is unknown, so keep the current addresses",
     "keep": "no address is healthy, so keep addresses in DNS",

@@ -149,8 +149,8 @@ CLUSTER_RENEW = HelpPage(
     "cluster renew",
     "[ID ...] [--config FILE] [--dir DIR]",
     "recreate host files with new certificates",
-    "Recreate the host files of the given hosts, or of all hosts, with new certificates. Install "
-    "each one with 'dnslb cluster join'.",
+    "Renew the certificates of the given hosts (default: all). This recreates each host's file "
+    "(ID.dnslb); install it on that host with 'dnslb cluster join'.",
     ("dnslb cluster renew", "dnslb cluster renew a"),
     (options.SHARED_CONFIG, options.CLUSTER_DIRECTORY),
     positionals="names",
@@ -159,8 +159,8 @@ CLUSTER_MOVE = HelpPage(
     "cluster move",
     "ID=HOST[:PORT]... [--config FILE] [--dir DIR]",
     "change a host's address, and recreate its host file",
-    "Record new addresses in the host inventory, recreate the host files, and print the steps for "
-    "the running cluster.",
+    "Change the addresses of the given hosts in cluster.json, recreate their files (ID.dnslb), "
+    "and print the steps that apply the change to the running cluster.",
     ("dnslb cluster move b=10.1.0.2",),
     CLUSTER_RENEW.options,
     positionals="names",

@@ -82,7 +82,7 @@ def _syntax_hint(line: str, at: int, sentence: str) -> str:
     if written.endswith(";"):
         return "; remove the semicolon"
     if sentence.startswith("unclosed array") and written.startswith(('"', "'")):
-        return "; is a comma or a ] missing before it?"
+        return "; is a comma or a ] missing before that column?"
     if written.lower() in _BOOLEAN_WORDS:
         return "; write true or false, in lower case"
     if not written or written[0] in "\"'#" or written.isdigit():

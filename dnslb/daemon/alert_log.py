@@ -107,7 +107,9 @@ def _log_resolved(alert: StatusAlert, about: Mapping[str, str]) -> None:
     fields = _fields(alert, "resolved", about)
     if alert.kind == "not-published" and alert.subject != MORE:
         fields |= _event_fields(alert, about) | {"event": "caught-up"}
-    subject = "the remaining alerts of this kind" if alert.subject == MORE else alert.subject
+    subject = (
+        "summary only; single alerts may still fire" if alert.subject == MORE else alert.subject
+    )
     log.info("alert resolved: %s (%s)", alert.kind, subject, extra={"fields": fields})
 
 

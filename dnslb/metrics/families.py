@@ -663,7 +663,7 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     lambda s: s.counters.applied_to_published_s,
     _counter(
         "dnslb_controller_total",
-        "The controller's internal counters, by name.",
+        "Internal controller events, for debugging; the name label is the type of event.",
         lambda s: {
             name: s.total(name)
             for name in sorted({key.partition(":")[0] for key in s.status.counters})

@@ -36,7 +36,7 @@ def test_all_errors_are_reported_at_once_with_their_locations(loader: Loader) ->
         ("dry-run = True", "write true or false, in lower case"),
         ("port = 8080;", "remove the semicolon"),
         ("; the port\nport = 8080", "a comment begins with #"),
-        ('agents = [\n  "a"\n  "b"\n]', "is a comma or a ] missing before it?"),
+        ('agents = [\n  "a"\n  "b"\n]', "is a comma or a ] missing before that column?"),
         ('dry-run = "true"', "write it without quotation marks"),
         ("owner-id = 2024", "write it in quotation marks"),
     ],
