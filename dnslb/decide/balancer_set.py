@@ -6,7 +6,7 @@ from collections.abc import Generator, Iterable, Iterator
 
 from dnslb.decide import explanations
 from dnslb.decide.balancer import Balancer
-from dnslb.decide.event_log import EventLogBuffer
+from dnslb.decide.event_log_buffer import EventLogBuffer
 from dnslb.decide.state.store_client import StoreClient
 from dnslb.decide.votes import AgentTracker, VoteCount
 from dnslb.decide.zones.registry import ZoneRegistry

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dnslb.decide import explanations
-from dnslb.decide.event_log import EventLogBuffer
+from dnslb.decide.event_log_buffer import EventLogBuffer
 from dnslb.model.current_time import Now
 from dnslb.model.health import LONG_STALL_S, STALL_S
 

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from dnslb.api.legacy_text import change_event
 from dnslb.decide import explanations
 from dnslb.decide.balancer_set import BalancerSet
-from dnslb.decide.event_log import EventLogBuffer
+from dnslb.decide.event_log_buffer import EventLogBuffer
 from dnslb.decide.events_and_actions import (
     MarkerClaimEnded,
     MarkerRead,

@@ -6,7 +6,7 @@ import heapq
 from collections.abc import Iterator, Mapping
 
 from dnslb.decide import explanations
-from dnslb.decide.event_log import EventLogBuffer
+from dnslb.decide.event_log_buffer import EventLogBuffer
 from dnslb.decide.events_and_actions import Action, VerifyPropagation
 from dnslb.decide.record_diff import matches_our_write
 from dnslb.decide.state.store_client import StoreClient

@@ -17,7 +17,7 @@ from dnslb.decide import explanations
 from dnslb.decide.alerts import wording
 from dnslb.decide.balancer import Balancer
 from dnslb.decide.change_status_tracker import ChangeHistory, FailureDurationLookup
-from dnslb.decide.event_log import EventLogBuffer
+from dnslb.decide.event_log_buffer import EventLogBuffer
 from dnslb.decide.events_and_actions import Action, ApplyPlan, CancelWrite
 from dnslb.decide.plan import KeptAddresses, Planner, PlanningInputs, ZoneDraft, ZonePlan
 from dnslb.decide.record_diff import (

@@ -8,7 +8,7 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.election.handover import HandoverPolicy
+from dnslb.election.provider_outage_handover import HandoverPolicy
 from dnslb.model.rate_limit import CallLimits, RateLimit
 from dnslb.model.successor_probe_messages import ProbeRequest, ProbeTarget
 from tests.sim.handover import DENIED, DOWN, HANGS, OK, THROTTLED, Member, World

@@ -59,7 +59,7 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
     try:
         given.reject_unknown_flags()
         config = load_config(given.flags, environ)
-        found = (*find_startup_problems(config), *_unservable_names(config))
+        found = (*find_startup_problems(config), *_unloadable_record_problems(config))
         warnings = (*config.warnings, *_names_without_zone(config), *_targets_file_warnings(config))
         if not given[OFFLINE] and config.endpoints_total and config.local_agent:
             trial = _check_endpoints(config)
@@ -143,7 +143,7 @@ def _origin_lines(trial: EndpointCheckSummary | None, *, is_stale: bool) -> list
     return lines
 
 
-def _unservable_names(config: Config) -> tuple[Problem, ...]:
+def _unloadable_record_problems(config: Config) -> tuple[Problem, ...]:
     files = [one for one in config.provider_configs if one.file is not None]
     if not files:
         return ()

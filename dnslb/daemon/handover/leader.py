@@ -27,8 +27,8 @@ from dnslb.decide.events_and_actions import (
     ZoneLookupEnded,
     ZoneRead,
 )
-from dnslb.election.handover import HandoverPolicy
 from dnslb.election.interfaces import Successors
+from dnslb.election.provider_outage_handover import HandoverPolicy
 from dnslb.errors import CommandRefused
 from dnslb.model.records import Failure, WriteReceipt, ZoneReading
 from dnslb.model.successor_probe_messages import ROUND_S, ProbeReply, ProbeRequest, ProbeTarget

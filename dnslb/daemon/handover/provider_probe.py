@@ -10,7 +10,7 @@ import trio
 
 from dnslb.daemon.publish.provider_with_hooks import ProviderBundle
 from dnslb.daemon.publish.zone_worker import READ_S_MAX
-from dnslb.election.handover import SUCCESSES_MAX
+from dnslb.election.provider_outage_handover import SUCCESSES_MAX
 from dnslb.errors import ProviderError, ProviderRefusal, ProviderTemporary
 from dnslb.model.rate_limit import Cost, RoutineBudget
 from dnslb.model.successor_probe_messages import ProbeTarget

@@ -6,7 +6,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Set as AbstractSet
 
-from dnslb.decide.event_log import EventLogBuffer
+from dnslb.decide.event_log_buffer import EventLogBuffer
 from dnslb.decide.events_and_actions import MarkerRead, ReadMarker
 from dnslb.decide.record_diff import matches_our_write
 from dnslb.decide.state.store_client import StoreClient
