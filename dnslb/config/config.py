@@ -59,7 +59,7 @@ from dnslb.model.names import of_closest_zone, plain_name, provider_in
 from dnslb.model.records import Capabilities
 
 if TYPE_CHECKING:
-    from dnslb.providers.bind.server_config_and_errors import TsigKey
+    from dnslb.providers.bind.primary_server import TsigKey
 
 Election = Literal["singleton", "k8s", "raft"]
 INTERVAL_S_MAX = 7 * 86400

@@ -19,7 +19,7 @@ from dnslb.config.value_parsing import is_world_readable, world_readable_warning
 from dnslb.errors import ConfigError
 
 if TYPE_CHECKING:
-    from dnslb.providers.bind.server_config_and_errors import TsigKey
+    from dnslb.providers.bind.primary_server import TsigKey
 
 
 def gather_values(
@@ -131,7 +131,7 @@ def read_tsig_key(values: SettingValues, findings: ProblemCollector) -> TsigKey 
     path = values[BindConfig.key_file]
     if values[Config.provider] != "bind" or path is None:
         return None
-    from dnslb.providers.bind.server_config_and_errors import load_key  # noqa: PLC0415 - lazy: start-up cost
+    from dnslb.providers.bind.primary_server import load_key  # noqa: PLC0415 - lazy: start-up cost
 
     try:
         key = load_key(path)

@@ -49,7 +49,7 @@ from dnslb.ports import (
 )
 
 if TYPE_CHECKING:
-    from dnslb.providers.bind.server_config_and_errors import TsigKey
+    from dnslb.providers.bind.primary_server import TsigKey
     from dnslb.providers.zonefile.reload_verification import Ask
     from dnslb.verify.dns_query import DnsQueryClient
     from dnslb.verify.servers import ServerFinder
@@ -263,8 +263,8 @@ def names_without_zone(config: Config) -> Iterator[tuple[str, str]]:
 
 
 def _bind(bind: BindConfig, owner_id: str, clock: Clock) -> ProviderBundle:
+    from dnslb.providers.bind.primary_server import load_key  # noqa: PLC0415 - lazy: start-up
     from dnslb.providers.bind.provider import Rfc2136Provider  # noqa: PLC0415 - lazy: start-up
-    from dnslb.providers.bind.server_config_and_errors import load_key  # noqa: PLC0415 - lazy: start-up
 
     key_file = bind.key_file
 

@@ -7,8 +7,6 @@ page at worst, and never votes a healthy server down.
 
 from __future__ import annotations
 
-import secrets
-
 PARAMETER = "dnslb-unique"
 _SUFFIXES = (f"?{PARAMETER}", f"&{PARAMETER}")
 
@@ -21,8 +19,3 @@ def has_unique_query(path: str) -> bool:
 def with_unique_query(path: str) -> str:
     """Return ``path`` with the parameter that gets a new value in each request."""
     return path if has_unique_query(path) else f"{path}{'&' if '?' in path else '?'}{PARAMETER}"
-
-
-def request_target(path: str) -> str:
-    """Return the target of one request for ``path``, with a random value for the parameter."""
-    return f"{path}={secrets.token_hex(8)}" if path.endswith(_SUFFIXES) else path

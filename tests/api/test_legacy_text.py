@@ -6,7 +6,7 @@ import pytest
 
 from dnslb.api import legacy_text
 from dnslb.api.about import about
-from dnslb.providers.bind.server_config_and_errors import (
+from dnslb.providers.bind.primary_server import (
     PrimaryServer,
     no_response_error,
     unreachable_error,

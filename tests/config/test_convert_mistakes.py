@@ -34,7 +34,7 @@ def mistakes(text: str) -> list[str]:
         ("agents:\n- a\n- [b]", "dnslb.yaml:3: agents: expected a list of strings"),
         ("agents:\n- a\n-", "dnslb.yaml:3: agents: expected a list of strings"),
         ("agents: [monitors]", "dnslb.yaml:1: agents: expected an agent name"),
-        ("dnsProvider: route53", "dnslb.yaml:1: dnsProvider: expected autodns, bind, "),
+        ("dnsProvider: gandi", "dnslb.yaml:1: dnsProvider: expected autodns, bind, "),
         (
             f"instance-identifier: {'a' * 60}\nagents: [{'a' * 60}]",
             "dnslb.yaml:1: instance-identifier: expected 1 to 63 letters",

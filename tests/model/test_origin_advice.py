@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from dnslb.model.auto_checks import AutoCheck, endpoints_of, template_endpoint
-from dnslb.model.http_cache_busting import request_target
 from dnslb.model.response_origin import OriginNote
 from dnslb.model.response_origin_advice import PassingCheck, summarize_origins
+from dnslb.sources.prober.checks.http import request_target
 
 
 @pytest.mark.parametrize(

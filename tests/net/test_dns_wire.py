@@ -32,7 +32,7 @@ from dnslb.net.dns.wire import (
     query,
     sign,
 )
-from dnslb.providers.bind.server_config_and_errors import TsigKey
+from dnslb.providers.bind.primary_server import TsigKey
 from dnslb.providers.bind.update_messages import DynamicUpdate, Prerequisite
 from tests.system.named import ADMIN, KEY, Named, NamedZone, StartNamed, dns_key, named
 

@@ -19,7 +19,7 @@ import trio
 from trio.testing import memory_stream_pair
 
 from dnslb.providers.bind.connections import DnsServerClient
-from dnslb.providers.bind.server_config_and_errors import PrimaryServer, TsigKey
+from dnslb.providers.bind.primary_server import PrimaryServer, TsigKey
 from tests.system.named import dns_key
 
 HOST, PORT = "ns.test", 53

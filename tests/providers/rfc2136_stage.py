@@ -13,8 +13,8 @@ from dnslb.model.lease import FencingToken
 from dnslb.model.records import Change, Plan, RRset, RRsetKey, WriteReceipt, ZoneReading
 from dnslb.net.clock import Clock
 from dnslb.ports import Fence
+from dnslb.providers.bind.primary_server import TsigKey
 from dnslb.providers.bind.provider import Rfc2136Provider
-from dnslb.providers.bind.server_config_and_errors import TsigKey
 from tests.system.named import KEY, Named
 
 ZONE, WWW, API = "example.org", "www.example.org", "api.example.org"

@@ -286,7 +286,7 @@ async def test_read_reports_write_blockers_with_one_api_call(stage: Stage) -> No
     assert "protected by DomainSafe" in (await stage.provider.read(ZONE, names)).blockers[key].cause
     assert stage.api.methods[calls:] == ["GET"]
     stage.api.zones.records(ZONE).append(record("www", "ALIAS", "example.net."))
-    assert "record ALIAS" in (await stage.provider.read(ZONE, names)).blockers[key].cause
+    assert "of type ALIAS" in (await stage.provider.read(ZONE, names)).blockers[key].cause
 
 
 async def test_a_refusal_without_messages_is_still_a_refusal(stage: Stage) -> None:

@@ -145,7 +145,7 @@ async def test_server_without_zones_is_refused_with_url_hint(pdns: Pdns) -> None
 async def test_rejected_api_key_is_reread_from_its_file(pdns: Pdns, tmp_path: Path) -> None:
     pdns.add(ZONE, MARKER)
     keys = ["an older key"]
-    with pytest.raises(ProviderRefusal, match=r"HTTP 401 .*check --powerdns-key"):
+    with pytest.raises(ProviderRefusal, match=r"HTTP 401 .*check that --powerdns-key"):
         await provider(pdns.url, key=lambda: keys[-1]).find_zone(WWW)
     file = SecretFile(tmp_path / "key", lambda: keys.append(KEY) is None)
     it = provider(pdns.url, key=lambda: keys[-1], key_file=file)

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from dnslb.errors import ConfigError
-from dnslb.providers.bind.server_config_and_errors import (
+from dnslb.providers.bind.primary_server import (
     FILE_BYTES_MAX,
     TsigKey,
     load_key,

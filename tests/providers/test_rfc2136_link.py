@@ -19,7 +19,7 @@ from dnslb.providers.bind.connections import (
     UPDATE_S_MAX,
     DnsServerClient,
 )
-from dnslb.providers.bind.server_config_and_errors import PrimaryServer, TsigKey
+from dnslb.providers.bind.primary_server import PrimaryServer, TsigKey
 from dnslb.providers.bind.update_messages import DynamicUpdate
 from tests.providers.rfc2136_peer import (
     HOST,

@@ -11,8 +11,8 @@ import trio
 
 from dnslb.errors import OutcomeUnknown, ProviderRefusal, ProviderTemporary
 from dnslb.model.records import ZoneReading
+from dnslb.providers.bind.primary_server import TsigKey, load_key
 from dnslb.providers.bind.provider import Rfc2136Provider
-from dnslb.providers.bind.server_config_and_errors import TsigKey, load_key
 from tests.providers.rfc2136_peer import HOST, PORT, Peer, answer
 from tests.providers.rfc2136_stage import TOKEN, WWW, ZONE, a, plan
 from tests.system.named import ADMIN, KEY, Named, NamedZone, StartNamed, key_statement

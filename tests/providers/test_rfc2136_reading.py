@@ -9,9 +9,9 @@ import trio
 from dnslb.errors import ProviderError, ProviderRefusal, ProviderTemporary
 from dnslb.model.records import RRsetKey
 from dnslb.providers.bind.connections import QUERIES_MAX, DnsServerClient
+from dnslb.providers.bind.primary_server import PrimaryServer, TsigKey
 from dnslb.providers.bind.provider import TRANSFER_NAMES_MIN, Rfc2136Provider
 from dnslb.providers.bind.reader import PrimaryZoneReader
-from dnslb.providers.bind.server_config_and_errors import PrimaryServer, TsigKey
 from tests.providers.rfc2136_stage import TOKEN, a, change, fence_of, plan
 from tests.system.named import ADMIN, KEY, POLICY, Named, NamedZone, StartNamed
 

@@ -13,14 +13,14 @@ from dnslb.errors import OutcomeUnknown, ProviderError, ProviderRefusal, Provide
 from dnslb.model.records import Change, Plan, RRset
 from dnslb.providers.bind import connections
 from dnslb.providers.bind.connections import DnsServerClient
-from dnslb.providers.bind.provider import Rfc2136Provider
-from dnslb.providers.bind.server_config_and_errors import (
+from dnslb.providers.bind.primary_server import (
     PrimaryServer,
     TsigKey,
     query_error,
     transfer_error,
     update_error,
 )
+from dnslb.providers.bind.provider import Rfc2136Provider
 from dnslb.providers.bind.update_messages import DynamicUpdate, address_rdata
 from tests.providers.rfc2136_peer import Peer, say
 from tests.providers.rfc2136_stage import (

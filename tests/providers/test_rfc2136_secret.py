@@ -13,8 +13,8 @@ import trio
 from dnslb.errors import ProviderError
 from dnslb.net.dns.wire import query, sign
 from dnslb.providers.bind.connections import DnsServerClient
+from dnslb.providers.bind.primary_server import PrimaryServer, TsigKey, parse_key
 from dnslb.providers.bind.provider import Rfc2136Provider
-from dnslb.providers.bind.server_config_and_errors import PrimaryServer, TsigKey, parse_key
 from tests.providers.rfc2136_peer import Behave, Peer, close, keep_silent, say
 from tests.providers.rfc2136_stage import NEXT, TOKEN, WWW, ZONE, a, fence_of, provider_on, write
 from tests.system.named import KEY, NamedZone, StartNamed

@@ -22,13 +22,13 @@ from dnslb.model.records import RRsetKey
 from dnslb.net.dns.wire import BadMessage, DnsRequest, encode_name, query, sign
 from dnslb.providers.bind import provider as rfc2136
 from dnslb.providers.bind.connections import DnsServerClient
+from dnslb.providers.bind.primary_server import PrimaryServer, TsigKey
 from dnslb.providers.bind.provider import (
     TRANSFER_AGAIN_S,
     TRANSFER_BYTES_A_NAME,
     TRANSFER_NAMES_MIN,
 )
 from dnslb.providers.bind.reader import ObservedRecords, TransferReader, read_by_axfr
-from dnslb.providers.bind.server_config_and_errors import PrimaryServer, TsigKey
 from tests.providers.rfc2136_peer import Peer
 from tests.providers.rfc2136_stage import WWW, ZONE, ShiftedClock, change, provider_on
 from tests.system.named import ADMIN, KEY, POLICY, Named, NamedZone, StartNamed, dns_key

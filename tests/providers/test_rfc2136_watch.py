@@ -22,8 +22,8 @@ from dnslb.net.clock import Clock
 from dnslb.net.dns.wire import encode_name
 from dnslb.providers.bind import soa_polling as watch_module
 from dnslb.providers.bind.connections import UPDATES_MAX, DnsServerClient
+from dnslb.providers.bind.primary_server import PrimaryServer
 from dnslb.providers.bind.provider import Rfc2136Provider
-from dnslb.providers.bind.server_config_and_errors import PrimaryServer
 from dnslb.providers.bind.soa_polling import (
     PAUSE_S_MAX,
     ROUND_S,

@@ -14,7 +14,7 @@ import pytest
 from hypothesis import given, strategies as st
 
 from dnslb.net.dns.wire import query, sign
-from dnslb.providers.bind.server_config_and_errors import ALGORITHMS, TsigKey
+from dnslb.providers.bind.primary_server import ALGORITHMS, TsigKey
 from dnslb.providers.bind.update_messages import (
     DynamicUpdate,
     MessageTooLarge,

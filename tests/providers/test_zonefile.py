@@ -493,7 +493,7 @@ def changes(name: str, count: int, before: int = 0) -> Plan:
 async def test_name_that_makes_servers_refuse_the_zone_is_not_written(file: Path) -> None:
     provider = provider_of(file)
     with pytest.raises(
-        ProviderRefusal, match=r"my_app\.example\.org contains an underscore.*yourself"
+        ProviderRefusal, match=r"my_app\.example\.org contains an underscore.*by hand"
     ):
         await write(provider, changes("my_app", 1))
     assert file.read_text() == TEXT

@@ -22,7 +22,7 @@ import dns.xfr
 import dns.zone
 import pytest
 
-from dnslb.providers.bind.server_config_and_errors import TsigKey
+from dnslb.providers.bind.primary_server import TsigKey
 from tests.patience import PATIENCE_S
 from tests.system.network import HERE, Place
 from tests.system.ports import HOST, free_port

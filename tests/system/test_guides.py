@@ -19,7 +19,7 @@ from typing import Any
 
 import yaml
 
-from dnslb.providers.bind.server_config_and_errors import load_key
+from dnslb.providers.bind.primary_server import load_key
 from dnslbctl import cli
 from dnslbctl.client import Client
 from dnslbctl.pages.headline import headline

@@ -13,7 +13,7 @@ import dns.rrset
 import pytest
 import trio
 
-from dnslb.providers.bind.server_config_and_errors import TsigKey
+from dnslb.providers.bind.primary_server import TsigKey
 from dnslb.verify import dns_query
 from dnslb.verify.dns_query import (
     SERVER_SOCKETS_MAX,

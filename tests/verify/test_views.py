@@ -11,7 +11,7 @@ import trio
 
 from dnslb.decide.explanations import describe_lag, lag_next_step
 from dnslb.model.records import ServerLag
-from dnslb.providers.bind.server_config_and_errors import TsigKey
+from dnslb.providers.bind.primary_server import TsigKey
 from dnslb.verify import propagation
 from dnslb.verify.dns_query import (
     Answer,

@@ -42,10 +42,11 @@ from dnslb.cli.init.app_response_detection import (
     is_web_server,
 )
 from dnslb.model.auto_checks import PAGE, UNKNOWN_HERE
-from dnslb.model.http_cache_busting import has_unique_query, request_target, with_unique_query
+from dnslb.model.http_cache_busting import has_unique_query, with_unique_query
 from dnslb.model.http_options import Method
 from dnslb.model.response_origin import passed_through_cache
 from dnslb.net.http.client import ClientResponse
+from dnslb.sources.prober.checks.http import request_target
 
 HEALTH_PATHS = (
     "/health",  # the health path of Mastodon and Synapse

@@ -550,7 +550,7 @@ def override_and_pause_alerts(
             kind, text = f"ending-{override.kind}", f"{text}; this override expires soon"
             step = (
                 f"to extend the override, run dnslbctl{only} {override.kind} {subject} "
-                "--reason TEXT --for DURATION"
+                "--reason TEXT --for 1h"
             )
         rows.append(StatusAlert.new("warning", kind, override.endpoint, text, step, facts))
     return rows

@@ -37,7 +37,7 @@ from dnslb.net.dns.wire import (
     parse_response,
     sign,
 )
-from dnslb.providers.bind.server_config_and_errors import (
+from dnslb.providers.bind.primary_server import (
     NO_UPDATES,
     KeyRefused,
     PrimaryServer,

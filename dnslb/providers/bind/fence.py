@@ -23,6 +23,7 @@ from dnslb.model.names import marker_name
 from dnslb.net.dns.wire import DnsResponse, query
 from dnslb.providers import marker
 from dnslb.providers.bind.connections import PIPELINE_MAX, ConnectionCheckout, DnsServerClient
+from dnslb.providers.bind.primary_server import UNMET, update_error
 from dnslb.providers.bind.reader import (
     ADDRESS_TYPES,
     ObservedRecords,
@@ -30,7 +31,6 @@ from dnslb.providers.bind.reader import (
     WireRRset,
     interpret_response,
 )
-from dnslb.providers.bind.server_config_and_errors import UNMET, update_error
 from dnslb.providers.bind.soa_polling import SoaPoll, SoaPoller
 from dnslb.providers.bind.update_messages import (
     DynamicUpdate,

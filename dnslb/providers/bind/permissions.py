@@ -17,7 +17,7 @@ from dnslb.model.names import marker_name
 from dnslb.model.readiness import Blocker, blocker_of
 from dnslb.model.records import RRsetKey
 from dnslb.providers.bind.connections import DnsServerClient
-from dnslb.providers.bind.server_config_and_errors import (
+from dnslb.providers.bind.primary_server import (
     UNMET,
     KeyRefused,
     granted_types,

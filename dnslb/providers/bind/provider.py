@@ -50,6 +50,13 @@ from dnslb.providers.bind.connections import (
 from dnslb.providers.bind.dnssec_signing_check import ZoneSigningMonitor, signing_caveat
 from dnslb.providers.bind.fence import Rfc2136Fence
 from dnslb.providers.bind.permissions import check_permission, denied_rrsets
+from dnslb.providers.bind.primary_server import (
+    UNMET,
+    PrimaryServer,
+    TsigKey,
+    invalid_hostname_error,
+    update_error,
+)
 from dnslb.providers.bind.reader import (
     ADDRESS_TYPES,
     ObservedRecords,
@@ -59,13 +66,6 @@ from dnslb.providers.bind.reader import (
     interpret_response,
     read_by_axfr,
     with_checkpoints,
-)
-from dnslb.providers.bind.server_config_and_errors import (
-    UNMET,
-    PrimaryServer,
-    TsigKey,
-    invalid_hostname_error,
-    update_error,
 )
 from dnslb.providers.bind.soa_polling import SoaPoller
 from dnslb.providers.bind.update_messages import (

@@ -47,7 +47,7 @@ from dnslb.providers.bind.connections import (
     DnsConnection,
     DnsServerClient,
 )
-from dnslb.providers.bind.server_config_and_errors import (
+from dnslb.providers.bind.primary_server import (
     UNMET,
     PrimaryServer,
     delegation_error,

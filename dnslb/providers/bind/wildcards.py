@@ -17,8 +17,8 @@ import dns.rdatatype
 from dnslb.model.wildcards import SIGNING_TYPES, Wildcard, wildcards_above
 from dnslb.net.dns.wire import RTYPES, encode_name, query
 from dnslb.providers.bind.connections import PIPELINE_MAX, DnsServerClient
+from dnslb.providers.bind.primary_server import query_error
 from dnslb.providers.bind.reader import NAMES_AT_ONCE, PrimaryZoneReader
-from dnslb.providers.bind.server_config_and_errors import query_error
 from dnslb.providers.bind.update_messages import Prerequisite
 
 _QUERY_TYPES = ("ANY", "A", "AAAA", "MX", "TXT", "SRV", "HTTPS", "CAA")

@@ -96,7 +96,7 @@ def change_ids(release: str) -> dict[str, str]:
     )
     change_id = find(
         "change_id",
-        "decide.change_history",
+        "decide.change_status_tracker",
         "decide.people.history",
         "decide.history",
         "decide.ledger",

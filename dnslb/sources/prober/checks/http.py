@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import errno
 import re
+import secrets
 import socket
 import ssl
 from collections.abc import Collection, Container, Iterable, Mapping
@@ -23,7 +24,7 @@ import trio
 from dnslb.errors import ConfigError, InvalidValue
 from dnslb.model.auto_checks import HAS_SITE, NO_SITE
 from dnslb.model.check_failure_reason import Reason
-from dnslb.model.http_cache_busting import request_target
+from dnslb.model.http_cache_busting import has_unique_query
 from dnslb.model.http_options import AGENT_CERTIFICATE, ClientCertificate, Method
 from dnslb.model.monitor import DEFAULT_PATH, Monitor, to_address
 from dnslb.model.names import to_name
@@ -95,6 +96,11 @@ class RequestTarget(NamedTuple):
         """Return the URL for display, without the query, which may differ on each request."""
         url = f"{_scheme(self.secure)}://{self.authority}{re.split('[?;]', self.target)[0]}"
         return url if len(url) <= _SHOWN_MAX else url[: _SHOWN_MAX - 1] + "…"
+
+
+def request_target(path: str) -> str:
+    """Return the target of one request for ``path``, with a random value for ``dnslb-unique``."""
+    return f"{path}={secrets.token_hex(8)}" if has_unique_query(path) else path
 
 
 def first_target(monitor: Monitor) -> RequestTarget:
