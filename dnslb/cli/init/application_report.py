@@ -72,7 +72,7 @@ def _describe_failed_search(found: ApplicationCheck) -> str:
     if found.is_static:
         text = (
             f"Only the web server is checked: it answers {found.given_path or '/'} itself, and "
-            "dnslb found no request that reaches an application."
+            "dnslb found no request that is a reliable check of an application."
         )
     else:
         text = "dnslb could not confirm that the check reaches an application."
@@ -94,7 +94,8 @@ def _describe_get(found: ApplicationCheck, health: Evidence) -> list[str]:
     ]
     if has_unique_query(health.path):
         sentences.append(
-            f"The parameter {PARAMETER} gets a new value in each request, to bypass caches"
+            f"The parameter {PARAMETER} gets a new value in each request, to bypass caches. "
+            "A cache may store each of these responses, so limit its size"
         )
         if not passed_through_cache(health.response.headers):
             sentences.append(
