@@ -59,6 +59,8 @@ def _describe_requests(found: ApplicationCheck) -> str:
     if found.expect:
         status = health.response.status if health else found.front_status
         sentences.append(f"The key expect makes status {status} count as healthy")
+    elif found.front_status == 404 and "path" not in found.keys:
+        sentences.append("The front page returns 404, which counts as healthy for this name")
     if not found.given_path and (health is None or health.path.partition("?")[0] == "/"):
         sentences.append(f"To detect other failures, such as a lost database, {_SET_PATH}")
     if found.obstacle in ("rate-limit", *_ABOUT_GIVEN_PATH):
