@@ -188,7 +188,9 @@ END
 systemctl daemon-reload && systemctl start dnslb
 """)
         wait(lambda: all(api.history for api in apis))
-        wait(lambda: host.run("dnslbctl endpoints --state up").count(B) == len(apis))
+        # A failure before the existing records are adopted would be held for approval.
+        ready = ("3: 3 healthy", "6 addresses written")
+        wait(lambda: all(text in host.run("dnslbctl status") for text in ready))
         host.run(f"systemctl stop web-{B}")
         wait(lambda: all(api.history[-1][www, "A"][1] == [A] for api in apis))
         assert b"WebIdentityToken=identity-token" in sts.calls[0].body
