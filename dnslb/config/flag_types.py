@@ -377,6 +377,11 @@ CLASS = text_matching(r"[A-Za-z_]\w*(\.[A-Za-z_]\w*)+", "a dotted class name", "
 LB_ITEM: ValueKind[str] = ValueKind("NAME=URL,...", "name=url,url,...", lambda text: text)
 
 
+def _table_of(word: str, expected: str, read: Callable[[str], Any]) -> ValueKind[Any]:
+    """Return the type of a list of ``name=value`` items, which may be written as a TOML table."""
+    return replace(list_of(ValueKind(word, expected, read)), is_table=True)
+
+
 def _zone_file(text: str) -> tuple[str, Path]:
     zone, equals, path = text.partition("=")
     if not equals or not path.strip():
@@ -384,15 +389,10 @@ def _zone_file(text: str) -> tuple[str, Path]:
     return to_name(zone.strip()), _path(path.strip())
 
 
-ZONE_FILES: ValueKind[Any] = replace(
-    list_of(
-        ValueKind(
-            "ZONE=FILE,...",
-            'zones and their files, such as { "example.org" = "/etc/bind/db.example.org" }',
-            _zone_file,
-        )
-    ),
-    is_table=True,
+ZONE_FILES: ValueKind[Any] = _table_of(
+    "ZONE=FILE,...",
+    'zones and their files, such as { "example.org" = "/etc/bind/db.example.org" }',
+    _zone_file,
 )
 
 
@@ -403,15 +403,10 @@ def _cloudflare_zone(text: str) -> tuple[str, str]:
     return to_name(zone), zone_id
 
 
-CLOUDFLARE_ZONES: ValueKind[Any] = replace(
-    list_of(
-        ValueKind(
-            "ZONE=ID,...",
-            'zones and their ids of 32 hexadecimal digits, such as { "example.org" = "023e..." }',
-            _cloudflare_zone,
-        )
-    ),
-    is_table=True,
+CLOUDFLARE_ZONES: ValueKind[Any] = _table_of(
+    "ZONE=ID,...",
+    'zones and their ids of 32 hexadecimal digits, such as { "example.org" = "023e..." }',
+    _cloudflare_zone,
 )
 
 
@@ -424,15 +419,10 @@ def _route53_zone(text: str) -> tuple[str, str]:
     return to_name(zone), zone_id
 
 
-ROUTE53_ZONES: ValueKind[Any] = replace(
-    list_of(
-        ValueKind(
-            "ZONE=ID,...",
-            'zones and their hosted zone ids, such as { "example.org" = "Z0123456789ABC" }',
-            _route53_zone,
-        )
-    ),
-    is_table=True,
+ROUTE53_ZONES: ValueKind[Any] = _table_of(
+    "ZONE=ID,...",
+    'zones and their hosted zone ids, such as { "example.org" = "Z0123456789ABC" }',
+    _route53_zone,
 )
 VERIFY_OFF = Address("off", 53)
 VERIFY_SERVER: ValueKind[Address] = ValueKind("HOST,...|off", HOST.expected, host_port(53).read)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from functools import cached_property
-from ipaddress import ip_address
 
+from dnslb.model.names import is_ip_address
 from dnslb.model.status import OUTAGE, ChangeView, Status, StatusAlert
 
 ADDRESSES_MAX = 10
@@ -65,18 +65,10 @@ class AlertSubjects:
         if view is None:
             return "", ()
         lb = view.name if len(overrides) == 1 else ""
-        if _is_address(subject):
+        if is_ip_address(subject):
             return lb, [subject]
         return lb, (one.endpoint.address for one in view.endpoints if one.override == overrides[0])
 
     @cached_property
     def _changes(self) -> dict[str, ChangeView]:
         return {change.id: change for change in self._status.changes if change.state == "held"}
-
-
-def _is_address(text: str) -> bool:
-    try:
-        ip_address(text)
-    except ValueError:
-        return False
-    return True

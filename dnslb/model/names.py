@@ -11,6 +11,7 @@ separately (`dnslb.model.provider_suffix_rules`). Providers only see unqualified
 
 from __future__ import annotations
 
+import ipaddress
 import re
 from collections.abc import Container, Iterable, Iterator, Mapping
 from typing import TypeVar
@@ -145,3 +146,12 @@ def qualify_if_known(name: str, provider: str, known: Container[str]) -> str:
     """Return ``name@provider`` if that is in ``known``, otherwise the unqualified ``name``."""
     other = qualify_name(name, provider)
     return other if provider and other in known else name
+
+
+def is_ip_address(text: str) -> bool:
+    """Return whether ``text`` is an IPv4 or IPv6 address, as opposed to a host name."""
+    try:
+        ipaddress.ip_address(text)
+    except ValueError:
+        return False
+    return True

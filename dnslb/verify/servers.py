@@ -14,6 +14,7 @@ from dataclasses import dataclass
 import trio
 
 from dnslb.errors import ProviderError
+from dnslb.model.names import is_ip_address
 from dnslb.model.records import ExpectedRRset, ServerSerial
 from dnslb.net.dns.name_watcher import LookupFailed
 from dnslb.net.dns.wire import CHAOS
@@ -176,7 +177,7 @@ class ServerFinder:
         if place is None:
             return ()
         host, port = place
-        if _is_address(host):
+        if is_ip_address(host):
             return (NameServer(host, port, has_key=True),)
         addresses = await self._addresses(host)
         return tuple(NameServer(address, port, host, has_key=True) for address in addresses)
@@ -195,7 +196,7 @@ class ServerFinder:
         servers: dict[tuple[str, int], NameServer] = {}
         left_out: list[str] = []
         for host, port in hosts:
-            name = None if _is_address(host) else host
+            name = None if is_ip_address(host) else host
             addresses = (host,) if name is None else await self._addresses_of(host, asked)
             if not addresses:
                 left_out.append(f"{host} has no address")
@@ -252,14 +253,6 @@ def _is_documentation_address(address: str) -> bool:
     return any(ip in network for network in _DOCUMENTATION_NETWORKS) and not is_local_address(
         address
     )
-
-
-def _is_address(host: str) -> bool:
-    try:
-        ipaddress.ip_address(host)
-    except ValueError:
-        return False
-    return True
 
 
 async def resolve_name_servers(zone: str) -> tuple[str, ...]:

@@ -13,6 +13,7 @@ from ipaddress import ip_address
 from pathlib import Path
 
 from dnslb.errors import DnslbError
+from dnslb.model.names import is_ip_address
 from dnslb.net.file_io_timeouts import decode_text, read_file
 
 BYTES_MAX = 16 * 1024 * 1024
@@ -121,17 +122,9 @@ def choose_query_address(listens: Sequence[tuple[str, int]], port: int) -> tuple
 
     Interface names and socket paths are skipped. ``port`` is used if nothing else is left.
     """
-    usable = [(host, at) for host, at in listens if _is_ip_address(host)]
+    usable = [(host, at) for host, at in listens if is_ip_address(host)]
     for host, at in usable:
         if host in ("127.0.0.1", "0.0.0.0"):
             return "127.0.0.1", at
     host, port = usable[0] if usable else ("127.0.0.1", listens[0][1] if listens else port)
     return "::1" if ip_address(host).is_unspecified else host, port
-
-
-def _is_ip_address(text: str) -> bool:
-    try:
-        ip_address(text)
-    except ValueError:
-        return False
-    return True

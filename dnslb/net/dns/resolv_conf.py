@@ -10,6 +10,8 @@ import socket
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from dnslb.model.names import is_ip_address
+
 LOCAL_SERVER = "127.0.0.1"
 """The name server to use if resolv.conf lists none."""
 _NAME_LENGTH_MAX = 253
@@ -63,7 +65,7 @@ def parse_resolv_conf(text: str, host_name: str) -> ResolvConf:
         keyword, *values = line.split() or [""]
         if not values or not line.startswith(keyword):  # Indented lines are ignored, as in glibc.
             continue
-        if keyword == "nameserver" and _is_address(values[0]):
+        if keyword == "nameserver" and is_ip_address(values[0]):
             servers.append(values[0])
         elif keyword == "search":
             search = values
@@ -100,14 +102,6 @@ def read_hosts(name: str, path: str = "/etc/hosts") -> tuple[str, ...]:
     found: list[str] = []
     for line in text.splitlines():
         address, *names = line.partition("#")[0].split() or [""]
-        if name.lower() in map(str.lower, names) and _is_address(address):
+        if name.lower() in map(str.lower, names) and is_ip_address(address):
             found.append(str(ipaddress.ip_address(address)))
     return tuple(dict.fromkeys(found))
-
-
-def _is_address(text: str) -> bool:
-    try:
-        ipaddress.ip_address(text)
-    except ValueError:
-        return False
-    return True
