@@ -151,7 +151,7 @@ async def test_mysql_handshake_is_finished_and_decides_the_note(response: bytes,
 
 
 @pytest.mark.usefixtures("no_waiting")
-async def test_unresponsive_service_is_reported_as_only_connected_to(
+async def test_unresponsive_service_gets_no_check_because_it_may_be_a_hung_mysql(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(service_probe, "RESPONSE_S", 0.0)
@@ -162,8 +162,9 @@ async def test_unresponsive_service_is_reported_as_only_connected_to(
 
     async with endpoints.serving(ignore) as port:
         site = await surveyed(port)
-    assert written(site) == ("tcp", {})
-    assert "not detect a hung server or a failed server behind a proxy" in describe_findings(site)
+    assert site.is_uncheckable
+    assert "may be hung" in describe_findings(site)
+    assert tomllib.loads(render_config([site]))["lb"] == {}
 
 
 async def test_unknown_port_without_tcp_gets_no_check_and_points_to_exec() -> None:

@@ -86,6 +86,17 @@ CONNECT = ServiceCheck(
     coverage="This detects a stopped server. It does not detect a hung server or a failed server "
     f"behind a proxy. To detect those, set send and expect-text, or {EXEC_ADVICE}",
 )
+UNRESPONSIVE = ServiceCheck(
+    "tcp",
+    "by connecting",
+    coverage="the servers accept connections but never respond, so they may be hung: restart the "
+    "service and run dnslb init again. If this is normal for the service, and it is not MySQL or "
+    "MariaDB, add tcp://ADDRESS:PORT endpoints by hand",
+    is_usable=False,
+)
+"""The result for silent servers. A hung MySQL server looks the same, and after its recovery it
+would block this host for a check that only connects.
+"""
 HALF_CLOSE = ServiceCheck(
     "tcp",
     "by half-closing a connection and waiting for the server to close its side",

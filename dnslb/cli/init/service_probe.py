@@ -104,7 +104,7 @@ async def _check_for_silent_servers(servers: _Servers) -> ServiceCheck:
         # Rule out a slow MySQL server, which would block this host for either check below.
         or await servers.find_by_greeting(await servers.sample("", LATE_GREETING_S))
         or await servers.confirm(catalog.HALF_CLOSE)
-        or CONNECT
+        or catalog.UNRESPONSIVE
     )
 
 
