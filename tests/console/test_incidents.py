@@ -1,5 +1,5 @@
-"""What goes wrong at night, on a real cluster in a real terminal: one look tells what is wrong, and
-one key leads to the remedy. The console stands open all the time, as on somebody's second screen.
+"""Incidents on a real cluster in a real terminal: the console shows what is wrong, and one key
+leads to the fix.
 """
 
 from __future__ import annotations
@@ -36,14 +36,6 @@ def cluster() -> Iterator[Live]:
         made.close()
 
 
-@pytest.fixture(scope="module")
-def console(cluster: Live) -> Iterator[Tmux]:
-    socket = cluster.cluster[WATCHED].socket
-    made = Tmux(cluster.directory, *CONSOLE, "--socket", str(socket), **environ())
-    yield made
-    made.close()
-
-
 @pytest.fixture
 def live(cluster: Live) -> Live:
     cluster.mend()
@@ -51,11 +43,19 @@ def live(cluster: Live) -> Live:
 
 
 @pytest.fixture
-def watch(live: Live, console: Tmux, request: pytest.FixtureRequest) -> Watch:
-    found = Watch(console, request.node.name.removeprefix("test_").replace("_", "-"))
-    found.go_home()
-    console.until_shown("UNVERIFIED", "voters 3/3")
-    return found
+def watch(live: Live, request: pytest.FixtureRequest) -> Iterator[Watch]:
+    """Open a new console for each test.
+
+    A shared one could still have a dialog open, which its screen does not reliably show while it
+    is being resized.
+    """
+    socket = live.cluster[WATCHED].socket
+    tmux = Tmux(live.directory, *CONSOLE, "--socket", str(socket), **environ())
+    try:
+        tmux.until_shown("UNVERIFIED", "voters 3/3")
+        yield Watch(tmux, request.node.name.removeprefix("test_").replace("_", "-"))
+    finally:
+        tmux.close()
 
 
 def test_failed_endpoint_is_shown_with_explanation(live: Live, watch: Watch) -> None:
@@ -93,7 +93,7 @@ def test_killed_leader_is_shown_with_repair_steps(live: Live, watch: Watch) -> N
     leader = live.kill_leader()
     watch.sees("ACTION REQUIRED", "voters 2/3", "1 down", "is not responding to the leader")
     watch.press("x", f"on {leader} (localhost): start it", "> systemctl start dnslb")
-    watch.back()
+    watch.tmux.keys("Enter")
     watch.press("3", "✗ unreachable", "failure tolerance 0")
 
 
@@ -102,7 +102,7 @@ def test_lost_quorum_is_shown_with_repair_steps(live: Live, watch: Watch) -> Non
     watch.sees("NO LEADER", "no quorum", "DNS is not being updated")
     watch.tmux.until_shown("m2 has no leader")
     watch.press("x", *(f"on {m} (localhost): start it" for m in ("m1", "m3")))
-    watch.back()
+    watch.tmux.keys("Enter")
     watch.press("3", "✗ unreachable", "m1", "m3")
 
 
@@ -181,7 +181,6 @@ def test_form_keeps_input_when_terminal_is_resized(watch: Watch) -> None:
     watch.resize(60, 15)
     watch.tmux.until_shown("disk swap")
     watch.sees("disk swap", "--for 30m")
-    watch.back()
 
 
 def test_remote_console_shows_loss_of_a_member(live: Live, watch: Watch) -> None:

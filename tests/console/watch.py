@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import io
 import os
-import re
 import time
 from pathlib import Path
 
@@ -32,8 +31,6 @@ PAINTED_S = 1.0
 """After a change of size the panes follow the header. Only pictures need all of them."""
 _OPEN = ("esc closes", " Cancel ", " Close ")
 """One of these stands in each form and page."""
-_ORDER = re.compile(r"╰─+ \S.* ─╯")
-"""Below the endpoints: how they are sorted, or what they are filtered by."""
 
 
 class Watch:
@@ -53,7 +50,7 @@ class Watch:
             self._keep(size)
 
     def resize(self, width: int, height: int) -> None:
-        """Returns when the header fills the new width."""
+        """Resize the terminal, and wait until the header fills the new width."""
         self.tmux.resize(width, height)
         self.tmux.until(lambda screen: len(screen.partition("\n")[0].rstrip()) == width - 1)
 
@@ -73,27 +70,6 @@ class Watch:
             if not _is_covered(self.tmux.screen):
                 break
             assert in_time, self.tmux.screen
-
-    def go_home(self) -> None:
-        """Whatever is open, filtered or shown: Now, in a small terminal."""
-        self.tmux.resize(*SMALL)
-        for key, title in (("1", "1 Now ─"), ("2", "2 Endpoints ─")):
-            self._turn_to(key, title)
-        if "filter: " in self.tmux.until(lambda screen: _ORDER.search(screen) is not None):
-            self.tmux.keys("Escape")
-            self.tmux.until(lambda screen: "filter: " not in screen)
-        self._turn_to("1", "1 Now ─")
-        self.tmux.keys("g")
-
-    def _turn_to(self, key: str, title: str) -> None:
-        """A form takes the key. It may be painted after the screen was read, and then covers a pane
-        that has this title already: only a turn from one pane to another shows that none is open.
-        """
-        self.tmux.keys(key)
-        if _is_covered(self.tmux.until(lambda now: title in now or _is_covered(now))):
-            self.back()
-            self.tmux.keys(key)
-            self.tmux.until_shown(title)
 
     def _keep(self, size: tuple[int, int]) -> None:
         if (directory := os.environ.get(PICTURES_IN)) is None:
