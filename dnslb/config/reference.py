@@ -9,7 +9,7 @@ from typing import Any
 from dnslb.config.arguments import format_flag
 from dnslb.config.config import FLAGS
 from dnslb.config.flag_types import SHARE, SWITCH, Flag
-from dnslb.config.help_page_format import format_option
+from dnslb.config.help_page_format import format_option, wrap
 from dnslb.config.table_keys import (
     LB_KEYS,
     CheckKeys,
@@ -69,18 +69,23 @@ def sections() -> Iterable[tuple[str, list[Flag[Any]]]]:
         yield title, [flag for flag in FLAGS if flag.belongs_to == owner]
 
 
-def help_lines(width: int = 80) -> list[str]:
-    """Return the help lines of all flags, wrapped to ``width`` columns."""
-    import textwrap  # noqa: PLC0415 - lazy: only the help pays for it
-
+def help_lines() -> list[str]:
+    """Return the help lines of all flags."""
     lines = []
     for title, members in sections():
         lines += ["", f"{title}:"]
         for flag in members:
             lines.append(f"  {format_option(flag)}")
-            text = f"{flag.meaning} (default: {default_text(flag)})"
-            lines += textwrap.wrap(text, width, initial_indent=" " * 8, subsequent_indent=" " * 8)
+            lines += wrap(f"{flag.meaning}{_default_note(flag)}", " " * 8, " " * 8)
     return lines
+
+
+def _default_note(flag: Flag[Any]) -> str:
+    """Return what the help appends to a flag's meaning: its default, or that it is required."""
+    default = default_text(flag)
+    if default.startswith("required"):
+        return f" ({default})"
+    return "" if default == "none" else f" (default: {default})"
 
 
 def flag_tables() -> str:

@@ -56,6 +56,14 @@ def test_the_help_fits_a_terminal_and_names_every_flag() -> None:
         assert f"  {format_option(flag)}" in lines
 
 
+def test_the_help_splits_no_flag_and_calls_no_requirement_a_default() -> None:
+    lines = help_lines()
+    assert not [line for line in lines if re.search(r"\w-$", line)]
+    text = " ".join(line.strip() for line in lines)
+    assert "(required with raft)" in text
+    assert "default: required" not in text
+
+
 def test_all_publicly_promised_flags_exist() -> None:
     """Names that users and scripts rely on; more may stand beside them."""
     contract = """
