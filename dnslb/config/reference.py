@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterable
 from typing import Any
 
@@ -33,6 +34,10 @@ _DEFAULT_OBJECTS: dict[type, object] = {
 
 The reference reads the keys' default values from it.
 """
+_SPELLED_OUT = re.compile(
+    rf"(?:{re.escape(EXPECTED_DURATION)},|a whole number|a percentage) from |the path of "
+)
+"""Words that an error message needs before a range or a path, but a table cell does not."""
 _TITLES = {
     None: "All installations",
     ("election", "raft"): "With --election raft",
@@ -93,18 +98,12 @@ def flag_tables() -> str:
     lines = []
     for title, members in sections():
         lines += [f"### {title}", ""]
-        lines += ["| flag | value | default | meaning | reload |", "|---|---|---|---|---|"]
+        lines += ["| flag | meaning |", "|---|---|"]
         for flag in members:
-            value = f"`{_cell(flag.kind.word)}`" if flag.kind.word else "(switch)"
-            cells = (
-                f"`{format_flag(flag.name)}`"
-                + (f" (key `{flag.key}`)" if flag.key not in ("", flag.name) else ""),
-                value,
-                _cell(default_text(flag)),
-                _cell(flag.meaning),
-                "yes" if flag.live else "restart",
-            )
-            lines.append(f"| {' | '.join(cells)} |")
+            usage = _cell(f"{format_flag(flag.name)} {flag.kind.word}".strip())
+            key = f" (key `{flag.key}`)" if flag.key not in ("", flag.name) else ""
+            meaning = _cell(f"{flag.meaning}{_default_note(flag)}")
+            lines.append(f"| `{usage}`{key} | {meaning}{'; *reloadable*' if flag.live else ''} |")
         lines.append("")
     return "\n".join(lines)
 
@@ -122,9 +121,8 @@ def loadbalancer_table() -> str:
         "more endpoints |"
     )
     for key, option in LB_KEYS.items():
-        several = "a list of: " if option.kind.split and not option.kind.is_table else ""
-        expected = option.kind.expected.replace(f"{EXPECTED_DURATION},", "a duration")
-        value = f"{several}{_cell(expected)}"
+        several = "a list, each " if option.kind.split and not option.kind.is_table else ""
+        value = f"{several}{_cell(_SPELLED_OUT.sub('', option.kind.expected))}"
         lines.append(f"| `{key}` | {value} | {option_default(option)} | {option.meaning} |")
     return "\n".join(lines) + "\n"
 

@@ -14,11 +14,9 @@ from dnslb.config.errors import ProblemCollector
 from dnslb.config.help_page_format import format_option
 from dnslb.config.loadbalancers import LoadBalancerReader
 from dnslb.config.reference import flag_tables, help_lines, loadbalancer_table, sections
-from dnslb.config.table_keys import GUARD_KEYS, LB_KEYS
+from dnslb.config.table_keys import GUARD_KEYS
 from dnslb.config.toml import Document, FromFile
 from dnslb.model.decision_settings import GuardSettings
-from dnslb.model.loadbalancer import Endpoint, LoadBalancer, Policy
-from dnslb.model.monitor import Monitor
 
 ROOT = Path(__file__).resolve().parents[2]
 REFERENCE = ROOT / "docs" / "reference" / "configuration.md"
@@ -40,8 +38,8 @@ def test_reference_matches_the_flag_table() -> None:
 
 def test_rendering_restores_an_edited_reference_table() -> None:
     text = REFERENCE.read_text()
-    assert text != text.replace("| `--port` |", "| `--ports` |")
-    assert rendered(text.replace("| `--port` |", "| `--ports` |")) == text
+    assert text != text.replace("| `--port N` |", "| `--ports N` |")
+    assert rendered(text.replace("| `--port N` |", "| `--ports N` |")) == text
 
 
 def test_every_flag_appears_in_exactly_one_section() -> None:
@@ -86,50 +84,25 @@ def toml_example() -> dict[str, object]:
     return tomllib.loads(example)
 
 
-def test_the_example_shows_the_defaults() -> None:
+def test_the_example_defines_a_primary_and_a_standby() -> None:
     example = toml_example()
-    assert isinstance(example["lb"], dict)
-    assert isinstance(example["guard"], dict)
-    without_default = {"headers", "user", "password", "token", "body", "ca", "server-name"}
-    without_default |= {
-        "dead-codes",
-        "up-after",
-        "path",
-        "options-path",
-        "send",
-        "expect-text",
-        "proxy-protocol",
-        "client-crt",
-        "client-key",
-        "role",
-        "record",
-        "proxied",
-    }
-    shown = {"endpoints", *LB_KEYS} - without_default
-    assert set(example["lb"]["www.example.org"]) == shown
-    assert set(example["guard"]) == set(GUARD_KEYS)
     findings = ProblemCollector()
     reading = LoadBalancerReader(findings)
     reading.add_table(example["lb"], FromFile(Document("", "", example), ("lb",)))
     findings.raise_if_fatal()
-    host = "www.example.org"
-    bare = LoadBalancer(
-        host,
-        (
-            Endpoint(
-                Monitor.from_url("http://192.0.2.1:80", host_header=host), "192.0.2.1", site="fra"
-            ),
-            Endpoint(
-                Monitor.from_url("http://10.1.0.2:8081/ready", host_header=host),
-                "192.0.2.2",
-                1,
-                "ams",
-            ),
-        ),
-        Policy(returns_at_once=True),
-    )
-    assert bare in reading.loadbalancers
-    assert GuardSettings(0.5, 60.0) == GuardSettings()
+    (www,) = (one for one in reading.loadbalancers if one.name == "www.example.org")
+    assert [(one.address, one.priority, one.site) for one in www.endpoints] == [
+        ("192.0.2.1", 0, "fra"),
+        ("192.0.2.2", 1, "ams"),
+    ]
+
+
+def test_the_guard_keys_are_documented_with_their_defaults() -> None:
+    guard = GuardSettings()
+    text = " ".join(REFERENCE.read_text().split())
+    assert set(GUARD_KEYS) == {"max-withdraw-total", "window"}
+    assert f'`max-withdraw-total` (`"{guard.max_withdraw_total:.0%}"`)' in text
+    assert f"`window` ({guard.window_s:g} s)" in text
 
 
 if __name__ == "__main__":

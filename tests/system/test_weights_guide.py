@@ -36,7 +36,13 @@ GUIDE = "docs/guides/weights-and-geo.md"
 LUA_SETTINGS, GEOIP_SETTINGS = blocks(GUIDE, "ini")
 BY_WEIGHT, BY_NETWORK, BY_CONTINENT, VIEW_RECORDS = blocks(GUIDE, "dns")
 (VIEWS,) = blocks(GUIDE, "text")
-ROUTE53_BATCHES = dict(zip(("weight", "latency"), blocks(GUIDE, "json"), strict=True))
+(WEIGHTED,) = blocks(GUIDE, "json")
+ROUTE53_BATCHES = {
+    "weight": WEIGHTED,
+    "latency": WEIGHTED.replace('"Weight": 3', '"Region": "eu-central-1"').replace(
+        '"Weight": 1', '"Region": "us-east-1"'
+    ),
+}
 ZONE, WWW = "example.org", "www.example.org"
 FRA, IAD = "192.0.2.1", "198.51.100.1"
 StartPdns = Callable[..., Pdns]

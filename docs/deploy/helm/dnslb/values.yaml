@@ -96,6 +96,7 @@ serviceAccount:
 
 rbac:
   # Create the roles and bindings for `discovery` and, with k8s, for the Lease and its ConfigMap.
+  # To manage them yourself, see docs/deploy/kubernetes/lease/rbac.yaml.
   create: true
 
 networkPolicy:
@@ -132,7 +133,8 @@ securityContext:
   capabilities:
     drop: [ALL]
 # Use the node's network. Ports 8080 (metrics and probes, not authenticated), 3648 (raft) and 8443
-# (agents) are then open on the node, and most network plugins do not apply the NetworkPolicy.
+# (agents) are then open on the node, and most network plugins do not apply the NetworkPolicy. Each
+# pod needs its own node, and the namespace must allow privileged pods.
 hostNetwork: false
 # Empty: ClusterFirst, or ClusterFirstWithHostNet with hostNetwork. Raft members find each other
 # through the cluster's DNS.
