@@ -84,6 +84,7 @@ DRY_RUN = "dry run: nothing is written"
 ``dnslb plan`` strips it from a daemon's reasons.
 """
 _ADDRESSES_MAX = 6
+_CHANGE_EVENT = re.compile(r"(\S+ \S+): ((?:adds|withdraws) .+?|sets the TTL): (.*)")
 
 
 def change_reason(added: Sequence[str], withdrawn: Sequence[str], why: str) -> str:
@@ -116,6 +117,23 @@ def without_dry_run(reason: str) -> str:
 def change_event(rrset: object, reason: str) -> str:
     """Return the message of an ``applied`` or ``elsewhere`` event."""
     return f"{rrset}: {reason}"
+
+
+def change_in_past_tense(message: str) -> str:
+    """Reword a message made by `change_event` for display, as a completed change.
+
+    ``NAME A: withdraws 192.0.2.1: WHY`` becomes ``NAME A: withdrew 192.0.2.1; WHY``. Members must
+    still store and exchange the original. Any other text is returned unchanged.
+    """
+    if (found := _CHANGE_EVENT.fullmatch(message)) is None:
+        return message
+    rrset, change, why = found.groups()
+    if change == "sets the TTL":
+        return f"{rrset}: changed the TTL{' ' if why.startswith('from ') else '; '}{why}"
+    change = change.replace(", withdraws ", " and withdraws ").replace("withdraws ", "withdrew ")
+    # A CNAME target's trailing dot would read as the end of a sentence.
+    change = re.sub(r"\.(?=[, ]|$)", "", change.replace("adds ", "added "))
+    return f"{rrset}: {change}; {why}"
 
 
 def change_in_event(message: str) -> tuple[str, ...]:

@@ -7,16 +7,18 @@ from collections import deque
 
 import trio
 
+from dnslb.api.legacy_text import change_in_past_tense
 from dnslb.daemon.alert_log import REPLACED_EVENTS
 from dnslb.model.status import LogEntry
 
 ENTRIES_MAX = 1000
 _EVENT_LEVELS = {
     **dict.fromkeys(REPLACED_EVENTS, logging.DEBUG),
-    # Notices and stalls are logged as warnings because no alert reports them. Event kinds that are
-    # not listed here are logged as info.
+    # These are logged as warnings because no alert reports each of them. Event kinds that are not
+    # listed here are logged as info.
     "notice": logging.WARNING,
     "stall": logging.WARNING,
+    "write-failed": logging.WARNING,
 }
 
 log = logging.getLogger("dnslb.events")
@@ -54,7 +56,9 @@ class EventLog:
         changed.set()
         level = _EVENT_LEVELS.get(entry.kind, logging.INFO)
         fields = {"event": entry.kind, **entry.fields}
-        log.log(level, "%s", entry.message, extra={"fields": fields})
+        is_change = entry.kind in ("applied", "elsewhere")
+        text = change_in_past_tense(entry.message) if is_change else entry.message
+        log.log(level, "%s", text, extra={"fields": fields})
 
     async def wait_changed(self, revision: int) -> tuple[LogEntry, ...]:
         """Wait until the revision differs from ``revision``, then return the buffered events."""

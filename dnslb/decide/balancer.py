@@ -880,13 +880,13 @@ class Balancer:
                 )
                 if verdict.state == "down" and endpoint.address in unseen:
                     verdict = verdict._replace(state="unknown")
-                    text = f"{text}; it has never passed its check, so it is treated as unknown"
+                    text += "; its health counts as unknown until it passes an auto-detected check"
                 if one.awaits_approval:
                     text = f"{explanations.AWAITS_APPROVAL}; {text}"
                 elif verdict.state == "down" and one.lives_otherwise and not override:
                     text = (
-                        "this check fails, but the address counts as healthy because its "
-                        f"check at another priority passes; {text}"
+                        f"{text}, but the address counts as healthy because its check at another "
+                        "priority passes"
                     )
                 elif verdict.state == "up" and one.standby_priority is not None:
                     text = f"standby (priority {one.standby_priority}); {text}"

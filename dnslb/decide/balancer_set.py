@@ -112,7 +112,7 @@ class BalancerSet:
         """
         votes, turned = self._agents.refresh(now)
         for sentence in turned:
-            self._log.log("agent", sentence, now)
+            self._log.log("agent", f"agent {sentence}", now)
         reworded = self._agents.pop_changed_reasons()
         if votes == self._votes and not reworded:
             return

@@ -7,7 +7,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from dnslb.decide.desired import AddressCandidate, AddressHistory, DesiredAddresses
+from dnslb.decide.desired import (
+    AddressCandidate,
+    AddressHistory,
+    DesiredAddresses,
+    describe_counts,
+    describe_unknown,
+)
 from dnslb.decide.explanations import join_limited
 from dnslb.decide.votes import VoteCount
 from dnslb.model.health import DOWN, UNKNOWN
@@ -22,24 +28,25 @@ def choose_target(
     better priority.
     """
     healthy = [c for c in candidates if c.lives]
-    head = f"{len(healthy)} of {len(candidates)} targets healthy"
+    head = describe_counts(candidates, "target", "targets")
     if not healthy:
         return _keep_record(head, candidates, tuple(published), past)
     able = [c for c in candidates if c.lives or (c.unsure and c.published)]
     best = min(able, key=lambda c: (c.priority, not c.published))
+    target = best.address.removesuffix(".")
     if best.unsure:
-        sentence = f"{head}; {best.address} stays in DNS while its health is unknown"
+        sentence = f"{head}; {target} stays in DNS while its health is unknown"
         return DesiredAddresses((best.address,), "verdict", sentence)
     if past.removed and (waiting := _await_replacement(candidates, best.priority, past)):
         return waiting
-    why = "is the only healthy target"
+    why = "is the only available target"
     if any(c is not best and c.priority == best.priority for c in healthy):
         why = "is already published and still healthy" if best.published else "is listed first"
     elif len(healthy) > 1:
-        why = f"has the best priority ({best.priority}) of the healthy targets"
+        why = f"has the best priority ({best.priority}) of the available targets"
     elif best.spare:
-        why = "serves as a last resort, because no other target is healthy"
-    return DesiredAddresses((best.address,), "verdict", f"{head}; {best.address} {why}")
+        why = "is published as a last resort, because no other target is available"
+    return DesiredAddresses((best.address,), "verdict", f"{head}; {target} {why}")
 
 
 def target_resolves(votes: VoteCount, indexes: Sequence[int]) -> bool | None:
@@ -61,14 +68,10 @@ def _keep_record(
 ) -> DesiredAddresses:
     """Leave DNS unchanged, because no target is known to be healthy."""
     effect = "the current record is kept" if published else "DNS is unchanged"
-    if past.missing:
-        sources = join_limited(list(past.missing), 3)
-        head = f"{head}, and no host name has been discovered yet from {sources}"
-    elif unknown := sum(c.unsure for c in candidates):
-        head = f"no target is known to be healthy ({unknown} of {len(candidates)} unknown)"
-    else:
-        return DesiredAddresses(published, "keep", f"{head}, so {effect}")
-    return DesiredAddresses(published, "unknown", f"{head}, so {effect}")
+    if past.missing or any(c.unsure for c in candidates):
+        why = describe_unknown(candidates, past, "target", "targets")
+        return DesiredAddresses(published, "unknown", f"{why}, so {effect}")
+    return DesiredAddresses(published, "keep", f"{head}, so {effect}")
 
 
 def _await_replacement(
@@ -85,7 +88,7 @@ def _await_replacement(
     if not (targets or sources):
         return None
     sentence = (
-        f"{past.removed[0]} is no longer configured, but stays in DNS until the health of "
-        f"{join_limited([*targets, *sources])} is known"
+        f"{join_limited(past.removed[:1])} is no longer configured, but stays in DNS until the "
+        f"health of {join_limited([*targets, *sources])} is known"
     )
     return DesiredAddresses(past.removed, "replacement", sentence, targets)

@@ -353,7 +353,7 @@ class Controller:
                 )
             accepted = validate_command(command, self._command_context(), now)
         except CommandRefused as e:
-            self._log.log("refused", f"{command.kind} by {command.by}: {e}", now)
+            self._log.log("refused", f"{command.kind} by {command.by} was refused: {e}", now)
             self._actions.append(RespondToCommand(event.ticket, False, str(e)))
             return
         if accepted.changes or accepted.forget:
@@ -370,9 +370,9 @@ class Controller:
         if not answer.ok:
             kind = "unconfirmed" if result.uncertain else "refused"
             words = " ".join((command.kind, *command.subjects))
-            self._log.log(kind, f"{words} by {command.by}: {answer.sentence}", now)
+            self._log.log(kind, f"{words} by {command.by} was {kind}: {answer.sentence}", now)
             return
-        text = f"{command.by}: {accepted.sentence}"
+        text = f"{command.kind} by {command.by}: {accepted.sentence}"
         self._log.log("command", text, now, reason=command.reason, by=command.by)
         if accepted.reread:
             self._zones.reread(accepted.reread)
@@ -508,9 +508,9 @@ class Controller:
                 self._discovered.on_lease_lost()
                 self._zones.news.update(self._zones.by_name)
                 self._publish_monitor_list()
-                self._log.log(
-                    "lease", "this instance lost the lease and has stopped writing to DNS", now
-                )
+                # The lease may have been released on purpose, as in a clean shutdown.
+                text = "this instance no longer holds the lease and has stopped writing to DNS"
+                self._log.log("lease", text, now)
             return
         if held is not None and held.token == lease.token:
             return

@@ -52,11 +52,15 @@ class StallTracker:
         if is_soon and seconds < LONG_STALL_S:
             self._unlogged.append(seconds)
             return
-        text = f"dnslb was unresponsive for {seconds:.2f} s (the event loop stalled)"
+        text = f"the event loop stalled for {seconds:.2f} s"
         if unlogged := self._unlogged:
             text += (
-                "; since the last such message, it also stalled "
-                f"{explanations.plural(len(unlogged), 'time')} for up to {max(unlogged):.2f} s"
+                f", and {explanations.plural(len(unlogged), 'more time')} for up to "
+                f"{max(unlogged):.2f} s since the last such message"
             )
+        if seconds < LONG_STALL_S:
+            text += "; no action is needed unless this is frequent"
+        else:
+            text += "; check whether the host is overloaded or was suspended"
         self._log.log("stall", text, now)
         self._unlogged, self._logged_mono = [], now.mono

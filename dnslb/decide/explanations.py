@@ -14,7 +14,7 @@ from dnslb.model.health import Verdict
 from dnslb.model.operator_commands import Cordon, Override, Pause
 from dnslb.model.records import ServerLag, serial_distance
 
-_OVERRIDE_LENGTH_MAX = 120
+_REASON_LENGTH_MAX = 100
 _OVERRIDES_SHOWN = 3
 _RCODE_KEY_REFUSED = "KEY REFUSED"
 """The `ServerLag.rcode` of a server that rejects our TSIG key."""
@@ -23,7 +23,7 @@ _RCODE_TRUNCATED = "TRUNCATED"
 _ADDRESSES_SHOWN = 3
 OVERRIDE_PARTICIPLES = {"drain": "drained", "force-up": "forced up", "force-down": "forced down"}
 """The past participle for each kind of override."""
-NO_MAJORITY = "no majority, so DNS is unchanged"
+NO_MAJORITY = "health is unknown, because"
 """The phrase that describes an endpoint on which the agents have no majority.
 
 ``dnslb demo`` hides the events that contain this phrase.
@@ -31,19 +31,26 @@ NO_MAJORITY = "no majority, so DNS is unchanged"
 
 
 def describe_votes(seen: Verdict, index: int, vote_details: VoteDetails) -> str:
-    """Describe the agents' votes, e.g. ``2 of 3 agents report down (connection refused)``."""
+    """Describe the agents' votes, e.g. ``2 of 3 agents report down (connection refused)``.
+
+    With a single agent there is no voting, so the text describes the health check itself.
+    """
     total = seen.ups + seen.downs + seen.unknowns
     if total == 0:
-        return "health is unknown because no agents are configured"
+        return f"{NO_MAJORITY} there are no agents"
     if seen.state == "up":
+        if total == 1:
+            return "health check passed"
         return intern(f"{seen.ups} of {total} agents report up")
     if seen.state == "down":
-        text = f"{seen.downs} of {total} agents report down"
+        text = f"{seen.downs} of {total} agents report down" if total > 1 else "health check failed"
         message = vote_details.why_down(index)
         return f"{text} ({message})" if message else text
+    if total == 1:
+        return f"{NO_MAJORITY} the agent has no usable check result"
     return (
-        f"{seen.ups} up, {seen.downs} down, {seen.unknowns} unknown of {total} agents: "
-        f"{NO_MAJORITY}"
+        f"{NO_MAJORITY} the {total} agents have no majority "
+        f"({seen.ups} up, {seen.downs} down, {seen.unknowns} unknown)"
     )
 
 
@@ -65,7 +72,8 @@ def describe_endpoint(
         whose = f"its site {override.site} is " if override.site else ""
         return f"{whose}{describe_override(override)}; {text}"
     if waiting_s is not None:
-        text += f"; counts as {'healthy' if seen.state == 'up' else 'failed'} after {waiting_s:g} s"
+        outcome = "healthy if it stays up" if seen.state == "up" else "failed if it stays down"
+        text += f"; counts as {outcome} for {waiting_s:g} s"
         if flaps and seen.state == "up":
             text += f" ({plural(flaps, 'recent flap')})"
     return text
@@ -84,30 +92,42 @@ def describe_pending_failback(addresses: Sequence[str]) -> str:
 
 
 def describe_override(override: Override) -> str:
-    """Describe an override and its expiry, e.g. ``drained by kim: disk swap (until ...)``."""
-    text = f"{OVERRIDE_PARTICIPLES[override.kind]} by {override.by}: {override.reason}"
+    """Describe an override and its expiry, e.g. ``drained by kim until T (reason "disk swap")``."""
+    text = f"{OVERRIDE_PARTICIPLES[override.kind]} by {override.by}"
     if override.expires_wall is not None:
-        text += f" (until {format_time(override.expires_wall)})"
-    return text
+        text += f" until {format_time(override.expires_wall)}"
+    return text + _override_reason(override, override.reason)
 
 
 def describe_override_briefly(override: Override, *, ended: bool = False) -> str:
-    """Describe an override briefly, as in ``drained by kim: disk swap``, to explain a DNS change.
+    """Describe an override without its expiry, to explain a DNS change.
 
-    If ``ended`` is true, the text says that the override no longer applies.
+    If ``ended`` is true, the text says that the override no longer applies. It then omits the
+    reason, which would read as the reason for ending it.
     """
-    if ended and isinstance(override, Cordon):
-        # Leave out the override's reason: it says that the node is cordoned, which may no longer be
-        # true.
-        return f"no longer drained by Kubernetes (node {override.node})"
-    text = f"{OVERRIDE_PARTICIPLES[override.kind]} by {override.by}: {override.reason}"
-    text = text if len(text) <= _OVERRIDE_LENGTH_MAX else f"{text[: _OVERRIDE_LENGTH_MAX - 1]}…"
-    return f"no longer {text}" if ended else text
+    text = f"{OVERRIDE_PARTICIPLES[override.kind]} by {override.by}"
+    if ended:
+        node = f" (node {override.node})" if isinstance(override, Cordon) else ""
+        return f"no longer {text}{node}"
+    reason = override.reason
+    if len(reason) > _REASON_LENGTH_MAX:
+        reason = f"{reason[: _REASON_LENGTH_MAX - 1]}…"
+    return text + _override_reason(override, reason)
+
+
+def _override_reason(override: Override, reason: str) -> str:
+    """Return ``reason`` as a suffix, in quotes if an operator typed it."""
+    if not reason:
+        return ""
+    return f" ({reason})" if isinstance(override, Cordon) else f' (reason "{reason}")'
 
 
 def describe_pause(pause: Pause) -> str:
-    """Describe the pause that delays a change."""
-    return f"paused by {pause.by}: {pause.reason}"
+    """Describe the pause that delays a change.
+
+    The text has no parentheses, because it is usually shown in them.
+    """
+    return f"paused by {pause.by}" + (f', reason "{pause.reason}"' if pause.reason else "")
 
 
 def prefix_with_overrides(orders: Mapping[str, str], changed: int, why: str) -> str:
@@ -152,15 +172,15 @@ def describe_external_edit(
     more = [address for address in there if address in different]
     less = [address for address in wanted if address in different]
     if not more and not less:
-        return f": it {verb} a different TTL"
+        return f" (it {verb} a different TTL)"
     if not there:
-        return ": it was deleted"
+        return " (it was deleted)"
     if len(there) <= _ADDRESSES_SHOWN:
         return f" to {join_limited(there)}"
     if not more:
-        return f": it {'was' if is_past else 'is'} missing {join_limited(less, _ADDRESSES_SHOWN)}"
+        return f" (it {'was' if is_past else 'is'} missing {join_limited(less, _ADDRESSES_SHOWN)})"
     missing = f" instead of {join_limited(less, _ADDRESSES_SHOWN)}" if less else ""
-    return f": it {verb} {join_limited(more, _ADDRESSES_SHOWN)}{missing}"
+    return f" (it {verb} {join_limited(more, _ADDRESSES_SHOWN)}{missing})"
 
 
 def describe_lag(lag: ServerLag) -> str:
@@ -284,10 +304,14 @@ def missing_zone_next_step(name: str, provider: str | None) -> str:
 
 
 def join_limited(values: Sequence[str], most: int = 6) -> str:
-    """Join up to ``most`` values with commas, and summarize the rest as "and N more"."""
+    """Join up to ``most`` values with commas, and summarize the rest as "and N more".
+
+    A CNAME target loses its trailing dot, which would read as the end of a sentence.
+    """
+    shown = ", ".join([value.removesuffix(".") for value in values[:most]])
     if len(values) <= most:
-        return ", ".join(values) if values else "nothing"
-    return f"{', '.join(values[:most])} and {len(values) - most} more"
+        return shown if values else "nothing"
+    return f"{shown} and {len(values) - most} more"
 
 
 def describe_published(addresses: Sequence[str] | None) -> str:

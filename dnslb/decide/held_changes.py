@@ -93,10 +93,10 @@ def held_for_ownership(zone: str, d: RRsetDifference, kind: HeldChangeKind) -> H
     if d.existing is not None and d.before == d.wanted:
         # The addresses already match, so describe the difference in TTL instead.
         before, wanted = f"TTL {d.existing.ttl}", f"TTL {d.ttl}"
-    would = f"approving sets it to {wanted}"
+    would = f"approval would set it to {wanted}"
     if not d.wanted:
         family = "IPv6" if d.key.rtype == "AAAA" else "IPv4"
-        would = f"approving deletes it, because dnslb has no {family} address to publish"
+        would = f"approval would delete it, because dnslb has no {family} address to publish"
     if kind == "first-contact":
         sentence = (
             f"{d.key} ({before}) is an existing record that dnslb does not manage yet; {would}"
@@ -117,20 +117,14 @@ def held_for_wildcard(
     key, ttl = different[0].key, different[0].ttl
     name, wanted = plain_name(key.name), [value for d in different for value in d.wanted]
     branch = wildcard.branch(name)
-    others = f"all names below {name}"
-    if branch != name:
-        others = f"{branch} and every name below {branch}"
-    effect = f"stops the wildcard from matching {others}"
-    if lost := sorted(set(wildcard.rtypes) - {d.key.rtype for d in different}):
-        effect = (
-            f"hides the wildcard's {', '.join(lost)} records for this name, and stops the "
-            f"wildcard from matching {others}"
-        )
+    others = "it or its subdomains" if branch == name else f"{branch} or any name below that"
     sentence = (
-        f"{key.name} resolves through the wildcard {wildcard.owner} "
-        f"({', '.join(wildcard.rtypes)}); publishing {explanations.join_limited(wanted)} there "
-        f"{effect}"
+        f"{key.name} currently matches the wildcard {wildcard.owner} "
+        f"({', '.join(wildcard.rtypes)}); once it has its own record "
+        f"({explanations.join_limited(wanted)}), the wildcard no longer applies to {others}"
     )
+    if lost := sorted(set(wildcard.rtypes) - {d.key.rtype for d in different}):
+        sentence += f", so the name loses its {', '.join(lost)} records"
     shown = [wildcard.owner, *wildcard.rtypes, *(f"+ {value}" for value in wanted)]
     id_ = held_change_id("wildcard", zone, RRsetKey(key.name, ""), shown, 0)
     return _build_held_change("wildcard", id_, zone, key, (), wanted, ttl, (), sentence)
@@ -160,7 +154,7 @@ def held_for_failback(
     """Build the held change for a recovered address that awaits manual failback."""
     id_, key = failback_id(lb.name, address), RRsetKey(lb.name, rtype_of(address))
     before = existing.values if existing else ()
-    sentence = f"{lb.name}: {explanations.describe_pending_failback([address])}"
+    sentence = explanations.describe_pending_failback([f"{address.removesuffix('.')} of {lb.name}"])
     after = {address} if key.rtype == CNAME else {*before, address}
     return _build_held_change(
         "return", id_, zone, key, before, after, lb.policy.ttl, (address,), sentence
@@ -187,9 +181,10 @@ def held_for_configuration(
     if any(part.ttl != whole.ttl for part, whole in parts):
         shown.append(f"ttl {ttl}")
         would.append(f"set the TTL to {ttl}")
+    effects = " and ".join(would) if len(would) < 3 else f"{would[0]}, {would[1]} and {would[2]}"
     sentence = (
-        f"{key.name}: the leader's new configuration would {', '.join(would)}. The change is "
-        "held because not all Raft voters have that configuration yet"
+        f"the leader's new configuration of {key.name} would {effects}, but not all "
+        "Raft voters have that configuration yet"
     )
     id_ = held_change_id("configuration", zone, RRsetKey(key.name, ""), shown, 0)
     return _build_held_change(

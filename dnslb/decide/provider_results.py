@@ -123,7 +123,7 @@ class ProviderResults:
             self._zones.record_provider_result(zone.name, result, zone.read_trouble)
             self._zones.recheck_zone_after_refusal(zone.name, result)
             self._log.count("read_failures")
-            text = f"zone {zone.name}: {result.sentence}"
+            text = f"failed to read zone {zone.name}: {result.sentence}"
             self._log.log_failure("zone-error", text, result, now)
             self._stop_writing_if_fenced(result, now)
             return
@@ -159,7 +159,7 @@ class ProviderResults:
             if result.kind == "gated":
                 return
             self._log.count("write_failures", plan.zone)
-            text = f"zone {plan.zone}: {result.sentence}"
+            text = f"failed to update zone {plan.zone}: {result.sentence}"
             self._log.log_failure("write-failed", text, result, now, plan=plan.id)
             if result.kind == "refused" and len(names) == 1:
                 self._zones.repeat_lookups(names)

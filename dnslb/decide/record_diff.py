@@ -212,11 +212,11 @@ def explain_difference(d: RRsetDifference) -> str:
         return "reverting a change made outside dnslb"
     known = set(d.balancer.lb.addresses) | set(d.balancer.lb.policy.fallback)
     if gone := sorted(d.withdrawn - known):
-        verb = "is" if len(gone) == 1 else "are"
-        # Avoid "no longer" for an unmanaged record, whose addresses may never have been configured.
-        negation = "not" if d.relation == "foreign" else "no longer"
-        where = "discovered" if d.balancer.lb.sources else "configured"
-        text = f"{explanations.join_limited(gone)} {verb} {negation} {where}"
+        # Avoid "no longer": an address that was added outside dnslb was never configured.
+        where = (
+            "among the discovered endpoints" if d.balancer.lb.sources else "in the configuration"
+        )
+        text = f"{explanations.join_limited(gone)} {explanations.is_or_are(gone)} not {where}"
         return f"{text}; {d.balancer.desired.sentence}"
     return d.balancer.desired.sentence
 

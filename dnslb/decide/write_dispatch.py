@@ -789,7 +789,7 @@ class WriteDispatcher:
             question = current[id_]
             if question.dropped_by is not None:
                 continue
-            text = f"held {id_}: {question.change.reason}"
+            text = f"change {id_} is held: {question.change.reason}"
             addresses = explanations.join_limited(sorted(question.addresses))
             self._journal.log("held", text, now, id=id_, addresses=addresses)
         self._held_logged = set(current)

@@ -496,7 +496,8 @@ def describe_detection_failure(name: str, seen: Iterable[DetectionResult]) -> st
         [f"and {len(rows) - _FAILURES_SHOWN_MAX} more"] if len(rows) > _FAILURES_SHOWN_MAX else []
     )
     return (
-        f"no server returns a working page for {name} "
+        f"cannot auto-detect a health check for {name}, because no server returns a usable HTTP "
+        "response "
         f"({'; '.join([*rows[:_FAILURES_SHOWN_MAX], *more])})"
     )
 

@@ -264,6 +264,9 @@ class Monitor:
         cls, url: str, read_host: Callable[[str], str], options: dict[str, object]
     ) -> Monitor:
         match = _URL.fullmatch(url)
+        protocol, separator, _ = url.partition("://")
+        if separator and protocol.isalpha() and protocol.lower() not in (*PROTOCOLS, *SERVICES):
+            raise _unknown_protocol(url, protocol)
         if match is None:
             raise InvalidValue(
                 f"invalid endpoint {url!r}: expected protocol://address:port, such as "
@@ -271,10 +274,7 @@ class Monitor:
             )
         protocol, host = match["protocol"], match["host"]
         if protocol not in PROTOCOLS:
-            raise InvalidValue(
-                f"invalid endpoint {url!r}: unknown protocol {protocol!r}; expected one of "
-                f"{', '.join(PROTOCOLS)} (tcp works for any TCP service)"
-            )
+            raise _unknown_protocol(url, protocol)
         if host.startswith("["):
             host = host[1:-1]
         return cls(
@@ -355,3 +355,11 @@ class Monitor:
     def plain_url(self) -> str:
         """The URL in the form that the Go healthagent expects: ``protocol://ipv4:port``."""
         return f"{self.protocol}://{self.host_port}"
+
+
+def _unknown_protocol(url: str, protocol: str) -> InvalidValue:
+    return InvalidValue(
+        f"invalid endpoint {url!r}: unknown protocol {protocol!r}; expected one of "
+        f"{', '.join(PROTOCOLS)} (tcp works for any TCP service; the configuration also accepts "
+        "services such as smtp, ssh, postgres and redis)"
+    )

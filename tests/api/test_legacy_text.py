@@ -90,6 +90,23 @@ def test_change_is_identified_regardless_of_its_explanation(
     assert legacy_text.change_in_event(event) == ("www.example.org A", change)
 
 
+@pytest.mark.parametrize(
+    ("added", "withdrawn", "why", "shown"),
+    [
+        (["2001:db8::"], [], "any: text", "added 2001:db8::; any: text"),
+        ([], ["192.0.2.1", "192.0.2.2"], "it adds up", "withdrew 192.0.2.1, 192.0.2.2; it adds up"),
+        (["b.example."], ["a.example."], "why", "added b.example and withdrew a.example; why"),
+        ([], [], "from 60 to 30 s", "changed the TTL from 60 to 30 s"),
+    ],
+)
+def test_applied_change_is_displayed_in_the_past_tense(
+    added: list[str], withdrawn: list[str], why: str, shown: str
+) -> None:
+    event = legacy_text.change_event("www A", legacy_text.change_reason(added, withdrawn, why))
+    assert legacy_text.change_in_past_tense(event) == f"www A: {shown}"
+    assert legacy_text.change_in_past_tense("3 more changes") == "3 more changes"
+
+
 def test_only_the_dry_run_suffix_is_removed_from_a_reason() -> None:
     assert legacy_text.without_dry_run("adds a (dry run: nothing is written)") == "adds a"
     assert legacy_text.without_dry_run("adds a (paused)") == "adds a (paused)"

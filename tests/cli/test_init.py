@@ -132,7 +132,7 @@ def test_names_that_need_manual_input_get_an_explanation() -> None:
     )
     assert "old.example.org is a CNAME for www.example.org, so it cannot have address" in text
     assert "new.example.org is not in DNS yet: enter the addresses of its servers" in text
-    assert "no server returns a working page for gone.example.org" in text
+    assert "cannot auto-detect a health check for gone.example.org" in text
 
 
 def test_website_without_any_working_check_is_not_a_success() -> None:

@@ -581,5 +581,7 @@ def test_likely_unintended_endpoints_give_warnings_with_a_fix(loader: Loader) ->
         'lb."api.example.org": the health check of 192.0.2.1 for api.example.org'
     )
     assert "instead of www.example.org" in found[0]
-    assert found[1].startswith('lb."www.example.org": www.example.org is published with 127.0.0.1')
+    assert found[1].startswith(
+        'lb."www.example.org": www.example.org is configured to publish 127.0.0.1'
+    )
     assert 'address = "192.0.2.1"' in found[1]

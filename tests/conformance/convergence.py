@@ -180,9 +180,9 @@ class ConvergenceSuite:
         assert {key.name for key in reading.rrsets} == {beside, parent}
         (row,) = [row for row in driven.world.status.attention if row.kind == "held-wildcard"]
         assert row.sentence == (
-            f"{served} resolves through the wildcard *.wild.{ZONE} (A, AAAA); publishing {A} there "
-            "hides the wildcard's AAAA records for this name, and stops the wildcard from "
-            f"matching b.wild.{ZONE} and every name below b.wild.{ZONE}"
+            f"{served} currently matches the wildcard *.wild.{ZONE} (A, AAAA); once it has its own "
+            f"record ({A}), the wildcard no longer applies to b.wild.{ZONE} or any name below "
+            "that, so the name loses its AAAA records"
         )
         assert driven.world.command("approve", row.subject).ok
         await driven.answer()

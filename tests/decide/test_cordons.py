@@ -51,7 +51,7 @@ def test_cordon_withdraws_at_once_and_uncordon_publishes_again() -> None:
     assert in_dns(world) == (A,)
     view = world.status.loadbalancers[WWW]
     assert (view.state, world.kinds()) == ("healthy", [])
-    reason = "drained by Kubernetes: node node-2 is cordoned"
+    reason = "drained by Kubernetes (node node-2 is cordoned)"
     assert reason in world.status.changes[0].reason
     shown = why_message(world.status, view, world.now)["endpoints"][1]
     assert shown["reason"].startswith(reason)

@@ -233,7 +233,9 @@ def test_command_that_is_not_stored_is_not_logged_as_done(
     answer = world.command(kind, subject)
     assert not answer.ok
     assert [entry for entry in world.log if entry[0] != "state-store"] == [
-        ("unconfirmed" if uncertain else "refused", f"{kind} {subject} by kim: {answer.sentence}")
+        ("unconfirmed", f"{kind} {subject} by kim was unconfirmed: {answer.sentence}")
+        if uncertain
+        else ("refused", f"{kind} {subject} by kim was refused: {answer.sentence}")
     ]
 
 

@@ -169,7 +169,7 @@ def test_approval_prompt_names_the_unmanaged_record_that_it_would_delete() -> No
     world.wait(5)
     [row] = [row for row in world.status.attention if row.kind == "held-first-contact"]
     assert row.sentence.startswith(f"{WWW} AAAA (2001:db8::9) is an existing record")
-    assert "approving deletes it, because dnslb has no IPv6 address" in row.sentence
+    assert "approval would delete it, because dnslb has no IPv6 address" in row.sentence
     answer = world.command("approve", *world.held())
     assert answer.sentence == f"approved: the deletion of {WWW} AAAA (2001:db8::9)"
     assert world.dns(WWW, "AAAA") == ()

@@ -28,11 +28,9 @@ def test_change_reason_names_the_user_when_force_up_is_set_and_cleared() -> None
     world.vote_all({A: "down"})
     assert last(world) == f"withdraws {A}: 2 of 3 addresses healthy"
     assert world.command("force-up", A).ok
-    assert last(world) == f"adds {A}: forced up by kim: test; 3 of 3 addresses healthy"
+    assert last(world) == f'adds {A}: forced up by kim (reason "test"); 3 of 3 addresses healthy'
     assert world.command("clear", A).ok
-    assert (
-        last(world) == f"withdraws {A}: no longer forced up by kim: test; 2 of 3 addresses healthy"
-    )
+    assert last(world) == f"withdraws {A}: no longer forced up by kim; 2 of 3 addresses healthy"
 
 
 def test_recovery_after_a_cleared_override_is_not_attributed_to_the_override() -> None:
@@ -52,13 +50,15 @@ def test_only_the_drained_address_is_attributed_to_the_override() -> None:
     world.vote_all({B: "down"})
     assert world.command("drain", A).ok
     assert world.command("resume").ok
-    assert last(world) == f"withdraws {A}, {B}: {A} drained by kim: test; 1 of 3 addresses healthy"
+    assert last(world) == (
+        f'withdraws {A}, {B}: {A} drained by kim (reason "test"); '
+        "1 of 3 addresses healthy, 1 drained"
+    )
 
 
 def test_long_reason_is_truncated_and_extra_overrides_are_counted() -> None:
     order = explanations.describe_override_briefly(Override(WWW, A, "drain", "x" * 200, "kim", 0.0))
-    assert len(order) == 120
-    assert order.startswith("drained by kim: xxx")
+    assert order == f'drained by kim (reason "{"x" * 99}…")'
     many = {f"192.0.2.{i}": f"drained by kim: {i}" for i in range(1, 7)}
     assert explanations.prefix_with_overrides(many, 6, "why") == (
         "192.0.2.1 drained by kim: 1; 192.0.2.2 drained by kim: 2; 192.0.2.3 drained by kim: 3; "

@@ -80,11 +80,11 @@ def test_drift_is_reverted_and_given_as_the_reason_for_the_change() -> None:
     ("there", "told"),
     [
         ((A, FOREIGN), f" to {A}, {FOREIGN}"),
-        ((), ": it was deleted"),
-        ((A, B, C, D, FOREIGN), f": it has {FOREIGN}"),
-        ((A, B, C, FOREIGN), f": it has {FOREIGN} instead of {D}"),
+        ((), " (it was deleted)"),
+        ((A, B, C, D, FOREIGN), f" (it has {FOREIGN})"),
+        ((A, B, C, FOREIGN), f" (it has {FOREIGN} instead of {D})"),
         ((A, B, C), f" to {A}, {B}, {C}"),
-        ((A, B, C, D), ": it has a different TTL"),
+        ((A, B, C, D), " (it has a different TTL)"),
     ],
 )
 def test_drift_description_names_the_edit_even_among_many_addresses(
@@ -201,7 +201,7 @@ def test_change_reason_calls_an_adopted_foreign_address_not_configured() -> None
     world.start()
     world.vote_all("up")
     world.wait(5)
-    assert f"{FOREIGN} is not configured" in world.applied[-1].changes[0].reason
+    assert f"{FOREIGN} is not in the configuration" in world.applied[-1].changes[0].reason
 
 
 def test_a_write_whose_outcome_is_unknown_is_never_taken_for_drift() -> None:
@@ -366,7 +366,7 @@ def test_unmanaged_record_alert_names_the_ttl_if_only_the_ttl_differs() -> None:
     (row,) = [row for row in world.status.attention if row.kind == "held-first-contact"]
     assert row.sentence == (
         f"{WWW} A (TTL 300) is an existing record that dnslb does not manage yet; "
-        "approving sets it to TTL 60"
+        "approval would set it to TTL 60"
     )
 
 

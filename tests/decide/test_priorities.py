@@ -44,8 +44,8 @@ def test_database_primary_is_the_standby_for_its_replicas() -> None:
     assert (view.state, view.deaths, view.down_since) == ("healthy", (), {})
     assert not [row for row in world.status.attention if row.severity != "info"]
     texts = {one.endpoint.label: one.reason for one in view.endpoints if one.published}
-    assert texts[f"http://{HOSTS[B]['primary']}:8008/primary"].startswith(
-        "this check fails, but the address counts as healthy because its check at another priority"
+    assert texts[f"http://{HOSTS[B]['primary']}:8008/primary"].endswith(
+        "but the address counts as healthy because its check at another priority passes"
     )
 
     world.vote_all(roles(a="primary", b="down", c="down"))

@@ -55,7 +55,7 @@ def test_drained_site_still_serves_names_with_no_other_healthy_address() -> None
     world.vote_all({AMS_1: "down"})
     world.wait(5)
     assert world.dns(WWW) == (FRA_1,)
-    assert "because no other address is healthy" in world.status.loadbalancers[WWW].sentence
+    assert "because no other address is available" in world.status.loadbalancers[WWW].sentence
     world.vote_all({AMS_1: "up"})
     world.wait(5)
     assert world.dns(WWW) == (AMS_1,)

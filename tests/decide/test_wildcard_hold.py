@@ -33,9 +33,8 @@ def test_one_approval_publishes_both_address_families() -> None:
     world = started(balancer(SHOP, A, V6))
     (row,) = world.status.attention
     assert (row.kind, world.records) == ("held-wildcard", {})
-    assert (
-        "hides the wildcard's MX records for this name, "
-        f"and stops the wildcard from matching all names below {SHOP}" in (row.sentence)
+    assert row.sentence.endswith(
+        "the wildcard no longer applies to it or its subdomains, so the name loses its MX records"
     )
     assert world.command("approve", row.subject).ok
     assert (world.dns(SHOP), world.dns(SHOP, "AAAA")) == ((A,), (V6,))

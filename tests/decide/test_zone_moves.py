@@ -132,7 +132,7 @@ def test_a_name_that_cannot_be_published_is_not_healthy(
     world.wait(5)
     view = world.status.loadbalancers[WWW]
     assert (view.state, view.published or ()) == ("unknown", ())
-    assert view.sentence == f"{sentence}; 1 of 1 addresses healthy"
+    assert view.sentence == f"{sentence}; the only address is healthy"
 
 
 def test_temporarily_shadowed_names_fail_over_without_tripping_the_guard() -> None:

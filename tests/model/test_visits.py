@@ -173,7 +173,8 @@ def test_check_is_common_if_most_servers_pass_it() -> None:
 def test_detection_failure_lists_each_response_and_next_step() -> None:
     refused = seen(a=(REFUSED, REFUSED), b=("421", REFUSED))
     assert describe_detection_failure(NAME, refused) == (
-        "no server returns a working page for www.example.org "
+        "cannot auto-detect a health check for www.example.org, "
+        "because no server returns a usable HTTP response "
         "(192.0.2.1: https connection refused, "
         "http connection refused; 192.0.2.2: https 421 "
         "(the server may not be configured for this host name), "

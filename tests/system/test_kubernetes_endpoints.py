@@ -54,7 +54,7 @@ def test_rolling_replacement_of_all_nodes_needs_no_approval(stage: NodeStage) ->
     nodes.cordon(1)
     stage.wait_answer("2")
     shown = " ".join(stage.ctl("why", WWW).stdout.split())
-    assert f"drained by Kubernetes: node {nodes.name(1)} is cordoned" in shown
+    assert f"drained by Kubernetes (node {nodes.name(1)} is cordoned)" in shown
     assert f"to undo: kubectl uncordon {nodes.name(1)}" in shown
     nodes.delete(1)
     nodes.cordon(2)

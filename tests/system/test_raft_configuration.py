@@ -43,7 +43,7 @@ def test_endpoint_missing_only_from_the_leader_config_is_not_withdrawn(
     hand_over(cluster, "m2")
     cluster.wait(lambda: bool(held(cluster, "m2")))
     [change] = held(cluster, "m2")
-    assert f"{WWW}: the leader's new configuration would withdraw 192.0.2.3." in change["reason"]
+    assert f"the leader's new configuration of {WWW} would withdraw 192.0.2.3," in change["reason"]
     assert "config-differs" in cluster.ctl("m2", "status").stdout
     # Health is followed meanwhile.
     cluster.endpoints[1].down()
