@@ -5,7 +5,7 @@ enabled: true
 # Kubernetes Lease (Deployment; no volumes).
 election: raft
 # Default: 3 with raft (use an odd number), 2 with k8s. 0 stops dnslb and keeps its state and DNS
-# records. `replicas` is an alias.
+# records, without failover. `replicas` is an alias.
 replicaCount: null
 replicas: null
 
@@ -140,8 +140,8 @@ hostNetwork: false
 # through the cluster's DNS.
 dnsPolicy: ""
 dnsConfig: {}
-# null: spread over nodes (required with raft, preferred with k8s). A list replaces that default;
-# an entry without a labelSelector selects these pods.
+# null: spread over nodes (required with raft, preferred with k8s). A list replaces that default,
+# so include kubernetes.io/hostname. An entry without a labelSelector selects these pods.
 topologySpreadConstraints: null
 priorityClassName: ""
 nodeSelector: {}
