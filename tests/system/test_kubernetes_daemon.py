@@ -171,7 +171,7 @@ def be_without_an_api_server(scene: Scene) -> None:
     scene.lose(FIRST)
     fleet.wait(lambda: any(fleet.row(name, "kubernetes") for name in names))
     fleet.wait(lambda: fleet.ctl(names[0], "status", "--check").returncode == 4)
-    fleet.wait(lambda: "report down" in fleet.ctl(names[0], "events").stdout)
+    fleet.wait(lambda: "health check failed" in fleet.ctl(names[0], "events").stdout)
     assert scene.serial() == serial
     fleet.server.go_on()
     scene.wait_values(SECOND)
