@@ -6,22 +6,26 @@ Code that raises an alert does not log it as well. `alert_changes` decides when 
 from __future__ import annotations
 
 import logging
+import math
 from collections.abc import Callable, Mapping
 
 import trio
 
 from dnslb.daemon.alert_log_fields import AlertSubjects
+from dnslb.daemon.alert_log_resolution import describe_condition, successor_kind
 from dnslb.daemon.alert_log_throttle import (
     LINES_PER_S,
-    STABLE_S,
     AlertChange,
     AlertChanges,
     AlertKey,
     Backlog,
 )
+from dnslb.decide.explanations import plural
 from dnslb.model.status import MORE, Severity, Status, StatusAlert
 
 TICK_S = 1.0
+_STEP_DOWN_S = 2.0
+"""An alert that ends this soon after the lease is lost ended because only a leader tracks it."""
 _LEVELS: Mapping[Severity, int] = {
     "critical": logging.ERROR,
     "warning": logging.WARNING,
@@ -52,10 +56,20 @@ class AlertLog:
         self._status: Status | None = None
         self._fields_by_alert: dict[AlertKey, dict[str, str]] = {}
         """The load balancer and addresses of each firing alert, for the line that resolves it."""
+        self._lease_lost_mono = -math.inf
+        self._is_stopping = False
+
+    def stop(self) -> None:
+        """Stop logging alerts as resolved, because shutdown clears them without fixing anything."""
+        self._is_stopping = True
 
     def observe(self, status: Status) -> None:
         """Log what changed since the previous status. Costs nothing if the alerts are the same."""
         before, self._status = self._status, status
+        if status.lease is not None:
+            self._lease_lost_mono = -math.inf
+        elif before is not None and before.lease is not None:
+            self._lease_lost_mono = self._mono()
         if before is None or status.attention is not before.attention:
             self._write(status)
 
@@ -68,16 +82,40 @@ class AlertLog:
 
     def _write(self, status: Status) -> None:
         subjects = AlertSubjects(status)
-        for line in self._changes.advance(status.attention, self._mono()):
+        lines = self._changes.advance(status.attention, self._mono())
+        active = {(row.kind, row.subject) for row in status.attention} if lines else set()
+        for line in lines:
             if isinstance(line, Backlog):
                 _log_backlog(line)
                 continue
             key = (line.alert.kind, line.alert.subject)
             if line.transition == "resolved":
-                _log_resolved(line.alert, self._fields_by_alert.pop(key))
+                successor = successor_kind(line.alert, active, status)
+                self._log_ended(line.alert, self._fields_by_alert.pop(key), successor)
             else:
                 self._fields_by_alert[key] = subjects.fields(line.alert)
                 _log_active(line, self._fields_by_alert[key])
+
+    def _log_ended(
+        self, alert: StatusAlert, about: Mapping[str, str], successor: str | None
+    ) -> None:
+        """Log that an alert has ended; ``successor`` is the kind of alert that replaced it, if any.
+
+        The alert's text is left out: it is no longer true, and a log search for it would match.
+        """
+        if self._is_stopping:
+            return
+        fields = _fields(alert, "resolved", about)
+        condition = describe_condition(alert, about.get("lb", ""))
+        if successor is not None:
+            text = f"alert replaced: {condition}; see the {successor} alert instead"
+        elif self._mono() - self._lease_lost_mono < _STEP_DOWN_S:
+            text = f"alert closed, because this instance is no longer the leader: {condition}"
+        else:
+            text = f"alert resolved: {condition}"
+            if alert.kind == "not-published" and alert.subject != MORE:
+                fields |= _event_fields(alert, about) | {"event": "caught-up"}
+        log.info("%s", text, extra={"fields": fields})
 
 
 def _log_active(change: AlertChange, about: Mapping[str, str]) -> None:
@@ -88,38 +126,19 @@ def _log_active(change: AlertChange, about: Mapping[str, str]) -> None:
     if transition != "updated":
         fields |= _event_fields(alert, about)
     fields["next"] = alert.next
-    label: str = transition
+    text = f"alert {transition}: {alert.sentence}"
     if transition == "flapping":
-        label = (
-            "firing (flapping; it will be logged as resolved after it stays clear for "
-            f"{STABLE_S:g} s)"
-        )
-    log.log(
-        _LEVELS[alert.severity], "alert %s: %s", label, alert.sentence, extra={"fields": fields}
-    )
-
-
-def _log_resolved(alert: StatusAlert, about: Mapping[str, str]) -> None:
-    """Log that an alert has resolved.
-
-    The alert's text is left out: it is no longer true, and a log search for it would match.
-    """
-    fields = _fields(alert, "resolved", about)
-    if alert.kind == "not-published" and alert.subject != MORE:
-        fields |= _event_fields(alert, about) | {"event": "caught-up"}
-    subject = (
-        "summary only; single alerts may still fire" if alert.subject == MORE else alert.subject
-    )
-    log.info("alert resolved: %s (%s)", alert.kind, subject, extra={"fields": fields})
+        text = f"alert firing: {alert.sentence} (this alert is flapping)"
+    log.log(_LEVELS[alert.severity], "%s", text, extra={"fields": fields})
 
 
 def _log_backlog(backlog: Backlog) -> None:
     kind, severity, alerts = backlog
     log.log(
         _LEVELS[severity],
-        "alerts delayed by the log rate limit: %d more alerts of kind %s will be logged at %g "
-        "per second, unless they resolve first",
-        *(alerts, kind, LINES_PER_S),
+        "alerts delayed by the log rate limit: %s will be logged at %g per second, unless "
+        "resolved first",
+        *(plural(alerts, f"more {kind} alert"), LINES_PER_S),
         extra={"fields": {"kind": kind, "severity": severity, "delayed": alerts}},
     )
 

@@ -22,6 +22,7 @@ from dnslb.decide.controller import Controller
 from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.model.current_time import Now
 from dnslb.model.decision_settings import Settings
+from dnslb.model.lease import FencingToken, Lease
 from dnslb.model.records import RRsetKey
 from dnslb.model.status import ChangeView, LogEntry, Severity, StatusAlert, ZoneView
 from tests.doubles.operations import ep, lb
@@ -48,10 +49,12 @@ class Bench:
         self.mono = 0.0
         self.log = AlertLog(lambda: self.mono)
 
-    def show(self, *alerts: StatusAlert, after_s: float = 0.0) -> list[dict[str, Any]]:
+    def show(
+        self, *alerts: StatusAlert, after_s: float = 0.0, lease: Lease | None = None
+    ) -> list[dict[str, Any]]:
         """Publish a status with these alerts, and return the new lines."""
         self.mono += after_s
-        self.log.observe(replace(self._status, attention=alerts))
+        self.log.observe(replace(self._status, attention=alerts, lease=lease))
         return self.lines()
 
     def lines(self) -> list[dict[str, Any]]:
@@ -76,8 +79,44 @@ def test_alert_is_logged_once_at_its_severity_and_when_it_resolves(
     assert fired["fields"] == {**identity, "state": "firing", "next": "fix it"}
     assert bench.show(one, after_s=86400) == []
     (resolved,) = bench.show()
-    assert brief([resolved]) == ["info alert resolved: raft-no-leader (m1)"]
+    assert brief([resolved]) == ["info alert resolved: missing leader, as seen by member m1"]
     assert resolved["fields"] == {**identity, "state": "resolved"}
+
+
+def test_alert_that_shutdown_clears_is_not_logged_as_resolved() -> None:
+    bench = Bench()
+    bench.show(alert("critical", "zone-error"))
+    bench.log.stop()
+    assert bench.show() == []
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        (("no-zone", WWW), ("zone-unknown", WWW)),
+        (("no-zone", WWW), ("zone-unknown", "api.example.org")),
+        (("degraded", WWW), ("all-down", WWW)),
+        (("outage", "192.0.2.1"), ("no-quorum-of-agents", "agents")),
+    ],
+)
+def test_alert_that_only_changes_its_kind_is_logged_as_replaced(
+    before: tuple[str, str], after: tuple[str, str]
+) -> None:
+    bench = Bench(loadbalancers={WWW: replace(lb(WWW, ep("http://192.0.2.1:80")), zone=None)})
+    bench.show(alert("critical", *before))
+    _, ended = bench.show(alert("critical", *after))
+    assert ended["msg"].startswith("alert replaced: ")
+    assert ended["msg"].endswith(f"; see the {after[0]} alert instead")
+
+
+def test_alert_that_ends_with_the_lease_is_logged_as_closed() -> None:
+    bench, lease = Bench(), Lease("here", FencingToken("owner", 1, 0, "n1"))
+    zone, agent = alert("critical", "zone-error", "example.org"), alert("warning", "agent-silent")
+    bench.show(zone, agent, lease=lease)
+    (closed,) = bench.show(agent)
+    assert closed["msg"].startswith("alert closed, because this instance is no longer the leader")
+    (resolved,) = bench.show(after_s=10)
+    assert resolved["msg"].startswith("alert resolved: ")
 
 
 def test_brief_info_alert_is_not_logged_unless_it_escalates() -> None:
@@ -116,7 +155,7 @@ def test_flapping_alert_stays_firing_until_it_is_stable() -> None:
     assert [line["level"] for line in bench.show(one._replace(severity="critical"))] == ["error"]
     other = alert("info", "paused")
     assert bench.show(other) == []
-    assert "info alert resolved: agent-silent (www.example.org)" in brief(
+    assert "info alert resolved: missing reports from agent www.example.org" in brief(
         bench.show(other, after_s=STABLE_S)
     )
 
