@@ -151,7 +151,7 @@ async def test_invalid_url_is_reported_as_unreachable(url: str) -> None:
     """The file of a heartbeat can have anything by now."""
     refused = await WebhookClient(url).ask("GET", 1010.0)
     assert refused is not None
-    assert refused.why.startswith("cannot be reached: ")
+    assert refused.why.startswith("cannot be reached (")
 
 
 async def test_a_webhook_gets_a_signed_message() -> None:
@@ -171,7 +171,7 @@ async def test_a_webhook_gets_a_signed_message() -> None:
         "state": "firing",
         "severity": "critical",
         "summary": "www is down: a & b",
-        "text": "critical: www is down: a & b\n  dnslbctl why www",
+        "text": "critical: www is down: a & b\n  next: dnslbctl why www",
         "instance_id": "fra-1",
         "since": "1970-01-01T00:16:40Z",
         "at": "1970-01-01T00:16:50Z",
@@ -207,13 +207,13 @@ async def test_rejected_delivery_reports_reason_without_secrets(
 @pytest.mark.parametrize(
     ("answer", "sentence"),
     [
-        (b"\xff\xfe\r\n\r\n", "sent no valid response: illegal status line"),
-        (b"HTTP/1.1 200 OK\r\nContent-Length: x\r\n\r\n", "sent no valid response: bad Content-"),
+        (b"\xff\xfe\r\n\r\n", "sent no valid response (illegal status line"),
+        (b"HTTP/1.1 200 OK\r\nContent-Length: x\r\n\r\n", "sent no valid response (bad Content-"),
         (b"HTTP/1.1 500 x\r\nContent-Length: 9\r\n\r\nno", "returned HTTP 500 no"),
         (
             b"",
             (
-                "sent no valid response: "
+                "sent no valid response ("
                 "the server closed the connection before completing its response"
             ),
         ),
@@ -290,7 +290,7 @@ async def test_unreachable_webhook_is_reported() -> None:
         pass
     config = NotifyConfig(webhook=Secret(f"http://127.0.0.1:{port}/"))
     error = await deliver(config, FIRING)
-    assert error == "the webhook at 127.0.0.1 cannot be reached: connection refused"
+    assert error == "the webhook at 127.0.0.1 cannot be reached (connection refused)"
 
 
 async def test_unresponsive_webhook_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -325,7 +325,7 @@ def test_long_messages_are_cut() -> None:
     content = build_payload(Notification(INCIDENT, "firing", (ROW,) * 50), "fra-1", 1010.0)
     assert isinstance(content["problems"], list)
     assert (len(content["problems"]), content["more_problems"]) == (20, 30)
-    assert str(content["text"]).endswith("and 30 more; see dnslbctl status")
+    assert str(content["text"]).endswith("and 30 more alerts; see dnslbctl status")
 
 
 # ------------------------------------------------------------------------------------- commands
@@ -340,7 +340,7 @@ async def test_a_command_gets_the_message_and_no_secrets(
     config = NotifyConfig(command=("sh", "-c", script))
     assert await deliver(config, RESOLVED, 1762.0) is None
     message = json.loads((tmp_path / "message").read_text())
-    assert message["text"] == "resolved after 12m42s; it was: www is down: a & b"
+    assert message["text"] == 'resolved after 12m42s; the alert was "www is down: a & b"'
     variables = (tmp_path / "env").read_text()
     assert "DNSLB_STATE=resolved\n" in variables
     assert "https_proxy=http://proxy.example.org:3128\n" in variables
@@ -350,8 +350,11 @@ async def test_a_command_gets_the_message_and_no_secrets(
 @pytest.mark.parametrize(
     ("command", "sentence"),
     [
-        (("sh", "-c", "echo no route >&2; exit 3"), "the command sh failed (3): no route"),
-        (("/nowhere/x",), "the command /nowhere/x cannot be started: [Errno 2] No such file or"),
+        (
+            ("sh", "-c", "echo no route >&2; exit 3"),
+            'the command sh exited with 3 (output "no route")',
+        ),
+        (("/nowhere/x",), "the command /nowhere/x cannot be started ([Errno 2] No such file or"),
     ],
 )
 async def test_failed_notify_command_is_reported(command: tuple[str, ...], sentence: str) -> None:

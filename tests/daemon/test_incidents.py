@@ -79,11 +79,11 @@ def test_alert_burst_yields_one_firing_and_one_resolved_message(scene: Scene) ->
         scene.begin(name)
         assert scene.wait(1) == []
     scene.begin(SILENT, severity="warning")
-    assert scene.wait(WARNING_S) == ["firing www0: all-down; and 15 more"]
+    assert scene.wait(WARNING_S) == ["firing www0: all-down (and 15 other alerts)"]
     scene.end(*names)
     assert scene.wait(2 * GONE_S) == []
     scene.end(SILENT)
-    assert scene.wait(2 * GONE_S) == ["resolved www0: all-down; and 15 more"]
+    assert scene.wait(2 * GONE_S) == ["resolved www0: all-down (and 15 other alerts)"]
     assert scene.messages[0].incident.id == scene.messages[1].incident.id
     assert scene.log.told == ()
 
@@ -142,7 +142,7 @@ def test_escalated_warning_is_renotified_with_same_incident_id(scene: Scene) -> 
     scene.begin(SILENT, DOWN, severity="warning")
     scene.wait(WARNING_S + 1)
     scene.begin(DOWN)
-    assert scene.wait(CALM_S + 1) == ["firing www: all-down; and 1 more"]
+    assert scene.wait(CALM_S + 1) == ["firing www: all-down (and 1 other alert)"]
     first, second = (message.incident for message in scene.messages)
     assert (first.id, first.severity, second.severity) == (second.id, "warning", "critical")
     scene.begin(DOWN, severity="warning")
@@ -181,7 +181,7 @@ def test_alert_more_severe_than_overflow_entry_is_notified(scene: Scene) -> None
     scene.begin(("zone-error", "more"), ("zone-error", "a"), severity="warning")
     scene.wait(WARNING_S + 1)
     scene.begin(("zone-error", "b"))
-    assert scene.wait(CALM_S + 1) == ["firing b: zone-error; and 1 more"]
+    assert scene.wait(CALM_S + 1) == ["firing b: zone-error (and 1 other alert)"]
 
 
 def test_restart_neither_renotifies_nor_resolves_early(scene: Scene) -> None:

@@ -24,6 +24,7 @@ from dnslb.config.value_parsing import format_duration
 from dnslb.control.serializers import alert_message
 from dnslb.daemon.logs import mask_secret
 from dnslb.daemon.notify.incidents import Notification
+from dnslb.decide.explanations import plural
 from dnslb.errors import ConfigError, InvalidValue
 from dnslb.net.http.client import ClientResponse, HttpClient, HttpFailure, ResponseTimeout
 from dnslb.net.http.proxy import VARIABLES, proxy_for
@@ -69,7 +70,7 @@ class WebhookClient:
         except ResponseTimeout:
             return DeliveryFailure(f"did not respond within {ANSWER_S_MAX:g} s")
         except ConfigError as error:
-            return DeliveryFailure(f"cannot be reached: {error}")
+            return DeliveryFailure(f"cannot be reached ({error})")
         except HttpFailure as failure:
             return DeliveryFailure(self._sentence(failure))
         if 200 <= answer.status <= 299:
@@ -96,10 +97,10 @@ class WebhookClient:
 
     def _sentence(self, failure: HttpFailure) -> str:
         if failure.sent:
-            return f"sent no valid response: {failure}"
+            return f"sent no valid response ({failure})"
         proxy = proxy_for(self._url)
         way = f" through proxy {proxy.rpartition('@')[2]}" if proxy else ""
-        return f"cannot be reached{way}: {failure}"
+        return f"cannot be reached{way} ({failure})"
 
 
 def _retry_after_s(text: str, wall: float) -> float:
@@ -197,12 +198,12 @@ def _to_text(message: Notification, wall: float) -> str:
     incident = message.incident
     if message.state == "resolved":
         lasted_s = max(0, round(wall - incident.since_wall))
-        return f"resolved after {format_duration(lasted_s)}; it was: {incident.summary}"
+        return f'resolved after {format_duration(lasted_s)}; the alert was "{incident.summary}"'
     lines = []
     for row in message.rows[:PROBLEMS_MAX]:
-        lines += [f"{row.severity}: {row.sentence}", f"  {row.next}"]
+        lines += [f"{row.severity}: {row.sentence}", f"  next: {row.next}"]
     if (more := len(message.rows) - PROBLEMS_MAX) > 0:
-        lines.append(f"and {more} more; see dnslbctl status")
+        lines.append(f"and {plural(more, 'more alert')}; see dnslbctl status")
     return "\n".join(lines)
 
 
@@ -218,11 +219,15 @@ async def _run(
             command, COMMAND_S_MAX, environment=environment, stdin=body
         )
     except (OSError, ValueError) as error:
-        return DeliveryFailure(f"cannot be started: {error}")
+        return DeliveryFailure(f"cannot be started ({error})")
     if code == 0:
         return None
-    how = f"was killed after {COMMAND_S_MAX:g} s" if code is None else f"failed ({code})"
-    return DeliveryFailure(f"{how}: {last_words}" if last_words else how)
+    how = f"exited with {code}"
+    if code is None:
+        how = f"was killed after {COMMAND_S_MAX:g} s"
+    elif code < 0:
+        how = f"was killed by signal {-code}"
+    return DeliveryFailure(f'{how} (output "{last_words}")' if last_words else how)
 
 
 def signature(key: bytes, message_id: str, at: int, body: bytes) -> dict[str, str]:

@@ -13,6 +13,7 @@ from dataclasses import dataclass, replace
 from typing import Literal, NamedTuple
 
 from dnslb.decide.alerts.root_causes import root_causes_by_subject
+from dnslb.decide.explanations import plural
 from dnslb.model.current_time import Now
 from dnslb.model.notified_incidents import Incident
 from dnslb.model.status import (
@@ -297,7 +298,7 @@ class IncidentLog:
         rows = tuple(told.values())
         since_wall = min(row.since_wall for row in rows)
         others = len(rows) + sum(key not in self._rows for key in problems) - 1
-        more = f"; and {others} more" if others else ""
+        more = f" (and {plural(others, 'other alert')})" if others else ""
         incident = Incident(
             before.id if before else _new_id(rows[0], now),
             rows[0].severity,

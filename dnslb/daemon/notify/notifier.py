@@ -173,7 +173,7 @@ class AlertNotifier:
             self._failures, self._failed_last = 0, None
             self._alerts.clear(FAILED)
             incidents.delivered(message, self._clock.now())
-            text = f"notification sent: {message.state}: {message.incident.summary}"
+            text = f'notification sent for the {message.state} alert "{message.incident.summary}"'
             self._note("notified", text, incident=message.incident.id)
             return
         self._failures, self._failed_last = self._failures + 1, incidents
