@@ -314,16 +314,6 @@ def join_limited(values: Sequence[str], most: int = 6) -> str:
     return f"{shown} and {len(values) - most} more"
 
 
-def describe_published(addresses: Sequence[str] | None) -> str:
-    """List the addresses at a name, or say that it has no record (a wildcard may still match).
-
-    ``addresses`` is None if the name's records have not been read.
-    """
-    if addresses is None:
-        return "unknown"
-    return join_limited(addresses or ("no record of its own",))
-
-
 def is_or_are(things: Sized) -> str:
     """Return "is" or "are" to agree with the number of ``things``."""
     return "is" if len(things) == 1 else "are"

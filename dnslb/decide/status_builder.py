@@ -228,7 +228,8 @@ class StatusBuilder:
         if resigned is not None:
             rows.append(wording.fenced_out_alert(resigned.why))
         rows += wording.released_name_alerts(self._released, operator, self._zones)
-        rows += wording.reverted_drift_alerts(self._reverted_edits, now)
+        held = self._writer.history.held
+        rows += wording.reverted_drift_alerts(self._reverted_edits, held, settings, now)
         rows += wording.override_and_pause_alerts(operator, settings, now)
         return rows
 

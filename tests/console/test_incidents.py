@@ -60,7 +60,7 @@ def watch(live: Live, request: pytest.FixtureRequest) -> Iterator[Watch]:
 
 def test_failed_endpoint_is_shown_with_explanation(live: Live, watch: Watch) -> None:
     live.servers.close("127.0.2.3")
-    watch.sees("DEGRADED", "39/40", f"127.0.2.3 of {WWW} failed: withdrawn, 11 of 12 healthy")
+    watch.sees("DEGRADED", "39/40", f"127.0.2.3 in {WWW} failed and was withdrawn", "11 of 12")
     watch.press("w", f"dnslbctl why {WWW}", "127.0.2.3")
 
 
@@ -76,7 +76,11 @@ def test_mass_outage_is_shown_with_held_changes(live: Live, watch: Watch) -> Non
     live.cluster.wait(lambda: live.withdrawn() == 0)
     live.servers.close(*(a for there in NAMES.values() for a in there[: len(there) * 2 // 3]))
     watch.sees(
-        "ACTION REQUIRED", "15/40", "CRITICAL", "25 of 40 endpoints failed together", "5 held"
+        "ACTION REQUIRED",
+        "15/40",
+        "CRITICAL",
+        "25 of 40 endpoints failed;",
+        "5 withdrawals are held",
     )
     watch.tmux.until_shown("x Review")
     watch.press("x", "dnslbctl drop")
@@ -219,7 +223,7 @@ def test_the_demo_is_watched_in_the_console(tmp_path: Path) -> None:
         console = Tmux(tmp_path, *CONSOLE, *command.split()[1:], **environ())
         try:
             # It lasts for some seconds in each minute, for which the second size may have to wait.
-            seen = ("of 4 endpoints of www.demo.test failed together", "withdrawn")
+            seen = ("of 4 endpoints in www.demo.test failed", "withdrawn")
             Watch(console, "demo").sees(*seen)
         finally:
             console.close()

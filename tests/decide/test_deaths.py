@@ -45,25 +45,38 @@ def told(world: World) -> list[str]:
 
 
 @pytest.mark.parametrize(
-    ("policy", "dead", "what", "became"),
+    ("policy", "dead", "sentence"),
     [
-        ({}, 1, "192.0.2.1 of www.example.org failed", "withdrawn, 3 of 4 healthy"),
-        ({}, 3, "3 of 4 endpoints of www.example.org failed together", "withdrawn, 1 of 4 healthy"),
-        ({}, 4, "www.example.org is down", "4 of 4 endpoints failed together, still in DNS"),
+        (
+            {},
+            1,
+            f"192.0.2.1 in {WWW} failed and was withdrawn from DNS; 3 of 4 endpoints healthy",
+        ),
+        (
+            {},
+            3,
+            (
+                f"3 of 4 endpoints in {WWW} failed and were withdrawn from DNS; "
+                "1 of 4 endpoints healthy"
+            ),
+        ),
+        ({}, 4, f"{WWW} is down: 4 of 4 endpoints failed but are still in DNS as a last resort"),
         (
             {"min_published": 2},
             3,
-            "3 of 4 endpoints of www.example.org failed together",
-            "2 withdrawn, 1 still in DNS, 1 of 4 healthy",
+            (
+                f"3 of 4 endpoints in {WWW} failed; 2 were withdrawn from DNS and 1 is kept in "
+                "DNS to satisfy min-published; 1 of 4 endpoints healthy"
+            ),
         ),
     ],
 )
 def test_outage_alert_states_what_failed_and_the_effect_on_dns(
-    policy: dict[str, object], dead: int, what: str, became: str
+    policy: dict[str, object], dead: int, sentence: str
 ) -> None:
     world = living(balancer(WWW, *[f"192.0.2.{i}" for i in range(1, 5)], **policy))
     die(world, *[f"192.0.2.{i}" for i in range(1, dead + 1)])
-    assert told(world) == [f"{what}: {became}"]
+    assert told(world) == [sentence]
     assert outages(world)[0].next == f"dnslbctl why {WWW}"
     world.vote_all("up")
     world.wait(60)
@@ -97,8 +110,8 @@ def test_outage_alert_names_an_address_family_with_no_healthy_address() -> None:
     die(world, "2001:db8::1", "2001:db8::2")
     (sentence,) = told(world)
     assert sentence == (
-        "2 of 3 endpoints of www.example.org failed together: withdrawn, 1 of 3 healthy; "
-        "no healthy IPv6 address for www.example.org"
+        "2 of 3 endpoints in www.example.org failed and were withdrawn from DNS; "
+        "1 of 3 endpoints healthy; no healthy IPv6 address for www.example.org"
     )
     assert outages(world)[0].severity == "warning"
 
@@ -109,8 +122,8 @@ def test_outage_alert_names_the_published_fallback_address() -> None:
     die(world, "192.0.2.1", "192.0.2.2")
     (sentence,) = told(world)
     assert sentence == (
-        "www.example.org is down: 2 of 2 endpoints failed together, withdrawn; "
-        "in DNS now: 203.0.113.9"
+        "www.example.org is down: 2 of 2 endpoints failed and were withdrawn from DNS; "
+        "DNS now has 203.0.113.9"
     )
 
 
@@ -121,14 +134,14 @@ def test_mass_failure_raises_one_alert_with_one_approve_command() -> None:
     held = world.held()
     assert outage.severity == "critical"
     assert outage.sentence == (
-        "26 of 40 endpoints failed together: 20 withdrawn, 6 held for approval "
-        "(limit 50% per minute)"
+        "26 of 40 endpoints failed; 20 were withdrawn from DNS and 6 withdrawals are held for "
+        "approval (limit 50% per minute)"
     )
-    assert outage.next.startswith(f"dnslbctl approve {' '.join(held)}, ")
+    assert f" run dnslbctl approve {' '.join(held)}, " in outage.next
     assert [row for row in world.status.attention if row.part_of is None] == [outage]
     assert {row.part_of for row in world.status.attention} == {None, outage.subject}
     assert world.command("approve", *held).ok
-    assert told(world) == ["26 of 40 endpoints failed together: withdrawn"]
+    assert told(world) == ["26 of 40 endpoints failed and were withdrawn from DNS"]
     assert outages(world)[0].severity == "info"
 
 
@@ -137,9 +150,8 @@ def test_outage_alert_lists_names_with_no_healthy_endpoint() -> None:
     die(world, *[f"192.0.{i}.{j}" for i in range(3) for j in range(4)])
     (sentence,) = told(world)
     assert sentence == (
-        "12 of 40 endpoints failed together: still in DNS; "
-        "3 names are down: lb0.example.org, "
-        "lb1.example.org and 1 more"
+        "12 of 40 endpoints failed but are still in DNS as a last resort; "
+        "lb0.example.org, lb1.example.org and 1 other name are down"
     )
 
 
@@ -148,7 +160,8 @@ def test_outage_alert_mentions_a_single_down_name_in_its_first_clause() -> None:
     die(world, *[f"192.0.0.{j}" for j in range(4)], "192.0.1.1")
     (sentence,) = told(world)
     assert sentence == (
-        "5 of 40 endpoints failed together: 1 withdrawn, 4 still in DNS; lb0.example.org is down"
+        "5 of 40 endpoints failed; 1 was withdrawn from DNS and 4 are kept in DNS as a last "
+        "resort; lb0.example.org is down"
     )
 
 
@@ -162,7 +175,7 @@ def test_outage_alert_keeps_its_subject_as_endpoints_fail_and_recover() -> None:
     world.vote_all({"192.0.0.1": "up"})
     world.wait(10)
     (later,) = outages(world)
-    assert later.sentence == "4 of 40 endpoints failed within 20 s: withdrawn"
+    assert later.sentence == "4 of 40 endpoints failed within 20 s and were withdrawn from DNS"
     assert later[:4] == row[:4]
 
 
@@ -197,8 +210,8 @@ def test_outages_are_unchanged_after_agents_briefly_stop_reporting() -> None:
     assert outages(world) == []
     world.vote_all({})
     assert sorted(told(world)) == [
-        "192.0.1.1 of lb1.example.org failed: not in DNS, 3 of 4 healthy",
-        "192.0.2.1 of lb2.example.org failed: not in DNS, 3 of 4 healthy",
+        "192.0.1.1 in lb1.example.org failed and is not in DNS; 3 of 4 endpoints healthy",
+        "192.0.2.1 in lb2.example.org failed and is not in DNS; 3 of 4 endpoints healthy",
     ]
 
 
@@ -208,8 +221,8 @@ def test_endpoints_down_at_startup_are_not_reported_as_failing_together() -> Non
     world.wait(10)
     (sentence,) = told(world)
     assert sentence == (
-        "2 of 3 endpoints of www.example.org were down when first checked: not "
-        "in DNS, 1 of 3 healthy"
+        "2 of 3 endpoints in www.example.org were down when first checked and are not "
+        "in DNS; 1 of 3 endpoints healthy"
     )
 
 
@@ -226,9 +239,9 @@ def test_outage_alert_names_the_shared_server_or_site() -> None:
 
     world = living(named(WWW), named(API))
     die(world, "192.0.2.1")
-    assert told(world) == ["192.0.2.1 in 2 names failed: withdrawn"]
+    assert told(world) == ["192.0.2.1 failed; it was withdrawn from 2 names"]
     die(world, "192.0.2.2")
-    assert told(world) == ["4 of 6 endpoints failed together, all at site fra: withdrawn"]
+    assert told(world) == ["4 of 6 endpoints (all at site fra) failed and were withdrawn from DNS"]
     assert {row.kind for row in world.status.attention if row.part_of} == {"degraded", "site-down"}
 
 

@@ -130,7 +130,7 @@ def test_provider_never_writes_to_a_zone_assigned_to_another_provider() -> None:
     assert (world.dns(WWW), world.dns(CORP)) == (TWO, ())
     (row,) = (row for row in world.status.attention if row.kind == "zone-unknown")
     assert row.sentence.startswith(
-        f"{CORP}: zone lookup at internal failed, so DNS is not updated: "
+        f"cannot update {CORP}, because the zone lookup at internal failed: "
     )
     assert (
         "corp.example, but the configuration assigns that zone to provider public" in row.sentence

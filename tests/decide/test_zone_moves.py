@@ -80,8 +80,8 @@ def test_alert_for_a_new_child_zone_that_refuses_writes_reports_the_moved_name()
     world.wait(60)
     (row,) = [row for row in world.status.attention if row.subject == SUB]
     assert row.sentence.startswith(
-        f"{ONE} has moved from zone {ORG} to zone {SUB}, which dnslb cannot update. Its records in"
-        " the old zone are no longer served. the key may not write here"
+        f"{ONE} has moved from zone {ORG} to zone {SUB}, so its old records are no longer served, "
+        "and dnslb cannot update the new zone: the key may not write here"
     )
     world.fail_fence.clear()
     world.wait(600)

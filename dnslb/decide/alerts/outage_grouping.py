@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import math
 from bisect import bisect, insort
+from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from itertools import chain, count, islice
@@ -16,6 +17,7 @@ from typing import Literal, NamedTuple
 
 from dnslb.api import legacy_text
 from dnslb.decide import explanations
+from dnslb.decide.alerts.wording import published_suffix
 from dnslb.decide.held_changes import HeldChange
 from dnslb.model.decision_settings import Settings
 from dnslb.model.status import (
@@ -45,12 +47,28 @@ Older outages appear only as the alerts of the load balancers that they affect.
 """
 _first = attrgetter("first_mono")
 
-DnsStatus = Literal["withdrawn", "published", "absent", "unknown"]
+DnsStatus = Literal[
+    "withdrawn", "published", "all-down", "min-published", "recovery", "absent", "unknown"
+]
 """What happened in DNS to a failed address.
 
 "absent" means that it was not published when it failed. "unknown" means that the name's records
-have not been read.
+have not been read. An address that dnslb keeps in DNS on purpose has the reason as its status
+instead of "published".
 """
+_KEPT_BY_RULE: Mapping[str, DnsStatus] = {
+    "keep": "all-down",
+    "all": "all-down",
+    "min-published": "min-published",
+    "recovery": "recovery",
+}
+_WHY_PUBLISHED: Mapping[str, str] = {
+    "published": "",
+    "all-down": " as a last resort",
+    "min-published": " to satisfy min-published",
+    "recovery": " for a grace period after a total outage",
+}
+"""The statuses of addresses that are still in DNS, each with the phrase that explains it."""
 
 
 class _FailedAddress(NamedTuple):
@@ -162,7 +180,6 @@ class OutageGrouper:
             0 if before is None else before.total
         )
         deaths = () if view is None else view.deaths
-        is_read = view is not None and view.published is not None
         known = self._failed_addresses.pop(name, {})
         dead: dict[str, _FailedAddress] = {}
         losses: dict[_Outage, list[_AddressStatus]] = {}
@@ -173,7 +190,7 @@ class OutageGrouper:
             else:
                 outage, was_published = self._find_or_create_outage(name, death), death.published
             dead[death.address] = _FailedAddress(outage, was_published, death.endpoints)
-            fate = _dns_status(death, was_published=was_published) if is_read else "unknown"
+            fate = _dns_status(death, view, was_published=was_published)
             loss = _AddressStatus(fate, death.site, death.address, death.endpoints)
             losses.setdefault(outage, []).append(loss)
         if dead:
@@ -277,26 +294,20 @@ class OutageGrouper:
         self, outage: _Outage, waiting: _HeldWithdrawals, settings: Settings
     ) -> StatusAlert:
         """Build an outage's alert, key facts first because narrow terminals truncate it."""
-        what = self._describe_failures(outage)
-        became = ", ".join(
-            _describe_dns_status(outage, waiting, _describe_limit(waiting, settings))
-        )
         name, down = next(iter(outage.names)), [*outage.down]
+        view, limit = self._views[name], _describe_limit(waiting, settings)
+        sentence = self._describe_failures(outage) + _describe_dns_status(outage, waiting, limit)
         if len(outage.names) > 1:
-            sentence = f"{what}: {became}"
-            if len(down) == 1:
-                sentence = f"{what}: {became}; {down[0]} is down"
-            elif down:
-                which = explanations.join_limited(down, _NAMES_SHOWN_MAX)
-                sentence = f"{what}: {became}; {len(down)} names are down: {which}"
+            if down:
+                sentence += f"; {_describe_down_names(down)}"
         elif down:
-            sentence = f"{name} is down: {what}, {became}"
-            if "published" not in outage.fates:
-                shown = explanations.describe_published(self._views[name].published)
-                sentence += f"; in DNS now: {shown}"
+            sentence = f"{name} is down: {sentence}"
+            if outage.fates.keys().isdisjoint(_WHY_PUBLISHED):
+                sentence += published_suffix(view)
+        elif view.living:
+            sentence += f"; {view.living} of {view.total} endpoints healthy"
         else:
-            view = self._views[name]
-            sentence = f"{what}: {became}, {view.living} of {view.total} healthy"
+            sentence += "; no other endpoint is known to be healthy"
         if halved := [name for name in outage.names if self._views[name].families_lost]:
             (family,) = self._views[halved[0]].families_lost
             sentence += (
@@ -309,25 +320,33 @@ class OutageGrouper:
         return StatusAlert.new("info", OUTAGE, outage.subject, sentence, next_step, facts)
 
     def _describe_failures(self, outage: _Outage) -> str:
-        """Describe which endpoints failed, e.g. ``12 of 40 endpoints failed together``."""
+        """Describe which endpoints failed, e.g. ``12 of 40 endpoints failed within 15 s``."""
         seen, names = outage.first_mono > -math.inf, len(outage.names)
         name, total = next(iter(outage.names)), self._endpoint_count
         where = ""
         if names == 1:
             total = self._views[name].total
-            where = "" if outage.down else f" of {name}"
+            where = "" if outage.down else f" in {name}"
         if len(outage.addresses) == 1:
-            (address,) = outage.addresses
-            where = where if names == 1 else f" in {names} names"
+            address = next(iter(outage.addresses)).removesuffix(".")
             return f"{address}{where} {'failed' if seen else 'was down when first checked'}"
-        text = f"{outage.endpoints} of {total} endpoints{where} "
-        took_s = outage.newest_mono - outage.first_mono if seen else 0.0
-        died = (
-            "failed together" if took_s <= OUTAGE_GAP_S else f"failed within {math.ceil(took_s)} s"
-        )
-        text += died if seen else "were down when first checked"
         site = next(iter(outage.sites)) if len(outage.sites) == 1 else ""
-        return f"{text}, all at site {site}" if site else text
+        text = f"{outage.endpoints} of {total} endpoints{where}"
+        if site:
+            text += f" (all at site {site})"
+        if not seen:
+            return f"{text} were down when first checked"
+        took_s = outage.newest_mono - outage.first_mono
+        within = f" within {math.ceil(took_s)} s" if took_s > OUTAGE_GAP_S else ""
+        return f"{text} failed{within}"
+
+
+def _describe_down_names(down: list[str]) -> str:
+    """State which load balancers have no healthy endpoint."""
+    shown, more = down[:_NAMES_SHOWN_MAX], len(down) - _NAMES_SHOWN_MAX
+    if more > 0:
+        return f"{', '.join(shown)} and {explanations.plural(more, 'other name')} are down"
+    return f"{' and '.join(shown)} {explanations.is_or_are(shown)} down"
 
 
 def _subject_candidates(name: str, address: str) -> Iterator[str]:
@@ -347,30 +366,83 @@ def _change_key(view: LoadBalancerView | None) -> tuple[object, ...]:
     if view is None:
         return ()
     counts = (view.living, view.total, view.state)
-    return (view.deaths, *counts, view.deaths and (view.published, view.families_lost))
+    dns = (view.published, view.desired, view.rule, view.unserved, view.families_lost)
+    return (view.deaths, *counts, view.deaths and dns)
 
 
-def _dns_status(death: DownAddress, *, was_published: bool) -> DnsStatus:
-    if death.published:
-        return "published"
-    return "withdrawn" if was_published else "absent"
+def _dns_status(
+    death: DownAddress, view: LoadBalancerView | None, *, was_published: bool
+) -> DnsStatus:
+    if view is None or view.published is None:
+        return "unknown"
+    if not death.published:
+        return "withdrawn" if was_published else "absent"
+    if view.rule in _KEPT_BY_RULE and death.address in view.desired:
+        return _KEPT_BY_RULE[view.rule]
+    return "published"
 
 
-def _describe_dns_status(outage: _Outage, waiting: _HeldWithdrawals, limit: str) -> Iterator[str]:
-    """Yield the DNS status of an outage's endpoints, e.g. ``20 withdrawn`` and ``6 not in DNS``.
+def _describe_dns_status(outage: _Outage, waiting: _HeldWithdrawals, limit: str) -> str:
+    """Return the rest of an outage's sentence, e.g. `` and were withdrawn from DNS``.
 
-    The number is omitted if all endpoints have the same status.
+    It counts endpoints or, if a single address failed, the names that have this address.
     """
-    fates = {
-        "withdrawn": outage.fates.get("withdrawn", 0),
-        f"held for approval{limit}": waiting.endpoints,
-        "still in DNS": outage.fates.get("published", 0) - waiting.endpoints,
-        "not in DNS": outage.fates.get("absent", 0),
-        "DNS state unknown": outage.fates.get("unknown", 0),
-    }
-    for words, endpoints in fates.items():
-        if endpoints > 0:
-            yield words if endpoints == outage.endpoints else f"{endpoints} {words}"
+    is_one = len(outage.addresses) == 1
+    counts, held = Counter(outage.fates), waiting.endpoints
+    if is_one:
+        counts, held = Counter(one[0].fate for one in outage.names.values()), len(waiting.names)
+    counts["published"] -= held
+    counts["held"] = held
+    found = [(s, counts[s]) for s in ("withdrawn", "held", *_WHY_PUBLISHED, "absent", "unknown")]
+    found = [(status, number) for status, number in found if number > 0]
+    if len(found) == 1 and not (is_one and len(outage.names) > 1):
+        return _describe_common_status(found[0][0], limit, is_one=is_one)
+    if is_one:
+        names = [
+            (status, explanations.plural(number, "other name" if place else "name"))
+            for place, (status, number) in enumerate(found)
+        ]
+        clauses = [_describe_status_in_names(*one, limit) for one in names]
+        return "; it " + _join(clauses)
+    return "; " + _join([_describe_status_of_some(*one, limit) for one in found])
+
+
+def _describe_common_status(status: str, limit: str, *, is_one: bool) -> str:
+    """Describe the DNS status that all failed endpoints share."""
+    was, is_, its = ("was", "is", "its") if is_one else ("were", "are", "their")
+    return {
+        "withdrawn": f" and {was} withdrawn from DNS",
+        "held": f", but {its} withdrawal is held for approval{limit}",
+        "absent": f" and {is_} not in DNS",
+        "unknown": f"; {its} DNS records have not been read yet",
+    }.get(status) or f" but {is_} still in DNS{_WHY_PUBLISHED[status]}"
+
+
+def _describe_status_of_some(status: str, endpoints: int, limit: str) -> str:
+    """Describe the DNS status of some of the failed endpoints."""
+    was, is_ = ("was", "is") if endpoints == 1 else ("were", "are")
+    return {
+        "withdrawn": f"{endpoints} {was} withdrawn from DNS",
+        "held": f"{explanations.plural(endpoints, 'withdrawal')} {is_} held for approval{limit}",
+        "published": f"{endpoints} {is_} still in DNS",
+        "absent": f"{endpoints} {is_} not in DNS",
+        "unknown": f"{endpoints} may be in DNS (records not read yet)",
+    }.get(status) or f"{endpoints} {is_} kept in DNS{_WHY_PUBLISHED[status]}"
+
+
+def _describe_status_in_names(status: str, names: str, limit: str) -> str:
+    """Describe the DNS status of one address in ``names``, such as "2 names", to follow "it"."""
+    return {
+        "withdrawn": f"was withdrawn from {names}",
+        "held": f"needs approval to be withdrawn from {names}{limit}",
+        "published": f"is still in DNS for {names}",
+        "absent": f"is not in DNS for {names}",
+        "unknown": f"may be in DNS for {names} (records not read yet)",
+    }.get(status) or f"is kept in {names}{_WHY_PUBLISHED[status]}"
+
+
+def _join(clauses: list[str]) -> str:
+    return " and ".join(filter(None, (", ".join(clauses[:-1]), clauses[-1])))
 
 
 def _describe_limit(waiting: _HeldWithdrawals, settings: Settings) -> str:
@@ -394,8 +466,9 @@ def _next_step(outage: _Outage, waiting: _HeldWithdrawals) -> tuple[str, AlertFa
     """
     if waiting.ids:
         ids, more = waiting.ids[:_APPROVE_IDS_MAX], len(waiting.ids) - _APPROVE_IDS_MAX
-        it = "it" if len(ids) == 1 else "them"
-        step = legacy_text.approve_step(ids, f"or drop to reject {it}")
+        same = ids[0] if len(ids) == 1 else "with the same ids"
+        approve = legacy_text.approve_step(ids, f"otherwise dnslbctl drop {same}")
+        step = f"if the failures are real, run {approve}"
         return (
             f"{step}; {more} more held {'change also needs' if more == 1 else 'changes also need'} "
             "a decision"

@@ -62,7 +62,7 @@ fail over. The delay only allows for the retries after a transient error.
 """
 _REVERT_ALERT_S = 3600.0
 """How long an alert stays listed after dnslb has reverted an external change."""
-_SYNC_ADVICE = "fix the error; dnslb retries automatically, or run dnslbctl sync to retry now"
+_SYNC_ADVICE = "dnslb keeps retrying; once the cause is fixed, run dnslbctl sync to retry at once"
 
 
 def load_balancer_alerts(view: LoadBalancerView, settings: Settings) -> list[StatusAlert]:
@@ -86,8 +86,7 @@ def load_balancer_alerts(view: LoadBalancerView, settings: Settings) -> list[Sta
         if view.published and (slow := long_ttl(view.name, lb.policy, view.ttl, ttl_min)):
             rows.append(StatusAlert.new("info", slow.kind, view.name, slow.sentence, slow.mend))
     if view.state == "down":
-        shown = explanations.describe_published(view.published)
-        text = f"{view.name} is down: {view.sentence}; in DNS now: {shown}"
+        text = f"{view.name} is down: {view.sentence}{published_suffix(view)}"
         rows.append(StatusAlert.new("critical", "all-down", view.name, text, next_step))
     elif view.unserved:
         pass  # DNS does not serve this name's records, and the zone's alert already explains why.
@@ -95,7 +94,7 @@ def load_balancer_alerts(view: LoadBalancerView, settings: Settings) -> list[Sta
         text = f"{view.name}: {view.sentence}"
         rows.append(StatusAlert.new("warning", "unknown", view.name, text, next_step))
     elif view.state == "degraded":
-        text = f"{view.name}: {view.living} of {view.total} endpoints healthy"
+        text = f"{view.name} is degraded: {view.living} of {view.total} endpoints healthy"
         if isinstance(least := settings.warn_below, float):
             least = share_of(least, view.total)
         severity: Severity = "warning" if 0 < view.dead > view.total - least else "info"
@@ -120,6 +119,18 @@ def load_balancer_alerts(view: LoadBalancerView, settings: Settings) -> list[Sta
         )
         rows.append(StatusAlert.new("info", "disagreement", view.name, text, next_step))
     return rows
+
+
+def published_suffix(view: LoadBalancerView) -> str:
+    """Return a closing clause on what DNS has for a name that is down, or "" if that is unknown."""
+    if view.published is None or view.unserved:
+        return ""
+    if not view.published:
+        return "; the name has no record of its own in DNS"
+    shown = explanations.join_limited(view.published)
+    if set(view.published) != set(view.desired):
+        return f"; DNS has {shown} until the change is applied"
+    return f"; DNS now has {shown}"
 
 
 def check_detection_alert(name: str, sentence: str, next_step: str) -> StatusAlert:
@@ -150,6 +161,14 @@ def agent_alerts(
             "start the missing agents; if they are running, check their network, their "
             "certificates, and that their names match the `agents` setting"
         )
+        if len(agents) == 1:
+            problem = "cannot reach any anchor" if is_anchor_missing else "is not reporting"
+            problem = "has a skewed clock" if _is_skewed(agents[0]) else problem
+            text = (
+                f"the only agent, {agents[0].name}, {problem}, so health is unknown and failover "
+                "is not possible"
+            )
+            step = _agent_next_step(agents[0], is_anchor_seen=False)
         if name := settings.unlisted:
             text = (
                 "no agent can vote: the `agents` setting does not list this instance "
@@ -228,7 +247,7 @@ def _agent_next_step(agent: AgentView, *, is_anchor_seen: bool) -> str:
     if agent.is_disregarded:
         step = f"check the network on the host of agent {agent.name}"
         return step if is_anchor_seen else f"check that the anchors are up; if so, {step}"
-    step = f"check agent {agent.name}: its process, log, network, certificate and clock"
+    step = f"check the process, log, network, certificate and clock of agent {agent.name}"
     return (
         f"{step}; also check the clock of the healthd that relays its reports" if is_dated else step
     )
@@ -262,7 +281,9 @@ def _unknown_vote_reason(agent: AgentView) -> str:
 
 def overflow_alert(last: StatusAlert, more: int) -> StatusAlert:
     """Return a summary alert for ``more`` alerts of one kind that are not listed."""
-    text = f"{more} more alerts of kind {last.kind} are not shown, including {last.subject}"
+    text = f"{more} more {last.kind} alerts are not shown, including the one for {last.subject}"
+    if more == 1:
+        text = f"1 more {last.kind} alert, for {last.subject}, is not shown"
     step = "resolve the listed alerts to see the rest"
     if last.kind.startswith("held-") or last.kind == "dropped":
         step = "run dnslbctl changes to list them all"
@@ -291,8 +312,11 @@ def held_change_alerts(questions: Iterable[HeldChange], settings: Settings) -> l
         id_, change = question.id, question.change
         facts = AlertFacts(held=(id_,))
         if question.dropped_by is not None:
-            text = f"{question.dropped_by} rejected the change to {change.key}: {change.reason}"
-            step = legacy_text.approve_step([id_])
+            text = (
+                f"{question.dropped_by} rejected change {id_} to {change.key}, which would have "
+                f"{_describe_effect(change)}"
+            )
+            step = f"to apply it after all, run {legacy_text.approve_step([id_])}"
             rows.append(StatusAlert.new("info", "dropped", id_, text, step, facts))
             continue
         if question.kind == "return":
@@ -323,13 +347,24 @@ def held_change_alerts(questions: Iterable[HeldChange], settings: Settings) -> l
     return rows
 
 
+def _describe_effect(change: ChangeView) -> str:
+    """Describe what a change does, with past participles, e.g. ``withdrawn 192.0.2.1``."""
+    before, after = set(change.before), set(change.after)
+    parts = [
+        f"{verb} {explanations.join_limited(sorted(addresses))}"
+        for verb, addresses in (("added", after - before), ("withdrawn", before - after))
+        if addresses
+    ]
+    return " and ".join(parts) or f"set the TTL to {change.ttl}"
+
+
 def site_alerts(sites: Iterable[SiteView]) -> list[StatusAlert]:
     """Return an alert for each site that is down, degraded or overridden."""
     rows = []
     for name, names, counts, override in sites:
         where = explanations.plural(names, "name")
         if counts.dead == counts.total:
-            text = f"site {name} is down: 0 of {counts.total} addresses healthy in {where}"
+            text = f"site {name} is down: none of its addresses is healthy, which affects {where}"
             step = "check the site, and the network path from the agents to it"
             rows.append(StatusAlert.new("warning", "site-down", name, text, step))
         elif override is not None:
@@ -337,7 +372,7 @@ def site_alerts(sites: Iterable[SiteView]) -> list[StatusAlert]:
             step = f"dnslbctl clear {override.endpoint}"
             rows.append(StatusAlert.new("info", "site-overridden", name, text, step))
         elif counts.dead:
-            text = f"site {name}: {counts.dead} of {counts.total} addresses down in {where}"
+            text = f"site {name} is degraded: {counts.dead} of {counts.total} addresses down"
             step = f"dnslbctl endpoints --site {name} --state down"
             rows.append(StatusAlert.new("info", "site-degraded", name, text, step))
     return rows
@@ -353,8 +388,8 @@ def zone_failure_alerts(zone: ZoneState, provider: str, now: Now) -> list[Status
     if zone.came_from:
         name, before = min(zone.came_from.items())
         text = (
-            f"{name} has moved from zone {before} to zone {zone.name}, which dnslb cannot "
-            f"update. Its records in the old zone are no longer served. {trouble.error}"
+            f"{name} has moved from zone {before} to zone {zone.name}, so its old records are "
+            f"no longer served, and dnslb cannot update the new zone: {trouble.error}"
         )
     if trouble.failures > 1:
         text += f" (failed {trouble.failures} times)"
@@ -416,12 +451,12 @@ def propagation_alerts(zone: ZoneState, provider: str) -> list[StatusAlert]:
     ]
     if zone.unverified is not None:
         text = (
-            f"zone {zone.name}: cannot verify that changes reach the name servers: "
+            f"cannot verify that changes to zone {zone.name} reach the name servers: "
             f"{zone.unverified}"
         )
         step = (
-            "list the name servers to query in --verify-servers, or disable verification with "
-            "--verify-servers off"
+            "list the name servers to query in verify-servers, or set it to off to disable "
+            "verification"
         )
         rows.append(StatusAlert.new("info", "not-verified", zone.name, text, step))
     return rows
@@ -451,8 +486,8 @@ def zone_lookup_alerts(
         severity = _severity((troubles[name] for name in names), now)
         where = f" at {provider}" if provider else ""
         text = (
-            f"{explanations.join_limited(names, 3)}: zone lookup{where} failed, so DNS is not "
-            f"updated: {error}"
+            f"cannot update {explanations.join_limited(names, 3)}, because the zone "
+            f"lookup{where} failed: {error}"
         )
         facts = _facts_of(troubles[names[0]])
         rows.append(StatusAlert.new(severity, "zone-unknown", names[0], text, _SYNC_ADVICE, facts))
@@ -497,10 +532,13 @@ def released_name_alerts(
     return rows
 
 
-def reverted_drift_alerts(restored: Iterable[ChangeView], now: Now) -> list[StatusAlert]:
+def reverted_drift_alerts(
+    restored: Iterable[ChangeView], held: Mapping[str, HeldChange], settings: Settings, now: Now
+) -> list[StatusAlert]:
     """Return an alert for each RRset where dnslb reverted an external change recently.
 
     The alert stays for `_REVERT_ALERT_S`, so that operators who were not watching still see it.
+    ``held`` has the held changes by id.
     """
     rows: dict[str, StatusAlert] = {}
     for change in restored:
@@ -510,14 +548,27 @@ def reverted_drift_alerts(restored: Iterable[ChangeView], now: Now) -> list[Stat
             and (key := str(change.key)) not in rows
         ):
             edit = explanations.describe_external_edit(change.before, change.after, is_past=True)
-            text = (
-                f"{key} was changed outside dnslb{edit}; "
-                "dnslb restored it at "
-                f"{explanations.format_time(change.applied_wall)}"
-            )
+            at = explanations.format_time(change.applied_wall)
+            text = f"{key} was changed outside dnslb{edit}; dnslb restored it at {at}"
+            if left := _foreign_addresses_left(change, held.values(), settings):
+                text = (
+                    f"{key} was changed outside dnslb{edit}; dnslb partly restored it at {at}, but "
+                    f"does not remove {explanations.join_limited(left)} without approval"
+                )
             step = "find out what changed it; make permanent changes in dnslb's configuration"
             rows[key] = StatusAlert.new("info", DRIFT_RESTORED, key, text, step)
     return list(rows.values())
+
+
+def _foreign_addresses_left(
+    change: ChangeView, held: Iterable[HeldChange], settings: Settings
+) -> list[str]:
+    """Return the externally added addresses that a restore kept because their removal is held."""
+    lb = settings.by_name.get(change.key.name)
+    configured = {one.address for one in lb.endpoints} if lb is not None else set()
+    if not (kept := set(change.before).intersection(change.after) - configured):
+        return []
+    return sorted({a for one in held if one.change.key == change.key for a in one.addresses & kept})
 
 
 def override_and_pause_alerts(
@@ -527,10 +578,8 @@ def override_and_pause_alerts(
     rows = []
     for pause in operator.pauses.values():
         where = pause.scope or "everything"
-        text = (
-            f"DNS updates{' for ' + pause.scope if pause.scope else ''} paused by {pause.by}: "
-            f"{pause.reason}"
-        )
+        scope = f" for {pause.scope}" if pause.scope else ""
+        text = f"DNS updates{scope} are {explanations.describe_pause(pause)}"
         endless = pause.expires_wall is None and now.wall >= _warning_time_wall(pause)
         severity: Severity = "warning" if endless else "info"
         step = f"dnslbctl resume{' ' + pause.scope if pause.scope else ''}"
@@ -544,7 +593,7 @@ def override_and_pause_alerts(
         only = f" --lb {facts.name}" if facts.name else ""
         subject = shlex.quote(override.endpoint)
         if override.expires_wall is None:
-            kind, text = f"endless-{override.kind}", f"{text} (no expiry)"
+            kind, text = f"endless-{override.kind}", f"{text}; this override has no expiry"
             step = f"dnslbctl{only} clear {subject}"
         else:
             kind, text = f"ending-{override.kind}", f"{text}; this override expires soon"
@@ -643,7 +692,7 @@ def competing_writer_alert(key: RRsetKey, pause: Pause | None, *, dry_run: bool)
         how, then = "does not restore it in a dry run", "restart without --dry-run"
     elif pause is not None:
         how, then = (
-            f"does not restore it: {explanations.describe_pause(pause)}",
+            f"does not restore it while updates are {explanations.describe_pause(pause)}",
             f"run dnslbctl resume {pause.scope}".strip(),
         )
     return StatusAlert.new(
