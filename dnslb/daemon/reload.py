@@ -26,6 +26,7 @@ from dnslb.model.status import Status
 from dnslb.net.sdnotify import SystemdNotifier
 
 _RESTART_REQUIRED = "this takes effect after a restart"
+_REJECTED = "reload rejected, the previous configuration is still active"
 
 
 def differences_needing_restart(old: Config, new: Config) -> dict[str, str]:
@@ -59,7 +60,7 @@ def _differences(old: Config, new: Config, prefix: str) -> Iterator[tuple[str, s
         else:
             change = f"has changed from {_shown(before)} to {_shown(after)}"
         setting = prefix + flag.name
-        yield setting, f"{setting} {change}: {_RESTART_REQUIRED}"
+        yield setting, f"{setting.removeprefix('-')} {change}: {_RESTART_REQUIRED}"
     if old.octodns and new.octodns and old.octodns.table != new.octodns.table:
         table = f"[{prefix.removeprefix('-')}octodns]"
         yield table, f"{table} has changed: {_RESTART_REQUIRED}"
@@ -195,19 +196,19 @@ async def reload(instance: Instance, load: Callable[[], Config]) -> CommandReply
         config = await trio.to_thread.run_sync(load, abandon_on_cancel=True)
     except ConfigProblems as problems:
         _refuse(instance, problems)
-        return CommandReply(False, tuple(map(str, problems.problems)))
+        return CommandReply(False, (f"{_REJECTED}:", *map(str, problems.problems)))
     _reconfigure_logging(config, running)
     why = change_of_providers(running, config)
     if why is not None:
         log.error("%s", why)
-        sentence = f"reload rejected, the previous configuration is still active: {why}"
+        sentence = f"{_REJECTED}: {why}"
         _report_rejected(instance, sentence, "restart this instance")
         return CommandReply(False, (sentence,))
     try:
         instance.reconfigure(config)
     except DnslbError as error:
         log.error("%s", error)  # noqa: TRY400 - a configuration error needs no traceback
-        sentence = f"reload rejected, the previous configuration is still active: {error}"
+        sentence = f"{_REJECTED}: {error}"
         _report_rejected(instance, sentence, "fix the error, then reload again")
         return CommandReply(False, (sentence,))
     instance.alerts.clear(CONFIG_REFUSED)
@@ -225,7 +226,8 @@ async def reload(instance: Instance, load: Callable[[], Config]) -> CommandReply
     if later:
         message += f"; a restart is required to apply {explanations.plural(later, 'setting')}"
     instance.note("config-reloaded", message)
-    return CommandReply(True, (message, *map(str, config.warnings), *waiting.values()))
+    warnings = (f"warning: {warning}" for warning in config.warnings)
+    return CommandReply(True, (message, *waiting.values(), *warnings))
 
 
 def _refuse(instance: Instance, problems: ConfigProblems) -> None:

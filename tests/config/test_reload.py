@@ -41,13 +41,13 @@ def test_non_reloadable_changes_are_listed_as_needing_restart(
         'verify-servers = "off"\nverify-timeout = "2m"'
     )
     assert tuple(differences_needing_restart(before, after).values()) == (
-        "-provider has changed from nothing to 'file': this takes effect after a restart",
-        "-listen has changed from '127.0.0.1' to '::1': this takes effect after a restart",
-        "-port has changed from 1 to 2: this takes effect after a restart",
-        "-verify-servers has changed from nothing to off:53: this takes effect after a restart",
-        "-verify-timeout has changed from 60.0 to 120.0: this takes effect after a restart",
-        "-dry-run has changed from on to off: this takes effect after a restart",
-        f"-file-dir has changed from nothing to '{tmp_path}': this takes effect after a restart",
+        "provider has changed from nothing to 'file': this takes effect after a restart",
+        "listen has changed from '127.0.0.1' to '::1': this takes effect after a restart",
+        "port has changed from 1 to 2: this takes effect after a restart",
+        "verify-servers has changed from nothing to off:53: this takes effect after a restart",
+        "verify-timeout has changed from 60.0 to 120.0: this takes effect after a restart",
+        "dry-run has changed from on to off: this takes effect after a restart",
+        f"file-dir has changed from nothing to '{tmp_path}': this takes effect after a restart",
     )
 
 
@@ -60,7 +60,7 @@ def test_restart_notices_do_not_show_secret_values(loader: Loader) -> None:
 
     told = differences_needing_restart(loader.load(load("geheim1")), loader.load(load("geheim2")))
     assert told == {
-        "-etcd-password": "-etcd-password has changed: this takes effect after a restart",
+        "-etcd-password": "etcd-password has changed: this takes effect after a restart",
         "[octodns]": "[octodns] has changed: this takes effect after a restart",
     }
 

@@ -44,7 +44,7 @@ def test_sync_waits_for_result_newer_than_the_command() -> None:
 
 def test_sync_of_one_zone_reports_only_that_zone() -> None:
     read = replace(OTHER, last_read_wall=WALL + 1)
-    compared = "zone example.net was re-read and compared with the desired state"
+    compared = "zone example.net was re-read and is in sync"
     assert settled(OLD, read, command=sync("example.net"))
     assert told(OLD, read, command=sync("example.net")) == (compared,)
     assert told(OLD, read) == (compared, "zone example.org: it refused")
@@ -138,3 +138,18 @@ def test_unconfirmed_write_keeps_command_unsettled() -> None:
         assert is_settled(status, clear, answer, WALL) is is_known
         (said,) = describe_result(before, status, clear, answer)
         assert ("is still in DNS" in said) is is_known
+
+
+def test_override_that_leaves_the_address_in_dns_gives_the_reason() -> None:
+    www = lb("www.example.org", ep(f"tcp://{A}:80"))
+    answer = RespondToCommand(1, True, "forced down", (www.name,), (A,))
+    command = Command("force-down", (A,), "kim")
+    assert describe_result({www.name: (A,)}, picture(www), command, answer) == (
+        f"{A} stays in DNS for {www.name} despite the force-down: {www.sentence}",
+    )
+
+
+def test_sync_does_not_call_a_zone_with_differing_records_in_sync() -> None:
+    www = lb("www.example.org", ep(f"tcp://{A}:80", "down"), published=(A,), desired=())
+    (said,) = describe_result({}, picture(www, zones={"example.org": ANSWERED}), sync(), DONE)
+    assert "the records of www.example.org differ" in said

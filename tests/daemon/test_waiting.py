@@ -127,6 +127,6 @@ def test_expired_drain_is_distinguished_from_cleared_drain() -> None:
 def test_a_pause_matters_until_the_change_is_written() -> None:
     paused = OperatorState({ORDER.key: ORDER}, {"": Pause("", "audit", "eve", WALL)})
     said = why_blocked(drained(published=(A, B), operator=paused), DRAIN, ANSWER)
-    assert "paused by eve: audit" in str(said)
+    assert 'paused by eve (reason "audit")' in str(said)
     assert why_blocked(drained(operator=paused), DRAIN, ANSWER) is None
     assert "still drained by kim" in str(why_blocked(drained(), CLEAR, ANSWER))

@@ -174,8 +174,22 @@ def test_sync_reads_only_the_named_zones_and_rejects_unknown_names() -> None:
     answer = world.command("sync", WWW)
     assert (answer.ok, answer.sentence) == (
         True,
-        f"{WWW} is being re-read and compared with the desired state",
+        f"requested a sync of {WWW}",
     )
     assert [read.zone for read in world.reads_held] == ["example.org"]
     assert world.command("sync").ok
     assert sorted(read.zone for read in world.reads_held) == ["example.net", "example.org"]
+
+
+def test_drain_reports_that_it_removes_the_expiry_of_an_earlier_drain() -> None:
+    world = World(settings(balancer(WWW, endpoint(SHARED, A), endpoint(SHARED, B)))).start()
+    world.vote_all("up")
+    world.wait(5)
+    assert "replaces" not in world.command("drain", A, expires_wall=4e9).sentence
+    assert "which would have expired at 2096-10-02" in world.command("drain", A).sentence
+    assert "replaces" not in world.command("drain", A).sentence
+
+
+def test_command_with_a_partial_name_suggests_the_full_name() -> None:
+    world = World(settings(balancer(WWW, endpoint(SHARED, A)))).start()
+    assert world.command("learn", "www").sentence.endswith(f"give the full name, such as {WWW}")

@@ -171,5 +171,5 @@ def test_approval_prompt_names_the_unmanaged_record_that_it_would_delete() -> No
     assert row.sentence.startswith(f"{WWW} AAAA (2001:db8::9) is an existing record")
     assert "approval would delete it, because dnslb has no IPv6 address" in row.sentence
     answer = world.command("approve", *world.held())
-    assert answer.sentence == f"approved: the deletion of {WWW} AAAA (2001:db8::9)"
+    assert answer.sentence == f"approved the deletion of {WWW} AAAA (2001:db8::9)"
     assert world.dns(WWW, "AAAA") == ()

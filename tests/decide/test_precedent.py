@@ -259,7 +259,7 @@ def test_approval_activates_the_config_of_one_name_only() -> None:
     ids = {view.key.name: view.id for view in world.status.changes if view.state == "held"}
     answer = world.command("approve", ids[WWW])
     assert answer.ok
-    assert answer.sentence == f"approved: the configuration of {WWW}"
+    assert answer.sentence == f"approved the configuration of {WWW}"
     assert (world.dns(WWW), world.dns(other)) == ((A,), (A, B))
     assert world.state.checkpoint.precedent.digest == "old"
     # Whoever has the old file asks before it takes that back.

@@ -72,7 +72,9 @@ def describe_result(
             return ("a write that started before the pause is still in progress",)
         return ()
     if command.kind == "sync":
-        return tuple(_describe_zone(status.zones[name]) for name in _synced(status, command))
+        return tuple(
+            _describe_zone(status, status.zones[name]) for name in _synced(status, command)
+        )
     if command.kind == "resume":
         return tuple(_describe_resumed(status))
     if command.kind == "release":
@@ -92,7 +94,7 @@ def describe_result(
         sentence
         for name in answer.lbs
         for address in answer.addresses
-        if (sentence := _describe_address(before, status, name, address)) is not None
+        if (sentence := _describe_address(before, status, command, name, address)) is not None
     )
 
 
@@ -102,27 +104,34 @@ _IN_PROGRESS = "the change is in progress"
 _OVERRIDE_COMMANDS = ("drain", "force-up", "force-down", "clear")
 
 
-def _describe_address(before: Published, status: Status, name: str, address: str) -> str | None:
+def _describe_address(
+    before: Published, status: Status, command: Command, name: str, address: str
+) -> str | None:
     view = status.loadbalancers.get(name)
     if view is None or not any(e.endpoint.address == address for e in view.endpoints):
         return None
     if view.published is None:
         return f"the current DNS records of {name} are not known yet{_because(status, name)}"
     was, wanted = address in (before.get(name) or ()), address in view.desired
+    shown, withdraws = address.removesuffix("."), command.kind in ("drain", "force-down")
     if has_unconfirmed_write(status, view) and wanted == (address in view.published):
         return (
-            f"dnslb cannot confirm yet whether {address} is published at "
-            f"{name}{_because(status, name)}"
+            f"dnslb cannot confirm yet whether {shown} is in DNS for {name}{_because(status, name)}"
         )
     if address in view.published:
         if not wanted:
-            return f"{address} is still published at {name}{_because(status, name)}"
-        return f"{address} {'is still' if was else 'is now'} in DNS for {name}"
+            return f"{shown} is still in DNS for {name}{_because(status, name)}"
+        if withdraws:
+            return f"{shown} stays in DNS for {name} despite the {command.kind}: {view.sentence}"
+        return f"{shown} {'is still' if was else 'is now'} in DNS for {name}"
     if wanted:
-        return f"{address} is not yet published at {name}{_because(status, name)}"
+        return f"{shown} is not yet in DNS for {name}{_because(status, name)}"
     if was:
-        return f"{address} was withdrawn from DNS for {name}"
-    return f"{address} is not published at {name}: {_reason(view, address)}"
+        return f"{shown} was withdrawn from DNS for {name}"
+    if withdraws:
+        already = "is" if before.get(name) is None else "was already"
+        return f"{shown} {already} out of DNS for {name}"
+    return f"{shown} stays out of DNS for {name}: {_why_not_desired(view, address)}"
 
 
 def _describe_site(before: Published, status: Status, answer: RespondToCommand) -> Iterable[str]:
@@ -152,9 +161,14 @@ def _describe_site(before: Published, status: Status, answer: RespondToCommand) 
         yield f"DNS is not updated yet for {join_limited(names)}: {why}"
 
 
-def _reason(view: LoadBalancerView, address: str) -> str:
-    mine = [e.reason for e in view.endpoints if e.endpoint.address == address]
-    return mine[0] if mine else view.sentence
+def _why_not_desired(view: LoadBalancerView, address: str) -> str:
+    """Explain why one of the load balancer's addresses is not among its desired records."""
+    one = next(e for e in view.endpoints if e.endpoint.address == address)
+    if one.override is None or one.override.kind != "force-up":
+        return one.reason
+    if one.counts_as != "living" and one.endpoint.monitor.cname is not None:
+        return "force-up applies only to a target that the agents can resolve"
+    return view.sentence
 
 
 def _because(status: Status, name: str) -> str:
@@ -196,12 +210,12 @@ def has_unconfirmed_write(status: Status, view: LoadBalancerView) -> bool:
 def why_stopped(status: Status, view: LoadBalancerView) -> str | None:
     """Return why the load balancer is frozen or paused, or None if it is neither."""
     if view.frozen is not None:
-        return f"the load balancer is frozen: {view.frozen}"
+        return f"the load balancer is frozen ({view.frozen})"
     return _why_paused(status, view.zone or "", view.name)
 
 
 def why_held(change: ChangeView) -> str:
-    return f"change {change.id} is held for approval: {change.reason}"
+    return f"change {change.id} is held for approval; see dnslbctl changes"
 
 
 def _why_not_deleted(status: Status, name: str) -> str | None:
@@ -222,8 +236,11 @@ def _why_left_alone(status: Status, name: str) -> str | None:
 
 
 def _why_paused(status: Status, zone: str, name: str) -> str | None:
-    pauses = status.pauses_on(zone, name)
-    return f"paused by {pauses[0].by}: {pauses[0].reason}" if pauses else None
+    if not (pauses := status.pauses_on(zone, name)):
+        return None
+    pause = pauses[0]
+    step = f"dnslbctl resume {pause.scope}".strip()
+    return f'updates are paused by {pause.by} (reason "{pause.reason}"); to resume, run {step}'
 
 
 def _blocking_change(status: Status, view: LoadBalancerView) -> ChangeView | None:
@@ -281,15 +298,22 @@ def _zones_of(status: Status, subject: str) -> list[str]:
     return [view.zone for view in views if view.zone is not None and view.zone in status.zones]
 
 
-def _describe_zone(zone: ZoneView) -> str:
+def _describe_zone(status: Status, zone: ZoneView) -> str:
     if zone.error is not None:
         return f"zone {zone.name}: {zone.error}"
-    return f"zone {zone.name} was re-read and compared with the desired state"
+    names = (view.name for view in status.loadbalancers.values() if view.zone == zone.name)
+    if differing := [name for name in names if _why_out_of_sync(status, name)]:
+        return (
+            f"zone {zone.name} was re-read; the records of {join_limited(differing)} differ from "
+            "the desired ones (see dnslbctl changes)"
+        )
+    return f"zone {zone.name} was re-read and is in sync"
 
 
 def _describe_resumed(status: Status) -> Iterable[str]:
     """Yield a line for each DNS change that will be written now that the pause has ended."""
     for change in status.changes:
-        if change.state in ("pending", "applying"):
-            after = ", ".join(change.after) or "no addresses"
-            yield f"{change.key} will be set to {after}: {change.reason}"
+        is_paused = status.pauses_on(change.zone, change.key.name)
+        if change.state in ("pending", "applying") and not is_paused:
+            after = ", ".join(value.removesuffix(".") for value in change.after)
+            yield f"{change.key} will be {f'set to {after}' if after else 'deleted'}"

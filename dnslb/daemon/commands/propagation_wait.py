@@ -29,16 +29,16 @@ def why_blocked(status: Status, command: Command, answer: RespondToCommand) -> s
     help.
     """
     for view, address in _affected_addresses(status, answer):
-        order = _override_on(status, view, address)
+        order, shown = _override_on(status, view, address), address.removesuffix(".")
         if command.kind == "clear" and order is not None:
-            return f"{address} is still {explanations.describe_override(order)}"
+            return f"{shown} is still {explanations.describe_override(order)}"
         if command.kind == "drain" and order is None:
             if (command.expires_wall or math.inf) <= status.at.wall:
                 return (
-                    f"the drain of {address} at {view.name} expired before it had propagated: "
+                    f"the drain of {shown} in {view.name} expired before it had propagated; "
                     f"{_LONGER_DRAIN_ADVICE}"
                 )
-            return f"the drain of {address} at {view.name} was cleared by another command"
+            return f"the drain of {shown} in {view.name} was cleared by another command"
         is_in, is_wanted = address in (view.published or ()), address in view.desired
         if (
             command.kind == "drain"
@@ -46,7 +46,7 @@ def why_blocked(status: Status, command: Command, answer: RespondToCommand) -> s
             and is_wanted
             and _is_override_evaluated(view, address)
         ):
-            return f"{address} is still published for {view.name}: {view.sentence}"
+            return f"{shown} stays in DNS for {view.name}: {view.sentence}"
         if is_in != is_wanted and (why := _why_stopped(status, view, address)) is not None:
             return f"DNS cannot be updated for {view.name}: {why}"
     return None
@@ -183,7 +183,7 @@ def why_too_late(
     late = f"{gone}, but {user} it until {until}"
     if is_over:
         return (
-            f"{late}. The drain expires before then, so the address may return to DNS: "
+            f"{late}. The drain expires before then, so the address may return to DNS; "
             f"{_LONGER_DRAIN_ADVICE}"
         )
     return (

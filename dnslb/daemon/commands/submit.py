@@ -166,7 +166,7 @@ class DaemonOperations:
                     await self._status.wait_changed(revision)
         if why is not None:
             stands = command.kind == "clear" or waiting.is_override_active(status, answer)
-            return CommandReply(False, (why, answer.sentence) if stands else (why,), waited=True)
+            return CommandReply(False, (answer.sentence, why) if stands else (why,), waited=True)
         detail = describe_result(before, status, command, answer)
         seen = waiting.describe_propagation(status, command, answer)
         return CommandReply(True, (answer.sentence, *detail, *seen), waited=True)

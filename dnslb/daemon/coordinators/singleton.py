@@ -93,8 +93,8 @@ class _OneMember:
     async def execute(self, command: ClusterCommand) -> ClusterReply:
         await trio.lowlevel.checkpoint()
         raise CommandRefused(
-            f"{command.name} requires --election raft; this instance runs with --election "
-            f"{self._election}, so there are no members to administer"
+            f"the Raft command {command.name} requires --election raft, but this instance runs "
+            f"with --election {self._election}, so there are no members to administer"
         )
 
     def view(self) -> ClusterView:

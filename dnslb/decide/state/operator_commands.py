@@ -161,8 +161,15 @@ def _resolve_load_balancers(subject: str, live: CommandContext) -> list[str]:
     """Return the load balancers that ``subject`` names; refuse the command if there are none."""
     name = to_qualified_name(subject)
     if not (found := live.resolve_names(name, live.balancers)):
-        raise CommandRefused(f"unknown load balancer {name}; see dnslbctl endpoints")
+        advice = _suggest_full_name(name, live) or "; see dnslbctl endpoints"
+        raise CommandRefused(f"unknown load balancer {name}{advice}")
     return found
+
+
+def _suggest_full_name(name: str, live: CommandContext) -> str:
+    """Return a hint to append to an error if ``name`` is a load balancer's first label, or ""."""
+    full = min((lb for lb in live.balancers if lb.startswith(f"{name}.")), default=None)
+    return f"; give the full name, such as {full}" if full else ""
 
 
 def _resolve_endpoints(command: Command, live: CommandContext) -> list[Target]:
@@ -197,14 +204,40 @@ def _override(
         _check_drains(found, command.insist, live)
     called = dict(_override_key_and_label(balancer, endpoint) for balancer, endpoint in found)
     overrides = _build_overrides(command, kind, called, live, now)
-    labels = explanations.join_limited([f"{spoken} in {lb}" for (lb, _), spoken in called.items()])
+    labels = _label_endpoints((label, lb) for (lb, _), label in called.items())
     sentence = (
-        f"{labels} {explanations.is_or_are(called)} "
+        f"{explanations.join_limited(labels)} {explanations.is_or_are(labels)} "
         f"{explanations.OVERRIDE_PARTICIPLES[kind]}{_expiry_suffix(command)}"
+        f"{_replacement_suffix(overrides, live)}"
     )
     return AcceptedCommand(
         (SetOverrides(overrides),), sentence, *_affected_names_and_addresses(found)
     )
+
+
+def _label_endpoints(pairs: Iterable[tuple[str, str]]) -> list[str]:
+    """Return ``ENDPOINT in NAME and NAME`` for each endpoint of (endpoint, name) pairs."""
+    names: dict[str, list[str]] = {}
+    for label, lb in pairs:
+        names.setdefault(label.removesuffix("."), []).append(lb)
+    return [
+        f"{label} in {' and '.join(lbs) if len(lbs) == 2 else explanations.join_limited(lbs)}"
+        for label, lbs in names.items()
+    ]
+
+
+def _replacement_suffix(overrides: Iterable[Override], live: CommandContext) -> str:
+    """Return a note if an override replaces one of another kind, or adds or removes an expiry."""
+    for new in overrides:
+        old = live.operator.overrides.get((new.lb, new.endpoint))
+        if old is None:
+            continue
+        if old.kind != new.kind or (old.expires_wall is None) != (new.expires_wall is None):
+            expiry = "had no expiry"
+            if old.expires_wall is not None:
+                expiry = f"would have expired at {explanations.format_time(old.expires_wall)}"
+            return f"; this replaces the {old.kind} by {old.by}, which {expiry}"
+    return ""
 
 
 def _build_overrides(
@@ -274,6 +307,7 @@ def _override_site(
     sentence = (
         f"site {site}{where} ({size}) is "
         f"{explanations.OVERRIDE_PARTICIPLES[kind]}{_expiry_suffix(command)}"
+        f"{_replacement_suffix(orders, live)}"
     )
     stay = [b.lb.name for b, addresses in leaving if b.living and b.living <= addresses]
     if kind == "drain" and stay:
@@ -373,10 +407,10 @@ def _clear(command: Command, live: CommandContext) -> AcceptedCommand:
         return _already_clear(command, live)
     keys = tuple((name, id_) for name, id_, _ in found)
     labels = explanations.join_limited(
-        [
-            f"{id_ if id_ == endpoint.address else endpoint.display_name} in {name}"
+        _label_endpoints(
+            (id_ if id_ == endpoint.address else endpoint.display_name, name)
             for name, id_, endpoint in found
-        ]
+        )
     )
     sentence = f"{'override' if len(found) == 1 else 'overrides'} cleared for {labels}"
     lbs = tuple(dict.fromkeys(name for name, _, _ in found))
@@ -458,14 +492,10 @@ def _sync(command: Command, live: CommandContext) -> AcceptedCommand:
     names = sorted(
         {name for subject in command.subjects for name in _resolve_names_and_zones(subject, live)}
     )
-    what, verb = explanations.join_limited(names), explanations.is_or_are(names)
+    what = explanations.join_limited(names)
     if not names:
-        names, what, verb = [*live.balancers, *live.zones], "all zones", "are"
-    return AcceptedCommand(
-        (),
-        f"{what} {verb} being re-read and compared with the desired state",
-        reread=frozenset(names),
-    )
+        names, what = [*live.balancers, *live.zones], "all zones"
+    return AcceptedCommand((), f"requested a sync of {what}", reread=frozenset(names))
 
 
 def _learn(command: Command, live: CommandContext) -> AcceptedCommand:
@@ -487,7 +517,10 @@ def _resolve_names_and_zones(subject: str, live: CommandContext) -> list[str]:
     """Return the load balancers and zones that ``subject`` names; refuse if there are none."""
     name = to_qualified_name(subject)
     if not (found := live.resolve_names(name, {*live.balancers, *live.zones})):
-        raise CommandRefused(f"{name} is not a load balancer or zone that dnslb manages")
+        raise CommandRefused(
+            f"{name} is not a load balancer or zone that dnslb manages"
+            f"{_suggest_full_name(name, live)}"
+        )
     return found
 
 
@@ -512,7 +545,7 @@ def _resume(command: Command, live: CommandContext) -> AcceptedCommand:
                 raise CommandRefused(f"{scope} is paused {_describe_wider_pause(wider)}")
             return AcceptedCommand((), f"{scope} is not paused")
     if not scopes:
-        return AcceptedCommand((), "nothing is paused")
+        return AcceptedCommand((), "nothing to resume: DNS updates are not paused")
     what = explanations.join_limited([s or "everything" for s in scopes])
     where = "" if ANY_SCOPE in scopes else f" for {what}"
     sentence = f"DNS updates{where} resumed"
@@ -558,8 +591,8 @@ def _resolve_held_changes(command: Command, live: CommandContext) -> list[HeldCh
             )
         if held is None:
             raise CommandRefused(
-                f"no held change has the id {id_}; the change may have been replaced, so run "
-                "dnslbctl changes for the current ids"
+                f"no held change has the id {id_}; it may have been applied or replaced already, "
+                "so run dnslbctl changes for the current ids"
             )
         found.append(held)
     return found
@@ -596,7 +629,7 @@ def _approve(command: Command, live: CommandContext, now: Now) -> AcceptedComman
     names += [_describe_held_change(h, is_approved=True) for h in others]
     return AcceptedCommand(
         tuple(changes),
-        f"approved: {explanations.join_limited(names)}",
+        f"approved {explanations.join_limited(names)}",
         tuple(dict.fromkeys(h.lb for h in found)),
         tuple(dict.fromkeys(a for h in found for a in sorted(h.addresses))),
     )
@@ -608,14 +641,14 @@ def _describe_held_change(held: HeldChange, *, is_approved: bool = False) -> str
         return f"the failback of {', '.join(held.addresses)} to {held.lb}"
     if is_approved and change.before and not change.after:
         return f"the deletion of {change.key} ({explanations.join_limited(change.before)})"
-    return str(change.key)
+    return f"change {held.id} to {change.key}"
 
 
 def _drop(command: Command, live: CommandContext, now: Now) -> AcceptedCommand:
     found = _resolve_held_changes(command, live)
     drops = tuple(Approval(h.id, command.by, now.wall, h.lb, h.kind) for h in found)
     names = explanations.join_limited([_describe_held_change(h) for h in found])
-    return AcceptedCommand((RejectHeldChanges(drops),), f"rejected: {names}; DNS is unchanged")
+    return AcceptedCommand((RejectHeldChanges(drops),), f"rejected {names}; DNS is unchanged")
 
 
 def _release(command: Command, live: CommandContext, now: Now) -> AcceptedCommand:
@@ -641,7 +674,7 @@ def _release(command: Command, live: CommandContext, now: Now) -> AcceptedComman
         return AcceptedCommand((), f"{name} is already released; dnslb manages no records there")
     if command.delete:
         request = RequestDeletion(name, Approval(name, command.by, now.wall))
-        return AcceptedCommand((request,), f"the records of {name} are being deleted", (name,))
+        return AcceptedCommand((request,), f"requested the deletion of {name}", (name,))
     sentence = f"{name} released: dnslb no longer manages it, and its records stay in DNS"
     # Also cancel a pending deletion, such as one that is stuck because the zone is gone.
     changes = (RemoveSettledEntries(names=(name,)),) if name in live.operator.deletions else ()
