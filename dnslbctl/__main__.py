@@ -79,6 +79,8 @@ def _dispatch(call: Invocation) -> int:
     from dnslbctl.client import Failed  # noqa: PLC0415
     from dnslbctl.session import CommandSession  # noqa: PLC0415
 
+    if call.has("--lb") and call.verb not in cli.LB_COMMANDS:
+        sys.stderr.write(f"dnslbctl: warning: {call.verb or 'console'} ignores --lb\n")
     try:
         carry_out = commands.HANDLERS[call.verb] if call.verb else commands.console
         return carry_out(CommandSession(call))

@@ -69,6 +69,10 @@ BY_OTHER_WAYS = (
     "can also forward the socket with ssh -L /tmp/dnslb.sock:/run/dnslb/ID.sock HOST, and "
     "then pass --socket /tmp/dnslb.sock"
 )
+CHECK_MEMBERS = (
+    "check that the members are running, and that these are their Raft addresses; without "
+    "Raft, run dnslbctl on the daemon's host (kubectl exec or ssh)"
+)
 
 
 class Reply:
@@ -503,18 +507,21 @@ class _LeaderProbe:
 
 
 def _no_member_error(reasons: Mapping[str, str]) -> Unreached:
-    return Unreached(f"cannot reach any cluster member:{_format_reasons(reasons)}\n{BY_OTHER_WAYS}")
+    return Unreached(f"cannot reach any cluster member:{_format_reasons(reasons)}\n{CHECK_MEMBERS}")
 
 
 def _format_reasons(reasons: Mapping[str, str]) -> str:
-    return "".join(f"\n  {member}: {_strip_common_text(why)}" for member, why in reasons.items())
+    return "".join(
+        f"\n  {member}: {_strip_common_text(why, member)}" for member, why in reasons.items()
+    )
 
 
-def _strip_common_text(why: str) -> str:
+def _strip_common_text(why: str, member: str) -> str:
     """Strip the standard prefix and advice from one member's connection error, so that a message
     that combines several errors does not repeat them.
     """
-    return why.removeprefix(f"{_UNREACHABLE_MESSAGE}: ").removesuffix(f"; {BY_OTHER_WAYS}")
+    why = why.removeprefix(f"{_UNREACHABLE_MESSAGE}: ").removesuffix(f"; {BY_OTHER_WAYS}")
+    return why.removeprefix(f"{_UNREACHABLE_MESSAGE} at {member}: ").removesuffix(f" at {member}")
 
 
 def split_address(text: str) -> tuple[str, int]:

@@ -56,8 +56,10 @@ COMMAND_HELP: dict[str, tuple[str, ...]] = {
     ),
     "availability": (
         (
-            "FAILOVER is the median time from an endpoint being marked down until the provider "
-            f"accepted its withdrawal. {_PARTIAL_NAME}"
+            "AVAILABLE is the share of time that an endpoint was up, or that a name had at least "
+            "one endpoint up; time with unknown health is excluded. WITHDRAWN IN is the median "
+            "time from an endpoint being marked down until the provider accepted its withdrawal. "
+            f"{_PARTIAL_NAME}"
         ),
         "availability www --since 30d",
     ),
@@ -98,8 +100,8 @@ COMMAND_HELP: dict[str, tuple[str, ...]] = {
     ),
     "resume": (
         (
-            "It lists the pending DNS changes, then ends the pause. Use the same name or zone "
-            "as in the pause command."
+            "It ends the pause and lists the DNS changes that were pending. Give the same name or "
+            "zone as in the pause command, or no argument to end all pauses."
         ),
         "resume",
         "resume example.org",

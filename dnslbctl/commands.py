@@ -100,19 +100,20 @@ def forward_command(session: CommandSession) -> int:
 
 
 def resume(session: CommandSession) -> int:
-    """List the pending changes, then end the pause."""
+    """End the pause and, unless that is refused, list the changes that were pending."""
     from dnslbctl.pages.changes import changes_page  # noqa: PLC0415 - few verbs need it
 
-    client = session.command_client()
-    if not session.json:
-        reply = client.get("/changes")
-        waiting = [change for change in reply.value if change["state"] == "pending"]
-        if waiting:
-            streams.print_lines(["pending changes:"])
-            streams.print_lines(changes_page(waiting, reply.at, session.terminal))
-        else:
-            streams.print_lines(["no pending changes"])
-    return perform(session, "resume", session.call.arguments)
+    if session.json:
+        return perform(session, "resume", session.call.arguments)
+    changes = session.command_client().get("/changes")
+    reply = send_command(session, "resume", session.call.arguments)
+    if waiting := [change for change in changes.value if change["state"] == "pending"]:
+        streams.print_lines(["pending changes:"])
+        streams.print_lines(changes_page(waiting, changes.at, session.terminal))
+    else:
+        streams.print_lines(["no pending changes"])
+    show_reply(session, reply)
+    return 0
 
 
 def release(session: CommandSession) -> int:
@@ -175,7 +176,7 @@ def confirm_raft_command(session: CommandSession, command: str, arguments: list[
     Raises `Refused` if the user declines or there is no terminal.
     """
     if not prompt.at_terminal():
-        raise Refused(f"{command} requires --yes when not run from a terminal")
+        raise Refused(f"{session.call.arguments[0]} requires --yes when not run from a terminal")
     if command in ("demote_voter", "remove_server"):
         from dnslbctl.quorum_impact import describe_quorum_impact  # noqa: PLC0415 - rare
 

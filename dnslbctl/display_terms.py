@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING
 
 from dnslb.api.codec import from_time
@@ -38,19 +39,14 @@ CHANGES = {
 """The symbol and tone for each state of a DNS change."""
 OVERRIDE_LABELS = {"drain": "drained", "force-up": "forced up", "force-down": "forced down"}
 """The label for each kind of endpoint override."""
-TREATED_AS = {
-    "living": "treated as up",
-    "dead": "treated as down",
-    "unknown": "left unchanged",
-    "drained": "drained",
-}
-"""The label for each value of `counts_as`, an endpoint's state after damping and overrides."""
+_TREATED_AS = {"living": "up", "dead": "down", "unknown": "unknown"}
+"""The health state for each value of `counts_as`, the state after damping and overrides."""
 RULE_LABELS = {
     "verdict": "publish the healthy addresses",
     "min-published": "keep extra addresses to satisfy min-published",
     "recovery": "grace period after a total outage",
     "replacement": "keep old addresses until their replacements' health is known",
-    "unknown": "health is unknown, so keep the current addresses",
+    "unknown": "health is unknown, so keep the current records",
     "keep": "no address is healthy, so keep addresses in DNS",
     "all": "no address is healthy, so publish all",
     "fallback": "no address is healthy, so publish the fallback",
@@ -58,6 +54,8 @@ RULE_LABELS = {
     "frozen": "leave the records unchanged",
 }
 """The label for each `rule` by which the daemon can choose a load balancer's desired addresses."""
+_RECORD_VALUE = re.compile(r"(\d+\.){3}\d+|[\da-f]*:[\da-f]*:[\da-f:.]*|[\w.-]+\.")
+"""Matches an IPv4 address, an IPv6 address or a CNAME target."""
 _EVENT_LABELS = {
     "verdict": "health",
     "elsewhere": "applied",
@@ -77,6 +75,30 @@ def describe_override(order: messages.EndpointOverride | messages.StandingOrder,
     """Describe an override in one phrase: its kind, who set it, and when it expires."""
     end = "until uncordoned" if "node" in order else format_expiry(order["expires_at"], at)
     return f"{OVERRIDE_LABELS[order['kind']]} by {order['by']}, {end}"
+
+
+def by_whom(
+    command: messages.Pause | messages.EndpointOverride | messages.StandingOrder, age: str = ""
+) -> str:
+    """Describe who set an override and why, such as `by kim 5m ago (reason "disk swap")`."""
+    when = f" {age} ago" if age else ""
+    return f'by {command["by"]}{when} (reason "{command["reason"]}")'
+
+
+def treatment_suffix(state: str, counts_as: str) -> str:
+    """Return how dnslb treats an endpoint, to append to its health state; "" if the two agree."""
+    if counts_as == "drained":
+        return ", drained"
+    treated = _TREATED_AS[counts_as]
+    return "" if treated == state else f" but treated as {treated}"
+
+
+def override_target(subject: str) -> str:
+    """Format an override's subject, showing the endpoint id `URL=ADDRESS` as `ADDRESS (URL)`."""
+    url, _, address = subject.rpartition("=")
+    if "://" in url and _RECORD_VALUE.fullmatch(address):
+        return f"{address.removesuffix('.')} ({url})"
+    return subject if "://" in subject else subject.removesuffix(".")
 
 
 def up_count(state: str, up: int) -> str:

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from dnslb.api.codec import from_time
-from dnslbctl.output import sanitize, time_left
+from dnslbctl.output import record_value, sanitize, time_left
 
 if TYPE_CHECKING:
     from dnslb.api import messages
@@ -42,8 +42,12 @@ def still_cached(changes: Iterable[messages.Change], now_s: float) -> str:
     if not cached:
         return ""
     last_s, (name, address) = cached[-1]
-    more = f" and {len(cached) - 1:,} more" if len(cached) > 1 else ""
+    left = time_left(last_s - now_s)
+    if len(cached) > 1:
+        return (
+            f"resolvers may still return {len(cached):,} withdrawn addresses for up to {left} "
+            f"(TTL of {sanitize(name)})"
+        )
     return (
-        f"resolvers may still return {sanitize(address)} of {sanitize(name)}{more} "
-        f"for {time_left(last_s - now_s)} (TTL)"
+        f"resolvers may still return {record_value(address)} of {sanitize(name)} for {left} (TTL)"
     )

@@ -185,7 +185,14 @@ def addresses(values: Sequence[str] | None, shown_max: int | None = None) -> str
     if not values:
         return "none"
     more = len(values) - (shown_max or len(values))
-    return ", ".join(map(sanitize, values[:shown_max])) + (f" and {more} more" if more > 0 else "")
+    return ", ".join(map(record_value, values[:shown_max])) + (
+        f" and {more} more" if more > 0 else ""
+    )
+
+
+def record_value(value: str) -> str:
+    """Format an address or a CNAME target, without the target's trailing dot."""
+    return sanitize(value.removesuffix("."))
 
 
 def text_of(line: Line) -> str:

@@ -53,8 +53,21 @@ def _find_matches(session: CommandSession, kind: str, subject: str) -> list[mess
     if not matches and kind != "clear":
         _reject_load_balancer_name(session, kind, subject)
         where = f" in {lb}" if lb else ""
-        raise Refused(f"no endpoint matches {subject}{where}; dnslbctl endpoints lists them")
+        advice = _suggest_site(session, subject) or "dnslbctl endpoints lists them"
+        raise Refused(f"no endpoint matches {subject}{where}; {advice}")
     return matches
+
+
+def _suggest_site(session: CommandSession, subject: str) -> str:
+    """Return a hint if `subject` is a site without its prefix or an unknown site, or else ""."""
+    site = subject.removeprefix("site:")
+    if is_endpoint(site):
+        return ""
+    endpoints = session.command_client().get("/endpoints").value
+    sites = sorted({endpoint["site"] for endpoint in endpoints if endpoint.get("site")})
+    if site == subject:
+        return f"did you mean site:{site}?" if site in sites else ""
+    return f"the sites are {output.addresses(sites, 10)}" if sites and site not in sites else ""
 
 
 def _reject_load_balancer_name(session: CommandSession, kind: str, subject: str) -> None:
@@ -86,9 +99,11 @@ def _confirm_ambiguous(
     }
     if session.json or not ambiguous:
         return
+    from dnslbctl.pages.endpoints import display_name  # noqa: PLC0415 - rare
+
     for subject, endpoints in ambiguous.items():
         lines = [f"{subject} matches {output.count(len(endpoints), 'endpoint')}:"]
-        lines += [f"  {e['lb']}  {e['endpoint']}" for e in endpoints[:MATCHES_LISTED_MAX]]
+        lines += [f"  {e['lb']}  {display_name(e)}" for e in endpoints[:MATCHES_LISTED_MAX]]
         if (more := len(endpoints) - MATCHES_LISTED_MAX) > 0:
             lines.append(f"  and {more} more")
         streams.print_lines(map(output.sanitize, lines))

@@ -20,6 +20,7 @@ from typing import Any
 from dnslbctl import cli, output, streams
 from dnslbctl.client import (
     BY_OTHER_WAYS,
+    CHECK_MEMBERS,
     Client,
     Deadline,
     Denied,
@@ -208,8 +209,8 @@ def _connect(call: cli.Invocation) -> tuple[CommandSession, Client]:
             if deadline.left_s < PAUSE_S or not _is_transient(error):
                 raise
             if not is_said:
-                why = str(error).removesuffix(BY_OTHER_WAYS).rstrip("; \n")
-                log(f"Waiting: {why}")
+                why = str(error).removesuffix(BY_OTHER_WAYS).removesuffix(CHECK_MEMBERS)
+                log("Waiting: " + why.rstrip("; \n"))
                 is_said = True
             time.sleep(PAUSE_S)
         else:

@@ -88,11 +88,9 @@ def endpoints(session: CommandSession) -> CommandOutput:
     if session.call.arguments:
         if "--lb" in given:
             raise cli.UsageError("NAME and --lb cannot be combined", "endpoints")
-        reply = _query_by_partial_name(
-            session, lambda name: session.get("/endpoints" + query(lb=name))
-        )
+        reply = _query_by_partial_name(session, lambda name: _fetch_endpoints(session, lb=name))
     else:
-        reply = session.get("/endpoints" + query(lb=given.get("--lb")))
+        reply = _fetch_endpoints(session, lb=given.get("--lb"))
     # With --watch only one screenful is visible, so the worst endpoints must come first.
     keys = cli.split_commas(given.get("--sort", "state" if "--watch" in given else ""))
     states, sites = (
@@ -107,6 +105,15 @@ def endpoints(session: CommandSession) -> CommandOutput:
         if not reply.value and (states or sites):
             return CommandOutput(reply, lambda: ["no endpoints match the filter"])
     return _endpoints_view(session, reply, unfiltered, mixed=keys[:1] not in ([], ["name"]))
+
+
+def _services_flag(session: CommandSession) -> str | None:
+    """Return the `services` parameter, which lets text output show `mysql://` for `tcp://`."""
+    return None if session.json else "1"
+
+
+def _fetch_endpoints(session: CommandSession, lb: str | None, called: str | None = None) -> Reply:
+    return session.get("/endpoints" + query(lb=lb, called=called, services=_services_flag(session)))
 
 
 def _endpoints_view(
@@ -169,7 +176,8 @@ def why(session: CommandSession) -> CommandOutput:
 
 
 def _fetch_why(session: CommandSession, name: str) -> Reply:
-    return session.get(f"/why/{quote(name)}" + query(at=session.call.given.get("--at")))
+    at = session.call.given.get("--at")
+    return session.get(f"/why/{quote(name)}" + query(at=at, services=_services_flag(session)))
 
 
 def _why_page(session: CommandSession, reply: Reply) -> CommandOutput:
@@ -187,7 +195,7 @@ def _why_endpoint(session: CommandSession) -> CommandOutput:
     from dnslbctl.name_matching import is_endpoint  # noqa: PLC0415 - only this verb needs it
 
     text, lb = session.call.arguments[0], session.call.given.get("--lb")
-    reply = session.get("/endpoints" + query(lb=lb, called=text))
+    reply = _fetch_endpoints(session, lb=lb, called=text)
     names = sorted({endpoint["lb"] for endpoint in reply.value})
     if not names:
         host = text.partition("://")[2].partition("/")[0].partition(":")[0]

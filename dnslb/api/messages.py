@@ -336,6 +336,11 @@ class Endpoint(TypedDict):
     """
     asks: NotRequired[str]
     """The page that an auto-detected check requests. Present only for such checks."""
+    service: NotRequired[str]
+    """The service that a ``tcp://`` check speaks, such as ``mysql``.
+
+    Present only if the request has ``services=1``, which dnslbctl sends for text output.
+    """
     unread: NotRequired[bool]
     """Present if the name's records have not been read, in which case ``published`` is meaningless.
     """

@@ -179,7 +179,7 @@ class PreviewBuilder:
 
     def _drain_one(self, one: TargetedEndpoints) -> None:
         if not one.living & one.targeted_addresses:
-            self._add_effect("it is already down or unknown; healthy endpoints are not affected")
+            self._add_effect("it is not serving as a healthy endpoint, so no capacity is lost")
             if one.remainder == "nothing":
                 forbids = "the drain would leave no address in DNS; --yes cannot override this"
                 self._preview["forbids"] = forbids

@@ -63,7 +63,7 @@ from dnslb.errors import (
 from dnslb.model.cluster import Backup
 from dnslb.model.names import plain_name, to_qualified_name
 from dnslb.model.operator_commands import CommandReply
-from dnslb.model.status import LoadBalancerView, LogEntry
+from dnslb.model.status import LoadBalancerView, LogEntry, Status
 from dnslb.net.clock import Clock
 from dnslb.net.http.messages import EVENTS, HttpError, Response, Routes, ServerRequest
 from dnslb.net.listeners import PeerIdentity
@@ -179,10 +179,12 @@ class ControlHandlers:
         lb = _to_name(parameters["lb"]) if "lb" in parameters else None
         status, now = self._operations.status.value, self._clock.now()
         if lb is not None and not status.matching_names(lb, status.loadbalancers):
-            raise _no_loadbalancer(lb)
-        called = parameters.get("called")
+            raise _no_loadbalancer(lb, status)
+        called, services = parameters.get("called"), parse_flag_parameter(parameters, "services")
         return self._stream(
-            endpoint_chunks(status, now, self._built_in_agent, lb=lb, called=called)
+            endpoint_chunks(
+                status, now, self._built_in_agent, lb=lb, called=called, services=services
+            )
         )
 
     async def changes(self, request: ServerRequest) -> Response:
@@ -231,6 +233,9 @@ class ControlHandlers:
             message = why_message_at(
                 status, view, parse_past_time(at, now), now, self._built_in_agent
             )
+        if parse_flag_parameter(parameters, "services"):
+            for endpoint, one in zip(message["endpoints"], view.endpoints, strict=False):
+                serializers.add_service(endpoint, one)
         return iter((to_json(message) + b"\n",))
 
     async def availability(self, request: ServerRequest) -> Response:
@@ -403,9 +408,14 @@ class ControlHandlers:
     async def command(self, request: ServerRequest) -> Response:
         by = await self._client_name(request.peer)
         command, timeout_s = parse_command(request.body, by, self._clock.now().wall)
-        dry = self._operations.status.value.dry_run
-        if self._cluster.view().leader is None and not dry:
+        dry, cluster = self._operations.status.value.dry_run, self._cluster.view()
+        if cluster.leader is None and not dry:
             sentence = "no leader is known, so the command cannot run; nothing was changed"
+            if cluster.role == "removed":
+                sentence = (
+                    "this instance was removed from its cluster, so nothing was changed; "
+                    "run the command on a current member"
+                )
             return self._leader_error(NoLeader(sentence))
         try:
             reply = await self._operations.perform(command, timeout_s)
@@ -480,7 +490,7 @@ class ControlHandlers:
         """
         name = self._resolve_name(text)
         if (view := self._operations.status.value.loadbalancers.get(name)) is None:
-            raise _no_loadbalancer(name)
+            raise _no_loadbalancer(name, self._operations.status.value)
         return view
 
     def _headers(self) -> tuple[tuple[str, str], ...]:
@@ -512,7 +522,15 @@ class ControlHandlers:
         return Response(status, to_json(body) + b"\n", headers=(*self._headers(), *headers))
 
 
-def _no_loadbalancer(name: str) -> ObjectNotFound:
+def _no_loadbalancer(name: str, status: Status) -> ObjectNotFound:
+    """Return the error for an unknown name, which may be a released name or only a first label."""
+    if released := [one for one in status.released if f"{one}.".startswith(f"{name}.")]:
+        return ObjectNotFound(
+            f"{released[0]} is no longer configured, but its records are still in DNS; "
+            "see dnslbctl release --help"
+        )
+    if full := min((lb for lb in status.loadbalancers if lb.startswith(f"{name}.")), default=None):
+        return ObjectNotFound(f"unknown load balancer {name}; give the full name, such as {full}")
     return ObjectNotFound(f"unknown load balancer {name}; see dnslbctl endpoints")
 
 

@@ -264,6 +264,12 @@ def endpoint_message(lb: str, view: EndpointView, votes: VoteLookup) -> messages
     return message
 
 
+def add_service(message: messages.Endpoint, view: EndpointView) -> None:
+    """Name the service that the endpoint's check speaks, which its ``tcp://`` URL omits."""
+    if service := view.endpoint.monitor.service:
+        message["service"] = service
+
+
 def _endpoint_message(lb: str, view: EndpointView, votes: VoteLookup) -> messages.Endpoint:
     return {
         "lb": lb,
@@ -598,11 +604,13 @@ def endpoint_chunks(
     *,
     lb: str | None = None,
     called: str | None = None,
+    services: bool = False,
 ) -> Iterator[bytes]:
     """Yield a JSON list of `messages.Endpoint` in chunks.
 
     ``lb`` restricts the list to one load balancer, at every provider that the name refers to.
-    ``called`` restricts it to the endpoints that match this selector.
+    ``called`` restricts it to the endpoints that match this selector. With ``services``, each
+    endpoint names its service; see `add_service`.
     """
     lbs = None if lb is None else status.matching_names(lb, status.loadbalancers)
     votes = VoteLookup(status, now, own)
@@ -618,6 +626,8 @@ def endpoint_chunks(
                 message = endpoint_message(view.name, endpoint, votes)
                 if view.published is None:
                     message["unread"] = True
+                if services:
+                    add_service(message, endpoint)
                 piece.append(to_json(message))
             if len(piece) >= at_once:
                 yield lead + b",\n".join(piece)

@@ -58,11 +58,11 @@ PALETTE = (
     ("sync", "Sync with the provider now", "dnslbctl sync [ZONE]"),
     ("why", "Explain this name's DNS records", "dnslbctl why NAME"),
     ("overrides", "List active overrides", "dnslbctl overrides"),
-    ("add_voter", "Add a voter", "dnslbctl raft add_voter ID ADDRESS 0"),
-    ("add_nonvoter", "Add a non-voter", "dnslbctl raft add_nonvoter ID ADDRESS 0"),
-    ("demote", "Demote the voter", "dnslbctl raft demote_voter ID 0"),
-    ("remove", "Remove the member", "dnslbctl raft remove_server ID 0"),
-    ("transfer", "Transfer leadership", "dnslbctl raft leadership_transfer"),
+    ("add_voter", "Add a voter", "dnslbctl raft add-voter ID ADDRESS"),
+    ("add_nonvoter", "Add a non-voter", "dnslbctl raft add-nonvoter ID ADDRESS"),
+    ("demote", "Demote the voter", "dnslbctl raft demote-voter ID"),
+    ("remove", "Remove the member", "dnslbctl raft remove-server ID"),
+    ("transfer", "Transfer leadership", "dnslbctl raft leadership-transfer"),
     ("snapshot", "Take a snapshot", "dnslbctl raft snapshot"),
 )
 """The entries of the command palette: action name, title and equivalent shell command."""

@@ -65,7 +65,7 @@ def columns(pane: str, rows: RowFormatter, width: int) -> Sequence[Column]:
 _MEMBERS = (
     Column("member", 0),
     Column("role", 9),
-    Column("suffrage", 8, 3),
+    Column("voting", 8, 3),
     Column("state", 13),
     Column("lag", 6, 1, True),
     Column("last seen", 9, 2, True),

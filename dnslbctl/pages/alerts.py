@@ -27,7 +27,8 @@ def alerts_page(rows: Sequence[messages.Attention], at: str, terminal: Terminal)
         mark, word, tone = SEVERITIES[row["severity"]]
         head = terminal.paint(f"{terminal.mark(mark)} {word.upper()}", tone)
         subject = OUTAGE if row["kind"] == OUTAGE else row["subject"]
-        what = terminal.paint(sanitize(subject), "bold") + _kind(row, subject)
+        label = "change " if subject in row["about"].get("held", ()) else ""
+        what = terminal.paint(sanitize(f"{label}{subject}"), "bold") + _kind(row, subject)
         lines.append(f"{head}  {what}, for {since(row['since'], at)}")
         lines += paragraph(row["sentence"], terminal, 4)
         if row["next"]:

@@ -15,6 +15,7 @@ from dnslbctl.output import (
     count,
     duration,
     paragraph,
+    record_value,
     sanitize,
     since,
     table,
@@ -42,7 +43,7 @@ def summarize_address_diff(change: messages.Change, shown_max: int | None = 4) -
     gone, come, _ = diff_addresses(change)
     if not gone and not come:
         return "zone serial only" if change.get("serial_only") else f"ttl {change['ttl']}"
-    parts = [f"-{sanitize(v)}" for v in gone] + [f"+{sanitize(v)}" for v in come]
+    parts = [f"-{record_value(v)}" for v in gone] + [f"+{record_value(v)}" for v in come]
     if shown_max is not None and len(parts) > shown_max:
         parts = [f"-{len(gone)}"] * bool(gone) + [f"+{len(come)}"] * bool(come)
         parts.append("addresses")
@@ -115,9 +116,11 @@ def propagation_lines(
 def _zone_propagation(zone: messages.Zone, at: str) -> list[str]:
     name = zone["name"]
     if zone["unverified"]:
-        return [f"{name}: applied but not verified: {zone['unverified']}"]
+        return [f"{name}: applied but not verified ({zone['unverified']})"]
     return [f"{name}: {_describe_lagging_server(lag, at)}" for lag in zone["lagging"]] + [
-        f"{name}: not queried: {server}" for server in zone["unasked"] if zone["lagging"]
+        f"{name}: a name server was not queried ({server})"
+        for server in zone["unasked"]
+        if zone["lagging"]
     ]
 
 
@@ -126,7 +129,8 @@ def _describe_lagging_server(lag: messages.LaggingServer, at: str) -> str:
     if (more := lag["count"] - len(lag["names"])) > 0:
         names += f" and {more:,} more"
     how = "unconfirmed" if lag["silent"] else "missing"
-    return f"{lag['server']} {lag['sentence']}; {how} there for {since(lag['since'], at)}: {names}"
+    age = since(lag["since"], at)
+    return f"{lag['server']} {lag['sentence']}; changes to {names} have been {how} there for {age}"
 
 
 # --------------------------------------------------------------------------------- for both
@@ -203,8 +207,8 @@ def record_heading(change: messages.Change) -> Line:
 def difference_lines(change: messages.Change) -> list[Line]:
     """Render a change as a diff: a line per removed or added address, then the unchanged ones."""
     gone, come, stay = diff_addresses(change)
-    lines: list[Line] = [[(f"  - {sanitize(v)}", "bad")] for v in gone[:SHOWN_MAX]]
-    lines += [[(f"  + {sanitize(v)}", "ok")] for v in come[:SHOWN_MAX]]
+    lines: list[Line] = [[(f"  - {record_value(v)}", "bad")] for v in gone[:SHOWN_MAX]]
+    lines += [[(f"  + {record_value(v)}", "ok")] for v in come[:SHOWN_MAX]]
     if (more := max(len(gone) - SHOWN_MAX, 0) + max(len(come) - SHOWN_MAX, 0)) > 0:
         lines.append([(f"    and {more} more", "")])
     if stay:

@@ -10,9 +10,9 @@ from dnslbctl import sparkline
 from dnslbctl.display_terms import (
     OVERRIDE_LABELS,
     STATES,
-    TREATED_AS,
     RenderContext,
     describe_override,
+    treatment_suffix,
 )
 from dnslbctl.output import (
     Cell,
@@ -21,6 +21,7 @@ from dnslbctl.output import (
     Terminal,
     duration,
     milliseconds,
+    record_value,
     sanitize,
     since,
     table,
@@ -88,7 +89,7 @@ def _row(endpoint: messages.Endpoint, at: str, terminal: Terminal, minutes: int)
     odd = dns_differs_from_health(endpoint["counts_as"], published=endpoint["published"])
     trips = [format_round_trip(vote) for vote in endpoint["votes"].values()]
     return (
-        display_name(endpoint, terminal),
+        display_name(endpoint),
         (f"{terminal.mark(mark)} {word}", tone),
         (
             "?" if endpoint.get("unread") else "yes" if endpoint["published"] else "no",
@@ -160,15 +161,21 @@ def format_round_trip(vote: messages.AgentVote) -> str:
     return f"{status} in {trip}" if status and trip else trip
 
 
-def display_name(endpoint: messages.Endpoint, terminal: Terminal) -> str:
-    """Return an endpoint's display name: its check, its address if different, and its site."""
+def checks_own_address(endpoint: messages.Endpoint) -> bool:
+    """Return whether the endpoint's check connects to the address that it publishes."""
     url, address = endpoint["endpoint"], endpoint["address"]
-    site = f" ({endpoint['site']})" if endpoint.get("site") else ""
-    if asks := endpoint.get("asks"):
-        return f"{asks} at {address}{site}"
-    if f"://{address}:" in url or f"://[{address}]:" in url:
-        return f"{url}{site}"
-    return f"{url} {terminal.mark('to')} {address}{site}"
+    return f"://{address}:" in url or f"://[{address}]:" in url
+
+
+def display_name(endpoint: messages.Endpoint) -> str:
+    """Return an endpoint's check URL, or `ADDRESS (URL)` if they differ, and its site."""
+    url, address = endpoint["endpoint"], endpoint["address"]
+    site = [f"site {endpoint['site']}"] if endpoint.get("site") else []
+    if service := endpoint.get("service"):
+        url = f"{service}{url.removeprefix('tcp')}"
+    if not endpoint.get("asks") and checks_own_address(endpoint):
+        return f"{url} ({site[0]})" if site else url
+    return f"{record_value(address)} ({', '.join([endpoint.get('asks') or url, *site])})"
 
 
 def summarize_votes(endpoint: messages.Endpoint) -> str:
@@ -199,12 +206,16 @@ def endpoint_lines(
     until they have been fetched from the daemon.
     """
     mark, tone = STATES[row.state]
+    treated = treatment_suffix(row.state, row.counts_as)
     lines: list[Line] = [
         [
             (sanitize(row.display_name), "bold"),
             (f" of {sanitize(lb)}  ", ""),
             (f"{sight.mark(mark)} {row.state}", tone),
-            (f" for {sight.since(row.since)}, {TREATED_AS[row.counts_as]}, {where}", ""),
+            (
+                f" for {sight.since(row.since)}{treated}, {where}",
+                "",
+            ),
         ],
         [(sanitize(row.reason), "")],
     ]

@@ -41,6 +41,13 @@ def headline(status: messages.Status, members: Sequence[messages.Member] = ()) -
     lost = [member["id"] for member in voters_of(members) if is_unreachable(member)]
     if found.word == HEALTHY and lost:
         return Headline("DEGRADED", "warn", f"Unreachable voters: {', '.join(lost)}.")
+    # Older daemons omit the `reached` field.
+    unseen = [
+        m["id"] for m in voters_of(members) if not m["self"] and m.get("reached", True) is None
+    ]
+    if found.word == HEALTHY and unseen and status["election"] == "raft":
+        detail = f"Voters that have not responded since the last election: {', '.join(unseen)}."
+        return Headline("DEGRADED", "warn", detail)
     kinds = {alert["kind"] for alert in status["attention"]}
     if found.word == HEALTHY and _RELOAD_UNTESTED in kinds:
         detail = "All names are healthy, but dnslb has not verified zone file reloads."
@@ -63,6 +70,9 @@ def _blocking_state(status: messages.Status) -> Headline | None:
         return Headline(ACTION_REQUIRED, "bad", "This instance was removed from its cluster.")
     if status["dry_run"] or status["role"] == "dry-run":
         return Headline(DRY_RUN, "warn", "This instance does not write to DNS.")
+    if status["leader"] is None and status["role"] == "waiting":
+        detail = "This member is waiting to bootstrap or join a cluster, and does not update DNS."
+        return Headline("NO LEADER", "bad", detail)
     if status["leader"] is None:
         return Headline("NO LEADER", "bad", "DNS is not being updated, so failover is unavailable.")
     if status["stale"]:
@@ -122,7 +132,7 @@ def _dns_state(status: messages.Status) -> Headline:
         case "unasked" if status.get("asked_zones"):
             dns = "the records are written, but some zones are not verified in DNS"
         case "unasked":
-            dns = "the records are written, but no name server could be queried"
+            dns = "the records are written, but not verified on the name servers"
         case _ if status["provider"] is None:
             word, dns = "IDLE", "nothing is published, because no provider is configured"
         case _:

@@ -20,6 +20,8 @@ if TYPE_CHECKING:
 
 def quorum_summary(members: Sequence[messages.Member], status: messages.Status) -> Line:
     """Summarize how many voters are up, the quorum, and the resulting failure tolerance."""
+    if status["role"] == "removed":
+        return [("unknown, because this instance was removed from the cluster", "warn")]
     voters = voters_of(members)
     if not voters:
         return [("no known voters", "warn")]
@@ -50,7 +52,7 @@ def members_page(members: Sequence[messages.Member], terminal: Terminal) -> list
         )
         for member in members
     ]
-    header = ("MEMBER", "ROLE", "SUFFRAGE", "LAST SEEN", "LAG", "VERSION", "CONFIG", "ADDRESS")
+    header = ("MEMBER", "ROLE", "VOTING", "LAST SEEN", "LAG", "VERSION", "CONFIG", "ADDRESS")
     return table(header, rows, terminal, right=(3, 4))
 
 

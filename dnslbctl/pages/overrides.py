@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from dnslbctl.display_terms import override_target
 from dnslbctl.output import Terminal, format_expiry, table
 
 if TYPE_CHECKING:
@@ -19,7 +20,7 @@ def overrides_page(
     rows = [
         (
             order["kind"],
-            order["subject"],
+            override_target(order["subject"]),
             order["lb"] or "",
             order["by"],
             format_expiry(order["expires_at"], at),

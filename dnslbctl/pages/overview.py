@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from dnslb.api.codec import from_time
 from dnslbctl import sparkline
-from dnslbctl.display_terms import OVERRIDE_LABELS, STATES
+from dnslbctl.display_terms import OVERRIDE_LABELS, STATES, override_target
 from dnslbctl.failover_times import still_cached
 from dnslbctl.output import addresses, count, sanitize, short_duration, time_left
 from dnslbctl.pages.changes import last_write, summarize_failover_times
@@ -39,7 +39,7 @@ def overview(picture: ViewModel, sight: RenderContext) -> list[Line]:
         ("agents", _agents(picture.agents)),
         ("members", cluster_line(picture.members, picture.status)),
         ("last write", last_write(picture.changes, sight.since) or nothing),
-        ("failover", _failover_times(picture, sight)),
+        ("withdrawal", _failover_times(picture, sight)),
         ("last read", _last_zone_read(picture.status, sight)),
         ("overrides", _overrides(picture.orders, sight)),
     )
@@ -61,7 +61,7 @@ def client_impact_banner(status: messages.Status, sight: RenderContext) -> str:
         )
     if number := status["loadbalancers"]["down"]:
         down = [sanitize(lb["name"]) for lb in status["troubled"] if lb["state"] == "down"]
-        more = f" and {number - 1:,} more" if number > 1 else ""
+        more = f" and {count(number - 1, 'more name')}" if number > 1 else ""
         said += (
             f"{' ' if said else ''}All endpoints are down for "
             f"{down[0] if down else 'a name'}{more}."
@@ -79,17 +79,17 @@ def client_impact_lines(picture: ViewModel, sight: RenderContext) -> list[Line]:
         return []
     unknown = picture.counts()["unknown"]
     dead = status.get("dead_in_dns")
-    said, tone = "get no failed addresses", "ok"
+    said, tone = "are not sent to any failed address", "ok"
     # Only a warning: a failed address normally leaves DNS within seconds.
     if dead and dead["addresses"]:
-        said = f"currently get {count(dead['addresses'], 'failed address', 'failed addresses')}"
+        said = f"are being sent to {count(dead['addresses'], 'failed address', 'failed addresses')}"
         tone = "warn"
     elif cached := still_cached(picture.changes, sight.now_s):
         said, tone = cached, "warn"
     elif status["provider"] is not None and (unread := status["unread_names"]):
         said, tone = f"unknown: the records of {count(unread, 'name')} have not been read", "warn"
     elif unknown:
-        said = f"get no address known to be down; health unknown for {count(unknown, 'endpoint')}"
+        said = f"may be affected: health is unknown for {count(unknown, 'endpoint')}"
         tone = "warn"
     elif status.get("dns", "unknown") in ("unasked", "unknown"):
         said, tone = f"{said} (not verified in DNS)", ""
@@ -107,7 +107,10 @@ def _names(picture: ViewModel) -> Line:
         )
         if number
     ]
-    return [(f"{counts['total']:,}", "bold"), *(odd or [(", all healthy", "")])]
+    return [
+        (f"{counts['total']:,} total" if odd else f"{counts['total']:,}", "bold"),
+        *(odd or [(", all healthy", "")]),
+    ]
 
 
 def _endpoints(picture: ViewModel) -> Line:
@@ -117,7 +120,7 @@ def _endpoints(picture: ViewModel) -> Line:
     parts = [f", {counts[kind]:,} {word}" for kind, word in words.items() if counts[kind]]
     alive = ", all up" if living == total else "".join(parts)
     return [
-        (f"{total:,}", "bold"),
+        (f"{total:,}" if living == total else f"{total:,} total", "bold"),
         (alive if total else "", "" if living + counts["drained"] == total else "warn"),
         (f"; {addresses_in_dns(picture.status)}", ""),
     ]
@@ -130,7 +133,7 @@ def _flapping(picture: ViewModel) -> Line:
     balancers = (one for one in picture.lbs.values() if one.counts["flapping"])
     flaps = ((row.flaps, one.name, row.address) for one in balancers for row in one.rows)
     _, name, address = max(flaps)
-    more = f" and {number - 1:,} more" if number > 1 else ""
+    more = f" and {count(number - 1, 'more endpoint')}" if number > 1 else ""
     return [
         (f"{sanitize(address)} of {sanitize(name)}{more}", "warn"),
         (" failed again soon after recovery", ""),
@@ -182,9 +185,13 @@ def _overrides(orders: Sequence[messages.StandingOrder], sight: RenderContext) -
     if not ending:
         return spans
     first = min(ending, key=lambda order: order["expires_at"] or "")
+    target = sanitize(override_target(first["subject"]).partition(" (")[0]) or "all updates"
     left = time_left(from_time(first["expires_at"] or "") - sight.now_s)
     return [
         *spans,
-        (f"; {first['kind']} of {sanitize(first['subject']) or 'all updates'} expires", ""),
+        (
+            f"; {first['kind']} of {target} expires",
+            "",
+        ),
         (f" in {left}", "bold"),
     ]

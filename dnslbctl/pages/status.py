@@ -7,7 +7,14 @@ from typing import TYPE_CHECKING
 
 from dnslb.api.codec import from_time
 from dnslb.api.legacy_text import not_serving
-from dnslbctl.display_terms import OVERRIDE_LABELS, STATES, up_count, zone_label
+from dnslbctl.display_terms import (
+    OVERRIDE_LABELS,
+    STATES,
+    by_whom,
+    override_target,
+    up_count,
+    zone_label,
+)
 from dnslbctl.failover_times import failover_times_s, still_cached
 from dnslbctl.output import (
     Cell,
@@ -65,7 +72,10 @@ def status_page(
         rows.append(("endpoints", f"{_endpoint_counts(status)}; {addresses_in_dns(status)}"))
     rows += _override_rows(status)
     rows += [("site", _site(site, status)) for site in status.get("sites", ())[:20]]
-    rows.append(("agents", *_agents(status["agents"])))
+    if status["role"] == "waiting" and not status["agents"]:
+        rows.append(("agents", "none until this member is part of a cluster"))
+    elif status["role"] != "removed":
+        rows.append(("agents", *_agents(status["agents"])))
     if members and status["election"] == "raft":
         voters = quorum_summary(members, status)
         rows.append(("members", (text_of(voters), voters[-1][1])))
@@ -74,7 +84,7 @@ def status_page(
         rows.append(("last write", text_of(newest)))
     if times_s := failover_times_s(changes):
         summary = summarize_failover_times(times_s)
-        rows.append(("failover time", f"{summary} (from the first failed check)"))
+        rows.append(("withdrawal", f"{summary} from the first failed check until DNS changed"))
     if cached := still_cached(changes, from_time(at)):
         rows.append(("caches", (cached, "warn")))
     rows += [("zone", _zone(zone, status)) for zone in status["zones"][:20]]
@@ -101,13 +111,13 @@ def _override_rows(status: messages.Status) -> list[Sequence[Cell]]:
     orders, at = status.get("overrides", []), status["at"]
     rows: list[Sequence[Cell]] = []
     for order in orders:
-        where = f" of {order['lb']}" if order["lb"] else ""
+        where = f" in {order['lb']}" if order["lb"] else ""
         ends = format_expiry(order["expires_at"], at)
         age = since(order["created_at"], at)
-        text = f"{order['subject']}{where} by {order['by']} {age} ago, {ends}: {order['reason']}"
+        text = f"{override_target(order['subject'])}{where}, {by_whom(order, age)}, {ends}"
         rows.append((OVERRIDE_LABELS[order["kind"]], (text, "" if order["expires_at"] else "warn")))
     if (more := status.get("overrides_total", 0) - len(orders)) > 0:
-        rows.append(("", f"and {more:,} more; see dnslbctl overrides"))
+        rows.append(("", f"and {count(more, 'more override')}; see dnslbctl overrides"))
     return rows
 
 
@@ -118,7 +128,7 @@ def describe_failed_addresses(dead: messages.DeadInDns, age: str) -> str:
     """
     named = [one["name"] for one in dead["of"][:NAMES_TOLD_MAX]]
     if more := dead["names"] - len(named):
-        named.append(f"{more:,} more")
+        named.append(count(more, "more name"))
     names = " and ".join((", ".join(named[:-1]), named[-1]) if len(named) > 1 else named)
     addresses = count(dead["addresses"], "failed address", "failed addresses")
     if dead["observed"]:
@@ -132,7 +142,7 @@ def _site(site: messages.Site, status: messages.Status) -> Cell:
     health = "health unknown" if is_health_unknown(status) else f"{living:,} of {total:,} up"
     text = f"{site['name']}: {health}, {there}"
     if override := site["override"]:
-        said = f"{OVERRIDE_LABELS[override['kind']]} by {override['by']}: {override['reason']}"
+        said = f"{OVERRIDE_LABELS[override['kind']]} {by_whom(override)}"
         return f"{text}; {said}", "warn"
     return text, "warn" if living < total else ""
 
@@ -145,6 +155,8 @@ def addresses_in_dns(status: messages.Status) -> str:
     if unread == names:
         return "DNS records not read yet"
     text = format_published_count(status)
+    if _in_dns_or_written(status) != "in DNS":
+        text += " (not confirmed in DNS)"
     return f"{text}; {count(unread, 'name')} not read yet" if unread else text
 
 
@@ -169,10 +181,10 @@ def _other_notices(rows: Sequence[messages.Attention]) -> list[str]:
         if row["severity"] == "info" and row["kind"] not in _SHOWN_ELSEWHERE:
             alike.setdefault(row["kind"], []).append(row["sentence"])
     news = []
-    for kind, sentences in alike.items():
+    for sentences in alike.values():
         news += sentences[:ALIKE_MAX]
         if (more := len(sentences) - ALIKE_MAX) > 0:
-            news.append(f"and {more:,} more {kind} notice{'s' if more > 1 else ''}")
+            news.append(f"and {count(more, 'similar notice')}")
     return news
 
 
@@ -220,8 +232,7 @@ def _status_head(
         what = sanitize(pause["scope"]) or "all DNS updates"
         ends = format_expiry(pause["expires_at"], status["at"])
         age = since(pause["created_at"], status["at"])
-        who = f"by {sanitize(pause['by'])} {age} ago, {ends}: {sanitize(pause['reason'])}"
-        lines += paragraph(f"PAUSED: {what}, {who}", terminal)
+        lines += paragraph(f"PAUSED: {what}, {sanitize(by_whom(pause, age))}, {ends}", terminal)
     return lines
 
 
@@ -231,7 +242,7 @@ def _loadbalancer_counts(status: messages.Status) -> tuple[Cell, Cell]:
         return "names", "no load balancers are configured"
     kinds = ("healthy", "degraded", "down", "unknown")
     parts = [f"{lbs[k]:,} {k}" for k in kinds if lbs[k]]  # type: ignore[literal-required]
-    return "names", f"{lbs['total']:,}: {', '.join(parts)}"
+    return "names", parts[0] if len(parts) == 1 else f"{lbs['total']:,} ({', '.join(parts)})"
 
 
 def _agents(agents: Sequence[messages.Agent]) -> tuple[Cell]:
@@ -277,13 +288,18 @@ def _zone(zone: messages.Zone, status: messages.Status) -> Cell:
     if zone["last_success_at"] and writer is None:
         text += f", last written {since(zone['last_success_at'], at)} ago"
     if zone["unverified"]:
-        text += ", unverified"
+        text += f", not verified on its name servers ({zone['unverified']})"
     if zone["in_flight"]:
         text += ", write in progress"
     if zone["error"]:
-        text += f"; failed {count(zone['failures'], 'time')}: {zone['error'].rstrip('.')}"
+        alerts = {
+            (row["kind"], row["subject"], row["severity"]) for row in root_cause_alerts(status)
+        }
+        is_above = any(("zone-error", zone["name"], s) in alerts for s in ("warning", "critical"))
+        error = "see the alert above" if is_above else zone["error"].rstrip(".")
+        text += f"; failed {count(zone['failures'], 'time')} ({error})"
     if zone["blocked"] and (waits or zone["error"]):
-        text += f"; writes blocked: {zone['blocked']}"
+        text += f"; writes blocked ({zone['blocked']})"
     for lag in zone["lagging"]:
         how = "not responding" if lag["silent"] else "lagging"
         text += f"; {lag['server']} {how} for {since(lag['since'], at)}"
@@ -315,5 +331,7 @@ def _unhealthy_names_table(status: messages.Status, terminal: Terminal) -> list[
     lines = table(("NAME", "STATE", "UP", "IN DNS", "REASON"), rows, terminal)
     lbs = status["loadbalancers"]
     if (more := lbs["total"] - lbs["healthy"] - len(rows)) > 0:
-        lines.append(f"and {more:,} more names that are not healthy")
+        lines.append(
+            f"and {count(more, 'more name')} that {'is' if more == 1 else 'are'} not healthy"
+        )
     return lines

@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING
 
 from dnslbctl import sparkline
 from dnslbctl.display_terms import (
-    OVERRIDE_LABELS,
     RULE_LABELS,
     STATES,
-    TREATED_AS,
     RenderContext,
+    by_whom,
+    treatment_suffix,
     up_count,
     zone_label,
 )
@@ -25,12 +25,18 @@ from dnslbctl.output import (
     duration,
     format_expiry,
     paragraph,
+    record_value,
     sanitize,
     since,
     table,
 )
 from dnslbctl.pages.changes import SHOWN_MAX, changes_page
-from dnslbctl.pages.endpoints import display_name, format_round_trip, summarize_votes
+from dnslbctl.pages.endpoints import (
+    checks_own_address,
+    display_name,
+    format_round_trip,
+    summarize_votes,
+)
 
 if TYPE_CHECKING:
     from dnslb.api import messages
@@ -139,7 +145,7 @@ def _summary_rows(why: messages.Why, now: str, *, in_past: bool) -> list[Sequenc
     if why["plan_id"]:
         # Omit term 0: it belongs to a single instance, which has no leader elections.
         term = f" (leader term {why['term']})" if why["term"] else ""
-        rows.append(("plan ID", f"{why['plan_id']}{term}"))
+        rows.append(("in the log", f"plan={why['plan_id']}{term}"))
     elif in_past and why["term"]:
         rows.append(("term", str(why["term"])))
     if why["gate"]:
@@ -147,7 +153,7 @@ def _summary_rows(why: messages.Why, now: str, *, in_past: bool) -> list[Sequenc
     for pause in why["pauses"]:
         scope = pause["scope"] or "all DNS updates"
         ends = format_expiry(pause["expires_at"], now)
-        rows.append(("paused", (f"{scope} by {pause['by']}, {ends}: {pause['reason']}", "warn")))
+        rows.append(("paused", (f"{scope}, {by_whom(pause)}, {ends}", "warn")))
     return rows
 
 
@@ -156,9 +162,9 @@ def _desired_cell(published: list[str] | None, desired: list[str]) -> Cell:
     if published is None:
         return text
     if sorted(published) == sorted(desired):
-        return f"{text} (in sync)"
-    gone = [f"-{v}" for v in published if v not in desired]
-    come = [f"+{v}" for v in desired if v not in published]
+        return f"{text} (in sync)" if desired else text
+    gone = [f"-{record_value(v)}" for v in published if v not in desired]
+    come = [f"+{record_value(v)}" for v in desired if v not in published]
     return f"{text} ({' '.join([*gone, *come])})", "warn"
 
 
@@ -187,7 +193,7 @@ def _healthy_rows(
         trips = [format_round_trip(vote) for vote in votes.values()]
         said = [f"{agent}: {v['message']}" for agent, v in votes.items() if v["message"]]
         yield (
-            (display_name(endpoint, terminal), "bold"),
+            (display_name(endpoint), "bold"),
             (f"{terminal.mark(mark)} up for {since(endpoint['since'], at)}", tone),
             _dns_presence(endpoint, answered) or absent,
             summarize_votes(endpoint),
@@ -205,21 +211,22 @@ def _endpoint(
 ) -> list[str]:
     at, answered = why["at"], why.get("answered")
     mark, tone = STATES[endpoint["state"]]
-    name = sanitize(display_name(endpoint, terminal))
+    name = sanitize(display_name(endpoint))
     verdict = terminal.paint(f"{terminal.mark(mark)} {endpoint['state']}", tone)
     absent = "DNS state unknown" if why["published"] is None else "not in DNS"
     where = _dns_presence(endpoint, answered) or absent
-    held = f"{since(endpoint['since'], at)}, {TREATED_AS[endpoint['counts_as']]}, {where}"
+    treated = treatment_suffix(endpoint["state"], endpoint["counts_as"])
+    held = f"{since(endpoint['since'], at)}{treated}, {where}"
     lines = [f"{terminal.paint(name, 'bold')}  {verdict} for {held}"]
     lines += paragraph(_capital(endpoint["reason"]), terminal, 2)
     if override := endpoint["override"]:
-        ends = f"--lb {why.get('alone', endpoint['lb'])} clear {endpoint['endpoint']}"
+        # Several addresses can share a check, so its URL would clear their overrides too.
+        target = endpoint["endpoint" if checks_own_address(endpoint) else "address"]
+        ends = f"--lb {why.get('alone', endpoint['lb'])} clear {target}"
         if site := override.get("site"):
             ends = f"clear site:{site}"
-        said = (
-            f"{_capital(OVERRIDE_LABELS[override['kind']])}, "
-            f"{format_expiry(override['expires_at'], at)}; to undo: dnslbctl {ends}"
-        )
+        expiry = format_expiry(override["expires_at"], at) if override["expires_at"] else ""
+        said = f"The {override['kind']} {expiry or 'has no expiry'}; to undo: dnslbctl {ends}"
         if node := override.get("node"):
             said = f"Drained while the node is cordoned; to undo: kubectl uncordon {sanitize(node)}"
         lines += [terminal.paint(line, "warn") for line in paragraph(said, terminal, 2)]
@@ -279,7 +286,7 @@ def balancer_lines(
     if delays_s:
         strip = sparkline.duration_sparkline(delays_s, sight.terminal.unicode)
         last = f"  the last one took {duration(delays_s[-1])}"
-        lines.append([("failover  ", "dim"), (strip, ""), (last, "dim")])
+        lines.append([("withdrawal  ", "dim"), (strip, ""), (last, "dim")])
     return lines
 
 

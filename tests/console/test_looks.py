@@ -41,7 +41,7 @@ def test_an_endpoint_that_flaps_is_named(daemon: Daemon) -> None:
 
     async def hand(hands: Hands) -> None:
         told = "flapping    192.0.2.13 of www.example.org failed again soon after recovery"
-        await hands.until_shown("clients     get no failed addresses", told)
+        await hands.until_shown("clients     are not sent to any failed address", told)
 
     drive(daemon.path, hand)
 
@@ -55,7 +55,7 @@ def test_withdrawn_address_is_said_to_be_cached_until_its_ttl_has_passed(daemon:
     async def hand(hands: Hands) -> None:
         await hands.until_shown("clients     resolvers may still return 192.0.2.2")
         daemon.shown.show(picture(www, changes=(expired,)))
-        await hands.until_shown("clients     get no failed addresses")
+        await hands.until_shown("clients     are not sent to any failed address")
 
     drive(daemon.path, hand)
 

@@ -209,7 +209,7 @@ def test_form_shows_resulting_voter_count_and_quorum(daemon: Daemon) -> None:
         await hands.until_shown(
             "voters 3 → 4, quorum 2 → 3",
             "once it has joined, 3 of 4 voters up: 0 can fail (currently 0)",
-            "4 voters tolerate no more failures than 3",
+            "4 voters have the same failure tolerance as 3",
             "a voter is unreachable; consider removing it first",
         )
         await hands.press("escape", "3", "G", "r")

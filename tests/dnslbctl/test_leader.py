@@ -89,10 +89,11 @@ def test_all_members_unreachable_lists_each_error_and_exits_with_3(tried: Tried)
     *lines, last = err.splitlines()
     assert lines == [
         "dnslbctl: cannot reach any cluster member:",
-        "  127.0.0.1:1: connection refused at 127.0.0.1:1",
-        "  127.0.0.1:2: connection refused at 127.0.0.1:2",
+        "  127.0.0.1:1: connection refused",
+        "  127.0.0.1:2: connection refused",
     ]
-    assert "kubectl exec POD -- dnslbctl ..." in last
+    assert "Raft addresses" in last
+    assert "kubectl exec" in last
 
 
 def test_not_leader_redirects_are_followed(three: list[Member], tried: Tried) -> None:

@@ -17,10 +17,11 @@ from dnslb.model.operator_commands import OperatorState, Pause
 from dnslb.model.readiness import Blocker
 from dnslb.model.records import RRsetKey
 from dnslb.model.status import NO_PROVIDER, Status, ZoneView
+from dnslbctl.display_terms import override_target
 from dnslbctl.endpoint_filters import sort_endpoints
 from dnslbctl.output import Terminal, sanitize, time_left
 from dnslbctl.pages.changes import changes_page, last_write
-from dnslbctl.pages.endpoints import endpoints_page
+from dnslbctl.pages.endpoints import display_name, endpoints_page
 from dnslbctl.pages.headline import headline
 from dnslbctl.pages.members import members_page
 from dnslbctl.pages.overrides import overrides_page
@@ -259,3 +260,41 @@ def test_serial_increment_is_not_shown_as_a_ttl_change(ttl_before: int, shown: s
     view = change(before=("192.0.2.1",), cause="drift", ttl_before=ttl_before)
     _, line = changes_page([serializers.change_message(view)], AT, WIDE)
     assert shown in line
+
+
+def test_service_check_is_shown_with_its_scheme_only_on_request() -> None:
+    view = ep("tcp://192.0.2.1:3306")
+    monitor = replace(view.endpoint.monitor, service="mysql")
+    view = view._replace(endpoint=replace(view.endpoint, monitor=monitor))
+    status = picture(lb("db.example.org", view))
+    plain, named = (
+        json.loads(b"".join(endpoint_chunks(status, NOW, services=services)))[0]
+        for services in (False, True)
+    )
+    assert named == {**plain, "service": "mysql"}
+    assert "service" not in plain
+    assert display_name(named) == "mysql://192.0.2.1:3306"
+
+
+@pytest.mark.parametrize(
+    ("subject", "shown"),
+    [
+        ("http://10.0.0.7:80/=192.0.2.7", "192.0.2.7 (http://10.0.0.7:80/)"),
+        ("tcp://10.0.0.7:80=2001:db8::7", "2001:db8::7 (tcp://10.0.0.7:80)"),
+        ("http://10.0.0.7:80/?full=1", "http://10.0.0.7:80/?full=1"),
+        ("b.example.org.", "b.example.org"),
+    ],
+)
+def test_override_target_is_shown_like_other_endpoints(subject: str, shown: str) -> None:
+    assert override_target(subject) == shown
+
+
+def test_voter_that_has_not_responded_since_the_election_degrades_the_headline() -> None:
+    status: Any = serializers.status_message(
+        INFO, picture(lb("www.example.org", ep("tcp://192.0.2.1:80"))), ALONE, NOW
+    )
+    status["election"] = "raft"
+    voter: Any = {"id": "c", "self": False, "suffrage": "voter"}
+    assert headline(status, [voter]).word == "HEALTHY", "older daemons omit `reached`"
+    voter["reached"] = None
+    assert headline(status, [voter]).word == "DEGRADED"

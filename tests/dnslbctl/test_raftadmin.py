@@ -219,9 +219,12 @@ def test_response_appears_once_when_stdout_and_stderr_are_merged(
 
 def test_waiting_for_a_member_ends_at_the_timeout(tried: Tried) -> None:
     nobody = f"127.0.0.1:{free_port()}"
-    for words in ((nobody,), ("-leader", nobody)):
+    for words, refused, advice in (
+        ((nobody,), f"connection refused at {nobody}", "only Raft members"),
+        (("-leader", nobody), f"{nobody}: connection refused", "their Raft addresses"),
+    ):
         code, _, err = tried.raftadmin("-timeout", "1", *words, "leader")
         assert code == 1
         assert logged(err).startswith("Waiting: cannot reach ")
-        assert f"connection refused at {nobody}" in err
-        assert err.count("only Raft members") == 1
+        assert refused in err
+        assert err.count(advice) == 1

@@ -94,7 +94,10 @@ def _describe_quorum_change(
     ]
     if count_after and count_after % 2 == 0:
         lines.append(
-            warning_line(f"{count_after} voters tolerate no more failures than {count_after - 1}")
+            warning_line(
+                f"{count_after} voters have the same failure tolerance as {count_after - 1}; "
+                "use an odd number"
+            )
         )
     return lines
 
