@@ -15,6 +15,7 @@ from dnslbctl.display_terms import OVERRIDE_LABELS, SEVERITIES, STATES, RenderCo
 from dnslbctl.output import Span, Terminal, sanitize, short_duration, time_left
 from dnslbctl.pages.changes import summarize_address_diff
 from dnslbctl.pages.endpoints import dns_differs_from_health, health_sparkline
+from dnslbctl.pages.events import event_message
 from dnslbctl.viewmodel import BalancerModel, EndpointRow, Key, ViewModel
 
 BEHIND_ENTRIES = 100
@@ -276,7 +277,7 @@ class RowFormatter(RenderContext):
         return (
             (sanitize(str(event.get("at", ""))[11:19]), "dim"),
             (sanitize(words.event_label(event)), tone or "dim"),
-            (sanitize(event.get("message", "")), tone),
+            (event_message(event), tone),
         )
 
     def forget_events(self) -> None:

@@ -4,10 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from dnslb.api.legacy_text import change_in_past_tense
 from dnslbctl.display_terms import event_label
 from dnslbctl.output import Line, Terminal, clock, sanitize
 
 _SHOWN_FIELDS = ("seq", "at", "kind", "message")
+
+
+def event_message(event: Mapping[str, object]) -> str:
+    """Return an event's sanitized message, with a completed DNS change in the past tense."""
+    message = sanitize(event.get("message", ""))
+    is_change = event.get("kind") in ("applied", "elsewhere")
+    return change_in_past_tense(message) if is_change else message
 
 
 def event_line(event: Mapping[str, object], at: str, terminal: Terminal) -> str:
@@ -16,7 +24,7 @@ def event_line(event: Mapping[str, object], at: str, terminal: Terminal) -> str:
     An event from another member has that member's id before the message.
     """
     when = terminal.paint(clock(str(event.get("at", "")), at), "dim")
-    message = sanitize(event.get("message", ""))
+    message = event_message(event)
     if member := event.get("member"):
         message = f"{sanitize(member)}: {message}"
     return f"{when}  {sanitize(event_label(event)):<12}  {message}"
@@ -26,7 +34,7 @@ def event_lines(event: Mapping[str, object]) -> list[Line]:
     """Render one event with all its fields, for the console's details pane."""
     lines: list[Line] = [
         [(sanitize(event.get("at", "")), "dim"), (f"  {sanitize(event_label(event))}", "bold")],
-        [(sanitize(event.get("message", "")), "")],
+        [(event_message(event), "")],
     ]
     more = "  ".join(
         f"{name}={sanitize(v)}" for name, v in event.items() if name not in _SHOWN_FIELDS

@@ -54,8 +54,8 @@ def test_rule_3_5_config_differences_of_a_new_leader_are_held() -> None:
     assert world.dns(WWW) == (A, B, C)
     [row] = [row for row in world.status.attention if row.kind == "held-configuration"]
     assert row.severity == "warning"
-    assert row.sentence.startswith(f"{WWW}: ")
-    assert f"would withdraw {C}, add {D}, set the TTL to 300." in row.sentence
+    assert row.sentence.startswith(f"the leader's new configuration of {WWW} ")
+    assert f"would withdraw {C}, add {D} and set the TTL to 300," in row.sentence
     assert "give all Raft voters the same configuration" in row.next
     assert not world.applied
     [change] = [view for view in world.status.changes if view.state == "held"]
