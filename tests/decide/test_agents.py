@@ -159,7 +159,7 @@ def test_displayed_failure_reason_follows_the_latest_report() -> None:
     for why in ("status code is `401`", "status code is `503`", reset.format(40001)):
         world.vote("a1", {}, reasons=decoded({0: why}))
         (dead, _) = world.status.loadbalancers[WWW].endpoints
-        assert dead.reason == f"health check failed ({why})"
+        assert dead.reason == f"health check failed ({decoded({0: why})[0]})"
     shown = world.status.loadbalancers[WWW]
     world.vote("a1", {}, reasons=decoded({0: reset.format(40002)}))
     assert world.status.loadbalancers[WWW] is shown, "nothing is worth a line in the journal"

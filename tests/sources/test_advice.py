@@ -76,8 +76,9 @@ async def test_advice_names_setting_that_makes_check_pass(
     serve = serving(lambda *asked: GOOD if is_good(*asked) else answer("404 Not Found"))
     async with endpoints.serving(serve) as port:
         monitor = Monitor("http", "127.0.0.1", port)
+        default = ", the default path" if help_.startswith("http") else ""
         assert await explained(monitor) == (
-            f"status code is `404` at http://127.0.0.1:{port}/healthz; "
+            f"HTTP 404 (requested http://127.0.0.1:{port}/healthz{default}); "
             f"the check passes with {help_.format(port=port)}"
         )
 
@@ -130,8 +131,8 @@ async def test_advice_suggests_tcp_check_for_non_http_server() -> None:
 async def test_failure_message_quotes_start_of_response_body(body: str, words: str) -> None:
     async with endpoints.serving(serving(lambda *_: answer("400 Bad Request", body))) as port:
         said = await explained(Monitor("http", "127.0.0.1", port))
-        expected = f"status code is `400` at http://127.0.0.1:{port}/healthz"
-        assert said == expected + (f", response body: {words}" if words else "")
+        expected = f"HTTP 400 (requested http://127.0.0.1:{port}/healthz"
+        assert said == expected + (f', body "{words}")' if words else ")")
 
 
 async def test_advice_for_401_suggests_credentials_or_expected_status() -> None:
@@ -157,7 +158,7 @@ async def test_previously_healthy_server_gets_only_one_diagnostic_request() -> N
 
     async with endpoints.serving(serving(answers)) as port:
         said = await explained(Monitor("http", "127.0.0.1", port), has_lived=True)
-    assert said.endswith("/healthz, response body: the database is away")
+    assert said.endswith('/healthz, body "the database is away")')
     assert len(asked) == 2
 
 

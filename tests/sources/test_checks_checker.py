@@ -83,7 +83,7 @@ async def test_http_checks_are_collected_by_key() -> None:
             checker.start(f"bad {number}", monitor("http", port, hold=False, expect=(300, 300)))
         found = await collected(checker, 10)
     for key, result in found.items():
-        expected = (True, "success") if key.startswith("good") else (False, "status code is `200`")
+        expected = (True, "success") if key.startswith("good") else (False, "HTTP 200")
         assert outcome(result) == expected
 
 

@@ -33,7 +33,7 @@ async def test_an_expected_code_is_healthy(status: int) -> None:
 @pytest.mark.parametrize("status", [300, 301, 304, 404, 503, 999])
 async def test_unexpected_status_is_reported_in_healthagent_wording(status: int) -> None:
     head = b"HTTP/1.1 %d Bad\r\nContent-Length: 0\r\n\r\n" % status
-    assert outcome(await answered(head)) == (False, f"status code is `{status}`")
+    assert outcome(await answered(head)) == (False, f"HTTP {status}")
 
 
 async def test_expected_status_codes_come_from_monitor() -> None:
@@ -107,7 +107,7 @@ async def test_interim_responses_are_skipped() -> None:
 async def test_status_line_decides_despite_malformed_headers(head: bytes) -> None:
     """curl takes most of these for 200 as well."""
     assert outcome(await answered(head)) == (True, "success")
-    assert outcome(await answered(head.replace(b"200", b"503"))) == (False, "status code is `503`")
+    assert outcome(await answered(head.replace(b"200", b"503"))) == (False, "HTTP 503")
     interim = b"HTTP/1.1 103 Early Hints\r\nServer : app\r\nno colon\r\n\r\n"
     assert outcome(await answered(interim, head)) == (True, "success")
 
@@ -181,7 +181,7 @@ async def test_a_complete_status_line_is_the_answer(rest: bytes) -> None:
 async def test_truncated_location_header_is_not_followed() -> None:
     for rest in (b"", b"Loca", b"Location: /hea"):
         result = await broken_off(b"HTTP/1.1 302 Found\r\n" + rest)
-        assert outcome(result) == (False, "status code is `302`")
+        assert outcome(result) == (False, "HTTP 302")
 
 
 async def test_connection_reset_fails_check() -> None:

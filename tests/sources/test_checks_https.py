@@ -18,6 +18,7 @@ from tests.reasons import outcome
 from tests.sources import endpoints
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
+REJECTED = "the certificate was rejected: "
 AUTHORITY = trustme.CA()
 STRANGER = trustme.CA()
 ANSWER = endpoints.answering(OK)
@@ -66,27 +67,27 @@ async def test_the_host_header_is_the_server_name_sent(trust: TrustStore) -> Non
 @pytest.mark.parametrize(
     ("certificate", "host_header", "why"),
     [
-        (AUTHORITY.issue_cert("127.0.0.2"), None, "it is for another address"),
-        (AUTHORITY.issue_cert("www.example.org"), None, "it is for another address"),
+        (AUTHORITY.issue_cert("127.0.0.2"), None, REJECTED + "it is for another address"),
+        (AUTHORITY.issue_cert("www.example.org"), None, REJECTED + "it is for another address"),
         (
             AUTHORITY.issue_cert("127.0.0.1"),
             "www.example.org",
-            "it is for another host name",
+            "the certificate is for another host name",
         ),
-        (STRANGER.issue_cert("127.0.0.1"), None, "it comes from an unknown CA"),
+        (STRANGER.issue_cert("127.0.0.1"), None, REJECTED + "it comes from an unknown CA"),
         (
             AUTHORITY.issue_cert(
                 "127.0.0.1", not_after=datetime.datetime(2020, 1, 1, tzinfo=datetime.UTC)
             ),
             None,
-            "it has expired",
+            "the certificate has expired",
         ),
     ],
 )
 async def test_invalid_certificate_fails_check_with_reason(
     trust: TrustStore, certificate: trustme.LeafCert, host_header: str | None, why: str
 ) -> None:
-    assert outcome(await checked(trust, certificate, host_header)) == (False, f"certificate: {why}")
+    assert outcome(await checked(trust, certificate, host_header)) == (False, why)
 
 
 @pytest.mark.parametrize("wall", [0.0, 2e9])

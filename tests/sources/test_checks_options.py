@@ -119,10 +119,10 @@ async def test_private_ca_and_custom_server_name_are_used_for_verification() -> 
     async with endpoints.serving(endpoints.answering(OK + b"\r\n"), context) as port:
         for options, why in (
             (HttpOptions(ca=ca, server_name="inside.example.org"), "success"),
-            (HttpOptions(ca=ca), "certificate: it is for another host name"),
+            (HttpOptions(ca=ca), "the certificate is for another host name"),
             (
                 HttpOptions(server_name="inside.example.org"),
-                "certificate: it comes from an unknown CA",
+                "the certificate was rejected: it comes from an unknown CA",
             ),
         ):
             monitor = Monitor("https", "127.0.0.1", port, host_header="www", http=options)

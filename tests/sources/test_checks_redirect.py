@@ -89,7 +89,7 @@ async def test_redirect_target_determines_result(redirect: int) -> None:
         site.paths = {"/healthz": "/ready?token=1", "/ready?token=1": 503}
         assert outcome(await checked(site)) == (
             False,
-            f"redirected to http://127.0.0.1:{site.port}/ready: status code is `503`",
+            f"redirected to http://127.0.0.1:{site.port}/ready: HTTP 503",
         )
 
 
@@ -118,7 +118,7 @@ async def test_method_after_redirect_follows_rfc_9110(
 @pytest.mark.parametrize("redirect", [300, 304, 305])
 async def test_other_codes_are_no_redirects(redirect: int) -> None:
     async with open_site({"/healthz": "/ready", "/ready": 204}, redirect=redirect) as site:
-        assert (await checked(site)).message == f"status code is `{redirect}`"
+        assert (await checked(site)).message == f"HTTP {redirect}"
 
 
 async def test_redirect_with_expected_status_is_not_followed() -> None:
@@ -189,7 +189,7 @@ async def test_a_redirect_elsewhere_is_not_followed(location: str, shown: str) -
         shown = shown.replace("PORT", str(site.port))
     assert not result.healthy
     assert result.message == (
-        f"status code is `301`: redirect to {shown}, which is not this endpoint; "
+        f"HTTP 301 redirect to {shown}, which is not this endpoint; "
         "to accept redirects as healthy, set expect = [200, 399]"
     )
 
@@ -198,7 +198,7 @@ async def test_a_redirect_elsewhere_is_not_followed(location: str, shown: str) -
 async def test_unparsable_location_fails_check(location: str) -> None:
     async with open_site({"/healthz": location}) as site:
         result = await checked(site)
-    assert outcome(result) == (False, "status code is `301`: invalid Location header")
+    assert outcome(result) == (False, "HTTP 301: invalid Location header")
 
 
 async def test_redirect_limit_matches_go_http_client() -> None:
@@ -224,7 +224,7 @@ async def test_redirect_to_https_verifies_certificate_for_target_host(trust: Tru
         async with open_site({"/healthz": there}) as site:
             assert outcome(await checked(site, trust)) == (
                 False,
-                f"redirected to {there}: certificate: it is for another address",
+                f"redirected to {there}: the certificate was rejected: it is for another address",
             )
 
 

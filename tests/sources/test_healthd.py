@@ -118,7 +118,7 @@ async def test_a_post_becomes_a_report_stamped_when_it_arrived(stage: Stage) -> 
     assert report.agent == "fra-1"
     assert report.monitors is stage.monitors.value
     assert report.votes == bytes([DOWN, UP, UNKNOWN])
-    assert texts(report.reasons) == {0: "status code is `503`"}
+    assert texts(report.reasons) == {0: "HTTP 503"}
     assert report.complete
     assert report.via == "receiver"
     assert before.mono <= report.arrived_mono <= after.mono

@@ -515,7 +515,7 @@ async def test_failure_and_recovery_are_detected_on_real_sockets() -> None:
             assert trips[3:] == [None, None]
             status[0] = 503
             await wait_votes(scene, [DOWN, UP, DOWN, DOWN, UP])
-            assert texts(scene.last.reasons)[0] == "status code is `503`"
+            assert texts(scene.last.reasons)[0] == "HTTP 503"
             status[0] = 204
             await wait_votes(scene, [UP, UP, DOWN, DOWN, UP])
             nursery.cancel_scope.cancel()

@@ -66,18 +66,19 @@ async def explain(
     monitor: Monitor, names: Collection[str], trust: TrustStore, why: Reason, *, has_lived: bool
 ) -> str:
     """Return diagnostic text to append to ``why``, the reason of a check with a bad response."""
-    asked = f" at {http.first_target(monitor)}"
+    asked = f"requested {http.first_target(monitor)}"
     if not has_lived and http.expression_of(monitor) is None:
         for attempt, settings in _attempts(monitor, names):
             with trio.move_on_after(monitor.timeout_s):
                 if (await http.check(attempt, trust, names)).healthy:
-                    return f"{asked}; the check passes with {' and '.join(settings)}"
+                    default = ", the default path" if attempt.path != monitor.path else ""
+                    return f" ({asked}{default}); the check passes with {' and '.join(settings)}"
     if why == NOT_HTTP.reason:
-        return f"{asked}; to check only the port, use tcp://{monitor.host_port}"
+        return f" ({asked}); to check only the port, use tcp://{monitor.host_port}"
     words = ""
     with trio.move_on_after(monitor.timeout_s):
         words = await _body_excerpt(monitor, trust)
-    told = f"{asked}, response body: {words}" if words else asked
+    told = f' ({asked}, body "{words}")' if words else f" ({asked})"
     if why == _UNAUTHORIZED and _has_login(monitor):
         told += "; the server rejects the configured user and password"
     elif why == _UNAUTHORIZED and not has_lived:
