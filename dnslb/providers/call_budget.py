@@ -60,8 +60,8 @@ class CallBudget:
             while (wait_s := self._ready_mono(is_urgent) - mono_s()) > 0:
                 if wait_s > WAIT_S_MAX:
                     raise ProviderTemporary(
-                        f"The API rate limit of {self._who} has been reached, so dnslb cannot read "
-                        "or update DNS there for now. It retries as soon as the limit allows.",
+                        f"the API rate limit of {self._who} has been reached, so dnslb cannot read "
+                        "or update DNS there for now; it retries as soon as the limit allows",
                         wait_s,
                     )
                 await trio.sleep(wait_s)

@@ -56,7 +56,7 @@ def conflict_error(conflict: Blocker, zone: str) -> ProviderConflict:
 
     It is a `ProviderConflict`, which makes dnslb read the zone again.
     """
-    return ProviderConflict(f"Nothing was written to {zone}: {conflict}.")
+    return ProviderConflict(f"nothing was written to {zone}: {conflict}")
 
 
 def with_cname_blockers(

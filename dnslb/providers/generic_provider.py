@@ -267,7 +267,7 @@ class MarkerWrite:
             self._text = marker.format_marker(token, zone, how.names)
         except InvalidValue as error:
             raise ProviderRefusal(
-                f"Cannot write the ownership marker of {zone}: {error}."
+                f"cannot write the ownership marker of {zone}: {error}"
             ) from error
 
     def edits(self, view: ZoneSnapshot) -> Sequence[RRsetEdit]:
@@ -309,8 +309,8 @@ class MarkerRemoval:
     def confirm(self, view: ZoneSnapshot) -> WriteReceipt:
         if view.marker_texts:
             raise ProviderConflict(
-                f"The ownership marker of {self.zone} reappeared while it was being removed: "
-                "an instance may still be writing to this zone."
+                f"the ownership marker of {self.zone} reappeared while it was being removed: "
+                "an instance may still be writing to this zone"
             )
         return self.promised
 
@@ -423,9 +423,9 @@ class ZoneSession:
             self._held_records.add(zone)
         elif zone in self._held_records:
             raise ProviderTemporary(
-                f"{self._service.name} returned no records for {zone}, which had records "
-                "before. dnslb does not trust this response, and will retry. If the zone was "
-                "really emptied, restart dnslb."
+                f"{self._service.name} returned no records for {zone}, which had records before, "
+                "so dnslb does not trust this response and will retry; if the zone was really "
+                "emptied, restart dnslb"
             )
 
 
@@ -615,16 +615,16 @@ class ServiceFence:
     ) -> tuple[str, ...]:
         if token.owner_id != self._owner_id:
             raise ProviderRefusal(
-                f"Cannot acquire the ownership marker of {zone} for owner id "
-                f"{token.owner_id!r}: this installation uses {self._owner_id!r}."
+                f"cannot acquire the ownership marker of {zone} for owner id "
+                f"{token.owner_id!r}: this installation uses {self._owner_id!r}"
             )
         write = MarkerWrite(zone, token, how)
         try:
             await self._write(write)
         except ProviderConflict as error:
             raise MarkerChanged(
-                f"Another writer changed the ownership marker of {zone} while dnslb was "
-                f"acquiring it, so the marker will be read again. Details: {error}"
+                f"another writer changed the ownership marker of {zone} while dnslb was "
+                f"acquiring it, so the marker will be read again ({error})"
             ) from error
         return write.listed
 

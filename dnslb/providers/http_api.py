@@ -253,9 +253,9 @@ class HttpApi:
                     may_renew = False
                     continue
                 raise ProviderRefusal(
-                    f"No request was sent to {self._description}, because the credentials "
-                    "contain a line break or another character that HTTP does not allow. "
-                    "Remove that character."
+                    f"no request was sent to {self._description}, because the credentials "
+                    "contain a line break or another character that HTTP does not allow; "
+                    "remove that character"
                 )
             if body is not None:
                 check_not_suspended(began, self._clock.now())
@@ -279,8 +279,8 @@ class HttpApi:
         """Return the error to raise for a 2xx response whose body cannot be used."""
         said = f"{self._description} returned an invalid response while {what}: {why}"
         if writes:
-            return OutcomeUnknown(f"{said}. The outcome is unknown; the zone will be read again.")
-        return ProviderTemporary(f"{said}.")
+            return OutcomeUnknown(f"{said}; the outcome is unknown, so the zone will be read again")
+        return ProviderTemporary(said)
 
     async def aclose(self) -> None:
         """Close the idle connections. A later request reconnects."""
@@ -325,17 +325,17 @@ class HttpApi:
         except HttpFailure as error:
             if body is not None and error.sent:
                 raise OutcomeUnknown(
-                    f"{self._description} sent no complete response while {what} ({error}). The "
-                    "outcome is unknown; the zone will be read again."
+                    f"{self._description} sent no complete response while {what} ({error}); the "
+                    "outcome is unknown, so the zone will be read again"
                 ) from error
             why = str(error)
             hung_up = (
                 error.sent and error.partial is None and not isinstance(error, ResponseTimeout)
             )
             if hung_up and self._hang_up_advice:
-                why += f". {self._hang_up_advice}"
+                why += f"; {self._hang_up_advice}"
             raise ProviderTemporary(
-                f"Request to {self._description} failed while {what}: {why}."
+                f"request to {self._description} failed while {what}: {why}"
             ) from error
 
     async def _get_client(self) -> HttpClient:
@@ -347,7 +347,7 @@ class HttpApi:
                 proxy = proxy_for(self._url)
             except ConfigError as error:
                 raise ProviderTemporary(
-                    f"Cannot connect to {self._description}: {error}."
+                    f"cannot connect to {self._description}: {error}"
                 ) from error
             self._client = HttpClient(
                 context, proxy=proxy, connections_max=CONNECTIONS_MAX, connect_s_max=CONNECT_S_MAX
@@ -379,16 +379,16 @@ class HttpApi:
         if shown := " ".join(escape_unprintable(words[: 4 * length_max]).split())[:length_max]:
             said += f" ({shown})"
         if found.advice:
-            said += f": {found.advice}"
+            said += f"; {found.advice}"
         if found.kind == "throttled":
-            return ProviderTemporary(f"{said}; will retry.", _retry_after_s(answer))
+            return ProviderTemporary(f"{said}; will retry", _retry_after_s(answer))
         if found.kind == "conflict":
-            return ProviderConflict(f"{said}. Nothing was written; the zone will be read again.")
+            return ProviderConflict(f"{said}; nothing was written, and the zone will be read again")
         if answer.status < 500 and answer.status != 408:
-            return ProviderRefusal(f"{said}.")
+            return ProviderRefusal(said)
         if writes:
-            return OutcomeUnknown(f"{said}; the outcome is unknown.")
-        return ProviderTemporary(f"{said}; will retry.", _retry_after_s(answer))
+            return OutcomeUnknown(f"{said}; the outcome is unknown")
+        return ProviderTemporary(f"{said}; will retry", _retry_after_s(answer))
 
 
 def _retry_after_s(answer: ClientResponse) -> float | None:

@@ -34,7 +34,7 @@ _APEX = "@"
 SINGLETON_TERM = 0
 _RESET = (
     "If the instance that wrote the marker is permanently stopped, remove its marker with "
-    "'dnslb fence reset {zone} --config FILE', then restart this instance."
+    "'dnslb fence reset {zone} --config FILE', then restart this instance"
 )
 
 
@@ -53,7 +53,7 @@ def format_marker(token: FencingToken, zone: str = "", names: Iterable[str] = ()
     if len(text) > TEXT_BYTES_MAX:
         raise InvalidValue(
             f"the ownership marker for owner id {token.owner_id!r} would be {len(text)} "
-            f"characters long (TXT limit: {TEXT_BYTES_MAX}): choose a shorter owner-id"
+            f"characters long (TXT limit: {TEXT_BYTES_MAX}); choose a shorter owner-id"
         )
     if not _TOKEN.fullmatch(text):
         raise InvalidValue(
@@ -112,8 +112,8 @@ def newest_token(zone: str, texts: Iterable[str]) -> FencingToken | None:
             tokens.add(parse_marker(text))
         except InvalidValue as error:
             raise ProviderRefusal(
-                f"Unexpected TXT record {where}: {error}. If nothing else needs the record, remove "
-                f"it with 'dnslb fence reset {zone} --config FILE'."
+                f"unexpected TXT record {where} ({error}); if nothing else needs the record, "
+                f"remove it with 'dnslb fence reset {zone} --config FILE'"
             ) from error
     if not tokens:
         return None
@@ -126,9 +126,9 @@ def newest_token(zone: str, texts: Iterable[str]) -> FencingToken | None:
     if rivals:
         owners = " and ".join(sorted({token.owner_id for token in (held, *rivals)}))
         raise ProviderRefusal(
-            f"Conflicting ownership markers {where}: several writers ({owners}) claim the "
-            "zone, so it will not be updated. Stop the other writers, then remove the markers "
-            f"with 'dnslb fence reset {zone} --config FILE'."
+            f"conflicting ownership markers {where}: several writers ({owners}) claim the "
+            "zone, so it will not be updated; stop the other writers, then remove the markers "
+            f"with 'dnslb fence reset {zone} --config FILE'"
         )
     return held
 
@@ -155,21 +155,21 @@ def check_can_write(zone: str, held: FencingToken | None, token: FencingToken) -
         return
     if held is None:
         raise MarkerChanged(
-            f"The ownership marker of {zone} is missing: it was deleted, or the zone was "
-            "replaced. dnslb will recreate it before the next update."
+            f"the ownership marker of {zone} is missing (it was deleted, or the zone was "
+            "replaced); dnslb will recreate it before the next update"
         )
     _check_owner(zone, held, token, over=None)
     if (held.epoch, held.term) > (token.epoch, token.term):
         raise FenceLost(
-            f"The ownership marker of {zone} is held by a newer instance with owner id "
-            f"{held.owner_id!r} ({_describe_terms(held, token)}): this instance has stopped "
-            "writing."
+            f"the ownership marker of {zone} is held by a newer instance with owner id "
+            f"{held.owner_id!r} ({_describe_terms(held, token)}), so this instance has stopped "
+            "writing"
         )
     raise MarkerChanged(
-        f"The ownership marker of {zone} was written by another dnslb process with owner id "
-        f"{held.owner_id!r} ({_describe_terms(held, token)}). This instance will try to "
+        f"the ownership marker of {zone} was written by another dnslb process with owner id "
+        f"{held.owner_id!r} ({_describe_terms(held, token)}); this instance will try to "
         "reacquire the marker before its next update, and will stop writing if the other "
-        "process is newer."
+        "process is newer"
     )
 
 
@@ -203,26 +203,26 @@ def check_can_acquire(
         return
     if listed and how.names and not set(listed) & set(how.names):
         raise FenceLost(
-            f"Another installation seems to use your owner id {held.owner_id!r}: the ownership "
+            f"another installation seems to use your owner id {held.owner_id!r}: the ownership "
             f"marker of {zone} is newer than this instance's and lists names that are not "
-            f"configured here ({', '.join(sorted(listed)[:3])}). The zone will not be updated."
+            f"configured here ({', '.join(sorted(listed)[:3])}); the zone will not be updated"
         )
     if is_single:
         raise FenceLost(
-            f"The zone {zone} will not be updated: its ownership marker was written by a dnslb "
+            f"the zone {zone} will not be updated: its ownership marker was written by a dnslb "
             "process that this instance has no record of. Either another instance runs with a "
             "copy of this state directory, or an old backup was restored here. "
             f"{_RESET.format(zone=zone)}"
         )
     raise FenceLost(
-        f"The ownership marker of {zone} is held by another instance with owner id "
+        f"the ownership marker of {zone} is held by another instance with owner id "
         f"{held.owner_id!r} and the same or a newer term ({_describe_terms(held, token)}), so "
         f"the zone will not be updated. {_RESET.format(zone=zone)}"
     )
 
 
 def _describe_terms(held: FencingToken, token: FencingToken) -> str:
-    return f"epoch {held.epoch}, term {held.term}; ours: epoch {token.epoch}, term {token.term}"
+    return f"epoch {held.epoch}, term {held.term}; ours is epoch {token.epoch}, term {token.term}"
 
 
 def check_can_reset(zone: str, held: FencingToken | None, only: FencingToken | None) -> None:
@@ -232,18 +232,18 @@ def check_can_reset(zone: str, held: FencingToken | None, only: FencingToken | N
     """
     if only is not None and held is not None and held != only:
         raise ProviderConflict(
-            f"The ownership marker of {zone} was not removed, because it has changed since it "
+            f"the ownership marker of {zone} was not removed, because it has changed since it "
             f"was read (it now has owner id {held.owner_id!r}, epoch {held.epoch}, term "
-            f"{held.term})."
+            f"{held.term})"
         )
 
 
 def _check_owner(zone: str, held: FencingToken, token: FencingToken, over: str | None) -> None:
     if held.owner_id not in (token.owner_id, over):
         raise ProviderRefusal(
-            f"The zone {zone} belongs to the owner id {held.owner_id!r}, but this installation "
+            f"the zone {zone} belongs to the owner id {held.owner_id!r}, but this installation "
             f"uses {token.owner_id!r}, so the zone will not be updated. If this is the same "
             f"installation, set owner-id = {held.owner_id!r}. If the other "
             f"installation has stopped, take the zone over with 'dnslb adopt {zone} --config "
-            "FILE'. If you need both installations, give each its own zone."
+            "FILE'. If you need both installations, give each its own zone"
         )

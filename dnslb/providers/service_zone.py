@@ -134,7 +134,7 @@ class ZoneSnapshot:
             self.cnames[name] = record.value.removesuffix(".")
             self._store_record(record, stored_target(record.value))
         elif rtype in _ALIASES or "/" in rtype:  # A slash marks a vendor type, as in Route53/ALIAS.
-            self.cnames[name] = record.value
+            self.cnames[name] = record.value.removesuffix(".")
             self.refused[name] = Blocker(
                 f"{name} has a record of type {rtype} at {self._who}, which cannot coexist "
                 "with dnslb's address records",
@@ -210,16 +210,16 @@ class ZoneSnapshot:
             if is_cname and after is not None and (conflict := self.cname_conflict(name)):
                 raise conflict_error(conflict, self.zone)
             if (why := self.refused.get(name)) is not None:
-                raise WriteBlocked(why, f"Nothing was written to {self.zone}: {why}.")
+                raise WriteBlocked(why, f"nothing was written to {self.zone}: {why}")
             if self.rrsets.get(change.key) != change.before:
                 raise ProviderConflict(
                     f"{change.key} in {self.zone} has changed since it was read, so nothing "
-                    "was written."
+                    "was written"
                 )
             if after is not None and not is_cname and name in self.cnames:
                 raise ProviderConflict(
                     f"{name} in {self.zone} has become a CNAME since it was read, so nothing was "
-                    "written."
+                    "written"
                 )
             edit = self.edit(change.key, *((after.ttl, after.values) if after else (0, ())))
             proxied = name in self.contents.proxied or change.proxied
@@ -235,7 +235,7 @@ class ZoneSnapshot:
             after = self.rrsets | {change.key: change.after for change in changes}
             if not any(after.get(RRsetKey(name, rtype)) for rtype in ADDRESS_RTYPES):
                 why = last_proxied_record(name)
-                raise WriteBlocked(why, f"Nothing was written to {self.zone}: {why}.")
+                raise WriteBlocked(why, f"nothing was written to {self.zone}: {why}")
 
     def trial_withdrawals(self, names: Collection[str]) -> list[Change]:
         """Return a simulated address withdrawal for each RRset at ``names``, to test that failover
@@ -285,11 +285,11 @@ class ZoneSnapshot:
         if stand == [change.before for change in changes]:
             return OutcomeUnknown(
                 f"{self._who} accepted the update of {self.zone} but still returns the old "
-                "records; the zone will be read again."
+                "records; the zone will be read again"
             )
         return ProviderConflict(
             f"{key} in {self.zone} differs from what dnslb just wrote: another writer is "
-            "changing it too."
+            "changing it too"
         )
 
 
@@ -317,6 +317,6 @@ def _ttl_notices(
             continue  # The TTL of a proxied name is fixed, and does not delay a failover.
         if rrset is not None and change.after is not None and rrset.ttl != change.after.ttl:
             yield (
-                f"The provider stored {change.key} with TTL {rrset.ttl} instead of "
-                f"{change.after.ttl}: set ttl = {rrset.ttl} for this name."
+                f"the provider stored {change.key} with TTL {rrset.ttl} instead of "
+                f"{change.after.ttl}; set ttl = {rrset.ttl} for this name"
             )

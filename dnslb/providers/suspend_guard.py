@@ -17,6 +17,6 @@ def check_not_suspended(before: Now, after: Now) -> None:
     """
     if (after.boot - before.boot) - (after.mono - before.mono) > SUSPEND_S_MAX:
         raise ProviderTemporary(
-            "Nothing was written: this machine was suspended while the zone was being read, "
-            "so the leader lease may have expired and another instance may be the leader."
+            "nothing was written: this machine was suspended while the zone was being read, "
+            "so the leader lease may have expired and another instance may be the leader"
         )

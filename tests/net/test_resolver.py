@@ -160,7 +160,7 @@ USELESS = {
     "circle": (lambda wire: answer(wire, "CNAME web."), "returned a CNAME loop"),
     "truncated": (
         lambda wire: answer(wire, flags=dns.flags.TC),
-        "no valid response from .*: it closed",
+        "no valid response from .*it closed",
     ),
     "other id": (
         lambda wire: answer(bytes([wire[0] ^ 1]) + wire[1:], f"A {A}"),

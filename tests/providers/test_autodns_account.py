@@ -72,7 +72,7 @@ async def test_password_expiry_is_checked_daily_after_an_initial_delay(
     severity, sentence, next_step = board.rows["password-expiry"]
     assert (severity, sentence.partition(";")[0]) == (
         "warning",
-        "The AutoDNS password expires in 28 days",
+        "the AutoDNS password expires in 28 days",
     )
     assert "reload (SIGHUP)" in next_step
     await trio.sleep(23 * DAY_S)
@@ -123,7 +123,7 @@ async def test_rejected_credentials_raise_critical_alert_until_reload(
     await trio.testing.wait_all_tasks_blocked()
     severity, sentence, next_step = board.rows["credentials-rejected"]
     assert severity == "critical"
-    assert "Requests are suspended" in sentence
+    assert "requests are suspended" in sentence
     assert "SIGHUP" in next_step
     calls = len(stage.api.seen)
     await trio.sleep(3 * DAY_S)

@@ -132,7 +132,7 @@ def test_error_for_response_without_envelope_mentions_a_proxy(status: int) -> No
 
 
 def test_known_error_codes_include_advice() -> None:
-    assert "-autodns-context" in str(error_for_write(refused("EF01000"), "x"))
+    assert "autodns-context" in str(error_for_write(refused("EF01000"), "x"))
     assert "already exists" in str(error_for_write(refused("EF02022"), "x"))
 
 

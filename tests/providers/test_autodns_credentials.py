@@ -27,7 +27,7 @@ async def test_rejected_credentials_stop_all_calls_until_a_reload(
 ) -> None:
     await stage.provider.read(ZONE, NAMES)
     stage.api.fail(status=status)
-    with pytest.raises(ProviderRefusal, match="Requests are suspended"):
+    with pytest.raises(ProviderRefusal, match="requests are suspended"):
         await stage.provider.read(ZONE, NAMES)
     calls = len(stage.api.seen)
     for _ in range(3):
@@ -82,7 +82,7 @@ async def test_queued_reads_are_not_sent_after_credentials_are_rejected(stage: S
 async def test_authentication_error_for_wrong_context_mentions_the_context_flag(
     stage: Stage,
 ) -> None:
-    with pytest.raises(ProviderRefusal, match="-autodns-context"):
+    with pytest.raises(ProviderRefusal, match="autodns-context"):
         await stage.make(context=1).find_zone(WWW)
 
 

@@ -130,7 +130,7 @@ async def test_empty_zone_listing_is_refused_with_context_hint(
     stage: Stage, page: dict[str, Any]
 ) -> None:
     stage.api.fail(**page)
-    with pytest.raises(ProviderRefusal, match=r"lists no zones.* --autodns-context"):
+    with pytest.raises(ProviderRefusal, match=r"lists no zones.* autodns-context"):
         await stage.provider.find_zone(WWW)
 
 

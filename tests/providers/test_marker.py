@@ -102,7 +102,7 @@ def test_newer_or_rival_marker_cannot_be_taken_over(held: FencingToken) -> None:
 
 def test_another_installation_is_recognized_by_its_listed_names() -> None:
     held, how = OURS._replace(term=6), Takeover(names=("www.example.org", "api.example.org"))
-    with pytest.raises(FenceLost, match=r"Another installation seems to use.*eu\.example\.org"):
+    with pytest.raises(FenceLost, match=r"another installation seems to use.*eu\.example\.org"):
         marker.check_can_acquire(ZONE, held, OURS, how, ("eu.example.org",))
     with pytest.raises(FenceLost, match="fence reset"):
         marker.check_can_acquire(ZONE, held, OURS, how, ("eu.example.org", "api.example.org"))

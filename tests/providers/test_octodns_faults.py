@@ -67,8 +67,8 @@ async def test_worker_crash_is_temporary_error_with_redacted_stderr(
 ) -> None:
     said = await failure_of_reading(Stage(tmp_path, fault="crashes at populate", token=SECRET))
     assert said == (
-        "Reading example.org: the octoDNS worker exited with code 7 without responding: dying "
-        "with ***."
+        "the octoDNS worker exited with code 7 without responding while reading example.org "
+        "(stderr: dying with ***)"
     )
 
 
@@ -76,14 +76,14 @@ async def test_exception_is_reported_with_secrets_redacted(tmp_path: Path) -> No
     said = await failure_of_reading(Stage(tmp_path, fault="raises at populate", token=SECRET))
     assert said == (
         "tests.doubles.octodns_shelf.Shelf could not read example.org: RuntimeError: no luck with "
-        "*** today."
+        "*** today"
     )
 
 
 async def test_excessive_worker_output_is_truncated_without_leaking_secrets(tmp_path: Path) -> None:
     said = await failure_of_reading(Stage(tmp_path, fault="shouts at populate", token=SECRET))
     assert "code 8" in said
-    assert re.fullmatch(r".* without responding: [*]{200,300}[.]*", said)
+    assert re.fullmatch(r".* without responding .* \(stderr: [*]{200,300}[.]*\)", said)
 
 
 async def test_invalid_worker_response_is_an_error(tmp_path: Path) -> None:

@@ -39,7 +39,7 @@ async def test_a_new_leader_takes_the_marker_and_the_old_one_writes_no_more(
 async def test_worker_crash_during_take_has_unknown_outcome(tmp_path: Path) -> None:
     fence = Stage(tmp_path, fault="crashes at apply", token=SECRET).provider().fence
     assert fence is not None
-    with pytest.raises(OutcomeUnknown, match="Writing the ownership marker"):
+    with pytest.raises(OutcomeUnknown, match="writing the ownership marker"):
         await fence.take(ZONE, NEXT)
 
 
@@ -51,7 +51,7 @@ async def test_foreign_or_invalid_token_is_refused_without_calling_the_worker(
     assert fence is not None
     with pytest.raises(ProviderRefusal, match="owner id 'other'"):
         await fence.take(ZONE, FencingToken("other", 1, 2, "n"))
-    with pytest.raises(ProviderRefusal, match="Cannot write the ownership marker"):
+    with pytest.raises(ProviderRefusal, match="cannot write the ownership marker"):
         await fence.take(ZONE, TOKEN._replace(nonce=""))
     assert stage.calls == []
 

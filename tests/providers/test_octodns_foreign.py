@@ -33,17 +33,17 @@ def refusal(name: str, **settings: Any) -> str:
 
 def test_missing_package_or_class_error_says_what_to_install() -> None:
     assert refusal("octodns_nowhere.NowhereProvider") == (
-        "The octoDNS provider octodns_nowhere.NowhereProvider needs the package octodns_nowhere, "
-        f"which is not installed: {PIP} 'dnslb[octodns]' octodns-nowhere."
+        "the octoDNS provider octodns_nowhere.NowhereProvider needs the package octodns_nowhere, "
+        f"which is not installed: {PIP} 'dnslb[octodns]' octodns-nowhere"
     )
-    assert refusal("nowhere.X").endswith(f"is not installed: {PIP} 'dnslb[octodns]'.")
+    assert refusal("nowhere.X").endswith(f"is not installed: {PIP} 'dnslb[octodns]'")
     assert refusal("octodns_bind.nowhere.X") == (
-        "The octoDNS provider octodns_bind.nowhere.X needs the module octodns_bind.nowhere, "
-        f"which is not installed: {PIP} 'dnslb[octodns]' octodns-bind."
+        "the octoDNS provider octodns_bind.nowhere.X needs the module octodns_bind.nowhere, "
+        f"which is not installed: {PIP} 'dnslb[octodns]' octodns-bind"
     )
     assert refusal("octodns_bind.Rfc2137Provider") == (
-        "The module octodns_bind has no class Rfc2137Provider; available: BindProvider, "
-        "Rfc2136Provider, ZoneFileProvider."
+        "the module octodns_bind has no class Rfc2137Provider; available: BindProvider, "
+        "Rfc2136Provider, ZoneFileProvider"
     )
     assert "can write zones" in refusal("octodns_bind.AxfrSource")
     assert "can write zones" in refusal("octodns_bind.isdir")
@@ -52,14 +52,14 @@ def test_missing_package_or_class_error_says_what_to_install() -> None:
 def test_missing_octodns_error_shows_the_install_command(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(importlib.util, "find_spec", lambda name: None)
     assert refusal("octodns_route53.Route53Provider") == (
-        f"octoDNS is not installed: {PIP} 'dnslb[octodns]' octodns-route53."
+        f"octoDNS is not installed: {PIP} 'dnslb[octodns]' octodns-route53"
     )
     assert refusal("octodns.provider.yaml.YamlProvider") == (
-        f"octoDNS is not installed: {PIP} 'dnslb[octodns]'."
+        f"octoDNS is not installed: {PIP} 'dnslb[octodns]'"
     )
     monkeypatch.setattr(sys, "path", [*sys.path, PACKAGED_CLASS_DIR])
     assert refusal("octodns_route53.Route53Provider").endswith(
-        f" --target {PACKAGED_CLASS_DIR} octodns octodns-route53."
+        f" --target {PACKAGED_CLASS_DIR} octodns octodns-route53"
     )
 
 
@@ -69,7 +69,7 @@ def test_missing_dependency_of_provider_class_is_named(
     (tmp_path / "octodns_needy.py").write_text("import boto17\n")
     monkeypatch.syspath_prepend(tmp_path)
     assert refusal("octodns_needy.X") == (
-        "The octoDNS provider octodns_needy.X needs the module boto17, which is not installed."
+        "the octoDNS provider octodns_needy.X needs the module boto17, which is not installed"
     )
 
 

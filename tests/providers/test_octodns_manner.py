@@ -57,7 +57,7 @@ def test_refusal_explains_the_risk_and_the_setting_that_accepts_it() -> None:
     assert str(raised.value) == (
         "octodns_ovh.OvhProvider deletes a name's old records before it writes the new ones, "
         "so the name briefly has no address during each update, and resolvers may cache that "
-        'for hours. To accept the risk, set dnslb-accept-writes = "gap" in [octodns].'
+        'for hours. To accept the risk, set dnslb-accept-writes = "gap" in [octodns]'
     )
 
 

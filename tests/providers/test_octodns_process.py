@@ -128,7 +128,7 @@ async def test_failure_to_start_the_worker_is_a_temporary_error(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(process, "COMMAND", ("/nonexistent/python",))
-    with pytest.raises(ProviderTemporary, match="Cannot start"):
+    with pytest.raises(ProviderTemporary, match="cannot start"):
         await Worker.start(SecretScrubber((), {}))
 
 

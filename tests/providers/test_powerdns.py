@@ -138,14 +138,14 @@ async def test_created_and_deleted_zones_are_noticed(pdns: Pdns) -> None:
 
 
 async def test_server_without_zones_is_refused_with_url_hint(pdns: Pdns) -> None:
-    with pytest.raises(ProviderRefusal, match="has no zones: check --powerdns-url"):
+    with pytest.raises(ProviderRefusal, match="has no zones; check powerdns-url"):
         await provider(pdns.url).find_zone(WWW)
 
 
 async def test_rejected_api_key_is_reread_from_its_file(pdns: Pdns, tmp_path: Path) -> None:
     pdns.add(ZONE, MARKER)
     keys = ["an older key"]
-    with pytest.raises(ProviderRefusal, match=r"HTTP 401 .*check that --powerdns-key"):
+    with pytest.raises(ProviderRefusal, match=r"HTTP 401 .*check that powerdns-key"):
         await provider(pdns.url, key=lambda: keys[-1]).find_zone(WWW)
     file = SecretFile(tmp_path / "key", lambda: keys.append(KEY) is None)
     it = provider(pdns.url, key=lambda: keys[-1], key_file=file)
@@ -234,7 +234,7 @@ async def test_api_failure_is_never_treated_as_empty_zone_or_successful_write(
         await write(provider(await serve(b"PATCH", wrong)), BEFORE, AFTER)
     said.append(str(raised.value))
     for sentence in said:
-        assert sentence.removeprefix("Request to ").startswith("PowerDNS at http://127.0.0.1:")
+        assert sentence.removeprefix("request to ").startswith("PowerDNS at http://127.0.0.1:")
         assert KEY not in sentence
         assert (HIDDEN in sentence) is (ECHO in wrong)
 

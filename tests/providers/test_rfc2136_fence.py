@@ -327,7 +327,7 @@ async def test_cname_or_delegation_at_the_marker_name_is_refused(named: StartNam
         with pytest.raises(ProviderRefusal, match=r"alias of elsewhere\.test.*remove the CNAME"):
             await fence.take(ZONE, TOKEN)
         with pytest.raises(
-            ProviderRefusal, match=r"Cannot store an ownership marker in example\.net"
+            ProviderRefusal, match=r"cannot store an ownership marker in example\.net"
         ):
             await fence.take("example.net", TOKEN)
         # A wildcard makes the answers, and stands in nobody's way.

@@ -98,7 +98,7 @@ async def test_connection_is_assumed_alive_shortly_after_a_response(
 async def test_query_that_fails_on_a_new_connection_is_not_retried(peer: Peer) -> None:
     peer.behave = close
     link = peer.link()
-    with pytest.raises(ProviderTemporary, match="gave no answer: it closed the connection"):
+    with pytest.raises(ProviderTemporary, match=r"gave no answer \(it closed the connection"):
         await link.query(ASK)
     assert (peer.connects, link.idle_count) == (1, 0)
 
@@ -205,7 +205,7 @@ async def raw(data: bytes, peer: Peer, stream: trio.abc.Stream, wire: bytes) -> 
 async def test_malformed_response_is_discarded(peer: Peer, data: bytes) -> None:
     peer.behave = partial(raw, data)
     link = peer.link()
-    with pytest.raises(ProviderTemporary, match="Discarded an untrusted response"):
+    with pytest.raises(ProviderTemporary, match="discarded an untrusted response"):
         await link.query(ASK)
     async with link.checkout() as checkout:
         with pytest.raises(OutcomeUnknown):
@@ -242,7 +242,7 @@ async def test_response_is_accepted_only_with_a_valid_signature(peer: Peer) -> N
     assert (await link.query(ASK)).signed_at
     for behave, why in (
         (unsigned, r"not signed \(rcode REFUSED"),
-        (of_nsd, r"rcode NOTIMP: .* --provider file"),
+        (of_nsd, r"rcode NOTIMP: .* provider = .file"),
         (signed_for_another_request, "fails to verify|does not match the request"),
     ):
         peer.behave = behave
@@ -259,7 +259,7 @@ async def test_response_signed_with_another_secret_is_discarded(peer: Peer) -> N
         await stream.send_all(response(wire, KEY, signed_by=OTHER))
 
     peer.behave = forge
-    with pytest.raises(ProviderTemporary, match="Discarded an untrusted response"):
+    with pytest.raises(ProviderTemporary, match="discarded an untrusted response"):
         await peer.link(KEY).query(ASK)
 
 
@@ -267,10 +267,10 @@ async def test_badkey_response_to_an_update_has_unknown_outcome(peer: Peer) -> N
     """That refusal carries no signature, so it proves nothing about what was sent before."""
     link, peer.key = peer.link(KEY), KEY
     peer.behave = say(tsig_error=dns.rcode.BADKEY)
-    with pytest.raises(ProviderRefusal, match="does not know the key"):
+    with pytest.raises(ProviderRefusal, match="has no key of that name"):
         await link.query(ASK)
     async with link.checkout() as checkout:
-        with pytest.raises(OutcomeUnknown, match="does not know the key"):
+        with pytest.raises(OutcomeUnknown, match="has no key of that name"):
             await checkout.send_update(link.sign(UPDATE))
 
 
@@ -287,7 +287,9 @@ async def test_connect_timeout_is_reported_as_unreachable(mock_time: None) -> No
 
 
 async def test_a_closed_port_is_unreachable() -> None:
-    with pytest.raises(ProviderTemporary, match=r"Connection refused; check that named is running"):
+    with pytest.raises(
+        ProviderTemporary, match=r"connection refused\); check that named is running"
+    ):
         await DnsServerClient(PrimaryServer("127.0.0.1", free_port(), None)).query(ASK)
 
 

@@ -59,9 +59,9 @@ async def test_read_that_spans_a_server_or_key_change_is_a_temporary_error(
             await moving.read(ZONE, frozenset({WWW}))
             moving.switch_server(server.address, key)
 
-    with pytest.raises(ProviderTemporary, match=r"A reload changed the name server from .* to 127"):
+    with pytest.raises(ProviderTemporary, match=r"a reload changed the name server from .* to 127"):
         await read_during(servers[1], KEY)
-    with pytest.raises(ProviderTemporary, match=r"The TSIG key for the name server .* has changed"):
+    with pytest.raises(ProviderTemporary, match=r"the TSIG key for the name server .* has changed"):
         await read_during(servers[1], replace(KEY, secret=b"x" * 32))
 
 
@@ -74,17 +74,17 @@ async def test_rejected_key_is_reread_from_its_file(named: StartNamed, tmp_path:
     provider = Rfc2136Provider(
         server.address, load_key(file), TOKEN.owner_id, read_key=lambda: load_key(file)
     )
-    refused = rf"a different secret for .* from {file} \(last changed "
+    refused = rf"BADSIG.* the secret in {file} \(last changed "
     with pytest.raises(ProviderRefusal, match=refused):
         await values(provider)
     file.write_text("half of a")
-    with pytest.raises(ProviderRefusal, match=r"Rereading the key file failed: the key file"):
+    with pytest.raises(ProviderRefusal, match=r"rereading the key file also failed: the key file"):
         await values(provider)
     file.write_text(key_statement(replace(KEY, name="other-key")))
-    with pytest.raises(ProviderRefusal, match=r"different key, 'other-key': run 'dnslbctl reload'"):
+    with pytest.raises(ProviderRefusal, match=r"different key, 'other-key'; run 'dnslbctl reload'"):
         await values(provider)
     file.write_text(key_statement(KEY))
-    with pytest.raises(ProviderTemporary, match="has changed: all zones will be read again"):
+    with pytest.raises(ProviderTemporary, match="has changed, so all zones will be read again"):
         await values(provider)
     assert await values(provider) == ["192.0.2.1"]
     await provider.aclose()
@@ -106,12 +106,12 @@ async def test_denied_update_advises_reload_if_the_key_file_has_changed(
     await provider.fence.take(ZONE, TOKEN)
     reading = await provider.read(ZONE, frozenset({WWW}))
     write = await provider.prepare(plan(reading, a(WWW, "192.0.2.2")), TOKEN)
-    with pytest.raises(ProviderRefusal, match=r"^The server .* refuses to change .*\.$"):
+    with pytest.raises(ProviderRefusal, match=r"^the server .* refuses to change .*[^.]$"):
         await write.send()
     await write.aclose()
     file.write_text(key_statement(new))
     write = await provider.prepare(plan(reading, a(WWW, "192.0.2.2")), TOKEN)
-    with pytest.raises(ProviderRefusal, match=r"different key, 'new-key': run 'dnslbctl reload'"):
+    with pytest.raises(ProviderRefusal, match=r"different key, 'new-key'; run 'dnslbctl reload'"):
         await write.send()
     await write.aclose()
     await provider.aclose()
@@ -143,7 +143,7 @@ async def test_update_that_spans_a_server_change_has_unknown_outcome(
     provider = Rfc2136Provider((HOST, PORT), None, "", ownership=False, connect=peer.connect)
     reading = ZoneReading(ZONE, frozenset({WWW}), {}, {})
     prepared = await provider.prepare(plan(reading, a(WWW, "192.0.2.2")), TOKEN)
-    with pytest.raises(OutcomeUnknown, match=r"A reload changed the name server from .* to 192"):
+    with pytest.raises(OutcomeUnknown, match=r"a reload changed the name server from .* to 192"):
         await prepared.send()
     await prepared.aclose()
     assert peer.updates == 2

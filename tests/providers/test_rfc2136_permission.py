@@ -30,8 +30,9 @@ async def test_permission_check_of_hundreds_of_names_changes_nothing(named: Star
     sentence = await provider.rehearse(ZONE, NAMES)
     assert sentence.startswith(
         "the server lets the key 'dnslb-key' change the records of 450 names and the "
-        "ownership marker. On PowerDNS, or BIND before 9.18.11"
+        "ownership marker (tested without a real write"
     )
+    assert "PowerDNS or BIND before 9.18.11" in sentence
     assert (server.serial(ZONE), server.records(ZONE)) == before
     await provider.aclose()
 
@@ -40,7 +41,9 @@ async def test_the_one_name_that_is_denied_is_found(named: StartNamed) -> None:
     server = named(NamedZone(ZONE, "", BUT_ONE))
     before = server.serial(ZONE)
     provider = Rfc2136Provider(server.address, KEY, "tests")
-    with pytest.raises(ProviderRefusal, match=r"^n321\.example\.org: The server .* refuses"):
+    with pytest.raises(
+        ProviderRefusal, match=r"^cannot update n321\.example\.org: the server .* refuses"
+    ):
         await provider.rehearse(ZONE, NAMES)
     assert server.serial(ZONE) == before
     await provider.aclose()

@@ -115,7 +115,7 @@ async def test_zone_that_is_gone_is_an_error_and_not_empty(named: StartNamed) ->
     provider = provider_of(named(NamedZone("org", "")))
     for names in ({WWW}, {WWW, f"x.{ZONE}"}):
         with pytest.raises(
-            ProviderRefusal, match=f"no longer in {ZONE}; it is now in the zone org"
+            ProviderRefusal, match=f"no longer in {ZONE} .it is now in the zone org"
         ):
             await provider.read(ZONE, frozenset(names))
     await provider.aclose()
@@ -177,13 +177,13 @@ async def test_inline_signed_zone_is_never_read_stale(named: StartNamed) -> None
 @pytest.mark.parametrize(
     ("key", "error", "sentence"),
     [
-        (TsigKey("dnslb-key", "hmac-sha256", b"wrong"), ProviderRefusal, "different secret"),
+        (TsigKey("dnslb-key", "hmac-sha256", b"wrong"), ProviderRefusal, "BADSIG"),
         (
             TsigKey("nobody", "hmac-sha256", b"wrong"),
             ProviderRefusal,
-            "does not know the key 'nobody'",
+            "'nobody' .BADKEY",
         ),
-        (TsigKey("dnslb-key", "hmac-sha512", KEY.secret), ProviderRefusal, "does not know the key"),
+        (TsigKey("dnslb-key", "hmac-sha512", KEY.secret), ProviderRefusal, "BADKEY"),
     ],
 )
 async def test_error_for_wrong_key_names_the_cause(

@@ -57,7 +57,7 @@ async def assert_refused(
     sentence = str(caught.value)
     assert [part for part in parts if part not in sentence] == [], sentence
     assert f"{HOST}:{server.port}" in sentence
-    assert sentence.endswith(".")
+    assert not sentence.endswith("."), "the error is nested in other messages"
     assert "\n" not in sentence
     assert await records(server) == before
 
@@ -75,7 +75,7 @@ async def test_update_to_unserved_zone_is_refused_with_server_hint(named: StartN
     async with provider_on(server) as provider:
         plan = blind_plan("example.net", a("www.example.net", "192.0.2.2"), None)
         deed = carry_out(provider, plan)
-        await assert_refused(server, deed, ProviderRefusal, "example.net (NOTAUTH)", "-bind-server")
+        await assert_refused(server, deed, ProviderRefusal, "example.net (NOTAUTH)", "bind-server")
 
 
 async def test_refused_unsigned_update_suggests_a_key_file(named: StartNamed) -> None:
@@ -86,7 +86,7 @@ async def test_refused_unsigned_update_suggests_a_key_file(named: StartNamed) ->
             write(provider, AFTER),
             ProviderRefusal,
             "for unsigned requests",
-            "-bind-key-file",
+            "bind-key-file",
         )
 
 
@@ -116,7 +116,7 @@ async def test_refusal_for_ungranted_name_suggests_the_missing_grant(named: Star
             write(provider, AFTER),
             ProviderRefusal,
             "although it accepts updates",
-            "a rule denies",
+            "no rule denies",
         )
         right = f'update-policy {{ grant "dnslb-key." name {WWW}. A AAAA; }}'
         await assert_refused(server, write(provider, AFTER), ProviderRefusal, right)
@@ -242,11 +242,11 @@ ACTS: dict[str, Act] = {
     "write": lambda provider: carry_out(provider, blind_plan()),
 }
 KEYS = [
-    (TsigKey("nobody", "hmac-sha256", KEY.secret), "does not know the key 'nobody' (hmac-sha256)"),
-    (TsigKey(KEY.name, "hmac-sha512", KEY.secret), "'dnslb-key' (hmac-sha512)"),
+    (TsigKey("nobody", "hmac-sha256", KEY.secret), "rejected the TSIG key 'nobody' (BADKEY)"),
+    (TsigKey(KEY.name, "hmac-sha512", KEY.secret), "of that name with algorithm hmac-sha512"),
     (
         TsigKey(KEY.name, KEY.algorithm, b"wrong"),
-        "different secret for the key 'dnslb-key' (hmac-sha256)",
+        "rejected the TSIG key 'dnslb-key' (BADSIG)",
     ),
 ]
 

@@ -280,7 +280,7 @@ async def test_slow_transfer_times_out(mock_time: None, nursery: trio.Nursery) -
         (KEY, ZONE, """add 'allow-transfer { key "dnslb-key."; };'"""),
         (None, ZONE, "add 'allow-transfer { ADDRESS; };'"),
         (ADMIN, "example.net", "is not authoritative for example.net"),
-        (TsigKey("nobody", "hmac-sha256", b"x"), ZONE, "does not know the key 'nobody'"),
+        (TsigKey("nobody", "hmac-sha256", b"x"), ZONE, "rejected the TSIG key 'nobody'"),
     ],
 )
 async def test_a_refused_transfer_says_what_is_missing(

@@ -182,7 +182,7 @@ async def test_a_ttl_that_cannot_be_read_back_does_not_undo_the_write(
     receipt = await prepared.send()
     await prepared.aclose()
     assert [rrset.key for rrset in receipt.rrsets] == [KEY_A]
-    assert "Could not verify the new TTL" in receipt.notices[0]
+    assert "could not verify the new TTL" in receipt.notices[0]
     await provider.aclose()
 
 

@@ -108,7 +108,7 @@ async def test_takeover_between_read_and_batch_changes_nothing(
         await send(batch)
 
     monkeypatch.setattr(bench.api, "send", take_over_first)
-    with pytest.raises(ProviderConflict, match="Another writer changed"):
+    with pytest.raises(ProviderConflict, match="another writer changed"):
         await fail_over(bench, WITHDRAWN)
     assert addresses(bench) == ["192.0.2.1", "192.0.2.2"]
 
@@ -374,7 +374,7 @@ async def test_wrong_secret_is_explained_and_no_secret_is_shown(
 
 @pytest.mark.parametrize(
     ("profile", "text"),
-    [(None, "No AWS credentials were found"), ("typo", "check route53-profile")],
+    [(None, "no AWS credentials were found"), ("typo", "check route53-profile")],
 )
 async def test_missing_credentials_are_explained_without_a_call(
     bench: Route53Bench, monkeypatch: pytest.MonkeyPatch, profile: str | None, text: str

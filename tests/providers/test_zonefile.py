@@ -91,7 +91,7 @@ async def test_ambiguous_zone_file_candidates_are_refused(tmp_path: Path) -> Non
         (tmp_path / name).write_text(TEXT)
     provider = ZoneFileProvider(tmp_path)
     with pytest.raises(
-        ProviderRefusal, match=r"db\.example\.org and example\.org\.db.*--file-zones"
+        ProviderRefusal, match=r"db\.example\.org and example\.org\.db.* file-zones"
     ):
         await provider.find_zone(KEY.name)
     # On Debian that is the zone localhost.
@@ -244,7 +244,9 @@ async def test_file_written_by_named_is_refused_if_it_has_a_journal(file: Path, 
     file.write_text(text)
     await provider_of(file).read(ZONE, NAMES)  # without a journal it was put here by a person
     put_journal(file, 7)
-    with pytest.raises(ProviderRefusal, match=r"named rewrites this file itself.* --provider bind"):
+    with pytest.raises(
+        ProviderRefusal, match=r"named rewrites this file itself.* provider = .bind"
+    ):
         await provider_of(file).read(ZONE, NAMES)
 
 
@@ -648,8 +650,8 @@ async def test_failed_reload_raises_critical_alert_until_it_succeeds(
         await trio.testing.wait_all_tasks_blocked()
         (notice,) = await write(provider)
         assert (
-            "failed (exit code 1) for example.org. The zone file was updated, but the name "
-            "server may still serve the old records. Command output: the door is shut" in notice
+            "failed (exit code 1) for example.org (output: the door is shut); the zone file was "
+            "updated, but the name server may still serve the old records" in notice
         )
         await until(lambda: bool(board.rows))
         assert list(board.rows.values()) == [("critical", notice)]

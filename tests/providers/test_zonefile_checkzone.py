@@ -319,7 +319,7 @@ async def test_alerts_for_many_broken_files_are_capped(stage: Stage) -> None:
         lambda: (
             stage.rows()
             .get("more", ("", ""))[1]
-            .startswith("Name servers cannot load the files of 3 more")
+            .startswith("name servers cannot load the files of 3 more")
         )
     )
     assert len(stage.rows()) == ROWS_MAX + 1

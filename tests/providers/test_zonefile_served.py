@@ -138,7 +138,7 @@ async def test_rejected_zone_rolls_back_new_names_and_ttls_but_not_failovers(
     assert found is not None
     assert found.sentence.endswith(
         "after the change to new.example.org, ttl.example.org, so dnslb is rolling back that "
-        "change: 127.0.0.1 returns serial 7 instead of 8."
+        "change: 127.0.0.1 returns serial 7 instead of 8"
     )
     expected = TEXT.replace("192.0.2.1\n", "192.0.2.9\n").replace(" 7 ", " 9 ")
     assert file.read_text() == expected + "ttl\t60\tIN\tA\t192.0.2.4\n"

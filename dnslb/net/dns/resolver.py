@@ -257,10 +257,9 @@ class SystemResolver:
                             why = f"{server} returned {error}"
                             servers.remove(server)
                         except (OSError, trio.BrokenResourceError, BadMessage) as error:
-                            why = (
-                                f"no valid response from {server}: "
-                                f"{str(error) or 'connection lost'}"
-                            )
+                            cause = error.strerror if isinstance(error, OSError) else ""
+                            cause = cause or str(error) or "connection lost"
+                            why = f"no valid response from {server} ({cause})"
                             servers.remove(server)
                 if servers:
                     await trio.sleep(pause_s)

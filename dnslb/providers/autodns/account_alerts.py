@@ -46,13 +46,13 @@ class PasswordExpiry:
     def message(self, wall: float) -> str:
         days = self._days_left(wall)
         if days is None:
-            return "The expiry date of the AutoDNS password is unknown."
+            return "the expiry date of the AutoDNS password is unknown"
         if days <= 0:
-            return "The AutoDNS password has expired: AutoDNS may reject all DNS updates."
+            return "the AutoDNS password has expired: AutoDNS may reject all DNS updates"
         whole = int(days)
         when = "in less than a day" if not whole else f"in {whole} day{'s' if whole > 1 else ''}"
         return (
-            f"The AutoDNS password expires {when}; after that, AutoDNS will reject all DNS updates."
+            f"the AutoDNS password expires {when}; after that, AutoDNS will reject all DNS updates"
         )
 
     def _days_left(self, wall: float) -> float | None:
@@ -180,5 +180,5 @@ class AccountMonitor:
             PASSWORD,
             SUBJECT,
             expiry.message(wall),
-            "set a new password at AutoDNS and in --autodns-password, then reload (SIGHUP)",
+            "set a new password at AutoDNS and in autodns-password, then reload (SIGHUP)",
         )

@@ -90,7 +90,7 @@ def _zone_error(said: Iterable[AutoDnsResponse], zone: str) -> ProviderError | N
         return error_for_write(replace(results[0], status=400), f"updating {zone}")
     return OutcomeUnknown(
         f"AutoDNS did not report whether a bulk update succeeded for {zone}; the zone will be "
-        "read again to find out."
+        "read again to find out"
     )
 
 
@@ -232,7 +232,7 @@ class BulkWriteScheduler:
             self._is_running = False
             for member in list(self._waiting):
                 self._resolve(
-                    member, ProviderTemporary("The update was not sent: dnslb is shutting down.")
+                    member, ProviderTemporary("the update was not sent: dnslb is shutting down")
                 )
 
     def _resolve(self, member: QueuedZoneWrite, result: PreparedWrite | ProviderError) -> None:
@@ -326,7 +326,7 @@ class BulkWriteScheduler:
                 self._resolve(
                     member,
                     ProviderTemporary(
-                        "AutoDNS refused bulk updates; this update will be sent separately."
+                        "AutoDNS refused bulk updates; this update will be sent separately"
                     ),
                 )
         elif batch.is_unknown:
@@ -377,8 +377,8 @@ class BulkRequest:
         """
         if self.sent or self.ended.is_set():
             raise ProviderTemporary(
-                f"The update of {member.write.zone} was not sent: it missed the current bulk "
-                "request to AutoDNS, and will be retried."
+                f"the update of {member.write.zone} was not sent: it missed the current bulk "
+                "request to AutoDNS, and will be retried"
             )
         self._arrived.append(member)
         self.stop_waiting_for(member)
@@ -392,7 +392,7 @@ class BulkRequest:
 
     async def _send(self) -> None:
         self._errors = self._error_for_all_zones(
-            OutcomeUnknown("The bulk request to AutoDNS was interrupted; the outcome is unknown.")
+            OutcomeUnknown("the bulk request to AutoDNS was interrupted; the outcome is unknown")
         )
         try:
             with trio.move_on_after(PASS_S_MAX):
@@ -427,7 +427,7 @@ class BulkRequest:
             # unknown.
             self.refusal = str(error)
             return self._error_for_all_zones(
-                OutcomeUnknown(f"{error} The zones will be read again.")
+                OutcomeUnknown(f"{error}; the zones will be read again")
             )
         except ProviderError as error:
             self.is_unknown = isinstance(error, OutcomeUnknown)

@@ -24,7 +24,7 @@ from dnslb.errors import (
 RECORD_MISSING, RECORD_PRESENT = "EF02021", "EF02022"
 _STALE_READ_CODES = frozenset({RECORD_MISSING, RECORD_PRESENT})
 _ADVICE = {
-    "EF01000": "a value is missing or invalid; a wrong --autodns-context can also cause this error",
+    "EF01000": "a value is missing or invalid; a wrong autodns-context can also cause this error",
     RECORD_MISSING: "a record to be removed does not exist",
     RECORD_PRESENT: "a record to be added already exists",
 }
@@ -139,13 +139,13 @@ def error_for_read(answer: AutoDnsResponse, what: str) -> ProviderError | None:
         return known
     if answer.status >= 500 or answer.status == 408:
         return ProviderTemporary(
-            f"AutoDNS server error while {what} ({answer}); will retry.",
+            f"AutoDNS server error while {what} ({answer}); will retry",
             answer.retry_after_s or SERVER_TROUBLE_S,
         )
     if 400 <= answer.status < 500:
         return _refusal(answer, what)
     return ProviderTemporary(
-        f"AutoDNS returned an invalid response while {what} ({answer}).",
+        f"AutoDNS returned an invalid response while {what} ({answer})",
         answer.retry_after_s,
     )
 
@@ -163,20 +163,20 @@ def error_for_write(answer: AutoDnsResponse, what: str) -> ProviderError | None:
         return known
     if answer.status >= 500 or answer.status == 408:
         return OutcomeUnknown(
-            f"AutoDNS server error while {what} ({answer}). The outcome is unknown; "
-            "the zone will be read again."
+            f"AutoDNS server error while {what} ({answer}); the outcome is unknown, so the zone "
+            "will be read again"
         )
     if answer.status < 300 and answer.kind not in ("", "ERROR"):
         return None
     if answer.status < 300 and not answer.kind:
         return OutcomeUnknown(
-            f"AutoDNS returned an invalid response while {what} ({answer}). The "
-            "outcome is unknown; the zone will be read again."
+            f"AutoDNS returned an invalid response while {what} ({answer}); the outcome is "
+            "unknown, so the zone will be read again"
         )
     if answer.details & _STALE_READ_CODES:
         return ProviderConflict(
-            f"AutoDNS reported a conflict while {what}: {_advice(answer)} ({answer}). "
-            "The zone has changed since it was read, and will be read again."
+            f"AutoDNS reported a conflict while {what}: {_advice(answer)} ({answer}); "
+            "the zone has changed since it was read, and will be read again"
         )
     return _refusal(answer, what)
 
@@ -188,24 +188,24 @@ def _common_error(answer: AutoDnsResponse, what: str) -> ProviderError | None:
     who = "AutoDNS" if answer.kind else "AutoDNS, or a proxy in front of it,"
     if answer.status == 429:
         return RateLimited(
-            f"{who} returned 'too many requests' while {what} ({answer}); backing off. "
-            "The rate limit is shared by all clients with the same IP address.",
+            f"{who} returned 'too many requests' while {what} ({answer}); backing off (all "
+            "clients with the same IP address share the rate limit)",
             answer.retry_after_s,
         )
     if answer.status in (401, 403):
         return CredentialsRejected(
-            f"{who} rejected the credentials while {what} ({answer}): check "
-            "--autodns-username, --autodns-password and --autodns-context, whether "
-            "the password has expired, and the account's IP restrictions. Requests "
-            "are suspended to avoid locking the account."
+            f"{who} rejected the credentials while {what} ({answer}), so requests are suspended "
+            "to avoid locking the account; check autodns-username, autodns-password and "
+            "autodns-context, whether the password has expired, and the account's IP "
+            "restrictions"
         )
     if answer.status == 404:
-        advice = "" if answer.kind else ": if this happens for all zones, check --autodns-url"
-        return ZoneMissing(f"{who} returned 'not found' while {what} ({answer}){advice}.")
+        advice = "" if answer.kind else "; if this happens for all zones, check autodns-url"
+        return ZoneMissing(f"{who} returned 'not found' while {what} ({answer}){advice}")
     if 300 <= answer.status < 400:
         return ProviderRefusal(
-            f"{who} returned a redirect while {what} ({answer}). dnslb does not follow "
-            "redirects, to protect your credentials: check --autodns-url."
+            f"{who} returned a redirect while {what} ({answer}), which dnslb does not follow, to "
+            "protect your credentials; check autodns-url"
         )
     return None
 
@@ -213,7 +213,7 @@ def _common_error(answer: AutoDnsResponse, what: str) -> ProviderError | None:
 def _refusal(answer: AutoDnsResponse, what: str) -> ProviderRefusal:
     advice = _advice(answer)
     why = f": {advice}" if advice else ""
-    return ProviderRefusal(f"AutoDNS refused the request while {what} ({answer}){why}.")
+    return ProviderRefusal(f"AutoDNS refused the request while {what} ({answer}){why}")
 
 
 def _advice(answer: AutoDnsResponse) -> str:

@@ -91,7 +91,7 @@ def _parse_listed_zone(item: object) -> ListedZone:
     origin, name_server = listed.get("origin"), listed.get("virtualNameServer")
     if not isinstance(origin, str) or not isinstance(name_server, str) or not name_server:
         raise ProviderTemporary(
-            "AutoDNS returned an invalid zone list: a zone has no name or name server."
+            "AutoDNS returned an invalid zone list: a zone has no name or name server"
         )
     try:
         zone = to_name(origin)
@@ -177,8 +177,8 @@ def _validated_zone_object(answer: AutoDnsResponse, zone: str, name_server: str)
         )
     if whole.get("action") == "SECONDARY":
         raise ProviderRefusal(
-            f"{zone} is a secondary zone at AutoDNS and cannot be updated there: point dnslb "
-            "at its primary server, or remove its names from the configuration."
+            f"{zone} is a secondary zone at AutoDNS and cannot be updated there; point dnslb "
+            "at its primary server, or remove its names from the configuration"
         )
     if not isinstance(whole.get("soa"), dict) or not whole.get("nameServers"):
         raise _invalid_response(zone, "it is incomplete (no SOA or no name servers)")
@@ -199,7 +199,7 @@ def _name_servers(found: object) -> tuple[str, ...]:
 
 
 def _invalid_response(zone: str, why: str) -> ProviderTemporary:
-    return ProviderTemporary(f"AutoDNS returned an invalid response for {zone}: {why}.")
+    return ProviderTemporary(f"AutoDNS returned an invalid response for {zone}: {why}")
 
 
 class _ZoneParser:

@@ -67,12 +67,12 @@ class AutoDnsService:
         if not found:
             raise ProviderRefusal(
                 f"AutoDNS has no zone {zone} in this account (context {self.http.context}): it "
-                "was deleted or moved to another account, or the user has no access to it."
+                "was deleted or moved to another account, or the user has no access to it"
             )
         raise ProviderRefusal(
             f"AutoDNS has several zones named {zone}, on different name servers "
-            f"({', '.join(found)}), so dnslb cannot tell which to update: delete the one that "
-            "is not delegated."
+            f"({', '.join(found)}), so dnslb cannot tell which to update; delete the one that "
+            "is not delegated"
         )
 
     async def modification_times(self, age_s_max: float) -> Mapping[str, str]:
@@ -110,14 +110,14 @@ class AutoDnsService:
             else:
                 raise ProviderRefusal(
                     f"AutoDNS lists more than {count} zones; use an account with access to "
-                    "fewer zones."
+                    "fewer zones"
                 )
         if len(listed) != count or (not endless and count != total):
             raise _inconsistent_list_error()
         if not listed:
             raise ProviderRefusal(
-                f"AutoDNS lists no zones for this user in context {self.http.context}: check "
-                "--autodns-context and the user's permissions."
+                f"AutoDNS lists no zones for this user in context {self.http.context}; check "
+                "autodns-context and the user's permissions"
             )
         by_name: dict[str, tuple[ListedZone, ...]] = {}
         for one in listed:
@@ -127,7 +127,7 @@ class AutoDnsService:
 
 def _inconsistent_list_error() -> ProviderTemporary:
     return ProviderTemporary(
-        "AutoDNS returned an inconsistent zone list, so zones may be missing; will retry."
+        "AutoDNS returned an inconsistent zone list, so zones may be missing; will retry"
     )
 
 
@@ -195,7 +195,7 @@ class AutoDnsSession:
             answer = await self.patch(path, f"updating {zone}", patch_body(zone, edits))
         except ProviderRefusal as error:
             if head.domainsafe:
-                raise ProviderRefusal(f"{error} {domainsafe_blocker(zone)}.") from error
+                raise ProviderRefusal(f"{error}; {domainsafe_blocker(zone)}") from error
             raise
         fields = {"zone": zone, "stid": answer.stid, "ctid": self.purpose}
         log.info("AutoDNS accepted the update of %s", zone, extra={"fields": fields})

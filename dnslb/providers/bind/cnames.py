@@ -47,7 +47,7 @@ async def find_cname_conflicts(
 def _known_conflict(name: str, zone: str, observed: ObservedRecords) -> Blocker | None:
     """Return a conflict that needs no further request: the apex, a subzone or a DNAME."""
     if why := observed.other_zone_message(name):
-        return Blocker(why.removesuffix("."), is_conflict=True)
+        return Blocker(why, is_conflict=True)
     if (alias := observed.alias(name)) and alias.renamed:
         return Blocker(
             f"{name} is below a DNAME record in {zone}, so the zone does not serve it",

@@ -221,12 +221,12 @@ class DnsServerClient:
             return
         if (now.host, now.port) == (server.host, server.port):
             raise error(
-                f"The TSIG key for the name server {now.host} has changed: all zones will be "
-                "read again."
+                f"the TSIG key for the name server {now.host} has changed, so all zones will be "
+                "read again"
             )
         raise error(
-            f"A reload changed the name server from {server.host} port {server.port} to "
-            f"{now.host} port {now.port}: all zones will be read again."
+            f"a reload changed the name server from {server.host} port {server.port} to "
+            f"{now.host} port {now.port}, so all zones will be read again"
         )
 
     async def _renew_key(self, server: PrimaryServer, refusal: KeyRefused) -> None:
@@ -241,15 +241,17 @@ class DnsServerClient:
         try:
             found = await trio.to_thread.run_sync(self._read_key)
         except ConfigError as error:
-            raise ProviderRefusal(f"{refusal} Rereading the key file failed: {error}.") from refusal
+            raise ProviderRefusal(
+                f"{refusal} (rereading the key file also failed: {error})"
+            ) from refusal
         if found == server.key or self.server is not server:
             return
         if found.name != server.key.name:
             # A key with another name may select another view, with different records.
             raise ProviderRefusal(
-                "The server refused the current TSIG key, but the key file now contains a "
-                f"different key, {found.name!r}: run 'dnslbctl reload' to use it. The original "
-                f"error: {refusal}"
+                "the server refused the current TSIG key, but the key file now contains a "
+                f"different key, {found.name!r}; run 'dnslbctl reload' to use it (original error: "
+                f"{refusal})"
             ) from refusal
         self.switch_server(replace(server, key=found))
         self.raise_if_switched(server)
@@ -461,16 +463,16 @@ class ConnectionCheckout:
             answer = link.verify_response(wire, request)
         except ConnectionLost as e:
             raise OutcomeUnknown(
-                f"The server {link.server} did not respond to an update ({e}). The outcome is "
-                "unknown; the zone will be read again."
+                f"the server {link.server} did not respond to an update ({e}); the outcome is "
+                "unknown, so the zone will be read again"
             ) from e
         except (BadMessage, ProviderError) as e:
             # A response that rejects our TSIG key is unsigned and could be forged, so it does not
             # prove that the update failed.
             connection.clean = False
             raise OutcomeUnknown(
-                f"The server {link.server} sent an invalid response to an update ({e}). The "
-                "outcome is unknown; the zone will be read again."
+                f"the server {link.server} sent an invalid response to an update ({e}); the "
+                "outcome is unknown, so the zone will be read again"
             ) from e
         finally:
             link.updates_under_way[request.zone] -= 1

@@ -99,8 +99,8 @@ class Rfc2136Fence:
         update.replace(marker_name(zone), "TXT", MARKER_TTL_S, [rdata])
         if not await self._try_update(zone, update):
             raise MarkerChanged(
-                f"Another instance acquired the ownership marker of {zone} first; dnslb will "
-                "read the marker again to see which instance may write."
+                f"another instance acquired the ownership marker of {zone} first; dnslb will "
+                "read the marker again to see which instance may write"
             )
         self._seen[zone] = (token, rdata)
         self._on_written(zone, rdata)
@@ -187,8 +187,8 @@ class Rfc2136Fence:
         update.delete_rrset(marker_name(zone), "TXT")
         if not await self._try_update(zone, update):
             raise ProviderConflict(
-                f"The ownership marker of {zone} was not removed, because it changed during "
-                "the attempt: an instance is still writing to this zone."
+                f"the ownership marker of {zone} was not removed, because it changed during "
+                "the attempt: an instance is still writing to this zone"
             )
 
     async def check(self, zone: str, token: FencingToken) -> None:
@@ -199,8 +199,8 @@ class Rfc2136Fence:
         marker.check_can_write(zone, await self.read(zone), token)
         if self.prerequisite(zone, token) != prerequisite:
             raise ProviderConflict(
-                f"The ownership marker of {zone} was modified since it was read (its list of "
-                "names differs), so nothing was written; the update will be retried."
+                f"the ownership marker of {zone} was modified since it was read (its list of "
+                "names differs), so nothing was written; the update will be retried"
             )
 
     def prerequisite(self, zone: str, token: FencingToken) -> Prerequisite:
@@ -223,11 +223,11 @@ class Rfc2136Fence:
         name = marker_name(zone)
         observed = await self._reader.read_records(zone, {name: ("TXT",)})
         if why := observed.other_zone_message(name):
-            raise ProviderRefusal(f"Cannot store an ownership marker in {zone}: {why}")
+            raise ProviderRefusal(f"cannot store an ownership marker in {zone}: {why}")
         if alias := observed.alias(name):
             raise ProviderRefusal(
-                f"Cannot store an ownership marker in {zone}, because {name} is an alias of "
-                f"{alias.target}: remove the CNAME record."
+                f"cannot store an ownership marker in {zone}, because {name} is an alias of "
+                f"{alias.target}; remove the CNAME record"
             )
         return observed.records(name, "TXT")
 
@@ -254,7 +254,7 @@ def marker_rdata(token: FencingToken, zone: str = "", names: tuple[str, ...] = (
     try:
         return text_rdata(marker.format_marker(token, zone, names))
     except InvalidValue as e:
-        raise ProviderRefusal(f"Cannot write the ownership marker: {e}.") from e
+        raise ProviderRefusal(f"cannot write the ownership marker: {e}") from e
 
 
 def _prerequisite(zone: str, standing: WireRRset) -> Prerequisite:
@@ -266,16 +266,16 @@ def _token(zone: str, standing: WireRRset) -> FencingToken | None:
         return None
     if len(standing.rdatas) > 1:
         raise ProviderRefusal(
-            f"There are {len(standing.rdatas)} TXT records at {marker_name(zone)} instead of "
+            f"there are {len(standing.rdatas)} TXT records at {marker_name(zone)} instead of "
             "one ownership marker, so the zone's owner is ambiguous. If no other instance "
-            f"writes to this zone, 'dnslb fence reset {zone} --config FILE' removes them."
+            f"writes to this zone, 'dnslb fence reset {zone} --config FILE' removes them"
         )
     try:
         return marker.parse_marker(_txt_text(standing.rdatas[0]))
     except InvalidValue as e:
         raise ProviderRefusal(
-            f"The TXT record at {marker_name(zone)} was not written by dnslb ({e}); if nothing "
-            f"else needs it, 'dnslb fence reset {zone} --config FILE' removes it."
+            f"the TXT record at {marker_name(zone)} was not written by dnslb ({e}); if nothing "
+            f"else needs it, 'dnslb fence reset {zone} --config FILE' removes it"
         ) from e
 
 

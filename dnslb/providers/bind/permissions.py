@@ -93,7 +93,7 @@ def _denial_blocker(link: DnsServerClient, zone: str, name: str, rtypes: Sequenc
     return Blocker(
         cause,
         f"add 'grant \"{server.key.name}.\" name {name}. {granted_types(rtypes)};' to the "
-        f"update-policy of {zone}, before any rule that denies it (Knot: check the acl), and "
+        f"update-policy of {zone}, before any rule that denies it (for Knot, check the acl), and "
         "reload the server",
     )
 
@@ -113,9 +113,9 @@ async def _refusal(
     except KeyRefused:
         # Knot reports an ACL denial as an unknown key, but this key has just read the zone.
         return ProviderRefusal(
-            f"The server {link.server} refuses updates of {zone} for "
-            f"{link.server.key_description}: allow the action 'update' in the acl of the zone "
-            "(knot.conf)."
+            f"the server {link.server} refuses updates of {zone} for "
+            f"{link.server.key_description}; allow the action 'update' in the acl of the zone "
+            "(knot.conf)"
         )
     if error is None or isinstance(error, ProviderRefusal):
         return error
@@ -160,7 +160,7 @@ async def _check_names(link: DnsServerClient, zone: str, names: Sequence[str]) -
             raise error
         refusal = error
     if len(names) == 1:
-        raise type(refusal)(f"{names[0]}: {refusal}") from refusal
+        raise type(refusal)(f"cannot update {names[0]}: {refusal}") from refusal
     half = len(names) // 2
     await _check_names(link, zone, names[:half])
     await _check_names(link, zone, names[half:])
@@ -181,8 +181,8 @@ async def _send_probe(
         return None
     if rcode == dns.rcode.NOERROR:
         return ProviderTemporary(
-            f"The server {link.server} is not safe to use with dnslb: it accepted a test "
-            f"update of {zone} despite a failed prerequisite. This violates RFC 2136, and "
-            "means that dnslb could overwrite changes made by others."
+            f"the server {link.server} is not safe to use with dnslb: it accepted a test "
+            f"update of {zone} despite a failed prerequisite; this violates RFC 2136, and "
+            "means that dnslb could overwrite changes made by others"
         )
     return update_error(link.server, zone, rcode, marked=marked, names=names)

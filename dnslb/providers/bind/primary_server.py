@@ -170,7 +170,7 @@ def _statements(tokens: list[str]) -> list[list[str]]:
     return statements
 
 
-NO_UPDATES = "if the server does not support dynamic updates (NSD), use --provider file"
+NO_UPDATES = 'if the server does not support dynamic updates (NSD), use provider = "file"'
 UNMET = frozenset({dns.rcode.NXRRSET, dns.rcode.YXRRSET, dns.rcode.NXDOMAIN, dns.rcode.YXDOMAIN})
 """The rcodes that mean that an update's prerequisite failed, so nothing was changed."""
 
@@ -197,16 +197,16 @@ def query_error(server: PrimaryServer, zone: str, rcode: dns.rcode.Rcode) -> Pro
     """Return the error for a query response whose rcode is neither NOERROR nor NXDOMAIN."""
     if rcode == dns.rcode.REFUSED:
         return ProviderRefusal(
-            f"The server {server} refuses queries for {zone}: check that it serves the zone in "
+            f"the server {server} refuses queries for {zone}; check that it serves the zone in "
             f"the view selected by {server.key_description}, and that its 'allow-query' "
-            "permits the query."
+            "permits the query"
         )
     if rcode == dns.rcode.NOTAUTH:
         return _not_authoritative(server, zone)
     if rcode == dns.rcode.SERVFAIL:
         return ProviderTemporary(
-            f"The server {server} returned SERVFAIL for {zone}: check its log for why the zone "
-            "is not loaded."
+            f"the server {server} returned SERVFAIL for {zone}; check its log for why the zone "
+            "is not loaded"
         )
     return _unexpected(server, zone, rcode, "a query")
 
@@ -236,27 +236,27 @@ def update_error(
         return _not_authoritative(server, zone)
     if rcode == dns.rcode.NOTIMP:
         return ProviderRefusal(
-            f"The server {server} does not accept updates for {zone} (NOTIMP): set "
-            f"--bind-server to the zone's primary, not a secondary; {NO_UPDATES}."
+            f"the server {server} does not accept updates for {zone} (NOTIMP); set "
+            f"bind-server to the zone's primary, not a secondary; {NO_UPDATES}"
         )
     if rcode == dns.rcode.NOTZONE:
         return ProviderRefusal(
-            f"The server {server} reports that a name in the update is outside {zone} "
-            "(NOTZONE): check whether it now belongs to a separate zone."
+            f"the server {server} reports that a name in the update is outside {zone} "
+            "(NOTZONE); check whether it now belongs to a separate zone"
         )
     if rcode == dns.rcode.SERVFAIL and not rehearsed:
         return ProviderTemporary(
-            f"The server {server} returned SERVFAIL for an update of {zone}: check its log for "
-            "why the zone is not loaded."
+            f"the server {server} returned SERVFAIL for an update of {zone}; check its log for "
+            "why the zone is not loaded"
         )
     if rcode == dns.rcode.SERVFAIL:
         # Report a refusal rather than a temporary error: a single name may be the cause. A
         # refusal blocks only that name, whereas a temporary error delays the whole zone.
         return ProviderRefusal(
-            f"The server {server} failed to apply an update of {zone} (SERVFAIL). Check its log "
+            f"the server {server} failed to apply an update of {zone} (SERVFAIL); check its log "
             "for missing DNSSEC keys ('no active private keys'), a full disk, a journal (.jnl) "
             "that named cannot write, or a name that exceeds 'max-records-per-type' or "
-            "'max-types-per-name' (100 each by default)."
+            "'max-types-per-name' (100 each by default)"
         )
     return _unexpected(server, zone, rcode, "an update")
 
@@ -267,8 +267,8 @@ def transfer_error(server: PrimaryServer, zone: str, rcode: dns.rcode.Rcode) -> 
         if server.key:
             named, where = f'{{ key "{server.key.name}."; }}', ""
         return ProviderRefusal(
-            f"The server {server} refuses to transfer {zone}: add 'allow-transfer {named};' to "
-            f"the zone in its named.conf{where}."
+            f"the server {server} refuses to transfer {zone}; add 'allow-transfer {named};' to "
+            f"the zone in its named.conf{where}"
         )
     return query_error(server, zone, rcode)
 
@@ -281,28 +281,29 @@ def tsig_error(server: PrimaryServer, error: Exception) -> ProviderError | None:
     """Return the error for a TSIG failure that the server reported, or None for other errors."""
     code = error.code if isinstance(error, TsigRejected) else ""
     key = server.key
-    name = f"{key.name!r} ({key.algorithm})" if key else "(none is configured)"
-    if key is not None and key.origin:
-        name += f" from {key.origin}"
+    name = repr(key.name) if key else "(none is configured)"
+    origin = f" in {key.origin}" if key and key.origin else ""
+    algorithm = f" with algorithm {key.algorithm}" if key else ""
+    rejected = f"the server {server} rejected the TSIG key {name} ({code})"
     if code == "BADKEY":
         return KeyRefused(
-            f"The server {server} does not know the key {name}: include the key file in its "
-            "named.conf, with the same name and the same algorithm."
+            f"{rejected} because it has no key of that name{algorithm}; its named.conf "
+            f"needs the same key as the one {origin.strip() or 'that dnslb uses'}"
         )
     if code == "BADSIG":
         return KeyRefused(
-            f"The server {server} has a different secret for the key {name}: give dnslb and "
-            "named the same key file."
+            f"{rejected} because the secret{origin} does not match the server's; give dnslb and "
+            "named the same key file"
         )
     if code == "BADTIME":
         return ProviderTemporary(
-            f"The clocks of this machine and the server {server} differ by more than {FUDGE_S} "
-            "s, so TSIG signatures are rejected (BADTIME): synchronize both with NTP."
+            f"the clocks of this machine and the server {server} differ by more than {FUDGE_S} "
+            "s, so TSIG signatures are rejected (BADTIME); synchronize both with NTP"
         )
     if code == "BADTRUNC":
         return ProviderRefusal(
-            f"The server {server} requires a longer signature than the key {name} produces "
-            "(BADTRUNC): give dnslb and the server a key with the algorithm hmac-sha512."
+            f"{rejected} because it requires a longer signature; give dnslb and the server a key "
+            "with the algorithm hmac-sha512"
         )
     return None
 
@@ -311,25 +312,25 @@ def unsigned_notauth(server: PrimaryServer) -> KeyRefused:
     """Return the error for an unsigned NOTAUTH, which is how PowerDNS rejects a signature."""
     origin = f" from {server.key.origin}" if server.key and server.key.origin else ""
     return KeyRefused(
-        f"The server {server} returned an unsigned NOTAUTH when dnslb used "
-        f"{server.key_description}{origin}. PowerDNS does this for an unknown key or a wrong "
-        "secret. Compare the key's name, algorithm and secret with the server's ('pdnsutil "
-        "list-tsig-keys'), and check that the server serves the zone."
+        f"the server {server} returned an unsigned NOTAUTH when dnslb used "
+        f"{server.key_description}{origin}, as PowerDNS does for an unknown key or a wrong "
+        "secret; compare the key's name, algorithm and secret with the server's ('pdnsutil "
+        "list-tsig-keys'), and check that the server serves the zone"
     )
 
 
 def untrusted_response_error(server: PrimaryServer, why: str) -> ProviderTemporary:
     """Return the error for a response that is malformed or cannot be authenticated."""
     return ProviderTemporary(
-        f"Discarded an untrusted response from the server {server}: {why}; check for a proxy "
-        "or another server at that address."
+        f"discarded an untrusted response from the server {server}: {why}; check for a proxy "
+        "or another server at that address"
     )
 
 
 def unreachable_error(server: PrimaryServer, why: str) -> ProviderTemporary:
     return ServerUnresponsive(
-        f"The {legacy_text.unreachable_server(server)} by TCP: {why}; check that named is "
-        "running and listening on that address, and that no firewall blocks it.",
+        f"the {legacy_text.unreachable_server(server)} by TCP ({why[:1].lower()}{why[1:]}); check "
+        "that named is running and listening on that address, and that no firewall blocks it",
         str(server),
     )
 
@@ -337,8 +338,8 @@ def unreachable_error(server: PrimaryServer, why: str) -> ProviderTemporary:
 def no_response_error(server: PrimaryServer, why: str) -> ProviderTemporary:
     """Return the error for a query that got no response; retrying it is harmless."""
     return ServerUnresponsive(
-        f"The {legacy_text.unresponsive_server(server)}: {why}; check its log, and any "
-        "firewall in between.",
+        f"the {legacy_text.unresponsive_server(server)} ({why}); check its log, and any "
+        "firewall in between",
         str(server),
     )
 
@@ -346,17 +347,17 @@ def no_response_error(server: PrimaryServer, why: str) -> ProviderTemporary:
 def invalid_hostname_error(server: PrimaryServer, zone: str, name: str) -> ProviderRefusal:
     """Return the error for an address that BIND refuses because its name has an underscore."""
     return ProviderRefusal(
-        f"The server {server} allows {server.key_description} to change {name}, but refuses an "
-        "address there because a host name may not contain an underscore. Choose another "
-        f"name, or add 'check-names ignore;' to the zone {zone} in its named.conf."
+        f"the server {server} allows {server.key_description} to change {name}, but refuses an "
+        "address there because a host name may not contain an underscore; choose another "
+        f"name, or add 'check-names ignore;' to the zone {zone} in its named.conf"
     )
 
 
 def delegation_error(server: PrimaryServer, name: str, cut: str, zone: str) -> ProviderRefusal:
     return ProviderRefusal(
-        f"{name} is below the NS or DNAME record of {cut} in {zone}, so the server {server} "
-        f"does not serve it. Set --bind-server to the primary of {cut}. To manage names on "
-        "both servers, configure one [provider.NAME] table for each."
+        f"{name} is below the NS or DNAME record of {cut} in {zone}, so the server {server} does "
+        f"not serve it; set bind-server to the primary of {cut}, or configure one "
+        "[provider.NAME] table for each server"
     )
 
 
@@ -381,26 +382,27 @@ def _suggested_grants(
 
 
 def _refused_message(server: PrimaryServer, zone: str, policy: str, *, rehearsed: bool) -> str:
-    who = f"The server {server} refuses to change {zone} for {server.key_description}"
+    who = f"the server {server} refuses to change {zone} for {server.key_description}"
+    who += " (REFUSED)"
     if server.key is None:
-        return f"{who}: set --bind-key-file to a TSIG key that the zone's 'update-policy' allows."
-    advice = f"the zone in its named.conf needs 'update-policy {{ {policy} }};'"
+        return f"{who}; set bind-key-file to a TSIG key that the zone's 'update-policy' allows"
     if rehearsed:
         return (
-            f"{who}, although it accepts updates in general. Check its named.conf: the zone "
-            f"needs 'update-policy {{ {policy} }};', and the update fails if a rule denies "
-            f"this name. If the zone was just frozen, run 'rndc thaw {zone}'."
+            f"{who}, although it accepts updates in general; check that the zone in its "
+            f"named.conf has 'update-policy {{ {policy} }};' and that no rule denies this name. "
+            f"If the zone was just frozen, run 'rndc thaw {zone}'"
         )
     return (
-        f"{who}; check its log. Possible causes: {advice}; the zone is frozen (run 'rndc thaw "
-        f"{zone}'); or this server is a secondary, not the primary."
+        f"{who}; check that the zone in its named.conf has 'update-policy {{ {policy} }};', that "
+        f"the zone is not frozen ('rndc thaw {zone}'), and that this server is the "
+        "primary, not a secondary. Its log gives the cause"
     )
 
 
 def _not_authoritative(server: PrimaryServer, zone: str) -> ProviderRefusal:
     return ProviderRefusal(
-        f"The server {server} is not authoritative for {zone} (NOTAUTH): set --bind-server to "
-        "the zone's primary, or check which view the TSIG key selects."
+        f"the server {server} is not authoritative for {zone} (NOTAUTH); set bind-server to "
+        "the zone's primary, or check which view the TSIG key selects"
     )
 
 
@@ -408,6 +410,6 @@ def _unexpected(
     server: PrimaryServer, zone: str, rcode: dns.rcode.Rcode, what: str
 ) -> ProviderRefusal:
     return ProviderRefusal(
-        f"The server {server} returned an unexpected {dns.rcode.to_text(rcode)} to {what} for "
-        f"{zone}: check its log."
+        f"the server {server} returned an unexpected {dns.rcode.to_text(rcode)} to {what} for "
+        f"{zone}; check its log"
     )

@@ -220,7 +220,7 @@ class Rfc2136Provider:
             del known[name]
         known.update(elsewhere)
         for name, why in elsewhere.items():
-            blockers |= block_names([name], Blocker(why.removesuffix(".")))
+            blockers |= block_names([name], Blocker(why))
         return ZoneReading(
             zone,
             names,
@@ -273,13 +273,11 @@ class Rfc2136Provider:
             return None
         except ProviderRefusal as refusal:
             if zone not in self._no_transfer:
-                log.warning(
-                    "%s Until this is fixed, dnslb queries the zone's names individually.", refusal
-                )
+                log.warning("%s; until then, dnslb queries the zone's names individually", refusal)
             self._no_transfer[zone] = now_mono + TRANSFER_AGAIN_S
             return None
         except ProviderError as error:
-            log.info("%s dnslb is querying the zone's names individually instead.", error)
+            log.info("%s; dnslb is querying the zone's names individually instead", error)
             return None
         self._no_transfer.pop(zone, None)
         return observed
@@ -292,8 +290,8 @@ class Rfc2136Provider:
         plan.check({change.key.name for change in plan.changes})
         if len(plan.changes) > BATCH_MAX:
             raise ProviderRefusal(
-                f"An update of {plan.zone} was not sent: it has {len(plan.changes)} changes, "
-                f"and the limit is {BATCH_MAX}."
+                f"an update of {plan.zone} was not sent: it has {len(plan.changes)} changes, "
+                f"and the limit is {BATCH_MAX}"
             )
         elsewhere = self._names_in_other_zones.get(plan.zone, {})
         for change in plan.changes:
@@ -316,9 +314,8 @@ class Rfc2136Provider:
         what = "the records of " + ("1 name" if len(names) == 1 else f"{len(names)} names")
         what += " and the ownership marker" if marked else ""
         return (
-            f"the server lets {self._link.server.key_description} change {what}. On PowerDNS, "
-            "or BIND before 9.18.11, this test misses rules that deny individual names; only "
-            "a real update reveals those"
+            f"the server lets {self._link.server.key_description} change {what} (tested without "
+            "a real write, so per-name deny rules may be missed on PowerDNS or BIND before 9.18.11)"
         )
 
     async def caveat(self, zone: str) -> Caveat | None:
@@ -431,7 +428,7 @@ class PreparedUpdate:
                 if not done:
                     raise
                 raise OutcomeUnknown(
-                    f"The update of {self._plan.zone} failed after {done} of {len(requests)} "
+                    f"the update of {self._plan.zone} failed after {done} of {len(requests)} "
                     f"messages were applied: {e}"
                 ) from e
         after = (change.after for change in self._plan.changes)
@@ -462,16 +459,16 @@ class PreparedUpdate:
         except ProviderError as e:
             return (
                 (
-                    f"The update was accepted, but dnslb could not verify that {which} has all its "
+                    f"the update was accepted, but dnslb could not verify that {which} has all its "
                     f"addresses: {e}"
                 ),
             )
         if answer.rcode in UNMET:
             raise ProviderRefusal(
-                f"The server {self._link.server} accepted the update of {self._plan.zone}, but "
+                f"the server {self._link.server} accepted the update of {self._plan.zone}, but "
                 f"{which} is missing addresses. If the zone's 'update-policy' limits the "
                 "number of records, remove the limit (for example, change A(1) to A). "
-                "Otherwise, another writer has just changed the records."
+                "Otherwise, another writer has just changed the records"
             )
         return ()
 
@@ -503,7 +500,7 @@ class PreparedUpdate:
                     self._link.server, self._plan.zone, name, rtype, answer
                 ).records
             except ProviderError as e:
-                notice = f"Could not verify the new TTL of {highest.key}: {e}"
+                notice = f"could not verify the new TTL of {highest.key}: {e}"
                 return None, (notice,)
             if not found.rdatas or found.ttl >= wanted.ttl:
                 return None, ()
@@ -514,9 +511,9 @@ class PreparedUpdate:
         if set(found.rdatas) != set(_rdatas(wanted)):
             return None, ()
         notice = (
-            f"The server lowered the TTL of {highest.key} from {wanted.ttl} s to {found.ttl} "
-            f"s: set the load balancer's ttl to {found.ttl}, or raise 'max-zone-ttl' of "
-            f"{self._plan.zone}."
+            f"the server lowered the TTL of {highest.key} from {wanted.ttl} s to {found.ttl} "
+            f"s; set the load balancer's ttl to {found.ttl}, or raise 'max-zone-ttl' of "
+            f"{self._plan.zone}"
         )
         return found.ttl, (notice,)
 
@@ -547,8 +544,8 @@ class PreparedUpdate:
         except MessageTooLarge as e:
             if len(changes) == 1:
                 raise ProviderRefusal(
-                    f"{changes[0].key} has too many addresses for one DNS message: configure "
-                    "fewer addresses."
+                    f"{changes[0].key} has too many addresses for one DNS message; configure "
+                    "fewer addresses"
                 ) from e
             half = len(changes) // 2
             return self._build_updates(changes[:half]) + self._build_updates(changes[half:])
@@ -590,10 +587,10 @@ class PreparedUpdate:
         zone, changes = self._plan.zone, self._plan.changes
         if self._fence is not None:
             await self._fence.check(zone, self._token)
-        which = str(changes[0].key) if len(changes) == 1 else f"One of {len(changes)} RRsets"
+        which = str(changes[0].key) if len(changes) == 1 else f"one of {len(changes)} RRsets"
         raise ProviderConflict(
             f"{which} in {zone} has changed since it was read ({dns.rcode.to_text(rcode)}): "
-            "another writer modified it, so nothing was written."
+            "another writer modified it, so nothing was written"
         )
 
 

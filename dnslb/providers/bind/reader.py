@@ -122,8 +122,8 @@ def interpret_response(
         if cut is not None and is_within(cut, zone) and cut != zone:
             return QueryResult(elsewhere=str(delegation_error(server, name, cut, zone)))
         raise ProviderRefusal(
-            f"The server {server} is not authoritative for {name} in {zone}: check that it is "
-            "the zone's primary, and that the TSIG key selects the right view."
+            f"the server {server} is not authoritative for {name} in {zone}; check that it is "
+            "the zone's primary, and that the TSIG key selects the right view"
         )
     renamed = _is_below_dname(answer, owner)
     for rrset in answer.answer:
@@ -135,8 +135,8 @@ def interpret_response(
     soa = _soa(answer.authority)
     if soa is None:
         raise ProviderTemporary(
-            f"The server {server} returned an invalid response for {name} {rtype}: it has "
-            "neither records nor an SOA."
+            f"the server {server} returned an invalid response for {name} {rtype}: it has "
+            "neither records nor an SOA"
         )
     if soa != encode_name(zone):
         return QueryResult(elsewhere=moved_name_message(name, zone, decode_name(soa)))
@@ -163,7 +163,7 @@ def zone_from_soa_response(
     apex = _soa(answer.answer) or _soa(answer.authority)
     if apex is None or not _is_subdomain(owner, apex):
         raise ProviderTemporary(
-            f"The server {server} returned no SOA record in its response for {name} SOA."
+            f"the server {server} returned no SOA record in its response for {name} SOA"
         )
     return NotAuthoritative(None) if apex == _ROOT else AuthoritativeZone(decode_name(apex))
 
@@ -175,8 +175,8 @@ def moved_name_message(name: str, zone: str, actual: str | None) -> str:
     """
     where = f"in the zone {actual}" if actual else "elsewhere"
     sentence = (
-        f"{name} is no longer in {zone}; it is now {where}. Nothing was written, and dnslb "
-        "will look up which zone to update."
+        f"{name} is no longer in {zone} (it is now {where}), so nothing was written; dnslb "
+        "will look up which zone to update"
     )
     if actual is None or not is_within(actual, zone):
         raise ProviderRefusal(sentence)
@@ -343,11 +343,11 @@ class PrimaryZoneReader:
                 await self._query_names(zone, observed, again)
             suspects = dict.fromkeys(prerequisite.name for prerequisite in false)
         raise ProviderTemporary(
-            f"Cannot read {', '.join(list(suspects)[:3])} reliably: the server "
+            f"cannot read {', '.join(list(suspects)[:3])} reliably: the server "
             f"{self._link.server} keeps returning records that differ from its stored copy of "
             f"{zone}. Either the records are changing constantly, or DNSSEC signing is "
             "lagging. If named logs 'no active private keys', restore the DNSSEC keys of the "
-            "zone and restart named."
+            "zone and restart named"
         )
 
     async def prerequisites_hold(self, zone: str, prerequisites: list[Prerequisite]) -> bool | None:
@@ -603,7 +603,7 @@ async def read_by_axfr(
         slow = isinstance(e, trio.TooSlowError)
         why = f"it took more than {TRANSFER_S_MAX:g} s" if slow else str(e) or type(e).__name__
         raise ProviderTemporary(
-            f"The zone transfer of {zone} from the server {link.server} failed: {why}."
+            f"the zone transfer of {zone} from the server {link.server} failed: {why}"
         ) from e
     finally:
         await connection.aclose()

@@ -106,7 +106,10 @@ def _needs(permission: str) -> dict[int, str]:
 
 
 def _needs_dns(zone: Zone) -> dict[int, str]:
-    return _needs(f"Zone:DNS:Edit for {zone.name} (zone id {zone.id})")
+    return _needs(
+        f"Zone:DNS:Edit for {zone.name} (zone id {zone.id}; if you set it in cloudflare-zones, "
+        "check that too)"
+    )
 
 
 class CloudflareApi:
@@ -137,8 +140,8 @@ class CloudflareApi:
             is_same = all(is_within(one.name, name) for one in await self.sample(zone, {}))
         if not is_same:
             raise ProviderRefusal(
-                f"The id {zone_id} in cloudflare-zones belongs to a zone other than {name}, so "
-                "dnslb does not use it. Copy the Zone ID from the zone's Overview page."
+                f"the id {zone_id} in cloudflare-zones belongs to a zone other than {name}, so "
+                "dnslb does not use it; copy the Zone ID from the zone's Overview page"
             )
         return zone
 
@@ -192,6 +195,6 @@ class CloudflareApi:
         if totals != {len(items)}:
             raise ProviderTemporary(
                 f"Cloudflare returned an incomplete list while {what}, probably because the list "
-                "was being changed. dnslb ignores that response and will retry."
+                "was being changed; dnslb ignores that response and will retry"
             )
         return list(items.values()), number

@@ -89,8 +89,8 @@ class CloudflareService:
             found.setdefault(zone.name, []).append(zone)
         if not found:
             raise ProviderRefusal(
-                "Cloudflare lists no zone for this token, so dnslb cannot update DNS. Give the "
-                "token the permission Zone:Zone:Read for your zone, or set cloudflare-zones."
+                "Cloudflare lists no zone for this token, so dnslb cannot update DNS; give the "
+                "token the permission Zone:Zone:Read for your zone, or set cloudflare-zones"
             )
         return {n: [z for z in same if z.status == "active"] or same for n, same in found.items()}
 
@@ -100,18 +100,18 @@ class CloudflareService:
         found = found or (await self.zones.get(ZONE_MISS_AGE_S_MAX)).get(name)
         if not found:
             raise ProviderRefusal(
-                f"Cloudflare lists no zone {name} for this token, so dnslb cannot update it. Check "
-                "that the zone exists and that the token has access to it."
+                f"Cloudflare lists no zone {name} for this token, so dnslb cannot update it; check "
+                "that the zone exists and that the token has access to it"
             )
         if len(found) > 1:
             raise ProviderRefusal(
-                f"Cloudflare has several zones named {name}, so dnslb updates none of them. Put "
-                f"one of their ids in cloudflare-zones: {', '.join(one.id for one in found)}."
+                f"Cloudflare has several zones named {name}, so dnslb updates none of them; put "
+                f"one of their ids in cloudflare-zones: {', '.join(one.id for one in found)}"
             )
         if found[0].type == "secondary":
             raise ProviderRefusal(
-                f"{name} is a secondary zone at Cloudflare, so dnslb cannot update it there. "
-                "Configure the provider of its primary name server."
+                f"{name} is a secondary zone at Cloudflare, so dnslb cannot update it there; "
+                "configure the provider of its primary name server"
             )
         return found[0]
 
@@ -157,9 +157,9 @@ class CloudflareService:
                 if operations is early or not early.body():
                     raise
                 raise OutcomeUnknown(
-                    f"The update of {zone.name} may be incomplete: Cloudflare confirmed only "
-                    "the first of its two batches. dnslb will read the zone again. The second "
-                    f"batch ended with this error: {error}"
+                    f"the update of {zone.name} may be incomplete and the zone will be read "
+                    "again, because Cloudflare confirmed only the first of its two batches: "
+                    f"{error}"
                 ) from error
 
     async def _operations(
@@ -182,7 +182,7 @@ class CloudflareService:
         unknown = [n for n in edits if not records[n] and any(e.proxied is None for e in edits[n])]
         if unknown and await self._uses_proxy(zone, batch):
             why = _unknown_proxy_setting(unknown[0])
-            raise WriteBlocked(why, f"Nothing was written to {zone.name}: {why}.")
+            raise WriteBlocked(why, f"nothing was written to {zone.name}: {why}")
         for name, own in edits.items():
             batches.NameEdit(own, records[name]).add_to(
                 early, main, may_touch=bool(batch.condition)

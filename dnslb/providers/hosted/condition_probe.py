@@ -33,7 +33,7 @@ class BatchConditionProbe:
         who = self._api.name
         contents = await self._read(zone, name)
         if text_records(contents, name):
-            raise ProviderRefusal(f"{name} already has a TXT record; choose an unused name.")
+            raise ProviderRefusal(f"{name} already has a TXT record; choose an unused name")
         former = await self._set_text(zone, name, contents, TEXTS[0])
         try:
             await self._api.send(_raise_ttl(zone, name, former, former))
@@ -42,9 +42,8 @@ class BatchConditionProbe:
                 raise
             return ConditionResult(
                 "unsupported",
-                f"{who} does not support conditional updates: it rejected a valid one in this "
-                f"test, so dnslb sends unconditional updates. {_FALLBACK}. The response: "
-                f"{error}",
+                f"{who} does not support conditional updates, so dnslb sends unconditional ones. "
+                f"{_FALLBACK}. The valid test update was rejected: {error}",
             )
         current = await self._set_text(zone, name, await self._read(zone, name), TEXTS[1])
         try:
@@ -55,9 +54,9 @@ class BatchConditionProbe:
             if _address_edit(name, await self._read(zone, name)) == _address_edit(name, current):
                 return ConditionResult(
                     "holds",
-                    f"{who} refused a conditional update, as it should: the test update was based "
-                    "on an outdated ownership marker. It would also refuse a write from a "
-                    "stalled former leader",
+                    f"fencing works: {who} refused a conditional update that was based on an "
+                    "outdated ownership marker, so it would also refuse a write from a stalled "
+                    "former leader",
                 )
         return ConditionResult(
             "ignored",
@@ -88,8 +87,8 @@ class BatchConditionProbe:
         after = await self._read(zone, name)
         if [one.value.strip('"') for one in text_records(after, name)] != [text]:
             raise ProviderConflict(
-                f"The test TXT record at {name} differs from what dnslb just wrote; another writer "
-                "may have changed it."
+                f"the test TXT record at {name} differs from what dnslb just wrote; another writer "
+                "may have changed it"
             )
         return after
 
@@ -98,7 +97,7 @@ def _address_edit(name: str, contents: ZoneContents) -> RRsetEdit:
     """Return the edit that adds a second to the TTL of the A record at ``name``."""
     present = tuple(one for one in contents.records if one.rtype == "A")
     if not present:
-        raise ProviderConflict(f"Another writer removed the A record of {name} during the test.")
+        raise ProviderConflict(f"another writer removed the A record of {name} during the test")
     values = tuple(one.value for one in present)
     return RRsetEdit(RRsetKey(name, "A"), present, present[0].ttl + 1, values)
 

@@ -70,8 +70,8 @@ class HostedZone:
             now, _ = await self.reader.read_some({name}, {name})
             if _identities(text_records(now, name)) != _identities(condition):
                 raise ProviderConflict(
-                    f"Another writer changed the ownership marker of {self._zone} after dnslb had "
-                    "read it, so nothing was written."
+                    f"another writer changed the ownership marker of {self._zone} after dnslb had "
+                    "read it, so nothing was written"
                 ) from rejection
             self._set_accepts_condition(False)
             log.warning(
@@ -177,8 +177,8 @@ class HostedSession:
                     await self._raise_if_outdated(zone, contents, edits, error)
                     raise
                 raise OutcomeUnknown(
-                    f"The update of {zone} was only partly written, so the zone will be read "
-                    f"again. One of its batches ended with this error: {error}"
+                    f"the update of {zone} was only partly written, so the zone will be read "
+                    f"again: {error}"
                 ) from error
 
     async def _raise_if_outdated(
@@ -196,8 +196,8 @@ class HostedSession:
         before = [one for one in contents.records if one.name in names]
         if _identities(now.records) != _identities(before):
             raise ProviderConflict(
-                f"Another writer changed the records or the ownership marker of {zone} after dnslb "
-                "had read them, so nothing was written. The zone will be read again."
+                f"another writer changed the records or the ownership marker of {zone} after dnslb "
+                "had read them, so nothing was written; the zone will be read again"
             ) from error
 
     async def aclose(self) -> None:

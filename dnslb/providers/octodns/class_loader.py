@@ -112,9 +112,9 @@ def load_class(name: str) -> Any:
     path, _, last = name.rpartition(".")
     package = path.partition(".")[0]
     if importlib.util.find_spec("octodns") is None:
-        raise ProviderRefusal(f"octoDNS is not installed: {_install_command(package)}.")
+        raise ProviderRefusal(f"octoDNS is not installed: {_install_command(package)}")
     try:
-        with convert_provider_errors(f"Cannot import the module {path}"):
+        with convert_provider_errors(f"cannot import the module {path}"):
             module = importlib.import_module(path)
     except ProviderClassError as error:
         missing = getattr(error.__cause__, "name", None)
@@ -123,21 +123,21 @@ def load_class(name: str) -> Any:
         if missing == path or path.startswith(f"{missing}."):
             what = "module" if importlib.util.find_spec(package) else "package"
             raise ProviderRefusal(
-                f"The octoDNS provider {name} needs the {what} {missing}, which is not "
-                f"installed: {_install_command(package)}."
+                f"the octoDNS provider {name} needs the {what} {missing}, which is not "
+                f"installed: {_install_command(package)}"
             ) from error
         raise ProviderRefusal(
-            f"The octoDNS provider {name} needs the module {missing}, which is not installed."
+            f"the octoDNS provider {name} needs the module {missing}, which is not installed"
         ) from error
     found = getattr(module, last, None)
     if found is None:
         there = sorted(n for n in vars(module) if n.endswith("Provider") and n != "BaseProvider")
         others = f"; available: {', '.join(there[:8])}" if there else ""
-        raise ProviderRefusal(f"The module {path} has no class {last}{others}.")
+        raise ProviderRefusal(f"the module {path} has no class {last}{others}")
     if not isinstance(found, type) or not all(
         callable(getattr(found, method, None)) for method in ("populate", "plan", "apply", "_apply")
     ):
-        raise ProviderRefusal(f"{name} is not an octoDNS provider class that can write zones.")
+        raise ProviderRefusal(f"{name} is not an octoDNS provider class that can write zones")
     return found
 
 

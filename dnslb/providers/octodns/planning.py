@@ -187,7 +187,7 @@ class ZonePlanner:
             if key in wanted and ours.setdefault(key, change) is not change:
                 raise ProviderRefusal(
                     f"octoDNS planned two changes to {key} where dnslb expected only one, so "
-                    "nothing was written."
+                    "nothing was written"
                 )
         return ours
 
@@ -208,7 +208,7 @@ def _check_change(change: Any | None, edit: RRsetEdit) -> None:
         )
     if _values(change.existing) != before:
         raise ProviderConflict(
-            f"{edit.key} changed while its update was being planned, so nothing was written."
+            f"{edit.key} changed while its update was being planned, so nothing was written"
         )
     if (planned := _values(change.new)) != edit.values:
         raise WriteBlocked(

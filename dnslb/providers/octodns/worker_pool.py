@@ -92,7 +92,7 @@ class Worker:
             )
         except OSError as error:
             raise ProviderTemporary(
-                f"Cannot start an octoDNS worker process: {error.strerror or error}."
+                f"cannot start an octoDNS worker process: {error.strerror or error}"
             ) from error
         return cls(process, scrub)
 
@@ -115,9 +115,10 @@ class Worker:
 
         def failure(how: str) -> ProviderError:
             said = self._last_stderr_line()
-            sentence = f"{doing}: the octoDNS worker {how}{f': {said}' if said else ''}."
+            sentence = f"the octoDNS worker {how} while {doing}"
+            sentence += f" (stderr: {said})" if said else ""
             if writes:
-                return OutcomeUnknown(f"{sentence} The outcome is unknown.")
+                return OutcomeUnknown(f"{sentence}; the outcome is unknown")
             return ProviderTemporary(sentence)
 
         # The worker also enforces the timeout itself, in case the daemon is gone or stalled.
@@ -216,7 +217,7 @@ def to_error(failed: TaskFailure, scrub: SecretScrubber) -> ProviderError:
     sentence = to_single_line(scrub(failed.sentence), 2 * DETAIL_SHOWN_MAX)
     if failed.detail:
         detail = to_single_line(scrub(failed.detail), DETAIL_SHOWN_MAX).rstrip(".")
-        sentence = f"{sentence.rstrip('.')}: {detail}."
+        sentence = f"{sentence.rstrip('.')}: {detail}"
     if failed.kind == "temporary":
         return ProviderTemporary(sentence, failed.retry_after_s)
     return _ERRORS[failed.kind](sentence)

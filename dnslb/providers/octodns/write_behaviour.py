@@ -91,13 +91,13 @@ def check_write_behaviour(
             raise ProviderRefusal(
                 f"dnslb does not know how {name} writes; it might rewrite whole zones and lose "
                 f"concurrent changes. Review {kind}._apply in the package {package}. To accept "
-                'the risk, set dnslb-accept-writes = "zone" in [octodns].'
+                'the risk, set dnslb-accept-writes = "zone" in [octodns]'
             )
         return
     if known.behaviour is None:
         raise ProviderRefusal(
-            f"{name} is not supported: it treats the target zone as empty and would wipe it. "
-            "For zone files, use '--provider file'."
+            f"{name} is not supported: it treats the target zone as empty and would wipe it; "
+            'for zone files, use provider = "file"'
         )
     if WRITE_BEHAVIOURS.index(known.behaviour) <= WRITE_BEHAVIOURS.index(accepted):
         return
@@ -109,5 +109,5 @@ def check_write_behaviour(
         hint = f' Setting {key} = "{value}" in [octodns] avoids this.'
     raise ProviderRefusal(
         f"{name} {DANGER[known.behaviour]}.{hint} To accept the risk, set dnslb-accept-writes "
-        f'= "{known.behaviour}" in [octodns].'
+        f'= "{known.behaviour}" in [octodns]'
     )

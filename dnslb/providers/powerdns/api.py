@@ -17,13 +17,13 @@ T = TypeVar("T")
 
 SERVER = "/api/v1/servers/localhost"
 ADVICE = {
-    401: "check that --powerdns-key matches api-key in pdns.conf",
-    404: "check --powerdns-url, and that pdns.conf has api=yes",
+    401: "check that powerdns-key matches api-key in pdns.conf",
+    404: "check powerdns-url, and that pdns.conf has api=yes",
     502: "check that PowerDNS is running, and that webserver-allow-from in pdns.conf lists the "
     "proxy",
 }
 HANG_UP_ADVICE = (
-    "Check that webserver-allow-from in pdns.conf lists this machine: PowerDNS closes "
+    "check that webserver-allow-from in pdns.conf lists this machine, because PowerDNS closes "
     "connections from other addresses"
 )
 SEARCH_RESULTS_MAX = 10_000
@@ -122,7 +122,7 @@ class PowerDnsApi:
         path = f"{SERVER}/zones/{zone_id}" + (f"?{urlencode(query)}" if query else "")
         found = await self._api.read(path, f"reading {name or zone}", ApiZone)
         if normalize_name(found.name) != zone:
-            raise ProviderTemporary(f"PowerDNS returned an invalid response for {zone}.")
+            raise ProviderTemporary(f"PowerDNS returned an invalid response for {zone}")
         if not name:
             return found
         # Filter here too: PowerDNS ignores the filters before 4.7, and for comments before 4.9.
@@ -166,7 +166,7 @@ class PowerDnsApi:
         path = f"{SERVER}/zones?dnssec=false"
         listed = await self._api.read(path, "listing the zones", tuple[ApiZone, ...])
         if not listed:
-            raise ProviderRefusal("PowerDNS has no zones: check --powerdns-url.")
+            raise ProviderRefusal("PowerDNS has no zones; check powerdns-url")
         return {normalize_name(zone.name): zone.id for zone in listed}
 
     async def _read_major_version(self) -> int | None:

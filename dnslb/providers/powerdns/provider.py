@@ -94,7 +94,7 @@ class PowerDnsService:
             zone_id = (await self.zones.get(age_s_max)).get(zone)
             if zone_id is not None:
                 return zone_id
-        raise ProviderRefusal(f"PowerDNS has no zone {zone}.")
+        raise ProviderRefusal(f"PowerDNS has no zone {zone}")
 
     async def read(self, zone: str, names: Collection[str]) -> ZoneContents:
         reader = PowerDnsZoneReader(self._api, await self._id_of(zone, inf, 0.0), zone)

@@ -141,7 +141,7 @@ class PowerDnsZoneReader:
                 # Fail the whole read if the ownership marker's disabled records cannot be listed.
                 # The PowerDNS backend may not support searching at all, and any name with only
                 # disabled records would then look empty.
-                raise ProviderTemporary(f"PowerDNS cannot return {self._zone}: {blocker}.")
+                raise ProviderTemporary(f"PowerDNS cannot return {self._zone}: {blocker}")
         rrsets = tuple(one for at_name in found.values() for one in at_name)
         return self._build_reading(msgspec.structs.replace(zone, rrsets=rrsets), names)
 
@@ -197,7 +197,7 @@ class PowerDnsZoneReader:
 
     def _build_reading(self, zone: ApiZone, names: Collection[str]) -> PowerDnsReading:
         if not zone.rrsets:
-            raise ProviderTemporary(f"PowerDNS returned an invalid response for {self._zone}.")
+            raise ProviderTemporary(f"PowerDNS returned an invalid response for {self._zone}")
         served = ((normalize_name(one.name), one.type) for one in zone.rrsets if one.enabled)
         wanted = {*names} - {marker_name(self._zone)}
         for one in zone.rrsets:

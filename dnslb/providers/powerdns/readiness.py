@@ -34,8 +34,8 @@ async def check_zone(api: PowerDnsApi, zone: ApiZone, settings_age_s_max: float)
     name = normalize_name(zone.name)
     if zone.kind in _SECONDARY_KINDS:
         raise ProviderRefusal(
-            f"{name} is a secondary zone at PowerDNS and cannot be updated there: point dnslb "
-            "at its primary server, or remove its names from the configuration."
+            f"{name} is a secondary zone at PowerDNS and cannot be updated there; point dnslb "
+            "at its primary server, or remove its names from the configuration"
         )
     if zone.dnssec:
         await _check_signing(api, zone, settings_age_s_max)
@@ -72,8 +72,8 @@ async def _check_signing(api: PowerDnsApi, zone: ApiZone, settings_age_s_max: fl
     if is_presigned:
         raise ProviderRefusal(
             f"{name} is presigned, so PowerDNS would not sign a change and DNSSEC validation "
-            "would fail. Either point dnslb at the unsigned zone that your signer reads, or "
-            "let PowerDNS sign the zone."
+            "would fail; either point dnslb at the unsigned zone that your signer reads, or "
+            "let PowerDNS sign the zone"
         )
     if zone.api_rectify:
         return
@@ -83,8 +83,8 @@ async def _check_signing(api: PowerDnsApi, zone: ApiZone, settings_age_s_max: fl
     if "API-RECTIFY" in (metadata or {}) or settings.get("default-api-rectify", "yes") in _OFF:
         raise ProviderRefusal(
             f"{name} is signed, but PowerDNS does not rectify it after a change through the API, "
-            "so validating resolvers could return NXDOMAIN for a changed name: run "
-            f"'pdnsutil set-meta {name} API-RECTIFY 1'."
+            "so validating resolvers could return NXDOMAIN for a changed name; run "
+            f"'pdnsutil set-meta {name} API-RECTIFY 1'"
         )
 
 

@@ -153,8 +153,8 @@ class AwsCredentials:
             async with self._first_lookup_lock:  # Concurrent first requests share one search.
                 return await self._fetch_in_thread()
         raise ProviderTemporary(
-            f"Getting AWS credentials took longer than {FETCH_S_MAX:g} s, so Route 53 was not "
-            "contacted: check this machine's access to AWS STS or the metadata service."
+            f"getting AWS credentials took longer than {FETCH_S_MAX:g} s, so Route 53 was not "
+            "contacted; check this machine's access to AWS STS or the metadata service"
         )
 
     async def _refresh(self) -> None:
@@ -187,29 +187,29 @@ class AwsCredentials:
         except ConfigParseError as error:
             # Hide the cause, which quotes the invalid line and may thus contain the secret key.
             raise ProviderRefusal(
-                f"Cannot get AWS credentials, because {error.kwargs['path']} is not a valid AWS "
-                "credentials or configuration file. docs/providers/route53.md has an example."
+                f"cannot get AWS credentials, because {error.kwargs['path']} is not a valid AWS "
+                "credentials or configuration file; docs/providers/route53.md has an example"
             ) from None
         except ProfileNotFound as error:
             if self._file is not None:
                 raise ProviderRefusal(
-                    f"Cannot get AWS credentials: {self._file} is missing, is not readable by this "
-                    f"user, or has no section [{self._profile}]. Check route53-credentials-file."
+                    f"cannot get AWS credentials: {self._file} is missing, is not readable by this "
+                    f"user, or has no section [{self._profile}]; check route53-credentials-file"
                 ) from error
             raise ProviderRefusal(
-                f"Cannot get AWS credentials ({error}): check route53-profile, AWS_PROFILE and the "
-                "AWS configuration files of the user that runs dnslb."
+                f"cannot get AWS credentials ({error}); check route53-profile, AWS_PROFILE and the "
+                "AWS configuration files of the user that runs dnslb"
             ) from error
         except Exception as error:  # noqa: BLE001 - the cause is hidden, as it may hold secrets
             # Credential sources also raise OSError, RuntimeError and errors of JSON parsing.
             raise ProviderTemporary(
-                f"Cannot get AWS credentials for Route 53: {_describe(error)}"
+                f"cannot get AWS credentials for Route 53: {_describe(error)}"
             ) from None
         if current is None:
             raise NoCredentials(
-                "No AWS credentials were found, so Route 53 was not contacted. Set "
+                "no AWS credentials were found, so Route 53 was not contacted; set "
                 "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, set route53-profile or "
-                "route53-credentials-file, or give this machine or pod an IAM role."
+                "route53-credentials-file, or give this machine or pod an IAM role"
             )
         self._issued = issued = _Issued(source, current)
         return issued

@@ -165,7 +165,7 @@ class Route53Api:
         found = await self._get(f"/{zone_id}", f"looking up {zone}", advice, codec.parse_zone)
         if found.name != zone:
             raise ProviderRefusal(
-                f"The hosted zone {zone_id} is {found.name}, not {zone}: correct route53-zones."
+                f"the hosted zone {zone_id} is {found.name}, not {zone}; correct route53-zones"
             )
         return found
 
@@ -185,8 +185,8 @@ class Route53Api:
                 # Someone has created a second hosted zone with this name. Keep using the first, so
                 # that failover continues to work.
                 log.warning(
-                    "%s dnslb keeps updating %s for now, but will stop after a restart unless "
-                    "the id is set.",
+                    "%s. dnslb keeps updating %s for now, but will stop after a restart unless "
+                    "the id is set",
                     _ambiguity(zones[name]),
                     used.id,
                 )
@@ -200,11 +200,11 @@ class Route53Api:
             found = (await self.zones.get(0.0)).get(zone, ())
         if not found:
             raise ProviderRefusal(
-                f"Route 53 has no hosted zone {zone}, so dnslb cannot update it. Check that the "
-                "zone exists in the AWS account of the credentials."
+                f"Route 53 has no hosted zone {zone}, so dnslb cannot update it; check that the "
+                "zone exists in the AWS account of the credentials"
             )
         if len(found) > 1:
-            raise ProviderRefusal(f"{_ambiguity(found)} Until then, none of them is updated.")
+            raise ProviderRefusal(f"{_ambiguity(found)} (until then, none of them is updated)")
         if zone not in self._hosted_zones or self._hosted_zones[zone].id != found[0].id:
             self._hosted_zones[zone] = found[0]
         return self._hosted_zones[zone]
@@ -303,8 +303,8 @@ class Route53Api:
 def _ambiguity(zones: Sequence[HostedZone]) -> str:
     listed = ", ".join(f"{one.id} ({'private' if one.is_private else 'public'})" for one in zones)
     return (
-        f"Route 53 has several hosted zones named {zones[0].name}: {listed}. Set the id of the one "
-        "to update in route53-zones."
+        f"Route 53 has several hosted zones named {zones[0].name} ({listed}); set the id of the "
+        "one to update in route53-zones"
     )
 
 

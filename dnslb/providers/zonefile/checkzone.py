@@ -483,7 +483,7 @@ class BrokenFileMonitor:
             else ""
         )
         sentence = (
-            f"Name servers cannot load {path}: {first}{more}. They will stop serving the whole "
+            f"name servers cannot load {path}: {first}{more}; they will stop serving the whole "
             "zone at their next restart, if not sooner"
         )
         step = f"{first.cure or 'correct the file'}, then reload the zone"
@@ -509,7 +509,7 @@ class BrokenFileMonitor:
         rows = {zone: self._rows[zone] for zone in zones[:ROWS_MAX]}
         if more := zones[ROWS_MAX:]:
             sentence = (
-                f"Name servers cannot load the files of {len(more)} more zones, including {more[0]}"
+                f"name servers cannot load the files of {len(more)} more zones, including {more[0]}"
             )
             rows["more"] = _AlertText(
                 "critical",

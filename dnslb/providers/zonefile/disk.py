@@ -138,7 +138,7 @@ class ZoneFileLocator:
 
     def _first_of(self, zones: Sequence[str]) -> str | None:
         """Return the first of ``zones`` that has a file, and remember that file's path."""
-        with _convert_os_errors(f"The directory {self._directory}"):
+        with _convert_os_errors(f"the directory {self._directory}"):
             for zone in zones:
                 if zone in self._configured_paths or self._remember_file(
                     zone, self._candidate_files(zone)
@@ -166,8 +166,8 @@ class ZoneFileLocator:
     def _remember_file(self, zone: str, files: Sequence[str]) -> bool:
         if len(files) > 1:
             raise ProviderRefusal(
-                f"Several files in {self._directory} may be the zone file of {zone} "
-                f"({' and '.join(files)}): select one with --file-zones."
+                f"several files in {self._directory} may be the zone file of {zone} "
+                f"({' and '.join(files)}); select one with file-zones"
             )
         if files:
             self._discovered_paths[zone] = self._directory / files[0]
@@ -179,27 +179,27 @@ def read_zone_file(path: Path) -> tuple[FileSnapshot, bytes]:
 
     Raises `ProviderError` if it is missing, not a regular file, or too large.
     """
-    with _convert_os_errors(f"The zone file {path}", "; if it was renamed, set --file-zones"):
+    with _convert_os_errors(f"the zone file {path}", "; if it was renamed, set file-zones"):
         is_link = stat.S_ISLNK(os.lstat(path).st_mode)
         target = Path(os.path.realpath(path, strict=True)) if is_link else path
     return _read_file(path, target, "zone file")
 
 
 def _read_file(path: Path, target: Path, what: str) -> tuple[FileSnapshot, bytes]:
-    with _convert_os_errors(f"The {what} {path}"):
+    with _convert_os_errors(f"the {what} {path}"):
         # Without O_NONBLOCK, opening a named pipe would block forever.
         descriptor = os.open(target, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
         try:
             status = os.fstat(descriptor)
             if not stat.S_ISREG(status.st_mode):
-                raise ProviderRefusal(f"The {what} {path} is not a regular file.")
+                raise ProviderRefusal(f"the {what} {path} is not a regular file")
             if status.st_size > BYTES_MAX:
-                raise ProviderRefusal(f"The {what} {path} is larger than {BYTES_MAX} bytes.")
+                raise ProviderRefusal(f"the {what} {path} is larger than {BYTES_MAX} bytes")
             data = b"".join(iter(lambda: os.read(descriptor, status.st_size + 1), b""))
         finally:
             os.close(descriptor)
     if len(data) != status.st_size:
-        raise ProviderTemporary(f"The {what} {path} changed while it was being read.", 1.0)
+        raise ProviderTemporary(f"the {what} {path} changed while it was being read", 1.0)
     return _snapshot(path, target, status, data), data
 
 
@@ -212,7 +212,7 @@ def read_included_file(path: Path, name: str) -> tuple[Path, tuple[int, ...], by
     found: dict[tuple[int, int], Path] = {}
     for directory in (path.parent, *path.absolute().parent.parents):
         file = directory / name
-        with _convert_os_errors(f"The included file {file}"):
+        with _convert_os_errors(f"the included file {file}"):
             if _exists(file):
                 status = os.stat(file)
                 found.setdefault((status.st_dev, status.st_ino), file)
@@ -223,9 +223,9 @@ def read_included_file(path: Path, name: str) -> tuple[Path, tuple[int, ...], by
         )
         state = "is ambiguous" if found else "was not found"
         raise ProviderRefusal(
-            f"The file {name!r}, included by {path}, {state} ({there}). Use an absolute path "
+            f"the file {name!r}, included by {path}, {state} ({there}); use an absolute path "
             "in the $INCLUDE line, so that dnslb can check that file for records of the "
-            "managed names."
+            "managed names"
         )
     (file,) = found.values()
     snapshot, data = _read_file(file, file, "included file")
@@ -238,7 +238,7 @@ def write_temp_file(snapshot: FileSnapshot, data: bytes) -> Path:
     The new file gets the zone file's owner, mode and attributes. On failure it is removed.
     """
     target = snapshot.target
-    with _convert_os_errors(f"The new version of {snapshot.path}"):
+    with _convert_os_errors(f"the new version of {snapshot.path}"):
         status = _replaceable_status(snapshot)
         beside = target.with_name(f".{target.name}{_TEMP_FILE_MARK}{secrets.token_hex(6)}")
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
@@ -258,7 +258,7 @@ def write_temp_file(snapshot: FileSnapshot, data: bytes) -> Path:
 def check_replaceable(snapshot: FileSnapshot) -> None:
     """Raise the `ProviderError` that `write_temp_file` would raise, without writing anything."""
     directory = snapshot.target.parent
-    with _convert_os_errors(f"The new version of {snapshot.path}"):
+    with _convert_os_errors(f"the new version of {snapshot.path}"):
         status = _replaceable_status(snapshot)
         space = os.statvfs(directory)
         free_blocks = space.f_bfree if os.geteuid() == 0 else space.f_bavail
@@ -342,23 +342,23 @@ def replace_if_unchanged(beside: Path, snapshot: FileSnapshot, data: bytes) -> F
     current, _ = read_zone_file(snapshot.path)
     if (current.digest, current.target) != (snapshot.digest, snapshot.target):
         raise ProviderConflict(
-            f"The zone file {snapshot.path} was modified by another process during the update, so "
-            "dnslb did not overwrite it."
+            f"the zone file {snapshot.path} was modified by another process during the update, so "
+            "dnslb did not overwrite it"
         )
-    with _convert_os_errors(f"The zone file {snapshot.path}"):
+    with _convert_os_errors(f"the zone file {snapshot.path}"):
         os.rename(beside, snapshot.target)
     try:
         return _snapshot(snapshot.path, snapshot.target, os.stat(snapshot.target), data)
     except OSError as e:
         raise OutcomeUnknown(
-            f"The zone file {snapshot.path} was replaced, but the new file cannot be found: "
-            f"{e.strerror}."
+            f"the zone file {snapshot.path} was replaced, but the new file cannot be found: "
+            f"{e.strerror}"
         ) from e
 
 
 def remove_stale_temp_files(directory: Path) -> None:
     """Delete stale temporary files that killed dnslb processes left in ``directory``."""
-    with _convert_os_errors(f"The directory {directory}"):
+    with _convert_os_errors(f"the directory {directory}"):
         before = os.stat(directory).st_mtime - _STALE_TEMP_FILE_AGE_S
         with os.scandir(directory) as found:
             left = [f.path for f in found if f.name[0] == "." and _TEMP_FILE_MARK in f.name]
@@ -414,8 +414,8 @@ def _copy_attributes(snapshot: FileSnapshot, status: os.stat_result, descriptor:
         except OSError as e:
             if not name.startswith(_PRIVILEGED_XATTRS):
                 raise ProviderRefusal(
-                    f"Cannot preserve the extended attribute {name} of {snapshot.path}: "
-                    f"{e.strerror}."
+                    f"cannot preserve the extended attribute {name} of {snapshot.path}: "
+                    f"{e.strerror}"
                 ) from e
     os.fchmod(descriptor, stat.S_IMODE(status.st_mode))
 
@@ -439,10 +439,10 @@ def _convert_os_errors(subject: str, if_missing: str = "") -> Iterator[None]:
     except ProviderError:
         raise
     except FileNotFoundError as e:
-        raise ProviderRefusal(f"{subject} does not exist{if_missing}.") from e
+        raise ProviderRefusal(f"{subject} does not exist{if_missing}") from e
     except OSError as e:
         kind = ProviderRefusal if e.errno in _PERMANENT_ERRNOS else ProviderTemporary
-        raise kind(f"{subject} cannot be read or written: {e.strerror or e}.") from e
+        raise kind(f"{subject} cannot be read or written: {e.strerror or e}") from e
 
 
 # BIND's journal header (lib/dns/journal.c): a 16-byte format, then first and last (serial, offset).
@@ -476,10 +476,10 @@ def reject_dynamic_zone(path: Path, journal: Path, head: str, serial: int | None
     and ``serial``, the newest seen in the file, is not older than the journal.
     """
     advice = (
-        "For a dynamic zone, use --provider bind. If the zone is no longer dynamic, remove "
-        "the journal with 'rndc sync -clean'."
+        'For a dynamic zone, use provider = "bind". If the zone is no longer dynamic, remove '
+        "the journal with 'rndc sync -clean'"
     )
-    found = f"The zone file {path} has a BIND journal ({journal.name})"
+    found = f"the zone file {path} has a BIND journal ({journal.name})"
     try:
         last = last_serial(journal)
     except FileNotFoundError:
@@ -496,9 +496,9 @@ def reject_dynamic_zone(path: Path, journal: Path, head: str, serial: int | None
         )
     if is_newer_serial(last, serial):
         raise ProviderRefusal(
-            f"{found} with changes up to serial {last}, but the file has serial {serial}. The "
-            f"zone appears to be dynamic, so dnslb will not edit the file. {advice} If the "
-            f"zone has never been dynamic, set the file's serial above {last}."
+            f"{found} with changes up to serial {last}, but the file has serial {serial}; the "
+            f"zone appears to be dynamic, so dnslb will not edit the file. {advice}. If the "
+            f"zone has never been dynamic, set the file's serial above {last}"
         )
 
 

@@ -584,7 +584,7 @@ def reject_unloadable_rrset(
             f"{name} contains an underscore, and by default named refuses to load a zone with "
             "an address at such a name. Choose another name. If your server accepts "
             f"underscores (check-names ignore), add one such address record to {place} by "
-            "hand: dnslb takes that as proof that the server accepts them."
+            "hand: dnslb takes that as proof that the server accepts them"
         )
     had = 0 if before is None else len(before.values)
     is_long = had <= RECORDS_MAX < count and _MAX_RECORDS not in lifted
@@ -593,7 +593,7 @@ def reject_unloadable_rrset(
             f"{after.key} would have {count} records, and by default named refuses to load a "
             f"zone with more than {RECORDS_MAX} in one RRset. Use fewer addresses. If you have "
             f"raised max-records-per-type, add {RECORDS_MAX + 1} of the records to {place} by "
-            "hand: dnslb takes that as proof that the server accepts more."
+            "hand: dnslb takes that as proof that the server accepts more"
         )
 
 
@@ -613,7 +613,7 @@ def reject_too_many_types(
             raise ProviderRefusal(
                 f"{name} would have {after} record types in {place}, and by default named "
                 f"refuses to load a zone with more than {TYPES_MAX} at one name "
-                "(max-types-per-name). Choose another name, or delete other records."
+                "(max-types-per-name); choose another name, or delete other records"
             )
 
 
@@ -659,7 +659,7 @@ def unloadable_rrset_errors(files: disk.ZoneFileLocator, lb: LoadBalancer) -> It
 def _read_records(files: disk.ZoneFileLocator, name: str) -> tuple[ZoneText, str]:
     zone = files.zone_of(name)
     if zone is None:
-        raise ProviderRefusal(f"There is no zone file for {name}.")
+        raise ProviderRefusal(f"there is no zone file for {name}")
     path = files.path(zone)
     snapshot, data = disk.read_zone_file(path)
 

@@ -341,7 +341,7 @@ class _Scan:
     def raise_utf16_error(self) -> NoReturn:
         """Raise the error for a file saved as UTF-16, as some Windows editors do."""
         raise ProviderRefusal(
-            f"{self.place} is encoded as UTF-16, which name servers cannot read: save it as UTF-8"
+            f"{self.place} is encoded as UTF-16, which name servers cannot read; save it as UTF-8"
         )
 
     def _raise_at(self, position: int, why: str) -> NoReturn:

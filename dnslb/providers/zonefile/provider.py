@@ -266,7 +266,10 @@ class ZoneFileProvider:
         Nothing is tested here, because `read` has already checked the permissions.
         """
         await trio.lowlevel.checkpoint()
-        return f"dnslb has permission to replace {self._path(zone)}"
+        return (
+            f"dnslb has permission to replace {self._path(zone)} (whether name servers can load "
+            "the file was not tested)"
+        )
 
     async def caveat(self, zone: str) -> Caveat:
         """Return a warning about what is untested: whether name servers reload the zone after a
@@ -379,8 +382,8 @@ class ZoneFileProvider:
             if why is not None:
                 names = ", ".join(sorted({key.name for key, _ in write.risky})[:3])
                 sentence = (
-                    f"The name server did not load {self._path(zone)} after the change to "
-                    f"{names}, so dnslb is rolling back that change: {why}."
+                    f"the name server did not load {self._path(zone)} after the change to "
+                    f"{names}, so dnslb is rolling back that change: {why}"
                 )
                 self._rollback_alerts.put(zone, write.risky, sentence)
                 return rollback_plan(plan, sentence)
@@ -468,7 +471,7 @@ class ZoneFileProvider:
         if cut := delegation_above(known.text, name):
             raise ProviderRefusal(
                 f"{name} is below the {cut[1]} record of {cut[0]} in {self._path(zone)}, so "
-                "that zone does not serve it."
+                "that zone does not serve it"
             )
         return zone
 
@@ -498,8 +501,8 @@ class ZoneFileProvider:
         else:
             if known is not None and abs(wall - snapshot.modified_wall) < QUIET_S:
                 raise ProviderTemporary(
-                    f"The zone file {path} was modified less than {QUIET_S:g} s ago; waiting "
-                    "for it to stop changing before reading it.",
+                    f"the zone file {path} was modified less than {QUIET_S:g} s ago; waiting "
+                    "for it to stop changing before reading it",
                     QUIET_S,
                 )
             self._proven_changes.pop(zone, None)
@@ -673,8 +676,8 @@ class ZoneFileProvider:
             if new.text.records != revised.records:
                 raise ProviderRefusal(
                     f"dnslb cannot safely edit {path}: the result would not parse as intended, "
-                    "so the file was left unchanged. Put each record of the load "
-                    "balancer on its own line, with an explicit name and TTL."
+                    "so the file was left unchanged; put each record of the load "
+                    "balancer on its own line, with an explicit name and TTL"
                 )
         if (directory := known.snapshot.target.parent) not in self._cleaned_directories:
             self._cleaned_directories.add(directory)
@@ -692,8 +695,8 @@ class ZoneFileProvider:
             await self._syncs.sync(snapshot.target.parent)
         except OSError as e:
             raise OutcomeUnknown(
-                f"The zone file {snapshot.path} was replaced, but the change may not survive a "
-                f"power failure, because its directory could not be synced: {e.strerror}."
+                f"the zone file {snapshot.path} was replaced, but the change may not survive a "
+                f"power failure, because its directory could not be synced: {e.strerror}"
             ) from e
 
     async def replace(self, write: PreparedZoneFile) -> WriteReceipt:

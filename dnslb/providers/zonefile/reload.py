@@ -58,9 +58,9 @@ class ReloadCommand:
         try:
             code, said = await run_command(arguments, self._timeout_s, grace_s=CANCEL_GRACE_S)
         except TimeoutError:
-            return f"The reload command {name!r} timed out while starting for {zone}."
+            return f"the reload command {name!r} timed out while starting for {zone}"
         except (OSError, ValueError) as e:
-            return f"The reload command {name!r} could not be started for {zone}: {e}."
+            return f"the reload command {name!r} could not be started for {zone}: {e}"
         if code == 0:
             return None
         how = (
@@ -68,10 +68,10 @@ class ReloadCommand:
             if code is None
             else f"failed (exit code {code})"
         )
-        words = f". Command output: {said}" if said else "."
+        words = f" (output: {said})" if said else ""
         return (
-            f"The reload command {name!r} {how} for {zone}. The zone file was updated, but the "
-            f"name server may still serve the old records{words}"
+            f"the reload command {name!r} {how} for {zone}{words}; the zone file was updated, but "
+            "the name server may still serve the old records"
         )
 
 
@@ -262,7 +262,7 @@ class ReloadQueue:
     def _raise_alert(self, alerts: Alerts, failed: Mapping[str, str]) -> None:
         zone, sentence = next(iter(failed.items()))
         if len(failed) > 1:
-            sentence = f"{sentence} In total, {len(failed)} zones are waiting for a reload."
+            sentence = f"{sentence} (in total, {len(failed)} zones are waiting for a reload)"
         step = (
             f"run the reload command for {zone} manually as the dnslb user, and fix the error "
             "it reports; dnslb keeps retrying"

@@ -60,8 +60,8 @@ class Adapter:
         original = getattr(owner, method, None)
         if not callable(original):
             raise ProviderRefusal(
-                f"This version of {type(self.instance).__name__} is not supported (it has no "
-                f"{method}): install the version that docs/providers/octodns.md lists."
+                f"this version of {type(self.instance).__name__} is not supported (it has no "
+                f"{method}); install the version that docs/providers/octodns.md lists"
             )
         setattr(owner, method, replacement)
         return original

@@ -35,8 +35,8 @@ class HetznerAdapter(Adapter):
     ) -> ZoneContents:
         if self._zone.mode == "secondary":
             raise ProviderRefusal(
-                f"{self._zone.name} is a secondary zone at Hetzner, which accepts no changes: "
-                "configure dnslb to write to its primary server."
+                f"{self._zone.name} is a secondary zone at Hetzner, which accepts no changes; "
+                "configure dnslb to write to its primary server"
             )
         refused = dict(contents.refused)
         comments: dict[str, dict[str, dict[str, str]]] = {}
