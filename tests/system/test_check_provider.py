@@ -95,7 +95,9 @@ def test_all_problems_are_reported_at_once(
     before = ground.version()
     errors = check.errors()
     assert len(errors) == 3
-    assert any("www.example.com and 1 more: the provider has no zone for it" in e for e in errors)
+    assert any(
+        "www.example.com and 1 more name: the provider has no zone for it" in e for e in errors
+    )
     assert f"ftp.{ZONE}: is a CNAME to mail.{ZONE} in {ZONE}" in errors[1]
     assert "belongs to owner id 'them'" in errors[2]
     assert f"'dnslb adopt {ZONE} --config FILE'" in errors[2]
@@ -111,10 +113,10 @@ def test_wrong_credentials_and_unreachable_server_are_errors(
         assert "rejected the credentials" in error
         assert "falsch" not in error
         (error,) = check.errors("-autodns-url=http://127.0.0.1:9")
-        assert "Request to AutoDNS failed" in error
+        assert "request to AutoDNS failed" in error
     else:
         (error,) = check.errors("-bind-server=127.0.0.1:9")
-        assert "cannot be reached by TCP: connection refused" in error.lower() or "refused" in error
+        assert "cannot be reached by TCP (connection refused)" in error
 
 
 def test_a_policy_that_would_refuse_is_seen_without_writing(
@@ -160,7 +162,7 @@ def test_clock_skew_gives_a_warning(check: Check) -> None:
     code, out = check.text()
     assert code == 0
     assert re.search(
-        r"warning +autodns: the provider's clock is (89|90|91) s behind this machine's: "
+        r"warning +autodns: the provider's clock is (89|90|91) s behind this machine's; "
         r"synchronize both with NTP",
         out,
     )
@@ -187,10 +189,12 @@ def test_a_canary_is_written_measured_and_removed(check: Check, held: str | None
         assert served["seconds"] < 10
     else:
         assert measured["fence"] == "compared"
+        (fencing,) = (one for one in shown["findings"] if "former leader" in one["sentence"])
+        assert (fencing["level"], fencing["sentence"].partition(":")[0]) == ("warning", "unfenced")
     assert ground.values(CANARY) == set()
     assert ground.foreign() == foreign
     assert ground.markers() == ([held] if held else [])
-    assert shown["findings"][-1]["sentence"] == "the canary was cleaned up"
+    assert shown["findings"][-1]["sentence"] == "the canary test left nothing behind"
 
 
 @pytest.mark.parametrize(
@@ -218,7 +222,7 @@ def test_leftover_of_a_killed_canary_is_reported(check: Check) -> None:
     check.ground.set_values(CANARY, "192.0.2.1")
     code, _ = check.text("--canary", CANARY)
     assert code == 1
-    assert "left over from a killed canary test: remove it by hand" in check.err
+    assert "left over from a killed canary test; remove it manually" in check.err
     check.ground.set_values(CANARY, "192.0.2.9")
     check.text("--canary", CANARY)
     assert "remove it" not in check.err
@@ -305,7 +309,7 @@ def test_a_canary_that_takes_too_long_is_removed(
     code, out = check.text("--canary", CANARY)
     assert code == 1
     assert "took longer than 1 s" in check.err
-    assert "the canary was cleaned up" in out
+    assert "the canary test left nothing behind" in out
     assert check.ground.values(CANARY) == set()
     assert check.ground.markers() == []
 
@@ -324,7 +328,7 @@ def test_failed_canary_cleanup_reports_the_leftover_records(
     assert sentences[0] == "the disk is full"
     assert f"{CANARY} A 192.0.2.1 may be left in {ZONE}" in sentences[1]
     assert "could not be removed (the disk is full)" in sentences[1]
-    assert sentences[1].endswith("remove it by hand")
+    assert sentences[1].endswith("remove it manually")
     assert f"'dnslb fence reset {ZONE} --config FILE'" in sentences[2]
     assert check.ground.values(CANARY) == {"192.0.2.1"}
 
@@ -377,6 +381,6 @@ def test_canary_works_with_zone_files_and_is_cleaned_up(tmp_path: Path, capsys: 
     assert run(["check", "provider", "-cfg", str(config), "--canary", CANARY]) == 0
     out = capsys.readouterr().out
     assert "no ownership marker is used" in out
-    assert "the canary was cleaned up" in out
+    assert "the canary test left nothing behind" in out
     assert CANARY not in zone.read_text()
     assert "; nobody touches this\n" in zone.read_text()

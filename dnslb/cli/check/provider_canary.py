@@ -149,7 +149,9 @@ class CanaryTest:
         if reading.rrsets or reading.cnames:
             hint = ""
             if any(rrset.values == (ADDRESS,) for rrset in reading.rrsets.values()):
-                hint = f" ({ADDRESS} may be left over from a killed canary test: remove it by hand)"
+                hint = (
+                    f" ({ADDRESS} may be left over from a killed canary test; remove it manually)"
+                )
             raise DnslbError(f"--canary: {name} already exists; choose an unused name{hint}")
         self.measured["zone"] = zone
         return zone
@@ -180,14 +182,14 @@ class CanaryTest:
     async def _measure(self, nursery: trio.Nursery) -> None:
         took_s = await self._create()
         began_mono, asked = self._mono(), trio.Event()
-        self._record_result("write_seconds", took_s, f"written in {_ms(took_s)}")
+        self._record_result("write_seconds", took_s, f"test record written in {_ms(took_s)}")
         nursery.start_soon(self._query_servers, began_mono, asked)
         await self._wait_readable(began_mono)
         await self._try_fence()
         await self._try_condition()
         await asked.wait()
         took_s = await self._delete()
-        self._record_result("delete_seconds", took_s, f"deleted in {_ms(took_s)}")
+        self._record_result("delete_seconds", took_s, f"test record deleted in {_ms(took_s)}")
 
     async def _create(self) -> float:
         ttl = max(TTL_S, self._provider.capabilities.ttl_min)
@@ -220,7 +222,9 @@ class CanaryTest:
             )
             return
         took_s = self._mono() - began_mono
-        self._record_result("readable_seconds", took_s, f"readable {_ms(took_s)} later")
+        self._record_result(
+            "readable_seconds", took_s, f"readable at the provider {_ms(took_s)} after the write"
+        )
         asked = self.measured["ttl_asked"]
         sentence = f"requested a TTL of {asked} s; the provider stored {rrset.ttl} s"
         level: Level = "ok" if rrset.ttl == asked else "warning"
@@ -242,21 +246,7 @@ class CanaryTest:
         try:
             await self._write(self._canary_rrset(ANOTHER, self.measured["ttl_asked"]), stranger)
         except FenceLost:
-            how = "holds" if capabilities.fenced else "compared"
-            if capabilities.fenced:
-                when = ""
-            elif self._publication.condition_probe is not None:
-                when = " by dnslb's own check before writing"
-            else:
-                when = (
-                    " by dnslb's own check before writing. However, a former leader that "
-                    "stalls after that check could still write once"
-                )
-            self._record_result(
-                "fence",
-                how,
-                f"fencing works: a test write that imitated a former leader was refused{when}",
-            )
+            self._report_refused_write()
         except ProviderError as error:
             sentence = f"cannot tell whether fencing works: {error}"
             self._record_result("fence", "unknown", sentence, "error")
@@ -268,6 +258,24 @@ class CanaryTest:
                 "accepted, so a former leader could overwrite DNS changes",
                 "error",
             )
+
+    def _report_refused_write(self) -> None:
+        """Report that the imitated former leader was refused, and how much that guarantees."""
+        capabilities = self._provider.capabilities
+        write = "a test write that imitated a former leader"
+        if capabilities.fenced:
+            self._record_result("fence", "holds", f"fencing works: {write} was refused")
+            return
+        sentence = f"dnslb checked the ownership marker and refused {write}"
+        if self._publication.condition_probe is not None:
+            # The next test shows whether the service closes the gap between check and write.
+            self._record_result("fence", "compared", sentence)
+            return
+        sentence = (
+            f"unfenced: {sentence}, but a former leader that stalls between that check and its "
+            "write could still write once"
+        )
+        self._record_result("fence", "compared", sentence, "warning")
 
     async def _try_condition(self) -> None:
         """Report whether the service itself would refuse the write of a former leader."""
@@ -293,7 +301,7 @@ class CanaryTest:
 
     async def _measure_propagation(self, began_mono: float, served: list[dict[str, Any]]) -> None:
         if not self._config.verify.enabled:
-            self._report("ok", "name servers were not queried, since --verify-servers is off")
+            self._report("ok", "name servers were not queried, since verify-servers is off")
             return
         exchange, finder = factory.make_dns_clients(self._config, self._publication)
         try:
@@ -310,9 +318,14 @@ class CanaryTest:
             took_s, last = await self._wait_served(exchange, server, began_mono)
             served.append({"server": str(server), "seconds": took_s, "sentence": last})
             if took_s is None:
-                self._report("warning", f"{server} does not return the test record: it {last}")
+                self._report(
+                    "warning",
+                    f"{server} did not return the test record within "
+                    f"{self._config.verify.timeout_s:g} s (it {last}); if it is a secondary, "
+                    "check NOTIFY and zone transfers to it",
+                )
             else:
-                self._report("ok", f"served by {server} {_ms(took_s)} later")
+                self._report("ok", f"served by {server} {_ms(took_s)} after the write")
 
         async with trio.open_nursery() as nursery:
             for server in found.servers:
@@ -332,7 +345,7 @@ class CanaryTest:
 
         Returns the elapsed seconds, or None on timeout, and a description of its last response.
         """
-        attempt, last = 0, "did not respond within verify-timeout"
+        attempt, last = 0, "did not respond"
         with trio.move_on_after(self._config.verify.timeout_s):
             while True:
                 answer = await exchange.ask(server, Question(*self._key), ANSWER_S_MAX)
@@ -464,14 +477,14 @@ class CanaryTest:
             self._report(
                 "error",
                 f"the test record could not be removed ({self._cleanup_error}), so {self._key} "
-                f"{ADDRESS} may be left in {self._zone}: remove it by hand",
+                f"{ADDRESS} may be left in {self._zone}; remove it manually",
             )
         if self._txt_may_exist:
             self.measured["left"] = self._name
             self._report(
                 "error",
                 f"the cleanup failed ({self._cleanup_error}), so a TXT record that starts with "
-                f"'dnslb canary' may be left at {self._name}: remove it by hand",
+                f"'dnslb canary' may be left at {self._name}; remove it manually",
             )
         if self._created_marker is not None:
             self._report(
@@ -481,7 +494,7 @@ class CanaryTest:
                 f"yourself, run 'dnslb fence reset {self._zone} --config FILE'",
             )
         if not self._record_may_exist and not self._txt_may_exist and self._created_marker is None:
-            self._report("ok", "the canary was cleaned up")
+            self._report("ok", "the canary test left nothing behind")
 
     # -------------------------------------------------------------------------------- telling
 

@@ -54,10 +54,14 @@ class ReadOnlyProviderCheck:
         self._policies = {lb.name: lb.policy for lb in config.loadbalancers}
         self._rrsets = {lb.name: failover_rrsets(lb) for lb in config.loadbalancers}
 
-    async def run(self) -> None:
-        """Check the provider, and then each zone and its names, reporting every finding."""
+    async def run(self, *, has_canary: bool = False) -> None:
+        """Check the provider, and then each zone and its names, reporting every finding.
+
+        With ``has_canary``, fencing is left to the canary test, which reports what it measures.
+        """
         zones = await self._find_zones([lb.name for lb in self._config.loadbalancers])
-        self._report_fencing(self._provider.capabilities)
+        if not has_canary:
+            self._report_fencing(self._provider.capabilities)
         for zone, names in sorted(zones.items()):
             await self._check_zone(zone, names)
         if (skew_s := self._publication.clock_skew_s()) is not None:
@@ -84,7 +88,7 @@ class ReadOnlyProviderCheck:
             if names and sentence == _NO_ZONE:
                 step = missing_zone_next_step(about[0], self._config.provider)
                 self._report_finding(
-                    ProviderFinding("error", _subject(about), f"{_NO_ZONE}: {step}")
+                    ProviderFinding("error", _subject(about), f"{_NO_ZONE}; {step}")
                 )
             elif names:
                 self._report_finding(ProviderFinding("error", _subject(about), sentence))
@@ -177,7 +181,7 @@ class ReadOnlyProviderCheck:
             return
         way = "ahead of" if skew_s > 0 else "behind"
         sentence = (
-            f"the provider's clock is {abs(skew_s):.0f} s {way} this machine's: synchronize both "
+            f"the provider's clock is {abs(skew_s):.0f} s {way} this machine's; synchronize both "
             "with NTP"
         )
         self._report_finding(ProviderFinding("warning", provider, sentence))
@@ -212,9 +216,10 @@ async def check_marker_owner(fence: Fence, zone: str, owner_id: str | None) -> P
         sentence = f"the ownership marker is ours (epoch {held.epoch}, term {held.term})"
         return ProviderFinding("ok", zone, sentence)
     sentence = (
-        f"belongs to owner id {held.owner_id!r} (epoch {held.epoch}, term {held.term}), but "
-        f"this configuration uses {owner_id!r}, so dnslb will not update the zone. To take it "
-        f"over, run 'dnslb adopt {zone} --config FILE'"
+        f"belongs to owner id {held.owner_id!r} (epoch {held.epoch}, term {held.term}), but this "
+        f"configuration uses {owner_id!r}, so dnslb will not update the zone. If this is the same "
+        f"installation, set owner-id = {held.owner_id!r}. If the other one has stopped, take the "
+        f"zone over with 'dnslb adopt {zone} --config FILE'"
     )
     return ProviderFinding("error", zone, sentence)
 
@@ -243,11 +248,10 @@ def _existing_records_finding(reading: ZoneReading, name: str, is_cname: bool) -
         return ProviderFinding("error", name, sentence)
     if (wildcard := reading.wildcards.get(name)) is not None:
         sentence = (
-            f"is currently answered by the wildcard {wildcard.owner} "
-            f"({', '.join(wildcard.rtypes)}). Creating a record would stop the wildcard from "
-            "answering for this name, so dnslb needs your approval first, and cannot fail "
-            "over without it. Run 'dnslb plan' to see what would be lost, then 'dnslbctl "
-            "approve'"
+            f"currently matches the wildcard {wildcard.owner} ({', '.join(wildcard.rtypes)}). "
+            "Once it has its own record, the wildcard no longer applies to it or its subdomains, "
+            "so dnslb needs your approval to create one, and cannot fail over until then. Run "
+            "'dnslb plan' to see what would be lost, then 'dnslbctl approve'"
         )
         return ProviderFinding("warning", name, sentence)
     found = [reading.rrsets.get(RRsetKey(name, rtype)) for rtype in MANAGED_RTYPES]
@@ -260,4 +264,5 @@ def _existing_records_finding(reading: ZoneReading, name: str, is_cname: bool) -
 
 def _subject(names: Iterable[str]) -> str:
     first, *others = names
-    return f"{first} and {len(others)} more" if others else first
+    noun = "name" if len(others) == 1 else "names"
+    return f"{first} and {len(others)} more {noun}" if others else first
