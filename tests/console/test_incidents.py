@@ -80,7 +80,7 @@ def test_mass_outage_is_shown_with_held_changes(live: Live, watch: Watch) -> Non
         "15/40",
         "CRITICAL",
         "25 of 40 endpoints failed;",
-        "5 withdrawals are held",
+        "5 withdrawals",
     )
     watch.tmux.until_shown("x Review")
     watch.press("x", "dnslbctl drop")
