@@ -534,8 +534,7 @@ class EtcdConfig:
         "etcd-interval-monitoring",
         duration(1, INTERVAL_S_MAX),
         10.0,
-        "maximum interval between two checks of the monitor list in etcd; values above 10s "
-        "are treated as 10s",
+        "how often dnslb verifies the list of health checks that it keeps in etcd; capped at 10s",
     )
     ca: Flag[Path | None] = Flag(
         "etcd-ca",

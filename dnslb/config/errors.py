@@ -86,6 +86,11 @@ class ProblemCollector:
         if len(self._warnings) < PROBLEMS_MAX:
             self._warnings[Problem(place, sentence)] = None
 
+    def warn_once(self, place: str, sentence: str) -> None:
+        """Record a warning, unless the same one was already recorded for another location."""
+        if all(known.sentence != sentence for known in self._warnings):
+            self.warn(place, sentence)
+
     def note_path(self, name: str, path: Path) -> None:
         """Record the path given for setting ``name``, so that one warning can list all relative
         paths.
@@ -139,10 +144,10 @@ class ProblemCollector:
 
 def _relative_path_warnings(paths: Mapping[str, Path]) -> Iterator[str]:
     if paths:
-        told = ", ".join(f"{name} is {path.absolute()}" for name, path in paths.items())
+        told = ", ".join(f"{name} resolves to {path.absolute()}" for name, path in paths.items())
         yield (
-            f"relative paths are resolved against the working directory (here, {told}). Use "
-            "absolute paths if dnslb runs as a service or cron job"
+            f"relative paths depend on the working directory ({told}); use absolute paths if "
+            "dnslb runs as a service or cron job"
         )
 
 

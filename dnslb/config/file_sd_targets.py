@@ -8,11 +8,12 @@ like the endpoint keys of the same name; other labels are ignored.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 from typing import NamedTuple
 
 from dnslb.config.endpoint_sources import split_host_name
-from dnslb.config.errors import Problem
+from dnslb.config.errors import Problem, lookalike_hint
 from dnslb.config.file_sd_labels import GroupReader, Warn
 from dnslb.config.legacy.yaml_nodes import FILE_BYTES_MAX, YamlFile, parse_yaml
 from dnslb.errors import InvalidValue
@@ -62,11 +63,27 @@ def parse_targets(
     # JSON may be indented with tabs, but YAML may not. JSON strings never contain literal tabs.
     parsed = parse_yaml(file, text.replace("\t", " ") if text.lstrip()[:1] in "[{" else text)
     if isinstance(parsed, Problem):
-        raise InvalidValue(str(parsed))
+        raise InvalidValue(str(_json_problem(file, text) or parsed))
     found = dict.fromkeys(_targets(parsed, GroupReader(parsed, warn)))
     if len(found) > ADDRESSES_MAX:
         raise InvalidValue(f"{file}: lists {len(found)} targets, more than {ADDRESSES_MAX}")
     return tuple(found)
+
+
+def _json_problem(file: str, text: str) -> Problem | None:
+    """Return the syntax error of a .json file in JSON's terms, or None if there is none."""
+    if file.endswith(".json"):
+        try:
+            json.loads(text)
+        except json.JSONDecodeError as error:
+            why = error.msg[:1].lower() + error.msg[1:].removesuffix(" at")
+            hint = lookalike_hint(text.split("\n")[error.lineno - 1])
+            return Problem(
+                f"{file}:{error.lineno}", f"invalid JSON ({why} at column {error.colno}){hint}"
+            )
+        except (ValueError, RecursionError):
+            pass  # A huge number or deep nesting, which the YAML parser has reported.
+    return None
 
 
 def _targets(file: YamlFile, reader: GroupReader) -> Iterator[ListedTarget]:

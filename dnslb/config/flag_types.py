@@ -331,10 +331,12 @@ def _url(text: str) -> str:
     return text.rstrip("/")
 
 
-URL: ValueKind[str] = ValueKind("URL", "a URL such as https://192.0.2.1:2379", _url)
+URL: ValueKind[str] = ValueKind("URL", "a URL such as https://HOST:PORT", _url)
 
 
 def _anchor(text: str) -> Monitor:
+    if "://" not in text:
+        raise ValueError
     return Monitor.from_url(read_url(text.strip()))
 
 
@@ -582,20 +584,29 @@ class ValueReader:
         except SensitiveValueError as error:
             self._fail(below, str(error))
         except InvalidValue as error:
-            self._fail(below, str(error) if self._kind.is_secret else f"{error}, {shown}")
+            is_quoted = repr(text) in str(error)
+            self._fail(
+                below, str(error) if self._kind.is_secret or is_quoted else f"{error}, {shown}"
+            )
         except ValueError:
             self._fail(below, f"expected {self._kind.expected}, {shown}")
         return None
 
     def _warn_if_world_readable(self, text: str) -> None:
         """Warn if the file that holds the secret is world-readable."""
-        path = None
         if text.startswith("file:"):
-            path = Path(text.removeprefix("file:"))
-        elif isinstance(self._origin, FromFile) and not text.startswith("env:"):
-            path = Path(self._origin.document.name)
-        if path is not None and is_world_readable(path):
-            self._findings.warn(self._origin.place(), world_readable_warning(path))
+            if is_world_readable(path := Path(text.removeprefix("file:"))):
+                self._findings.warn(self._origin.place(), world_readable_warning(path))
+        elif (
+            isinstance(self._origin, FromFile)
+            and not text.startswith("env:")
+            and is_world_readable(Path(self._origin.document.name))
+        ):
+            self._findings.warn_once(
+                self._origin.place(),
+                "this value may be a secret, but the configuration file is world-readable; "
+                "restrict the file with chmod o-r",
+            )
 
     def _text(self, raw: object) -> str | None:
         """Convert a raw value to text, or return None if it has the wrong TOML type."""

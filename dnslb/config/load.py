@@ -149,7 +149,9 @@ def _read_loadbalancers(
         else:
             # The flag overrides the file's load balancers, but their errors are still reported.
             LoadBalancerReader(findings, environ).add_table(in_file, table)
-            findings.warn(values.place(Config.lb), f"overrides all of {table.place()}")
+            findings.warn(
+                values.place(Config.lb), f"replaces all load balancers in {values.document.name}"
+            )
     if (origin := values.origins.get(Config.lb.name)) is not None:
         texts: tuple[str, ...] = values[Config.lb]
         reading.add_texts(texts, origin)

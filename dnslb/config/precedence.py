@@ -74,7 +74,7 @@ def _file_flags(document: Document, findings: ProblemCollector) -> dict[str, Raw
         if is_table or key in DEFAULT_KEYS:
             continue
         if (flag := FLAGS_BY_KEY.get(key)) is None:
-            findings.error(document.place((key,)), _unknown_key(key))
+            findings.error(document.place((key,)), _unknown_key(key, value))
         else:
             given[flag.name] = RawValue((value,), FromFile(document, (key,)))
     for path, value in _pop_misplaced_keys(document):
@@ -114,12 +114,16 @@ def _is_misplaced(path: KeyPath, key: str, value: object) -> bool:
     return not isinstance(value, dict) if path == ("lb",) else key not in KEYS
 
 
-def _unknown_key(key: str) -> str:
+def _unknown_key(key: str, value: object) -> str:
     if key == "cfg":
         return "a configuration file cannot include another file"
     known = FLAGS_BY_NAME.get(key)
     if known is not None:
         return f"unknown key; did you mean {known.key}?"
+    if isinstance(value, dict):
+        tables = (*TABLES, Config.provider.key, *(flag.key for flag in FLAGS if flag.kind.is_table))
+        usual = '; the settings of a load balancer and its health checks belong in [lb."NAME"]'
+        return f"unknown table{unknown_key_hint(key, tables) or usual}"
     return f"unknown key{unknown_key_hint(key, (*FLAGS_BY_KEY, *DEFAULT_KEYS, *TABLES))}"
 
 

@@ -85,8 +85,7 @@ def read_providers(
     if values.is_given(Config.provider):
         findings.warn(
             values.place(Config.provider),
-            f"overrides all of {origin.place()}, so the [provider.NAME] tables in the file are "
-            "ignored",
+            f"replaces all [provider.NAME] tables in {document.name}, so they are ignored",
         )
         return []
     _warn_of_top_level_settings(values, findings)
@@ -157,7 +156,7 @@ def _read(
             where = unknown_key_hint(key, (TYPE, "zones", OCTODNS, *PROVIDER_FLAGS))
             findings.error(origin.place(key), f"unknown provider key{where}")
     if TYPE not in table:
-        sentence = f"required: expected {Config.provider.kind.expected}"
+        sentence = f"required; set it to {Config.provider.kind.expected}"
         findings.error(origin.place(TYPE), sentence)
     validate_provider_table(own, findings)
     _warn_of_other_types(own, OCTODNS in table, findings)

@@ -6,7 +6,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Any, TypeVar, cast
 
-from dnslb.config.errors import Origin, ProblemCollector
+from dnslb.config.errors import FromFlag, Origin, ProblemCollector
 from dnslb.config.flag_types import Flag, ValueReader, flags_of
 from dnslb.config.toml import Document, FromFile
 
@@ -76,6 +76,15 @@ class SettingValues:
         if self.table is not None and flag.is_per_provider:
             return self.table.place(flag.key)
         return f"--{flag.name}"
+
+    def spell(self, flag: Flag[Any], value: str = "") -> str:
+        """Return a setting as the operator would write it: as a key if there is a file and no flag
+        overrides it, otherwise as a flag.
+        """
+        origin = self.origins.get(flag.name)
+        if self.document is not None and flag.key and not isinstance(origin, FromFlag):
+            return f'{flag.key} = "{value}"' if value else flag.key
+        return f"--{flag.name} {value}".rstrip()
 
 
 def read_value(

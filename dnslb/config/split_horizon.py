@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from dnslb.config.errors import describe_found, typo_hint
+from dnslb.config.errors import typo_hint
 from dnslb.config.table_keys import FROM
 
 NOT_PUBLISHED = object()
@@ -83,7 +83,6 @@ def find_errors(
             yield place, f"expected {what} ({', '.join(providers)}), found none"
         for one in addresses:
             if any(providers) and one not in providers:
-                known = (
-                    f"expected one of the providers that manage this name ({', '.join(providers)})"
-                )
-                yield place, f"{known}, {describe_found(one)}{typo_hint(one, providers)}"
+                known = f"this name is managed by {', '.join(map(repr, providers))}"
+                hint = typo_hint(one, providers)
+                yield place, f"the {what} name the provider {one[:80]!r}, but {known}{hint}"

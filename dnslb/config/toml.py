@@ -54,11 +54,13 @@ def parse_document(name: str, text: str) -> Document | Problem:
         if at is None:
             return Problem(name, f"invalid TOML: {sentence}")
         line = int(at[1]) if at[1] else text.count("\n") + 1
-        column = f", column {at[2]}" if at[2] else ""
+        column = f" at column {at[2]}" if at[2] else ""
         written = text.split("\n")[line - 1]
         hint = lookalike_hint(written.partition("#")[0]) or _syntax_hint(
             written, int(at[2] or 0) - 1, sentence
         )
+        if sentence.startswith(("cannot overwrite", "cannot declare")):
+            sentence, column = "the key or table on this line is already defined", ""
         return Problem(f"{name}:{line}", f"invalid TOML: {sentence}{column}{hint}")
 
 
@@ -82,7 +84,8 @@ def _syntax_hint(line: str, at: int, sentence: str) -> str:
     if written.endswith(";"):
         return "; remove the semicolon"
     if sentence.startswith("unclosed array") and written.startswith(('"', "'")):
-        return "; is a comma or a ] missing before that column?"
+        where = "before that column" if line[:at].strip() else "on the previous line"
+        return f"; is a comma or a ] missing {where}?"
     if written.lower() in _BOOLEAN_WORDS:
         return "; write true or false, in lower case"
     if not written or written[0] in "\"'#" or written.isdigit():

@@ -7,7 +7,7 @@ that was invalid.
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -33,7 +33,7 @@ from dnslb.config.errors import ProblemCollector, format_key_path
 from dnslb.config.flag_types import PATH, VERIFY_OFF, ZONE_FILES, Address, Flag, is_loopback
 from dnslb.config.raw_and_parsed_values import SettingValues
 from dnslb.config.value_parsing import format_duration, is_world_readable, world_readable_warning
-from dnslb.model.config_warnings import find_config_warnings
+from dnslb.model.config_warnings import ConfigWarning, find_config_warnings
 from dnslb.model.decision_settings import AGENTS_MAX
 from dnslb.model.exec_check import EXEC
 from dnslb.model.loadbalancer import ANY_ADDRESS, LoadBalancer
@@ -74,7 +74,7 @@ def validate_settings(
         findings.warn("", "no load balancer is configured, so there is nothing to publish")
     if not has_tables and values[Config.provider] is None and values.is_valid(Config.provider):
         findings.warn(
-            "", "no --provider is configured: dnslb shows its decisions but does not update DNS"
+            "", "no provider is configured, so dnslb shows its decisions but does not update DNS"
         )
 
 
@@ -83,13 +83,25 @@ def _require(
 ) -> None:
     for flag in wanted:
         if not values.is_given(flag) and values.is_valid(flag):
-            where = f" (configuration key: {flag.key})" if flag.key and values.table is None else ""
-            findings.error(values.place(flag), f"required with {wanted_by}{where}")
+            has_file = values.document is not None and values.table is None
+            step = f"; add {flag.key} to the configuration file" if has_file and flag.key else ""
+            findings.error(values.place(flag), f"required with {wanted_by}{step}")
 
 
 def _check_election(values: SettingValues, findings: ProblemCollector) -> None:
-    if not values.is_given(Config.election) and values.is_valid(Config.election):
-        findings.error("--election", f"required: expected {Config.election.kind.expected}")
+    if values.is_given(Config.election) or not values.is_valid(Config.election):
+        return
+    if values.document is None:
+        sentence = (
+            "required without a configuration file; give --config FILE, or set --election to "
+            f"{Config.election.kind.expected}"
+        )
+    else:
+        sentence = (
+            'required; add election = "singleton" to the configuration file for a single '
+            'instance, or "raft" or "k8s" for a cluster'
+        )
+    findings.error("--election", sentence)
 
 
 def _check_agents(values: SettingValues, findings: ProblemCollector) -> None:
@@ -98,7 +110,7 @@ def _check_agents(values: SettingValues, findings: ProblemCollector) -> None:
         return
     receivers = [flag for flag in (EtcdConfig.urls, HealthdConfig.listen) if values.is_given(flag)]
     for receiver in receivers[: 0 if agents else 1]:
-        _require(values, findings, f"--{receiver.name}", Config.agents)
+        _require(values, findings, values.spell(receiver), Config.agents)
     for agent in sorted({agent for agent in agents if agents.count(agent) > 1}):
         findings.error(values.place(Config.agents), f"agent {agent} is configured twice")
     if len(agents) > AGENTS_MAX:
@@ -117,8 +129,9 @@ def _check_agents(values: SettingValues, findings: ProblemCollector) -> None:
         findings.warn(
             values.place(Config.agents),
             "dnslb cannot receive votes from "
-            f"{', '.join(elsewhere[:3])}{' and others' if elsewhere[3:] else ''}: neither "
-            "--healthd-listen nor --etcd is set. For remote agents, set one of these flags. "
+            f"{', '.join(elsewhere[:3])}{' and others' if elsewhere[3:] else ''}"
+            f", because neither {values.spell(HealthdConfig.listen)} nor "
+            f"{values.spell(EtcdConfig.urls)} is set. For remote agents, set one of them. "
             f"To let this instance vote, list it by its name, {values[Config.instance_id]}",
         )
 
@@ -161,7 +174,7 @@ def _check_provider(values: SettingValues, findings: ProblemCollector) -> None:
         findings.error(
             values.place(Config.provider),
             f"provider file with election {election} requires a directory that all instances "
-            "share; set --file-shared to confirm that they do",
+            f"share; set {values.spell(FileConfig.shared)} to confirm that they do",
         )
 
 
@@ -187,10 +200,11 @@ def _check_raft(values: SettingValues, findings: ProblemCollector) -> None:
     bind = RaftConfig.bind if values.is_given(RaftConfig.bind) else RaftConfig.address
     address = values.get(bind)
     if address is not None and known and not is_loopback(address.host):
+        ca, crt, key = map(values.spell, tls)
         findings.error(
             values.place(bind),
-            f"{address} is not a loopback address and requires TLS: set --raft-ca, --raft-crt "
-            "and --raft-key. To run without TLS instead, set --raft-insecure",
+            f"{address} is not a loopback address and requires TLS; set {ca}, {crt} and {key}. "
+            f"To run without TLS instead, set {values.spell(RaftConfig.insecure)}",
         )
 
 
@@ -204,8 +218,11 @@ def _check_first_members(values: SettingValues, findings: ProblemCollector) -> N
     if len(members) > MEMBERS_MAX:
         findings.error(values.place(flag), f"a cluster can have at most {MEMBERS_MAX} members")
     if values[RaftConfig.bootstrap]:
-        founds = "cannot be combined with --raft-bootstrap, which creates a single-member cluster"
-        findings.error(values.place(flag), founds)
+        findings.error(
+            values.place(flag),
+            f"cannot be combined with {values.spell(RaftConfig.bootstrap)}, which creates a "
+            "single-member cluster",
+        )
     for what, all_values in (("id", [a for a, _ in members]), ("address", [b for _, b in members])):
         if len(set(all_values)) < len(members):
             findings.error(values.place(flag), f"two members have the same {what}")
@@ -213,7 +230,7 @@ def _check_first_members(values: SettingValues, findings: ProblemCollector) -> N
     if address is not None and listed not in (None, address):
         findings.warn(
             values.place(flag),
-            f"lists this instance at {listed}, but --raft-address is {address}",
+            f"lists this instance at {listed}, but {values.spell(RaftConfig.address)} is {address}",
         )
 
 
@@ -246,13 +263,15 @@ def _check_kubernetes(values: SettingValues, findings: ProblemCollector) -> None
         findings.error(
             values.place(KubernetesConfig.renew_deadline_s),
             f"{format_duration(renew)} is too long: with 10% added for clock drift, it must be "
-            f"less than --k8s-lease-duration ({format_duration(lease)})",
+            f"less than {values.spell(KubernetesConfig.lease_duration_s)} "
+            f"({format_duration(lease)})",
         )
     if retry * _RETRY_JITTER >= renew:
         findings.error(
             values.place(KubernetesConfig.retry_period_s),
             f"{format_duration(retry)} is too long: multiplied by {_RETRY_JITTER} for jitter, "
-            f"it must be less than --k8s-renew-deadline ({format_duration(renew)})",
+            f"it must be less than {values.spell(KubernetesConfig.renew_deadline_s)} "
+            f"({format_duration(renew)})",
         )
 
 
@@ -274,13 +293,13 @@ def _require_all_or_none(
     missing = [flag for flag in flags if not values.is_given(flag)]
     given = [flag for flag in flags if values.is_given(flag)]
     if given:
-        _require(values, findings, f"--{given[0].name}", *missing)
+        _require(values, findings, values.spell(given[0]), *missing)
 
 
 def _check_files(values: SettingValues, findings: ProblemCollector) -> None:
     if values.is_given(HealthdConfig.listen):
         wanted = (HealthdConfig.ca, HealthdConfig.crt, HealthdConfig.key)
-        _require(values, findings, "--healthd-listen", *wanted)
+        _require(values, findings, values.spell(HealthdConfig.listen), *wanted)
     _require_all_or_none(values, findings, (EtcdConfig.crt, EtcdConfig.key))
     _require_all_or_none(values, findings, (EtcdConfig.user, EtcdConfig.password))
     readable = (
@@ -304,7 +323,7 @@ def _note_paths(values: SettingValues, findings: ProblemCollector, *, of_provide
 
     With ``of_provider``, only per-provider settings are recorded.
     """
-    table = "" if values.table is None else f"{values.table.place()}."
+    table = "" if values.table is None else f"{format_key_path(values.table.path)}."
     for flag in FLAGS:
         if flag is Config.source or not values.is_given(flag) or flag.is_per_provider < of_provider:
             continue
@@ -377,7 +396,7 @@ def _check_no_effect(values: SettingValues, findings: ProblemCollector, has_tabl
             continue
         if values[owner] != wanted if wanted else not values.is_given(owner):
             findings.warn(
-                values.place(flag), f"has no effect without --{owner.name} {wanted}".rstrip()
+                values.place(flag), f"has no effect without {values.spell(owner, wanted)}"
             )
     document = values.document
     if document is None or "octodns" not in document.values or not values.is_valid(Config.provider):
@@ -385,7 +404,8 @@ def _check_no_effect(values: SettingValues, findings: ProblemCollector, has_tabl
     if has_tables:
         return
     if values[Config.provider] != "octodns":
-        findings.warn(document.place(("octodns",)), "has no effect without --provider octodns")
+        wanted = values.spell(Config.provider, "octodns")
+        findings.warn(document.place(("octodns",)), f"has no effect without {wanted}")
 
 
 def _check_report_age(
@@ -396,9 +416,9 @@ def _check_report_age(
     if receives and age <= _KEEP_ALIVE_S:
         findings.warn(
             values.place(Config.report_max_age_s),
-            f"{format_duration(age)} is not longer than the agents' keep-alive interval "
-            f"({format_duration(_KEEP_ALIVE_S)}), so their votes will expire between reports; "
-            "increase it",
+            f"{format_duration(age)} is not longer than the agents' default keep-alive interval "
+            f"({format_duration(_KEEP_ALIVE_S)}), so their votes may expire between reports; "
+            "increase it, unless all agents use a shorter --keep-alive",
         )
     slowest = max(
         (e.monitor.interval_s + e.monitor.timeout_s for lb in loadbalancers for e in lb.configured),
@@ -433,6 +453,12 @@ def _check_exec_quorum(
 
 
 def _check_pitfalls(loadbalancers: Sequence[LoadBalancer], findings: ProblemCollector) -> None:
+    for name, one in find_pitfalls(loadbalancers):
+        findings.warn(format_key_path(("lb", name)), f"{one.sentence}; {one.mend}")
+
+
+def find_pitfalls(loadbalancers: Sequence[LoadBalancer]) -> Iterator[tuple[str, ConfigWarning]]:
+    """Yield each load balancer name with a warning that the configuration alone gives rise to."""
     names = {lb.name for lb in loadbalancers}
     for lb in loadbalancers:
         configured = [one.address for one in lb.configured]
@@ -440,7 +466,7 @@ def _check_pitfalls(loadbalancers: Sequence[LoadBalancer], findings: ProblemColl
         if here and ANY_ADDRESS in configured:
             configured.append("127.0.0.1")
         for one in find_config_warnings(lb, [a for a in configured if a != ANY_ADDRESS], names):
-            findings.warn(format_key_path(("lb", lb.name)), f"{one.sentence}; {one.mend}")
+            yield lb.name, one
 
 
 def _is_secure_url(url: str) -> bool:

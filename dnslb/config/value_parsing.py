@@ -179,4 +179,4 @@ def is_world_readable(path: Path) -> bool:
 
 
 def world_readable_warning(path: Path) -> str:
-    return f"secret file is world-readable: {str(path)!r}; restrict it with chmod o-r"
+    return f"{str(path)!r} holds a secret but is world-readable; restrict it with chmod o-r"

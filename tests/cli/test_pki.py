@@ -366,7 +366,7 @@ def test_init_reports_an_uncreatable_directory(tmp_path: Path, capsys: Captured)
 def test_world_readable_ca_key_gives_a_warning(pki: Path, capsys: Captured) -> None:
     (pki / "ca.key").chmod(0o644)
     issue("a", "-role", "agent")
-    assert "warning: secret file is world-readable: 'pki/ca.key'" in capsys.readouterr().err
+    assert "warning: 'pki/ca.key' holds a secret but is world-readable" in capsys.readouterr().err
 
 
 # ------------------------------------------------------------------------------- what is said

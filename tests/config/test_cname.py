@@ -49,7 +49,7 @@ def test_commands_select_a_target_without_its_final_dot(loader: Loader, text: st
         (HEAD + 'endpoints = [{ monitor = "http://a.b/", target = "::1" }]', "not a host name"),
         (HEAD + 'endpoints = ["https://www.example.org/"]', "cannot be its own endpoint"),
         (HEAD + 'endpoints = ["https://a.example/", "https://A.example./"]', "listed twice"),
-        (HEAD.replace("CNAME", "cname") + ONE, "expected address or CNAME"),
+        (HEAD.replace("CNAME", "alias") + ONE, "expected address or CNAME"),
         ('[lb]\n"a.b" = [{ monitor = "http://c.d/", target = "c.d" }]', "target requires record"),
         (
             HEAD + 'endpoints = ["http://b.example.org/"]\n[lb."b.example.org"]\nrecord = "CNAME"\n'
@@ -61,6 +61,11 @@ def test_commands_select_a_target_without_its_final_dot(loader: Loader, text: st
 def test_setting_that_makes_no_sense_gets_one_error(loader: Loader, toml: str, error: str):
     (problem,) = loader.problems(toml)
     assert error in problem
+
+
+def test_record_type_may_be_in_lower_case(loader: Loader):
+    lower = loader.load(HEAD.replace("CNAME", "cname") + ONE)
+    assert lower.loadbalancers == loader.load(HEAD + ONE).loadbalancers
 
 
 def test_only_discovered_host_names_become_targets(loader: Loader):

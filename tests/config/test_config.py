@@ -36,7 +36,8 @@ def test_all_errors_are_reported_at_once_with_their_locations(loader: Loader) ->
         ("dry-run = True", "write true or false, in lower case"),
         ("port = 8080;", "remove the semicolon"),
         ("; the port\nport = 8080", "a comment begins with #"),
-        ('agents = [\n  "a"\n  "b"\n]', "is a comma or a ] missing before that column?"),
+        ('agents = [\n  "a"\n  "b"\n]', "is a comma or a ] missing on the previous line?"),
+        ('agents = ["a" "b"]', "is a comma or a ] missing before that column?"),
         ('dry-run = "true"', "write it without quotation marks"),
         ("owner-id = 2024", "write it in quotation marks"),
     ],
@@ -381,7 +382,7 @@ def test_octodns_env_syntax_and_world_readable_secret_give_warnings(loader: Load
         "dnslb.toml:5: octodns.a: is passed to the octoDNS provider literally; to "
         'read the environment variable, write "env:AWS_KEY"'
     ) in warnings
-    assert any("octodns.b: secret file is world-readable:" in text for text in warnings)
+    assert any("octodns.b: " in text and "is world-readable" in text for text in warnings)
 
 
 def test_octodns_table_errors_do_not_show_values(loader: Loader) -> None:
@@ -471,13 +472,16 @@ class TestFile:
     @pytest.mark.parametrize(
         ("toml", "told"),
         [
-            ("a = 1\nb =\n", "dnslb.toml:2: invalid TOML: invalid value, column 4"),
-            ("a = 1\na = 2\n", "dnslb.toml:2: invalid TOML: cannot overwrite a value"),
+            ("a = 1\nb =\n", "dnslb.toml:2: invalid TOML: invalid value at column 4"),
+            (
+                "a = 1\na = 2\n",
+                "dnslb.toml:2: invalid TOML: the key or table on this line is already defined",
+            ),
             (
                 'provider = "bind"\n[provider.eu]\n',
                 (
-                    "dnslb.toml:2: invalid TOML: cannot overwrite a value, "
-                    "column 13; replace the earlier 'provider = "
+                    "dnslb.toml:2: invalid TOML: the key or table on this line is already "
+                    "defined; replace the earlier 'provider = "
                 ),
             ),
             ("a = [\n", "dnslb.toml:2: invalid TOML: "),

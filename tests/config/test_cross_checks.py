@@ -12,8 +12,25 @@ from tests.config.loading import MINIMAL, Loader
 
 def test_an_election_must_be_given(loader: Loader) -> None:
     assert loader.problems(argv=["-instance-id=one"]) == [
-        "--election: required: expected singleton, k8s or raft"
+        (
+            "--election: required without a configuration file; give --config FILE, or set "
+            "--election to singleton, k8s or raft"
+        )
     ]
+
+
+def test_missing_settings_are_named_as_keys_if_there_is_a_file(loader: Loader) -> None:
+    (problem,) = loader.problems("port = 1", argv=["-instance-id=one"])
+    assert 'add election = "singleton" to the configuration file' in problem
+    assert loader.problems('etcd = "http://192.0.2.1:1"') == [
+        "--agent: required with etcd; add agents to the configuration file"
+    ]
+
+
+def test_unknown_table_is_not_taken_for_a_misspelled_key(loader: Loader) -> None:
+    (problem,) = loader.problems("[health]\ninterval = 1")
+    assert problem.startswith("dnslb.toml:1: health: unknown table; the settings of a load bal")
+    assert loader.problems("[gaurd]")[0].endswith("unknown table; did you mean guard?")
 
 
 def test_invalid_election_gives_one_error(loader: Loader) -> None:
@@ -31,15 +48,13 @@ class TestAgents:
         self, loader: Loader, tmp_path: Path
     ) -> None:
         assert loader.problems(argv=[*MINIMAL, "-etcd=http://192.0.2.1:1"]) == [
-            "--agent: required with --etcd (configuration key: agents)"
+            "--agent: required with --etcd"
         ]
         files = [f"-healthd-{name}={tmp_path / name}" for name in ("ca", "crt", "key")]
         for name in ("ca", "crt", "key"):
             (tmp_path / name).touch()
         argv = [*MINIMAL, "-healthd-listen=127.0.0.1:1", *files]
-        assert loader.problems(argv=argv) == [
-            "--agent: required with --healthd-listen (configuration key: agents)"
-        ]
+        assert loader.problems(argv=argv) == ["--agent: required with --healthd-listen"]
         assert loader.problems(argv=[*argv, "-agent=a,b,c"]) == []
 
     def test_duplicate_agent_is_rejected(self, loader: Loader) -> None:
@@ -67,7 +82,7 @@ class TestAgents:
         assert [warning.removesuffix(" to tolerate one faulty agent") for warning in few] == told
 
     def test_remote_agents_without_a_vote_transport_give_a_warning(self, loader: Loader) -> None:
-        told = "--agent: dnslb cannot receive votes from b, c, d and others: neither "
+        told = "--agent: dnslb cannot receive votes from b, c, d and others, because neither "
         warnings = loader.warnings(argv=[*MINIMAL, "-agent=one,b,c,d,e"])
         assert [w for w in warnings if w.startswith(told)]
 
@@ -90,8 +105,7 @@ class TestProviders:
         self, loader: Loader, provider: str, missing: list[str]
     ) -> None:
         assert loader.problems(argv=[*MINIMAL, f"-provider={provider}"]) == [
-            f"--{name}: required with provider {provider} (configuration key: {name})"
-            for name in missing
+            f"--{name}: required with provider {provider}" for name in missing
         ]
 
     def test_file_provider_in_a_cluster_requires_file_shared(
@@ -119,9 +133,9 @@ class TestProviders:
     def test_settings_without_effect_give_warnings(self, loader: Loader) -> None:
         warnings = loader.warnings('autodns-context = 5\nraft-profile = "wan"\n[octodns]\na = 1')
         assert warnings[-3:] == [
-            "dnslb.toml:1: autodns-context: has no effect without --provider autodns",
+            'dnslb.toml:1: autodns-context: has no effect without provider = "autodns"',
             "dnslb.toml:2: raft-profile: has no effect without --election raft",
-            "dnslb.toml:3: octodns: has no effect without --provider octodns",
+            'dnslb.toml:3: octodns: has no effect without provider = "octodns"',
         ]
 
     def test_healthd_files_without_listener_give_a_warning(
@@ -138,8 +152,8 @@ class TestRaft:
 
     def test_raft_requires_address_and_directory(self, loader: Loader) -> None:
         assert loader.problems(argv=["-election=raft"]) == [
-            "--raft-address: required with election raft (configuration key: raft-address)",
-            "--raft-dir: required with election raft (configuration key: raft-dir)",
+            "--raft-address: required with election raft",
+            "--raft-dir: required with election raft",
         ]
 
     @pytest.mark.parametrize("address", ["127.0.0.2:1", "[::1]:1", "localhost:1", "LOCALHOST.:1"])
@@ -188,8 +202,8 @@ class TestRaft:
             (tmp_path / name).touch()
         argv = self.raft(tmp_path, "-raft-address=10.0.0.1:1", f"-raft-ca={tmp_path}/ca")
         assert loader.problems(argv=argv) == [
-            "--raft-crt: required with --raft-ca (configuration key: raft-crt)",
-            "--raft-key: required with --raft-ca (configuration key: raft-key)",
+            "--raft-crt: required with --raft-ca",
+            "--raft-key: required with --raft-ca",
         ]
         argv += [f"-raft-crt={tmp_path}/crt", f"-raft-key={tmp_path}/key"]
         assert loader.problems(argv=argv) == []
@@ -222,10 +236,7 @@ class TestKubernetes:
 
     def test_k8s_requires_a_lock_namespace(self, loader: Loader) -> None:
         assert loader.problems(argv=["-election=k8s"]) == [
-            (
-                "--k8s-lock-namespace: required with election k8s "
-                "(configuration key: k8s-lock-namespace)"
-            )
+            ("--k8s-lock-namespace: required with election k8s")
         ]
 
     @pytest.mark.parametrize(
@@ -257,7 +268,7 @@ class TestFiles:
         (tmp_path / "here").touch()
         argv = [*MINIMAL, "-agent=a", "-healthd-listen=[::]:443", f"-healthd-crt={tmp_path}"]
         assert loader.problems(argv=[*argv, f"-healthd-key={tmp_path}/gone"]) == [
-            "--healthd-ca: required with --healthd-listen (configuration key: healthd-ca)",
+            "--healthd-ca: required with --healthd-listen",
             f"--healthd-crt: {str(tmp_path)!r} cannot be read: not a regular file",
             "--healthd-key: 'gone' cannot be read: no such file",
         ]
@@ -287,7 +298,7 @@ class TestReportAge:
         self, loader: Loader
     ) -> None:
         argv = [*MINIMAL, "-etcd=http://192.0.2.1:1", "-agent=a,b,c"]
-        told = "--report-max-age: 30s is not longer than the agents' keep-alive interval (30s)"
+        told = "--report-max-age: 30s is not longer than the agents' default keep-alive"
         warnings = loader.warnings(argv=[*argv, "-report-max-age=30"])
         assert [w for w in warnings if w.startswith(told)]
         assert not [w for w in loader.warnings(argv=argv) if "report-max-age" in w]
@@ -296,7 +307,7 @@ class TestReportAge:
 def test_nothing_to_publish_is_a_warning(loader: Loader) -> None:
     assert loader.warnings() == [
         "no load balancer is configured, so there is nothing to publish",
-        "no --provider is configured: dnslb shows its decisions but does not update DNS",
+        "no provider is configured, so dnslb shows its decisions but does not update DNS",
     ]
 
 
@@ -329,12 +340,16 @@ def test_relative_paths_give_one_warning_with_their_absolute_paths(
     agents = ["a", "b", "c"]
     """
     [told] = [text for text in loader.load(toml).warnings if "relative paths" in text]
-    for name in ("state-dir is {}/state", "file-dir is {}/zones", "file:pw is {}/pw"):
+    for name in (
+        "state-dir resolves to {}/state",
+        "file-dir resolves to {}/zones",
+        "file:pw resolves to {}/pw",
+    ):
         assert name.format(here) in told
     assert "control-socket" not in told
     tables = '[provider.one]\ntype = "file"\nfile-dir = "zones"\n'
     [told] = [text for text in loader.load(tables).warnings if "relative paths" in text]
-    assert f"provider.one.file-dir is {here}/zones" in told
+    assert f"provider.one.file-dir resolves to {here}/zones" in told
     assert not [text for text in loader.load("").warnings if "relative paths" in text]
     monkeypatch.chdir(loader.directory)
     (loader.directory / "zones").mkdir()

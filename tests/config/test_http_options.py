@@ -86,7 +86,7 @@ def test_example_in_the_health_check_guide_loads(loader: Loader) -> None:
             "expect = [200, 299, 401]",
             (
                 ".expect: expected pairs of lowest and highest status code, "
-                "such as [200, 299], found [200, 299, 401]"
+                "such as [200, 299] or [204, 204], found [200, 299, 401]"
             ),
         ),
     ],

@@ -87,7 +87,8 @@ def test_world_readable_key_file_gives_a_warning(loader: Loader, key_file: KeyFi
         return [text for text in told if "bind-key-file" in text]
 
     (warning,) = warned(0o644)
-    assert warning.startswith("dnslb.toml:4: bind-key-file: secret file is world-readable:")
+    assert warning.startswith("dnslb.toml:4: bind-key-file: ")
+    assert "holds a secret but is world-readable" in warning
     assert warned(0o640) == []
 
 
@@ -100,7 +101,7 @@ def test_world_readable_private_key_gives_a_warning(
             warnings = loader.load(f'{name} = "{key_file("x", mode)}"').warnings
         except ConfigProblems as problems:  # it wants its certificate
             warnings = problems.warnings
-        return any(f"{name}: secret file is world-readable:" in text for text in warnings)
+        return any(f"{name}: " in text and "is world-readable" in text for text in warnings)
 
     assert told(0o644)
     assert not told(0o640)
@@ -115,11 +116,11 @@ def test_world_readable_password_gives_a_warning(loader: Loader, key_file: KeyFi
         return [text for text in told if "autodns-password" in text]
 
     in_file = f"file:{key_file('geheim-2', 0o604)}"
-    assert "world-readable: 'tsig.key'" in warned(in_file)[0]
+    assert "'tsig.key' holds a secret but is world-readable" in warned(in_file)[0]
     key_file("geheim-2", 0o600)
     assert warned(in_file) == []
     assert warned("env:PW", 0o644) == []
-    assert "world-readable: 'dnslb.toml'" in warned("geheim-3", 0o644)[0]
+    assert "the configuration file is world-readable" in warned("geheim-3", 0o644)[0]
     assert warned("geheim-3") == []
 
 

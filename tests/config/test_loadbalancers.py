@@ -275,20 +275,20 @@ def test_http_options_are_not_applied_to_tcp_checks(loader: Loader) -> None:
             "expect = [200]",
             (
                 "expect: expected pairs of lowest and highest status "
-                "code, such as [200, 299], found [200]"
+                "code, such as [200, 299] or [204, 204], found [200]"
             ),
         ),
         (
             "expect = [299, 200]",
             "expect: expected pairs of lowest and highest status code, such as [200, 299]",
         ),
-        ("expect = 200", "expect: expected a list, found 200"),
+        ("expect = 200", "expect: expected pairs of lowest and highest status code"),
         ("expect = [99, 200]", "expect[0]: expected a whole number from 100 to 599, found 99"),
         ('host-header = "a b"', "host-header: expected a host name"),
         ("when-all-down = 'panic'", "when-all-down: expected keep, all, fallback or none"),
         ('fallback = ["192.0.2"]', "fallback[0]: expected an IP address or a host name, found"),
         ('fallback = ["::1", "::1"]', "fallback: an address is listed twice"),
-        ("min-published = 2", "min-published: min-published 2 is more than the 1 addresses of"),
+        ("min-published = 2", "min-published: 2 exceeds the number of addresses (1)"),
         ('min-published = "150%"', "min-published: expected a percentage from 0% to 100%"),
         ("min-published = 0.5", "min-published: expected a whole number from 0 to 1000, or a"),
         ("max-withdraw = 0.5", "max-withdraw: expected a percentage from 0% to 100%"),
@@ -373,7 +373,7 @@ def test_invalid_endpoint_gives_one_error_with_its_index(
 @pytest.mark.parametrize(
     ("toml", "told"),
     [
-        (LB, 'dnslb.toml:1: lb."www.example.org": expected a list of endpoints, found none'),
+        (LB, 'dnslb.toml:1: lb."www.example.org": has no endpoints; set endpoints or'),
         (LB + "endpoints = []", "dnslb.toml:2: lb."),
         (LB + 'endpoints = "tcp://192.0.2.1:80"', "dnslb.toml:2: lb."),
         ('[lb]\n"x.example" = []', 'dnslb.toml:2: lb."x.example": expected a list of endpoints'),
@@ -443,11 +443,16 @@ def test_errors_in_lb_flags_name_the_load_balancer(loader: Loader) -> None:
     ]
 
 
+def test_invalid_name_causes_no_error_about_the_host_header(loader: Loader) -> None:
+    (problem,) = loader.problems('[lb]\n"a..example" = ["192.0.2.1"]')
+    assert "host-header" not in problem
+
+
 def test_lb_flags_replace_all_load_balancers_of_the_file(loader: Loader) -> None:
     argv = [*MINIMAL, "-lb", "y.example=tcp://192.0.2.1:1"]
     toml = '\n[lb]\n"x.example" = ["tcp://192.0.2.2:1"]'
     assert [lb.name for lb in loader.load(toml, argv).loadbalancers] == ["y.example"]
-    assert "--lb: overrides all of dnslb.toml:2: lb" in loader.warnings(toml, argv)
+    assert "--lb: replaces all load balancers in dnslb.toml" in loader.warnings(toml, argv)
     assert len(loader.problems('[lb]\n"x.example" = ["x"]', argv)) == 1
 
 

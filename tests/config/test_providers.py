@@ -53,7 +53,7 @@ def test_each_provider_gets_its_own_settings_and_names(loader: Loader, tmp_path:
         ('[provider."a b"]\ntype = "file"', '1: provider."a b": invalid provider name'),
         (
             "[provider.a]",
-            "1: provider.a.type: required: expected autodns, bind, cloudflare, file, oct",
+            "1: provider.a.type: required; set it to autodns, bind, cloudflare, file, oct",
         ),
         (
             '[provider.a]\ntype = "fil"',
@@ -117,7 +117,7 @@ def test_provider_flag_overrides_provider_tables(loader: Loader, tmp_path: Path)
     argv = ["-election=singleton", "-provider=file", f"-file-dir={tmp_path}"]
     config = loader.load(INTERNAL.format(tmp_path), argv)
     assert (config.provider, config.providers) == ("file", ())
-    assert any("overrides all of" in text for text in config.warnings)
+    assert any("replaces all [provider.NAME] tables" in text for text in config.warnings)
 
 
 def test_reload_can_change_zones_and_reports_changes_that_need_a_restart(

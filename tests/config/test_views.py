@@ -89,8 +89,8 @@ def test_checks_use_the_public_name_without_the_view_suffix(loader: Loader, tabl
         (
             '{ insid = "10.0.0.1" }',
             (
-                "expected one of the providers that manage this name (inside, "
-                "outside), found 'insid'; did you mean inside?"
+                "the per-provider addresses name the provider 'insid', but this name is managed "
+                "by 'inside', 'outside'; did you mean inside?"
             ),
         ),
         ("{}", "expected per-provider addresses (inside, outside), found none"),

@@ -188,7 +188,7 @@ async def test_target_file_is_applied_once_it_stops_changing(tmp_path: Path) -> 
     assert await look(file, 1) == [A]
     assert await look(file, 1) == [B]
     path.write_text("[{")
-    with pytest.raises(InvalidValue, match="invalid YAML"):
+    with pytest.raises(InvalidValue, match="invalid JSON"):
         await look(file, 2)
 
 
