@@ -26,7 +26,9 @@ from dnslb.cli.provider_access import (
     sole_provider_config_for,
     with_provider,
 )
+from dnslb.daemon.publish.provider_with_hooks import ProviderBundle
 from dnslb.errors import DnslbError
+from dnslb.net.clock import Clock
 
 USAGE = ADOPT.usage
 
@@ -57,23 +59,33 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
             "adopt."
         )
         return 0
-    print(
-        f"First stop all instances with owner id {held.owner_id!r}, or remove the names in "
-        f"{zone} from their configuration. Otherwise they may write to the zone once more, "
-        "unless the provider supports fencing."
-    )
     typed = wanted[FROM_OWNER]
+    if typed in (None, held.owner_id):
+        is_fenced = with_provider(config, _is_fenced, limit_s=WORK_S_MAX)
+        risk = (
+            f"Provider {config.provider_text} rejects their writes once the zone is adopted"
+            if is_fenced
+            else "Otherwise they may write to the zone once more"
+        )
+        print(
+            f"First stop all instances with owner id {held.owner_id!r}, or remove the names in "
+            f"{zone} from their configuration. {risk}."
+        )
     if typed is None:
         typed = prompt_operator("To adopt the zone, type its current owner id", "--from OWNER")
     if typed != held.owner_id:
         raise DnslbError(f"{typed!r} is not the zone's current owner id; nothing was changed")
     with_provider(config, lambda at, _: adopt_marker(config, zone, held, at), limit_s=WORK_S_MAX)
-    print(f"{zone} now belongs to {config.owner_id!r}.")
+    print(f"{zone} now belongs to owner id {config.owner_id!r}.")
     print(
         "A running dnslb starts updating the zone at its next retry; run 'dnslbctl sync' to retry "
         "now."
     )
     return 0
+
+
+async def _is_fenced(publication: ProviderBundle, clock: Clock) -> bool:
+    return publication.provider.capabilities.fenced
 
 
 def _adopt_all(wanted: Arguments, environ: Mapping[str, str] | None) -> int:
@@ -94,8 +106,8 @@ def _adopt_all(wanted: Arguments, environ: Mapping[str, str] | None) -> int:
         zones = survey.with_owner(owner.__eq__)
         print(f"Owner id {owner!r} holds {format_zone_count(zones)}: {format_zone_list(zones)}.")
     print(
-        "First stop all instances with that owner id. Otherwise they may write to each zone "
-        "once more, unless the provider supports fencing."
+        "First stop all instances with that owner id. Otherwise, with some providers, they may "
+        "write to each zone once more."
     )
     typed = wanted[FROM_OWNER]
     if typed is None:

@@ -33,8 +33,8 @@ USAGE = FENCE_RESET.usage
 AFTER_RESET = (
     "Without a marker, {} claimed by the next instance that writes there, whatever its owner "
     "id. Make sure that only the intended installation is running. If two instances with the "
-    "same owner id write there, the older one is fenced out and stops updating DNS. A "
-    "standalone instance stays fenced out until it is restarted."
+    "same owner id write there, the older one is fenced out and stops updating DNS. With "
+    'election = "singleton", it stays fenced out until it is restarted.'
 )
 
 

@@ -14,7 +14,7 @@ import sys
 from collections.abc import Callable, Sequence
 
 from dnslb import __version__
-from dnslb.config.errors import ConfigProblems, describe_found, typo_hint
+from dnslb.config.errors import ConfigProblems, typo_hint
 from dnslb.errors import DnslbError
 
 GC_THRESHOLDS = (10_000, 2, 100)
@@ -142,8 +142,9 @@ def _dispatch(argv: list[str]) -> int:
             "; see 'dnslb --help', or use dnslbctl to inspect or control a running daemon"
         )
         if first.endswith(".toml"):
-            hint = f"; to run the daemon with that file: dnslb run --config {first}"
-        raise DnslbError(f"expected a command, {describe_found(first)}{hint}")
+            hint = f"; to run the daemon with that file, use dnslb run --config {first}"
+        shown = "" if "@" in first else f" {first[:80]!r}"  # A URL may contain a password.
+        raise DnslbError(f"unknown command{shown}{hint}")
     module = COMMAND_MODULES[first]
     return _run_daemon(argv[1:]) if module is None else _load(module)(argv[1:])
 

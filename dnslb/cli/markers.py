@@ -190,7 +190,7 @@ def format_zone_count(zones: Collection[str]) -> str:
 def format_zone_list(zones: Collection[str]) -> str:
     shown = sorted(zones)[:_SHOWN_MAX]
     more = len(zones) - len(shown)
-    return ", ".join(shown) + (f" and {more} more" if more else "")
+    return ", ".join(shown) + (f" and {more} more zone{'s' * (more > 1)}" if more else "")
 
 
 WORK_S_MAX = 60.0
@@ -203,8 +203,8 @@ async def read_zone_marker(
     fence = require_fence(config, publication)
     served = await publication.provider.find_zone(zone)
     if served != zone:
-        where = f"that name is in the zone {served}" if served else "no zone contains that name"
-        raise DnslbError(f"{zone} is not a zone at the provider: {where}; nothing was changed")
+        where = f" (that name is part of the zone {served})" if served else ""
+        raise DnslbError(f"the provider has no zone {zone}{where}; nothing was changed")
     return await read_marker(fence, zone)
 
 

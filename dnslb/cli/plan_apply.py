@@ -191,7 +191,7 @@ def validate_plan_id(text: str) -> None:
     """Raise `CommandRefused` unless ``text`` has the format of a plan ID."""
     if _ID.fullmatch(text):
         return
-    hint = f"; to approve a single change: dnslbctl approve {text}" * bool(
+    hint = f"; to approve a single change, run dnslbctl approve {text}" * bool(
         _CHANGE_ID.fullmatch(text)
     )
     raise CommandRefused(
@@ -224,8 +224,8 @@ def _blocking_pause(changes: Iterable[NetChange], status: Status) -> str | None:
     for pause in status["pauses"]:
         if (scope := pause["scope"]) in names:
             command = f"dnslbctl resume {scope}".rstrip()
-            what = f"DNS updates for {scope or 'all names'} ({pause['reason']})"
-            return f"{pause['by']} paused {what}; to resume them: {command}"
+            what = f'DNS updates for {scope or "all names"} (reason "{pause["reason"]}")'
+            return f"{pause['by']} paused {what}; to resume them, run {command}"
     return None
 
 
@@ -239,7 +239,7 @@ def _check_rejected(held: Iterable[Change], orders: Iterable[StandingOrder]) -> 
         if by := rejected.get(change["id"]):
             raise CommandRefused(
                 f"nothing was changed, because {by} rejected the change to {change['name']} "
-                f"{change['type']} earlier; to apply it anyway: dnslbctl approve {change['id']}"
+                f"{change['type']} earlier; to apply it anyway, run dnslbctl approve {change['id']}"
             )
 
 
@@ -309,7 +309,7 @@ async def explain_plan_difference(
     socket = _find_socket(config)
     status: Status = (await call_control_api(socket, "/status")).value
     if status["gate"] is not None:
-        return f"it is not updating DNS yet: {status['gate']}"
+        return f"it is not updating DNS yet ({status['gate']})"
     different = sorted(set(ours) ^ set(theirs))
     for zone in status["zones"]:
         if zone["error"] and any(change.zone == zone["name"] for change in different):

@@ -55,7 +55,7 @@ def load_command_config(
 def provider_configs(config: Config) -> tuple[Config, ...]:
     """Return one configuration per provider. Raises `DnslbError` if no provider is configured."""
     if not config.provider_configs:
-        raise DnslbError("this command needs a DNS provider, but no --provider is configured")
+        raise DnslbError("this command needs a DNS provider, but none is configured")
     return config.provider_configs
 
 

@@ -12,6 +12,7 @@ from dnslb.cli.arguments import Arguments, parse_arguments
 from dnslb.cli.help_pages import REPLAY
 from dnslb.cli.options import EXACT, JOURNAL, JSON, SINCE
 from dnslb.cli.provider_access import load_command_config
+from dnslb.config.config import Config
 from dnslb.control.why import parse_past_time
 from dnslb.decide.explanations import plural
 from dnslb.errors import DnslbError
@@ -39,9 +40,9 @@ def run(argv: Sequence[str]) -> int:
     """
     wanted = parse_arguments(argv, (SINCE, JOURNAL, JSON, EXACT), USAGE)
     if wanted.words:
-        raise DnslbError(f"replay: unexpected argument {wanted.words[0][:80]!r}; usage: {USAGE}")
+        raise DnslbError(f"unexpected argument {wanted.words[0][:80]!r}; usage: {USAGE}")
     if wanted[EXACT] and (wanted[SINCE] or wanted[JSON]):
-        raise DnslbError("replay: --exact cannot be combined with --since or --json")
+        raise DnslbError("--exact cannot be combined with --since or --json")
     with translate_read_errors():
         directory, settings = _journal_and_settings(wanted)
         if wanted[EXACT]:
@@ -85,14 +86,25 @@ def _journal_and_settings(wanted: Arguments) -> tuple[Path, Settings | None]:
     if copy is not None and not wanted.flags:
         return copy, None
     config = load_command_config(wanted.flags)
-    return copy or config.state_dir / DIRECTORY, config.to_settings()
+    return copy or existing_journal(config), config.to_settings()
+
+
+def existing_journal(config: Config) -> Path:
+    """Return the directory of the daemon's journal. Raises `DnslbError` if there is no journal."""
+    directory = config.state_dir / DIRECTORY
+    if not list_journal_files(directory):
+        raise DnslbError(
+            f"this command needs the daemon's journal, but there is none in {directory}; run the "
+            "daemon first, or check state-dir and journal-max-age"
+        )
+    return directory
 
 
 def _parse_since(since: str) -> float:
     try:
         return parse_past_time(since, Now(0.0, 0.0, wall_s()))
     except Malformed as error:
-        raise DnslbError(f"replay: --since: {error}") from error
+        raise DnslbError(f"--since: {error}") from error
 
 
 def _replay_exactly(directory: Path) -> int:
@@ -126,8 +138,8 @@ def _replay_exactly(directory: Path) -> int:
             "--exact needs a journal that includes a daemon startup; omit --exact to compare "
             "only the DNS changes"
         )
-    how = "apart from their wording" if is_reworded else "byte for byte"
-    print(f"{plural(count, 'decision')} would have been the same, {how}")
+    how = "apart from wording" if is_reworded else "byte for byte"
+    print(f"replayed {plural(count, 'decision')}; each matches the journal, {how}")
     return 0
 
 
@@ -145,14 +157,17 @@ def _row_to_json(row: ChangeComparison) -> dict[str, object]:
 
 
 def _print_comparison(rows: Sequence[ChangeComparison], since_wall: float) -> None:
+    if rows:
+        print(f"{'TIME':24}  {'MADE IN':7}  REPLAY DELAY  CHANGE")
     for row in rows:
-        who = "real" if row.retold_wall is None else "new" if row.real_wall is None else "both"
+        who = (
+            "reality" if row.retold_wall is None else "replay" if row.real_wall is None else "both"
+        )
         later = "" if row.later_s is None else f"{round(row.later_s, 1) + 0.0:+.1f} s"
-        print(f"{to_time(row.wall)}  {who:4}  {later:>7}  {row.key}: {row.reason}")
+        print(f"{to_time(row.wall)}  {who:7}  {later:>12}  {row.key}: {row.reason}")
     both = sum(None not in (row.real_wall, row.retold_wall) for row in rows)
     real = sum(row.retold_wall is None for row in rows)
     print(
-        f"since {to_time(since_wall)}: {plural(both, 'change')} would have been the same, "
-        f"{real} would not have been made, {len(rows) - both - real} would have been made in "
-        "addition"
+        f"DNS changes since {to_time(since_wall)}: {both} identical, {real} only in reality, "
+        f"{len(rows) - both - real} only in the replay"
     )

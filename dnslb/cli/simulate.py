@@ -8,6 +8,7 @@ from dnslb.cli.arguments import parse_arguments
 from dnslb.cli.help_pages import SIMULATE
 from dnslb.cli.options import DOWN
 from dnslb.cli.provider_access import load_command_config
+from dnslb.cli.replay import existing_journal
 from dnslb.decide.explanations import plural
 from dnslb.errors import DnslbError
 from dnslb.journal.failover_time import (
@@ -17,7 +18,6 @@ from dnslb.journal.failover_time import (
     measure_update_time,
     sum_ranges,
 )
-from dnslb.journal.files import DIRECTORY
 from dnslb.journal.queries import JournalArchive
 from dnslb.journal.reader import translate_read_errors
 from dnslb.journal.what_if_outage import SimulatedOutage, simulate_outage
@@ -32,11 +32,11 @@ def run(argv: Sequence[str]) -> int:
     wanted = parse_arguments(argv, (DOWN,), USAGE)
     subjects = wanted[DOWN]
     if not subjects:
-        raise DnslbError(f"simulate: --down is required; usage: {USAGE}")
+        raise DnslbError(f"--down is required; usage: {USAGE}")
     config = load_command_config(wanted.flags)
     wall = wall_s()
     with translate_read_errors():
-        past = JournalArchive(config.state_dir / DIRECTORY)
+        past = JournalArchive(existing_journal(config))
         picture = past.state_at(wall)
         recent = picture.status(wall)[0].changes
         written = measure_update_time(recent) or measure_update_time(
@@ -45,6 +45,7 @@ def run(argv: Sequence[str]) -> int:
     outage = simulate_outage(picture, wall, subjects)
     rows = [*_result_rows(outage, written)]
     width = max((len(head) for head, _ in rows), default=0)
+    print(f"If {' and '.join(subjects)} failed now:")
     for head, sentence in rows:
         print(f"{head:{width}}  {sentence}")
     if not outage.changes:
@@ -61,9 +62,9 @@ def _result_rows(
         span = _total_failover_time(outage.noticing, decided_s, written)
         yield f"after {span}", f"{made.change.key}: {made.change.reason}"
     for held in outage.held:
-        yield "held", f"{held.key}: {held.reason}"
+        yield "held for approval", f"{held.key}: {held.reason}"
     for row in outage.alerts:
-        yield row.severity, row.sentence
+        yield f"{row.severity} alert", row.sentence
 
 
 def _total_failover_time(
@@ -82,7 +83,7 @@ def _print_time_breakdown(outage: SimulatedOutage, written: DnsUpdateTime | None
     """Print the failover time broken down into detection, decision and write."""
     print("\nFailover time:")
     if (noticing := outage.noticing) is not None:
-        at_once = ", usually at once" if noticing.is_held else ""
+        at_once = " (usually detected immediately)" if noticing.is_held else ""
         print(f"  detection  {noticing.ended} if a process exits{at_once}")
         print(f"             {noticing.silent} if a host stops responding")
     print(f"  decision   {DurationRange(min(outage.decided_s), max(outage.decided_s))}")
@@ -93,6 +94,4 @@ def _print_time_breakdown(outage: SimulatedOutage, written: DnsUpdateTime | None
         )
     else:
         measured = plural(written.measured, "change")
-        print(
-            f"  DNS write  {written.span}, based on the last {measured}, excluding the slowest 10%"
-        )
+        print(f"  DNS write  {written.span} (typical range, measured over the last {measured})")

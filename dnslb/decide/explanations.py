@@ -275,26 +275,31 @@ def lag_next_step(lag: ServerLag, provider: str) -> str:
 
 
 def missing_zone_next_step(name: str, provider: str | None) -> str:
-    """Return the next step for a name whose zone does not exist at the provider."""
+    """Return the next step for a configured name whose zone does not exist at the provider."""
+    step = provide_zone_step(name, provider)
+    if provider == "file":
+        return step
+    return f"{step}; if the name is not needed, remove it from the configuration"
+
+
+def provide_zone_step(name: str, provider: str | None) -> str:
+    """Return how to make the zone of ``name`` available at the provider."""
     if provider == "bind":
         return (
             "check that --bind-server is the zone's primary, that the zone exists there, and "
-            "that the TSIG key selects the right view; if the name is not needed, remove it "
-            "from the configuration"
+            "that the TSIG key selects the right view"
         )
     if provider == "cloudflare":
         return (
-            "give the API token access to the zone. If cloudflare-zones is set, add the zone "
-            "to it. If the name is not needed, remove it from the configuration"
+            "give the API token access to the zone. If cloudflare-zones is set, add the zone to it"
         )
     if provider == "route53":
         return (
             "check that the AWS credentials belong to the zone's account. If route53-zones is "
-            "set, add the zone to it. If the name is not needed, remove it from the "
-            "configuration"
+            "set, add the zone to it"
         )
     if provider != "file":
-        return "create the zone at the provider, or remove the name from the configuration"
+        return "create the zone at the provider"
     above = name.partition(".")[2]
     zone = above if "." in above else name
     return (

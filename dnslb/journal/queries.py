@@ -113,7 +113,7 @@ class JournalArchive:
                 if names and len(known) >= len(names) and names <= known and not picture.repeats:
                     return picture.now.wall
         raise HistoryUnavailable(
-            "the simulation cannot start, because the journal has not yet recorded the DNS "
+            "there is nothing to replay yet, because the journal has not recorded the DNS "
             "records of all names"
         )
 

@@ -144,9 +144,13 @@ def paused(scope: str) -> OperatorState:
 @pytest.mark.parametrize(
     ("status", "cluster", "sentence"),
     [
-        ({"operator": paused("")}, None, "kim paused DNS updates for all names (audit)"),
-        ({"operator": paused("example.org")}, None, "to resume them: dnslbctl resume example.org"),
-        ({"operator": DROPPED}, None, f"to apply it anyway: dnslbctl approve {HELD.id}"),
+        ({"operator": paused("")}, None, 'kim paused DNS updates for all names (reason "audit")'),
+        (
+            {"operator": paused("example.org")},
+            None,
+            "to resume them, run dnslbctl resume example.org",
+        ),
+        ({"operator": DROPPED}, None, f"to apply it anyway, run dnslbctl approve {HELD.id}"),
         ({"dry_run": True}, None, "restart it without --dry-run"),
         ({}, LEADERLESS, "there is no leader"),
         ({}, STANDBY, "apply the plan on the leader, other"),
@@ -196,7 +200,7 @@ async def test_advice_depends_on_the_state_of_the_daemon(tmp_path: Path) -> None
     async with running(tmp_path, picture(WWW, changes=(HELD,))) as daemon:
         assert f"with --apply {plan_id(ours)}" in (await apply_advice(same, ours) or "")
         daemon.show(replace(daemon.status.value, operator=paused("")))
-        assert "to resume them: dnslbctl resume" in (await apply_advice(same, ours) or "")
+        assert "to resume them, run dnslbctl resume" in (await apply_advice(same, ours) or "")
         pending = replace(HELD, state="pending")
         daemon.show(picture(WWW, changes=(pending,)))
         assert "applies these changes automatically" in (await apply_advice(same, ours) or "")
@@ -229,7 +233,7 @@ def test_plan_comes_from_the_running_daemon_when_agents_are_remote(
             "www.example.org A  (zone example.org)\n    192.0.2.1\n  - 192.0.2.2\n"
         )
         assert shown.endswith(f"with --apply {id_of(HELD)}\n")
-        with pytest.raises(DnslbError, match="plan 0123456789ab is out of date"):
+        with pytest.raises(DnslbError, match="0123456789ab is not the ID of the current plan"):
             plan.run([*flags, "--apply", "0123456789ab"])
         assert plan.run([*flags, "--apply", id_of(HELD)]) == 0
         capsys.readouterr()

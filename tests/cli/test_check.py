@@ -122,7 +122,8 @@ def test_each_endpoint_is_tried_once(file: Path, web: WebServers, capsys: Captur
     assert main.run(argv, {}) == 0
     shown = capsys.readouterr()
     assert "1 of 2 checks passed from this machine (a check shared by several" in shown.out
-    assert f'warning: lb."www.example.org": {dead}: connection refused' in shown.err.splitlines()
+    failure = f"{dead} failed its health check: connection refused"
+    assert f'warning: lb."www.example.org": {failure}' in shown.err.splitlines()
     assert main.run([*argv, "--json"], {}) == 0
     assert json.loads(capsys.readouterr().out)["endpoints"] == {
         "total": 2,

@@ -47,8 +47,8 @@ def test_version_prints_name_and_version(argv: list[str], capsys: Captured) -> N
 @pytest.mark.parametrize(
     ("argv", "told"),
     [
-        (["chek"], "found 'chek'; did you mean check?"),
-        (["\x1b[31m"], "found '\\x1b[31m'"),
+        (["chek"], "unknown command 'chek'; did you mean check?"),
+        (["\x1b[31m"], "unknown command '\\x1b[31m'"),
         (["-bogus"], "unknown flag '-bogus'"),
         (["check", "provider", "-cfg", "/nonexistent"], "/nonexistent: cannot be read"),
     ],
@@ -64,7 +64,7 @@ def test_wrong_usage_is_exit_code_1(argv: list[str], told: str, capsys: Captured
 def test_no_arguments_suggests_the_demo(capsys: Captured) -> None:
     assert run([]) == 1
     told = capsys.readouterr().err.splitlines()
-    assert told[0] == "dnslb: --election: required: expected singleton, k8s or raft"
+    assert told[0].startswith("dnslb: --election: required without a configuration file; give ")
     assert told[-1].endswith("try 'dnslb demo', which needs no configuration")
 
 

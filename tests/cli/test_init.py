@@ -148,7 +148,7 @@ def test_non_http_service_gets_the_check_for_its_port() -> None:
 def test_zone_managed_by_another_dnslb_keeps_its_owner_id() -> None:
     site = replace(visited("www.example.org", DetectionResult("http", A, 200)), owner_id="Others")
     text = text_of(site)
-    assert "another dnslb already manages example.org with owner id Others" in text
+    assert "example.org is or was managed by a dnslb with owner id 'Others" in text
     assert 'owner-id = "Others"' in text
     assert 'owner-id = "mine"' in render_config([site], "mine")
 

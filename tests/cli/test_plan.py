@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from pathlib import Path
 
-from dnslb.cli.plan import is_settled
+import pytest
+
+from dnslb.cli.plan import is_settled, run
 from dnslb.model.status import Status
 from tests.doubles.operations import ep, lb, picture
 
@@ -23,6 +26,18 @@ def test_plan_waits_for_a_passing_endpoint_that_is_not_yet_up() -> None:
 
 def test_plan_waits_while_the_write_gate_is_closed() -> None:
     assert not is_settled(replace(seen("living"), gate="after a stall"))
+
+
+def test_loopback_address_is_warned_about_once(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (tmp_path / "example.org.zone").write_text(
+        "$TTL 60\n@ SOA ns admin 1 60 60 60 60\n@ NS ns\nns A 192.0.2.53\nwww A 127.0.0.1\n"
+    )
+    settings = ["--election=singleton", "--provider=file", "--verify-servers=off"]
+    places = [f"--file-dir={tmp_path}", f"--state-dir={tmp_path}"]
+    assert run([*settings, *places, "--lb=www.example.org=none://127.0.0.1:80"]) == 0
+    assert "".join(capsys.readouterr()).count("points clients to their own machines") == 1
 
 
 def test_plan_does_not_wait_for_a_down_endpoint() -> None:

@@ -69,7 +69,7 @@ def test_journal_without_startup_is_reported_and_compared_by_changes(tmp_path, c
     again.vote_all("up")
     assert command.run(["--journal", str(tmp_path), "--exact"]) == 0
     shown = capsys.readouterr()
-    assert "would have been the same, byte for byte" in shown.out
+    assert "each matches the journal, byte for byte" in shown.out
     assert shown.err.count("dnslb: skipped ") == 4
 
     newest = list_journal_files(tmp_path)[-1]
@@ -77,7 +77,7 @@ def test_journal_without_startup_is_reported_and_compared_by_changes(tmp_path, c
         command.run(["--journal", str(newest)])
     newest.write_text(newest.read_text().replace("5 of 5 addresses", "all five addresses"))
     assert command.run(["--journal", str(tmp_path), "--exact"]) == 0
-    assert "apart from their wording" in capsys.readouterr().out
+    assert "apart from wording" in capsys.readouterr().out
     newest.write_text(newest.read_text().replace('"living":5', '"living":4'))
     assert command.run(["--journal", str(tmp_path), "--exact"]) == 2
 

@@ -90,6 +90,13 @@ def test_replay_with_longer_down_after_skips_short_outage(world, run) -> None:
     assert gone["replayed_at"] is None
 
 
+def test_missing_journal_is_reported_with_its_directory(run, tmp_path) -> None:
+    elsewhere = f"--state-dir={tmp_path / 'unused'}"
+    for command, *argv in ((simulate, "--down", "site:fra"), (replay,)):
+        with pytest.raises(DnslbError, match=r"there is none in .*unused/journal; run the daemon"):
+            run(command, elsewhere, *argv)
+
+
 def test_simulated_outage_shows_withdrawals_and_held_changes(run) -> None:
     code, text = run(simulate, "--down", "192.0.2.11")
     assert code == 2
@@ -98,7 +105,7 @@ def test_simulated_outage_shows_withdrawals_and_held_changes(run) -> None:
     many = [word for name in NAMES for a in addresses(name)[:2] for word in ("--down", a)]
     code, text = run(simulate, *many)
     assert text.count("withdraws") == 3
-    assert text.count("\nheld  ") == 1
+    assert text.count("\nheld for approval  ") == 1
 
 
 class Impatient(Controller):
@@ -144,7 +151,7 @@ def test_replay_start_is_clamped_to_journal_start(world, run) -> None:
     world.wait(5)
     code, text = run(replay, "--since", "30d")
     assert code == 0
-    assert "5 changes would have been the same" in text
+    assert ": 5 identical, " in text
 
 
 @pytest.mark.parametrize("command", [replay, simulate, plan])

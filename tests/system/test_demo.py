@@ -90,7 +90,7 @@ def test_failover_continues_after_the_leader_is_killed(tmp_path: Path) -> None:
         return (
             "-> www.demo.test A  192.0.2.1  192.0.2.4 " in after
             # Who wrote it, and why.
-            and re.search(rf"{heir}: .*192\.0\.2\.3", after) is not None
+            and re.search(rf"\[{heir}\] .*192\.0\.2\.3", after) is not None
         )
 
     watch_demo("--cluster", tmp_path=tmp_path, enough=enough)

@@ -68,7 +68,7 @@ def test_adopt_requires_the_current_owner_in_from(verbs: Verbs) -> None:
     assert "'someone' is not the zone's current owner id; nothing was changed" in verbs.err
     assert ground.version() == before
     assert verbs.run("adopt", ZONE, "--from=them") == 0
-    assert "example.org now belongs to 'tests'." in verbs.out
+    assert "example.org now belongs to owner id 'tests'." in verbs.out
     assert token(ground)[:3] == ("tests", 0, 0)
     assert ground.foreign() == foreign
     assert verbs.run("adopt", ZONE) == 0
@@ -104,7 +104,7 @@ def test_fence_reset_removes_the_marker_only_after_confirmation(
     foreign, before = ground.foreign(), ground.version()
     assert verbs.run("fence", "reset", ZONE) == 1
     assert "has owner id 'tests'" in verbs.out
-    assert "stops updating DNS. A standalone instance stays fenced out until" in verbs.out
+    assert 'stops updating DNS. With election = "singleton", it stays fenced out' in verbs.out
     assert "use --yes; nothing was changed" in verbs.err
     typed("example.com\n", monkeypatch)
     assert verbs.run("fence", "reset", ZONE) == 1
@@ -137,13 +137,13 @@ def test_invalid_marker_can_be_reset_but_not_adopted(verbs: Verbs) -> None:
         (["adopt", "a..b"], "'a..b' is not a valid DNS name"),
         (
             ["adopt", "www.example.org"],
-            "is not a zone at the provider: that name is in the zone example.org",
+            "(that name is part of the zone example.org)",
         ),
-        (["adopt", "example.com"], "is not a zone at the provider: no zone contains that name"),
+        (["adopt", "example.com"], "the provider has no zone example.com; nothing"),
         (["adopt", ZONE, "--form", "x"], "unknown flag '--form'; did you mean --from?"),
         (["fence"], "subcommand of 'dnslb fence'; usage: dnslb fence reset ZONE"),
         (["fence", "rest", ZONE], "unknown or missing subcommand"),
-        (["fence", "reset", "example.com", "--yes"], "is not a zone at the provider"),
+        (["fence", "reset", "example.com", "--yes"], "the provider has no zone example.com"),
     ],
 )
 def test_invalid_input_gives_one_error_and_changes_nothing(

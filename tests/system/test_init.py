@@ -197,7 +197,7 @@ def test_init_generates_configuration_for_a_static_zone_file(sites: tuple[Site, 
     here.close_web("192.0.2.2")
     checked = here.run("check", str(path))
     assert checked.returncode == 0
-    assert '"www.example.org": 192.0.2.2: http connection refused' in checked.stderr
+    assert '"www.example.org": 192.0.2.2 failed its health check: http' in checked.stderr
     again = here.init("www.example.org", "-o", str(path))
     assert again.returncode == 1
     assert f"{path} already exists; refusing to overwrite it" in again.stderr

@@ -147,7 +147,7 @@ def test_a_reader_of_the_guide_reaches_a_running_dnslb(migration: Migration) -> 
     done = m.run(check)
     assert done.returncode == 0, done.stderr
     assert "0 errors" in done.stdout
-    assert "built-in checks: off" in done.stdout
+    assert "built-in agent:  off" in done.stdout
     (ask,) = commands("3. Check the provider")
     done = m.run(ask)
     assert done.returncode == 0, done.stdout + done.stderr

@@ -303,7 +303,7 @@ def _auto_detection_failures(
             EndpointFailure(
                 name,
                 "",
-                f"{describe_detection_failure(name, every)}: {detection_failure_advice(every)}",
+                f"{describe_detection_failure(name, every)}; {detection_failure_advice(every)}",
             ),
             len(seen),
         )

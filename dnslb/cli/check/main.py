@@ -119,7 +119,10 @@ def _endpoint_warnings(trial: EndpointCheckSummary) -> Iterator[str]:
     outage.
     """
     for one in trial.failed[:DEAD_MAX]:
-        yield str(Problem(format_key_path(("lb", one.name)), str(one)))
+        text = (
+            f"{one.endpoint} failed its health check: {one.sentence}" if one.endpoint else str(one)
+        )
+        yield str(Problem(format_key_path(("lb", one.name)), text))
     if (more := len(trial.failed) - DEAD_MAX) > 0:
         yield f"{_count(more, 'more endpoint')} failed the health check"
     for one in trial.notices[:DEAD_MAX]:
@@ -139,7 +142,7 @@ def _origin_lines(trial: EndpointCheckSummary | None, *, is_stale: bool) -> list
         if (note == "stale") == is_stale
     ]
     if (more := len(lines) - DEAD_MAX) > 0:
-        lines[DEAD_MAX:] = [f"and {more} more similar findings"]
+        lines[DEAD_MAX:] = [f"and {_count(more, 'more similar finding')}"]
     return lines
 
 
@@ -226,20 +229,19 @@ def _summary(
     """
     lbs = len(config.loadbalancers)
     checks = {e.monitor for lb in config.loadbalancers for e in lb.as_written}
-    counted = (
-        f"{lbs} with {_count(config.endpoints_total, 'endpoint')} and "
-        f"{_count(len(checks), 'distinct check')}"
-    )
+    places = sorted(discovery_sources(config.loadbalancers))
+    endpoints = _count(config.endpoints_total, "static endpoint" if places else "endpoint")
+    counted = f"{lbs} with {endpoints} and {_count(len(checks), 'distinct check')}"
     rows = [
         ("instance", f"{config.instance_id}, election {config.election}"),
         ("load balancers", counted),
         *_sites(config),
         ("agents", _agents(config)),
         (
-            "built-in checks",
-            "on"
+            "built-in agent",
+            "on (this instance runs health checks)"
             if config.local_agent
-            else "off: this instance is not listed in agents, so it does not vote",
+            else "off (this instance is not listed in agents, so it runs no health checks)",
         ),
         *_providers(config),
         ("guard", _guard(config)),
@@ -249,9 +251,10 @@ def _summary(
     ]
     if trial is not None:
         rows.insert(2, ("health checks", _describe_check_results(trial, config.endpoints_total)))
-    if places := sorted(discovery_sources(config.loadbalancers)):
+    if places:
         places = [f"{p} ({_count(listed[p], 'endpoint')})" if listed.get(p) else p for p in places]
-        rows.insert(2, ("discovery", f"from {join_limited(places, PLACES_SHOWN_MAX)}"))
+        step = "to look up and check their endpoints, run dnslb plan"
+        rows.insert(2, ("discovery", f"from {join_limited(places, PLACES_SHOWN_MAX)}; {step}"))
     delayed = [
         lb.name
         for lb in config.loadbalancers
@@ -337,7 +340,7 @@ def _provider(config: Config) -> str:
     if config.autodns:
         autodns = config.autodns
         return f"autodns, user {autodns.username} in context {autodns.context} at {autodns.url}"
-    return config.provider or "none: nothing is published"
+    return config.provider or "none (DNS is not updated)"
 
 
 def _verification(config: Config) -> str:

@@ -13,6 +13,7 @@ from typing import TextIO
 
 import trio
 
+from dnslb.decide.explanations import plural
 from dnslb.net.listeners import LOOPBACK, open_tcp
 
 NAME = "www.demo.test"
@@ -155,7 +156,7 @@ class DemoOutput:
     def print_log_event(self, who: str, kind: str, message: str) -> None:
         """Print a log message from a member."""
         colour = {"held": _YELLOW, "applied": _BLUE}.get(kind, _DIM)
-        self._print_timed(f"{who}: {message}", colour)
+        self._print_timed(f"[{who}] {message}", colour)
 
     def print_result(self, *sentences: str) -> None:
         """Print the result of a scenario step or of an operator's command."""
@@ -172,7 +173,7 @@ class DemoOutput:
 
     def print_summary(self, writes: int) -> None:
         self._print()
-        self._print(f"Demo finished: {writes} writes to the zone file.")
+        self._print(f"Demo finished: {plural(writes, 'write')} to the zone file.")
         self._print("To try it with your own zone, see docs/getting-started.md")
 
 

@@ -119,17 +119,20 @@ def _describe_get(found: ApplicationCheck, health: Evidence) -> list[str]:
 
 
 def _describe_options(options: Evidence, *, is_alone: bool) -> str:
+    text = (
+        "The check also sends an OPTIONS request, because most caches pass it on to the "
+        f"application. {_exchange(options)}"
+    )
+    if options.response.status in (*range(400, 500), 501):
+        text += ", which counts as healthy, since many applications do not support OPTIONS"
     if options.may_be_fixed:
-        return f"{_exchange(options)}. {_UNCERTAIN}"
+        return f"{text}. {_UNCERTAIN}"
     if is_alone:
         return (
-            f"{_exchange(options)}. This response appears to come from the application "
-            "and not from a cache, so the check should fail when the application stops or hangs"
+            f"{text}. This response appears to come from the application, so the check should "
+            "fail when the application stops or hangs"
         )
-    return (
-        f"{_exchange(options)}. The check also sends this request, because most caches "
-        "pass it on to the application"
-    )
+    return text
 
 
 def _exchange(evidence: Evidence) -> str:

@@ -110,7 +110,9 @@ def run(argv: Sequence[str]) -> int:
     code = _run_plan(text, path)
     other = next((site for site in sites if site.owner_id), None)
     _print_to_stderr(
-        f"Next: {start_command(path)}" if other is None else other_owner_warning(other)
+        f"Next: {start_command(path)}"
+        if other is None
+        else f"warning: {other_owner_warning(other)}"
     )
     return code
 
@@ -164,16 +166,19 @@ def _parse_name_argument(word: str) -> RequestedName:
         raise DnslbError(
             f"{word[:80]!r} is a URL: give only the DNS name, {host.rpartition('@')[2]}"
         )
+    shown = repr(word[:80])
     word, slash, rest = word.partition("/")
     path = _parse_path(slash + rest) if rest else ""
     if is_address(word):
         raise DnslbError(f"{word} is an IP address: give the DNS name that points to it")
     name, colon, port = word.partition(":")
     if colon and not is_port(port):
-        raise DnslbError(f"{word[:80]!r}: expected a port from 1 to 65535 after the colon")
+        raise DnslbError(f"{shown}: expected a port from 1 to 65535 after the colon")
     if colon and path:
         raise DnslbError(
-            f"{word[:80]!r}: give a port or a path, not both; a path is checked on port 443 or 80"
+            f"{shown}: give a port or a path, not both; a path is checked on port 443 or 80. For "
+            "another port, give NAME:PORT, and then edit the endpoints in the generated file to "
+            "http://ADDRESS:PORT/PATH"
         )
     try:
         name = to_name(name)

@@ -92,11 +92,11 @@ def _owner_id_lines(sites: Sequence[SurveyedName], chosen: str | None) -> Iterat
 
 
 def other_owner_warning(site: SurveyedName) -> str:
-    """Return the warning that another dnslb installation already manages the zone of this name."""
+    """Return the warning that this name's zone has the marker of a dnslb, running or not."""
     return (
-        f"another dnslb already manages {site.place.zone} with owner id {site.owner_id}. If "
-        "you keep that installation, add the names to its configuration instead of using this "
-        "file. This file omits any addresses that it has currently withdrawn from DNS"
+        f"{site.place.zone} is or was managed by a dnslb with owner id {site.owner_id!r}. If that "
+        "installation is still in use, add the names to its configuration instead of using this "
+        "file. Addresses that are currently withdrawn from DNS are missing from this file"
     )
 
 
@@ -183,7 +183,7 @@ def describe_findings(site: SurveyedName) -> str:
     assert visit is not None
     if visit.way is None or visit.way.protocol == "tcp":
         return (
-            f"{describe_detection_failure(name, visit.seen)}: "
+            f"{describe_detection_failure(name, visit.seen)}; "
             f"{detection_failure_advice(visit.seen)}"
         ) + (f". {UDP_ADVICE}" if site.found_nothing else "")
     own = [one for one in visit.seen if one.protocol == visit.way.protocol]

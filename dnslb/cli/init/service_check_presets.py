@@ -248,7 +248,10 @@ REQUESTS = (
 )
 """The requests in the order in which they are tried."""
 ANY_RESPONSE = ServiceCheck(
-    "tcp", "by sending a line of text, and accepting any response", MAY_BE_LOGGED, VERSION.text
+    "tcp",
+    "by sending a line of text and accepting any response (its protocol was not recognized)",
+    MAY_BE_LOGGED,
+    VERSION.text,
 )
 HTTP = ServiceCheck(
     "http",
