@@ -83,8 +83,9 @@ def _require(
 ) -> None:
     for flag in wanted:
         if not values.is_given(flag) and values.is_valid(flag):
-            has_file = values.document is not None and values.table is None
-            step = f"; add {flag.key} to the configuration file" if has_file and flag.key else ""
+            is_located = values.table is not None and flag.is_per_provider
+            has_key = values.document is not None and flag.key and not is_located
+            step = f"; add {flag.key} to the configuration file" if has_key else ""
             findings.error(values.place(flag), f"required with {wanted_by}{step}")
 
 

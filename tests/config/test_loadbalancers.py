@@ -443,6 +443,12 @@ def test_errors_in_lb_flags_name_the_load_balancer(loader: Loader) -> None:
     ]
 
 
+@pytest.mark.parametrize("text", ["192.0.2.300", "192.0.2.0/24", "192.0.2.1:80"])
+def test_malformed_address_error_allows_for_a_bare_address(loader: Loader, text: str) -> None:
+    (problem,) = loader.problems(f'[lb]\n"a.example" = ["{text}"]')
+    assert f"invalid endpoint '{text}': expected one IP address" in problem
+
+
 def test_invalid_name_causes_no_error_about_the_host_header(loader: Loader) -> None:
     (problem,) = loader.problems('[lb]\n"a..example" = ["192.0.2.1"]')
     assert "host-header" not in problem
