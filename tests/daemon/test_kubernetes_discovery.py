@@ -301,7 +301,7 @@ async def test_outage_keeps_the_nodes_and_missed_changes_arrive_afterwards(kube:
             relay.pause()
             nodes.delete(1)
             relay.drop_all()
-            await leader.until(lambda: "no response to the request to list nodes" in leader.alert)
+            await leader.until(lambda: "cannot connect to the API server at" in leader.alert)
             assert leader.addresses == [A, B]
             kube.server.write_kubeconfig(kubeconfig, token, kube.name)
             await leader.until(lambda: leader.addresses == [B] and not leader.alert)
@@ -363,4 +363,4 @@ async def test_source_without_a_cluster_advises_a_kubeconfig(
 ) -> None:
     monkeypatch.delenv("KUBERNETES_SERVICE_HOST", raising=False)
     async with leading("k8s://nodes", None) as leader:
-        await leader.until(lambda: "Outside a pod, add kubeconfig=/PATH" in leader.alert)
+        await leader.until(lambda: "outside a pod, add kubeconfig=/PATH" in leader.alert)

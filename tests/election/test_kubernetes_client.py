@@ -164,7 +164,7 @@ async def test_refused_connection_is_a_temporary_error_not_an_unknown_outcome(
         server = "https://127.0.0.1:1"
         client = world.client(world.place.kubeconfig("x", {"token": "t"}, server=server))
         with pytest.raises(
-            KubernetesTemporary, match="No response to the request to get Lease dns/dnslb"
+            KubernetesTemporary, match=r"Cannot connect to .* request to get Lease dns/dnslb: Conn"
         ):
             await client.read(ObjectKind.LEASE, NAME)
         with pytest.raises(KubernetesTemporary) as caught:

@@ -113,7 +113,7 @@ async def test_raft_commands_are_refused_with_an_explanation(
 ) -> None:
     cluster = seen_by(Member(MemoryServer(), "a"))
     with pytest.raises(
-        CommandRefused, match=f"^{name} needs --election raft; .* dns/dnslb .*{says}"
+        CommandRefused, match=f"command {name} needs --election raft; .* dns/dnslb .*{says}"
     ):
         await cluster.execute(ClusterCommand(name, (), "root"))
 

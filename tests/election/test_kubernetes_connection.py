@@ -194,7 +194,7 @@ async def test_invalid_kubeconfig_error_names_the_file_without_its_contents(
     assert SECRET not in str(caught.value)
     is_no_yaml = text.startswith("{token")
     assert ("invalid YAML at line 1, column" in str(caught.value)) == is_no_yaml
-    with pytest.raises(KubernetesRefusal, match="was not sent"):
+    with pytest.raises(KubernetesRefusal, match="cannot be used"):
         await client.read(ObjectKind.LEASE, NAME)
 
 

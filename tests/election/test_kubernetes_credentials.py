@@ -83,9 +83,7 @@ async def test_missing_credentials_fail_at_startup_without_sending_a_request(
         assert sentence.startswith(f"The kubeconfig {path} provided no credentials. ")
         assert said in sentence
         assert (BY_HAND in sentence) == ("plugin /" in sentence)
-        with pytest.raises(
-            KubernetesRefusal, match=r"The request to get .* was not sent"
-        ) as refused:
+        with pytest.raises(KubernetesRefusal, match="provided no credentials") as refused:
             await client.read(ObjectKind.LEASE, NAME)
         assert refused.value.status is None
         assert SECRET not in f"{sentence} {refused.value}"
@@ -169,9 +167,7 @@ async def test_auth_provider_refresh_exception_becomes_a_readable_error(tmp_path
         client = world.client(world.place.kubeconfig("gcp", user))
         assert await client.read(ObjectKind.LEASE, NAME) is None
         answer.unlink()
-        with pytest.raises(
-            KubernetesRefusal, match=r"The request to get .* was not sent"
-        ) as caught:
+        with pytest.raises(KubernetesRefusal, match="provided no credentials") as caught:
             await client.read(ObjectKind.LEASE, NAME)
         assert "Its credential plugin /bin/cat failed: it exited with 1." in str(caught.value)
         assert caught.value.status is None

@@ -164,7 +164,7 @@ def test_start_without_api_server_raises_an_alert_and_stops_cleanly(
     fleet = make_fleet(publisher=publisher, size=1)
     fleet.server.close()
     fleet.start("r1")
-    fleet.wait(lambda: "cannot be read: No response" in fleet.row("r1", "kubernetes-state"))
+    fleet.wait(lambda: "cannot be read. Cannot connect" in fleet.row("r1", "kubernetes-state"))
     assert fleet.status("r1")["role"] != "leader"
     assert fleet.stop("r1") == 0
     assert "forcing exit" not in fleet["r1"].log

@@ -16,9 +16,9 @@ from dnslb.errors import (
     KubernetesThrottled,
 )
 
-OUTSIDE_POD = (
-    "Outside a pod, add kubeconfig=/PATH to the source; in a pod, mount the service account "
-    "token (the Helm chart mounts it if you enable any of its discovery.* values)."
+_NO_SERVICE_ACCOUNT_STEP = (
+    "outside a pod, add kubeconfig=/PATH to the source; in a pod, mount the service account "
+    "token (the Helm chart mounts it if you enable any of its discovery.* values)"
 )
 
 
@@ -44,8 +44,10 @@ def _step(source: KubernetesSource, error: KubernetesError) -> str:
                 "the API server rejects the token or client certificate, so renew it; dnslb "
                 "loads the new one without a restart"
             )
+        case KubernetesRefusal(status=None) if not source.kubeconfig:
+            return _NO_SERVICE_ACCOUNT_STEP
         case KubernetesRefusal(status=None):
-            return "fix the kubeconfig or service account; dnslb reloads it without a restart"
+            return "fix the kubeconfig; dnslb reloads it without a restart"
         case KubernetesRefusal(status=404) if source.resource == "gateways":
             return "install the Gateway API's CRDs, version 1.0 or newer, in that cluster"
         case KubernetesRefusal(status=400):
@@ -56,8 +58,8 @@ def _step(source: KubernetesSource, error: KubernetesError) -> str:
                 "another service"
             )
         case KubernetesThrottled():
-            return "check the load on the API server; dnslb keeps retrying"
-    return "check the API server, the network path to it, and TLS; dnslb keeps retrying"
+            return "check the load on the API server"
+    return "check the API server, the network path to it, and TLS"
 
 
 def _permission_step(source: KubernetesSource) -> str:

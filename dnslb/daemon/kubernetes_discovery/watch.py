@@ -49,7 +49,8 @@ def _connect(kubeconfig: Path | None) -> ApiServerConnection:
     require_package(K8S_FEATURE)
     from dnslb.net.kubernetes.connection import ApiServerConnection  # noqa: PLC0415 - lazy
 
-    return ApiServerConnection(kubeconfig, outside_pod=advice.OUTSIDE_POD)
+    # The advice for a missing service account is the alert's next step, not part of the error.
+    return ApiServerConnection(kubeconfig, outside_pod="")
 
 
 class SourceWatch:

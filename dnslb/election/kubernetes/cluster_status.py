@@ -49,9 +49,9 @@ class KubernetesCluster:
         await trio.lowlevel.checkpoint()
         identity = self._identity
         sentence = (
-            f"{command.name} needs --election raft; this instance runs with --election k8s, "
-            f"where the Lease {identity.subject} determines the leader and there are no "
-            "members to manage"
+            f"the Raft command {command.name} needs --election raft; this instance runs with "
+            f"--election k8s, where the Lease {identity.subject} determines the leader and there "
+            "are no members to manage"
         )
         if command.name in _HANDOVER_COMMANDS:
             sentence += (

@@ -325,7 +325,7 @@ class KubernetesElector:
         refused = isinstance(error, KubernetesRefusal)
         if self._failures >= FAILURES_BEFORE_ALERT or refused:
             where = self._identity.subject
-            sentence = f"the Lease {where} cannot be read or written: {error}"
+            sentence = f"the Lease {where} cannot be read or written. {error}"
             step = f"{next_step(error, self._identity.namespace)}; {_WITHOUT_LEASE}"
             self._context.alerts.put("critical", CALLS, where, sentence, step)
 
@@ -347,7 +347,7 @@ class KubernetesElector:
                 if isinstance(error, KubernetesRefusal):
                     sentence = (
                         "the Lease cannot be watched, so this instance polls it and takes "
-                        f"over more slowly when the leader stops: {error}"
+                        f"over more slowly when the leader stops. {error}"
                     )
                     step = next_step(error, self._identity.namespace)
                     self._context.alerts.put(

@@ -195,7 +195,7 @@ class KubernetesStateStore:
                 return
             except KubernetesError as error:
                 failures += 1
-                sentence = f"{self._description} cannot be read: {error}"
+                sentence = f"{self._description} cannot be read. {error}"
                 step = self._next_step(error, f"until then, {_DNS_NOT_UPDATED} by this instance")
                 self._set_alert(("critical", sentence, step))
             await trio.sleep(_RETRY_BACKOFF.delay_s(failures, random.random()))
@@ -217,7 +217,7 @@ class KubernetesStateStore:
                                 self._check_soon()
             except KubernetesError as error:
                 failures += 1
-                sentence = f"{self._description} cannot be watched: {error}"
+                sentence = f"{self._description} cannot be watched. {error}"
                 step = self._next_step(
                     error, f"until this is fixed, dnslb polls the ConfigMap every {RETRY_S:g} s"
                 )
@@ -338,12 +338,12 @@ class KubernetesStateStore:
                     "DNS is not affected now, because this instance is not the leader; it "
                     "will read the ConfigMap again when it takes over",
                 )
-                self._set_alert(("warning", f"{self._description} cannot be read: {error}", step))
+                self._set_alert(("warning", f"{self._description} cannot be read. {error}", step))
             return
         problem = f"was {loss} and cannot be rewritten" if loss else "cannot be updated"
         sentence = (
             f"{self._description} {problem}, so drain, force and pause commands are rejected and "
-            f"{_DNS_NOT_UPDATED}: {error}"
+            f"{_DNS_NOT_UPDATED}. {error}"
         )
         meanwhile = "dnslb keeps retrying"
         if loss:
@@ -551,7 +551,7 @@ class KubernetesStateStore:
 
     async def _read_back(self, data: object, error: KubernetesOutcomeUnknown) -> KubernetesObject:
         """Return the ConfigMap if an unconfirmed write was applied, or raise `StoreUncertain`."""
-        sentence = f"{self._description} may or may not have been updated: {error}"
+        sentence = f"{self._description} may or may not have been updated. {error}"
         with trio.move_on_after(READ_BACK_S_MAX):
             try:
                 found = await self._objects.read(ObjectKind.CONFIG_MAP, self._name)
@@ -566,7 +566,7 @@ class KubernetesStateStore:
         try:
             yield
         except KubernetesError as error:
-            raise StoreError(f"{self._description} {outcome}: {error}") from error
+            raise StoreError(f"{self._description} {outcome}. {error}") from error
 
     # ------------------------------------------------------------------------------------ alerts
 

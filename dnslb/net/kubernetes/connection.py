@@ -50,7 +50,13 @@ from dnslb.net.kubernetes.credentials_advice import (
     is_about_plugin,
 )
 from dnslb.net.kubernetes.request_response_types import BYTES_MAX, ApiResponse, Request, one_line
-from dnslb.net.kubernetes.static_config import StaticConfig, read_kubeconfig, read_service_account
+from dnslb.net.kubernetes.static_config import (
+    NotInPod,
+    StaticConfig,
+    UnreadableFile,
+    read_kubeconfig,
+    read_service_account,
+)
 from dnslb.net.kubernetes.threads import CancellableCall
 from dnslb.net.tls import trust_as_curl_does
 
@@ -240,9 +246,7 @@ class ApiServerConnection:
             headers = self._headers()
         except Exception as e:
             # Refreshing a credential runs the same code as loading it, so it can raise anything.
-            raise KubernetesRefusal(
-                f"The {call} was not sent: {self._config_error_message(e)}"
-            ) from e
+            raise KubernetesRefusal(self._config_error_message(e)) from e
         if body is not None:
             headers["Content-Type"] = "application/json"
         remaining = cancellable.remaining_s
@@ -296,8 +300,12 @@ class ApiServerConnection:
                 f"{self._credentials_label} provided no credentials. "
                 f"{credentials_advice(self._kubeconfig, [said])}"
             )
-        hint = "" if self._kubeconfig else f" {self._outside_pod}"
-        return f"{self._credentials_label} cannot be used: {_describe_config_error(error)}{hint}"
+        if isinstance(error, UnreadableFile) and error.path == self._kubeconfig:
+            return f"{self._credentials_label} cannot be read: {error.why}."
+        problem = f"{self._credentials_label} cannot be used: {_describe_config_error(error)}"
+        if isinstance(error, NotInPod):
+            problem = f"dnslb is not running in a pod ({error})."
+        return problem if self._kubeconfig else f"{problem} {self._outside_pod}".rstrip()
 
 
 class _SocketKeeper(HTTPConnection):
@@ -469,6 +477,12 @@ def _raise_unreachable(call: Request, error: Exception) -> NoReturn:
             f"The API server's certificate failed verification for the {call}: "
             f"{one_line(str(error))} It must be signed by the CA in the kubeconfig or service "
             "account."
+        ) from error
+    if isinstance(error, NewConnectionError) and isinstance(cause := error.__cause__, OSError):
+        # urllib3's own message contains the repr of its connection object.
+        raise KubernetesTemporary(
+            f"Cannot connect to the API server at {error.conn.host}:{error.conn.port} for the "
+            f"{call}: {one_line(cause.strerror or str(cause))}"
         ) from error
     sentence = f"{what}: {one_line(str(error)) or type(error).__name__}"
     if call.writes and was_sent:

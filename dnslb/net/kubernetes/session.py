@@ -67,27 +67,27 @@ class ApiSession:
 
     async def request(self, call: Request, body: bytes | None = None) -> ApiResponse:
         """Send a request and return its response, whatever the status. Raises `KubernetesError`."""
-        connection = await self._connected_for(call)
+        connection = await self._connect_or_refuse()
         cancellable = cancellable_call()
         ask = partial(connection.request, call, body, cancellable)
         answer = await run_in_thread(ask, self._calls, cancellable)
         if answer.status == 401:
             self._discard(connection)
-            connection = await self._connected_for(call)
+            connection = await self._connect_or_refuse()
             ask = partial(connection.request, call, body, cancellable)
             answer = await run_in_thread(ask, self._calls, cancellable)
         return answer
 
     async def open_watch(self, call: Request, since: str) -> WatchStream:
         """Open a watch from resource version ``since``. Raises `KubernetesError`."""
-        connection = await self._connected_for(call)
+        connection = await self._connect_or_refuse()
         try:
             return await self._open_watch(connection, call, since)
         except KubernetesRefusal as refusal:
             if refusal.status != 401:
                 raise
         self._discard(connection)
-        return await self._open_watch(await self._connected_for(call), call, since)
+        return await self._open_watch(await self._connect_or_refuse(), call, since)
 
     async def _open_watch(
         self, connection: ApiServerConnection, call: Request, since: str
@@ -97,11 +97,11 @@ class ApiSession:
         lines = await run_in_thread(follow, self._watches, cancellable)
         return WatchStream(lines, cancellable, self._watches)
 
-    async def _connected_for(self, call: Request) -> ApiServerConnection:
+    async def _connect_or_refuse(self) -> ApiServerConnection:
         try:
             return await self.connected()
         except ConfigError as error:
-            raise KubernetesRefusal(f"The {call} was not sent: {error}") from error
+            raise KubernetesRefusal(str(error)) from error
 
     def _discard(self, connection: ApiServerConnection) -> None:
         if self._connection is connection:

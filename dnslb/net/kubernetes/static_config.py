@@ -44,11 +44,24 @@ class StaticConfig:
         return f"Bearer {self._token}" if self._token else ""
 
 
+class UnreadableFile(ConfigError):
+    """A kubeconfig, token or certificate file cannot be read."""
+
+    def __init__(self, path: Path, error: OSError) -> None:
+        super().__init__(f"cannot read {path}: {error.strerror}")
+        self.path = path
+        self.why = error.strerror
+
+
+class NotInPod(ConfigError):
+    """The environment lacks the variables that Kubernetes sets in every pod."""
+
+
 def read_service_account(directory: Path) -> StaticConfig:
     """Return the configuration of the pod that dnslb runs in. Raises `ConfigError`."""
     host, port = (os.environ.get(f"KUBERNETES_SERVICE_{part}") for part in ("HOST", "PORT"))
     if not (host and port):
-        raise ConfigError("KUBERNETES_SERVICE_HOST or KUBERNETES_SERVICE_PORT is not set")
+        raise NotInPod("KUBERNETES_SERVICE_HOST or KUBERNETES_SERVICE_PORT is not set")
     host = f"[{host}]" if ":" in host else host
     config = StaticConfig(f"https://{host}:{port}", directory / "token")
     _read_text(directory / "ca.crt")
@@ -138,7 +151,7 @@ def _read_text(path: Path) -> str:
     try:
         text = path.read_text(encoding="utf-8").strip()
     except OSError as error:
-        raise ConfigError(f"cannot read {path}: {error.strerror}") from error
+        raise UnreadableFile(path, error) from error
     if not text:
         raise ConfigError(f"{path} is empty")
     return text
