@@ -101,7 +101,9 @@ class CertificateAuthority:
         self._wall_s = wall_s
         cert, key = directory / "ca.crt", directory / "ca.key"
         if not cert.exists() and not key.exists():
-            raise DnslbError(f"there is no CA in {directory}: create one with dnslb pki init")
+            raise DnslbError(
+                f"there is no CA in {directory}: create one with dnslb pki init --dir {directory}"
+            )
         self._certificate = _load_certificate(cert)
         self._key = _load_key(key)
         if self._key.public_key() != self._certificate.public_key():

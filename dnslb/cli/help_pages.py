@@ -117,10 +117,10 @@ CLUSTER = HelpPage(
 CLUSTER_NEW = HelpPage(
     "cluster new",
     "ID=HOST[:PORT]... --config FILE [--agent ID=HOST ...] [--dir DIR]",
-    "create the CA and the host files of a new cluster",
-    "Create a CA, unless there is one, and a host file ID.dnslb for each host in the current "
-    "directory. A host file contains private keys: copy it only to its own host, and run 'dnslb "
-    "cluster join' there.",
+    "create a CA, and each host's configuration and keys",
+    "Create a CA, unless there is one, and write one host file (ID.dnslb) per host to the current "
+    "directory. A host file bundles that host's configuration, certificate and private keys. Copy "
+    "it only to its own host, and run 'dnslb cluster join' there.",
     ("dnslb cluster new a=10.0.0.1 b=10.0.0.2 c=10.0.0.3 --config dnslb.toml",),
     (options.SHARED_CONFIG, options.AGENTS, options.CLUSTER_DIRECTORY),
     positionals="names",
@@ -128,9 +128,10 @@ CLUSTER_NEW = HelpPage(
 CLUSTER_JOIN = HelpPage(
     "cluster join",
     "FILE [--listen HOST[:PORT]] [--dir DIR]",
-    "install a host file on this host, and start dnslb",
-    "Validate a host file, install its contents on this host, and start the service. On a host "
-    "that is already set up, it renews the certificates, and keeps the configuration and secrets.",
+    "set up this host from its ID.dnslb file, and start dnslb",
+    "Install the configuration, certificate and keys from a host file (ID.dnslb), and start the "
+    "service. If this host is already set up with that ID, only its certificates are renewed; its "
+    "configuration and secrets are kept.",
     ("sudo dnslb cluster join a.dnslb",),
     (options.LISTEN, options.INSTALL_DIRECTORY),
     positionals="files",
@@ -138,9 +139,9 @@ CLUSTER_JOIN = HelpPage(
 CLUSTER_ADD = HelpPage(
     "cluster add",
     "ID=HOST[:PORT]... [--agent ID=HOST ...] [--config FILE] [--dir DIR]",
-    "create host files for additional hosts",
-    "Create host files for additional members or agents, and print the steps that add them to the "
-    "running cluster.",
+    "create ID.dnslb files for additional hosts",
+    "Create host files (ID.dnslb) for additional members or agents, and print the steps that add "
+    "them to the running cluster.",
     ("dnslb cluster add d=10.0.0.4 e=10.0.0.5",),
     CLUSTER_NEW.options,
     positionals="names",
@@ -148,7 +149,7 @@ CLUSTER_ADD = HelpPage(
 CLUSTER_RENEW = HelpPage(
     "cluster renew",
     "[ID ...] [--config FILE] [--dir DIR]",
-    "recreate host files with new certificates",
+    "recreate ID.dnslb files with new certificates",
     "Renew the certificates of the given hosts (default: all). This recreates each host's file "
     "(ID.dnslb); install it on that host with 'dnslb cluster join'.",
     ("dnslb cluster renew", "dnslb cluster renew a"),
@@ -158,7 +159,7 @@ CLUSTER_RENEW = HelpPage(
 CLUSTER_MOVE = HelpPage(
     "cluster move",
     "ID=HOST[:PORT]... [--config FILE] [--dir DIR]",
-    "change a host's address, and recreate its host file",
+    "change a host's address, and recreate its ID.dnslb file",
     "Change the addresses of the given hosts in cluster.json, recreate their files (ID.dnslb), "
     "and print the steps that apply the change to the running cluster.",
     ("dnslb cluster move b=10.1.0.2",),
@@ -168,9 +169,9 @@ CLUSTER_MOVE = HelpPage(
 CLUSTER_REMOVE = HelpPage(
     "cluster remove",
     "ID... [--dir DIR]",
-    "remove hosts from the inventory",
-    "Remove hosts from the inventory, which frees their ids and addresses, and print the steps "
-    "that remove them from the running cluster.",
+    "remove hosts from the host list (cluster.json)",
+    "Remove hosts from the host list (cluster.json), which frees their ids and addresses, and "
+    "print the steps that remove them from the running cluster.",
     ("dnslb cluster remove c",),
     (options.CLUSTER_DIRECTORY,),
     positionals="names",

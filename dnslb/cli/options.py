@@ -157,7 +157,7 @@ CLUSTER_DIRECTORY: Flag[Path] = Flag(
     "dir",
     _DIRECTORY,
     DEFAULT_PKI_DIRECTORY,
-    f"directory of the CA and the host inventory (default: {DEFAULT_PKI_DIRECTORY})",
+    f"directory of the CA and cluster.json (default: {DEFAULT_PKI_DIRECTORY})",
 )
 LISTEN: Flag[str | None] = Flag(
     "listen",

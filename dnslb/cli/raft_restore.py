@@ -38,7 +38,7 @@ def restore_snapshot(config: Config, path: Path, newest_marker: Callable[[], int
             "cluster are permanently gone, move the directory away and try again. Nothing was "
             "changed."
         )
-    saved = state_codec.from_bytes(_read(path), str(path), "take another snapshot")
+    saved = state_codec.from_snapshot(_read(path), str(path))
     if is_empty(saved.state):
         raise DnslbError(
             f"--from {path}: the snapshot has no records or overrides, so there is nothing to "

@@ -179,6 +179,16 @@ def from_bytes(data: bytes, place: str, way_out: str = FILE_RECOVERY_STEP) -> Sa
         "dnslb never resets its state automatically, because that would lose overrides, "
         f"pauses and held changes; {way_out}"
     )
+    return _decode(data, place, "is damaged", advice)
+
+
+def from_snapshot(data: bytes, place: str) -> SavedState:
+    """Decode the snapshot file ``place``. Raises `StoreError` if it is invalid or too new."""
+    advice = "Try another file saved by 'dnslbctl raft snapshot save'"
+    return _decode(data, place, "is not a valid snapshot", advice)
+
+
+def _decode(data: bytes, place: str, is_invalid: str, advice: str) -> SavedState:
     try:
         number = _formats.decode(data).format
         if not 1 <= number <= FORMAT:
@@ -188,14 +198,14 @@ def from_bytes(data: bytes, place: str, way_out: str = FILE_RECOVERY_STEP) -> Sa
             )
         envelope = _envelopes.decode(data)
         if _digest(bytes(envelope.content)) != envelope.digest:
-            raise StoreError(f"{place} is damaged: checksum mismatch. {advice}.")
+            raise StoreError(f"{place} {is_invalid}: checksum mismatch. {advice}.")
         content = _contents.decode(envelope.content)
         rows = _owned_rows.decode(content.owned)
         return _from_content(content, {RRsetKey(name, rtype): one for name, rtype, one in rows})
     except (msgspec.MsgspecError, ValueError, RecursionError) as e:
         if isinstance(e, StoreError):
             raise
-        raise StoreError(f"{place} is damaged: {e}. {advice}.") from e
+        raise StoreError(f"{place} {is_invalid}: {e}. {advice}.") from e
 
 
 def split_by_format(saved: SavedState) -> tuple[SavedState, SavedState]:

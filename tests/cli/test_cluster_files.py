@@ -173,7 +173,7 @@ def test_add_creates_a_host_file_and_renew_changes_only_certificates(
     [
         ("new -cfg dnslb.toml", "no host was given"),
         ("new a=127.0.0.1", "--config FILE is required"),
-        ("new a=127.0.0.1 a=127.0.0.2 -cfg dnslb.toml", "a is given twice"),
+        ("new a=127.0.0.1 a=127.0.0.2 -cfg dnslb.toml", "the host id 'a' is given twice"),
         ("new a=127.0.0.1 b=127.0.0.1 -cfg dnslb.toml", "a and b have the same address"),
         ("new a=127.0.0.1 -agent a -cfg dnslb.toml", "a is given as a member and as an agent"),
         ("new a=10.0.0.256 -cfg dnslb.toml", "expected ID=HOST, such as fra-1=10.0.0.1, found"),
@@ -185,11 +185,11 @@ def test_add_creates_a_host_file_and_renew_changes_only_certificates(
         ("new a=127.0.0.1 -cfg keys/tsig.key", "is not valid TOML"),
         ("new a=127.0.0.1 -cfg dnslb.toml -debug", "unknown flag '-debug'"),
         ("nwe", "did you mean new?"),
-        ("add d=127.0.0.4", "no cluster inventory in pki"),
-        ("renew", "no cluster inventory in pki"),
+        ("add d=127.0.0.4", "pki/cluster.json does not exist"),
+        ("renew", "pki/cluster.json does not exist"),
         ("join", "expected one file, found nothing"),
         ("join none.dnslb", "none.dnslb cannot be read: No such file"),
-        ("join keys/tsig.key", "keys/tsig.key is truncated or not a host file"),
+        ("join keys/tsig.key", "keys/tsig.key is not a host file"),
     ],
 )
 def test_invalid_input_gives_one_error_and_changes_nothing(
@@ -323,7 +323,7 @@ def test_join_refuses_a_corrupt_host_file(folder: Path, how: str, capsys: Captur
     match how:
         case "half":
             path.write_bytes(data[: len(data) // 2])
-            told = "truncated or not a host file from dnslb cluster: copy it again"
+            told = "not a host file, or is truncated; use a complete copy"
         case "one letter":
             path.write_bytes(data.replace(b"127.0.0.1", b"127.0.0.2", 1))
             told = "a.dnslb is corrupt: copy it again"

@@ -69,7 +69,8 @@ def read(path: Path) -> HostFile:
         sealed = msgspec.json.decode(data, type=_ChecksummedContent)
     except (msgspec.MsgspecError, ValueError) as error:
         raise DnslbError(
-            f"{path} is truncated or not a host file from dnslb cluster: copy it again"
+            f"{path} is not a host file, or is truncated; use a complete copy of the file "
+            "ID.dnslb that dnslb cluster created for this host"
         ) from error
     content = bytes(sealed.content)
     if _digest(content) != sealed.digest:

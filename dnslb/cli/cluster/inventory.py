@@ -124,8 +124,8 @@ class ClusterInventory(msgspec.Struct, frozen=True, kw_only=True):
             return msgspec.json.decode(read_file(path, LIST_BYTES_MAX), type=cls)
         except FileNotFoundError as error:
             raise DnslbError(
-                f"no cluster inventory in {directory}: change to the directory where you ran "
-                "dnslb cluster new, or use --dir"
+                f"the cluster's host list {path} does not exist: change to the directory where "
+                "you ran dnslb cluster new, or use --dir"
             ) from error
         except OSError as error:
             raise LocalError(f"{path} cannot be read: {error.strerror}") from error
@@ -166,6 +166,6 @@ def _parse_id_pairs(words: Sequence[str], read: Callable[[str], T], example: str
                 f"expected ID=HOST, such as {example}, {describe_found(word)}"
             ) from None
         if name in places:
-            raise DnslbError(f"{name} is given twice")
+            raise DnslbError(f"the host id {name!r} is given twice")
         places[name] = place
     return places

@@ -235,6 +235,8 @@ def _join_member(file: HostFile, places: InstallTarget) -> None:
         _validate_config(file, etc)
     if not is_set_up and settings.get("election") == "singleton":
         release_zones(etc / SETTINGS, Path(str(settings.get("state-dir", places.state))), service)
+    if "raft-ca" in settings and (old := settings.get("instance-identifier", file.id)) != file.id:
+        print(f"Warning: this host was set up as member {old}; it now becomes member {file.id}.")
     if not is_renewal:
         _back_up_replaced_files(update, etc)
     changed = _install_files(update, etc, service.file_ownership() if service else FileOwnership())

@@ -176,7 +176,7 @@ def remove(names: Sequence[str], directory: Path) -> None:
     hosts = before.without(names)
     hosts.write(directory)
     print(
-        f"Updated the inventory {directory / HOSTS_NAME}. The running cluster is unchanged. Next:"
+        f"Updated the host list {directory / HOSTS_NAME}. The running cluster is unchanged. Next:"
     )
     for name in dict.fromkeys(names):
         if name in before.members:
@@ -258,15 +258,14 @@ class _HostFileBuilder:
         return made
 
     def print_instructions(self, made: Mapping[Path, bytes]) -> None:
-        print("Copy each file to its host, and run there: dnslb cluster join FILE")
+        files = "a host file" if len(made) == 1 else f"{len(made)} host files"
+        print(f"Created {files} (a host's configuration, certificate and private keys):")
         for path in made:
             name = path.stem
             where = self._hosts.members.get(name) or self._hosts.agents[name] or "any address"
             print(f"  {path}  for {name} at {where}")
-        print(
-            "Each file contains its host's private keys. The certificates expire on "
-            f"{self._certificate_expires:%F}."
-        )
+        print("Copy each file to its host, and run there: dnslb cluster join FILE")
+        print(f"The certificates expire on {self._certificate_expires:%F}.")
 
     def _member_file(self, name: str, authority: CertificateAuthority) -> HostFile:
         address = self._hosts.members[name]
