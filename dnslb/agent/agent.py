@@ -52,6 +52,10 @@ class _UpstreamVotes(NamedTuple):
     """
 
 
+def _count_checks(count: int) -> str:
+    return f"{count} health check{'' if count == 1 else 's'}"
+
+
 class UpstreamSession:
     """The agent's session with one upstream: its monitor list and the votes last posted to it.
 
@@ -90,11 +94,11 @@ class UpstreamSession:
         if self.announced is None:
             return None
         told = "reporting on" if self.posts else "no report sent yet for"
-        return f"{self.name}: {told} {len(self.announced.monitors)} monitors"
+        return f"{self.name}: {told} {_count_checks(len(self.announced.monitors))}"
 
     async def sync(self) -> bool:
         """Fetch the monitor list and return whether it changed. Raises `UpstreamError`."""
-        with self._logging_failures("fetching the monitor list"):
+        with self._logging_failures("fetching the list of health checks"):
             return await self._sync()
 
     async def _sync(self) -> bool:
@@ -110,7 +114,7 @@ class UpstreamSession:
             else:
                 announced = await trio.to_thread.run_sync(read)
         except SourceError as error:
-            sentence = f"{self.name}: the monitor list cannot be read: {error}"
+            sentence = f"{self.name}: the list of health checks cannot be read: {error}"
             raise UpstreamError(sentence, reached=True) from error
         self._list_response = answer
         self._posted = None
@@ -119,9 +123,9 @@ class UpstreamSession:
             # changed list.
             announced = replace(announced, monitors=self.announced.monitors)
         self.announced = announced
-        form = "rich" if announced.rich else "plain"
+        form = "" if announced.rich else " (in the Go healthd's format)"
         log.info(
-            "%s: received %d monitors to check (%s list)", self.name, len(announced.monitors), form
+            "%s: received %s to run%s", self.name, _count_checks(len(announced.monitors)), form
         )
         for problem in announced.problems[:PROBLEMS_NAMED_MAX]:
             log.warning("%s: %s", self.name, problem)
@@ -181,7 +185,7 @@ class UpstreamSession:
             origins=origins,
             has_reasons=self._list_response is not None and self._list_response.takes_reasons,
         )
-        with self._logging_failures("posting"):
+        with self._logging_failures("sending reports"):
             await self.upstream.post(body, rich=announced.rich)
         self._posted = view
         self.posts += 1
@@ -200,7 +204,7 @@ class UpstreamSession:
             self._failures[what] = str(error)
             raise
         if self._failures.pop(what, None) is not None:
-            log.info("%s: %s works again", self.name, what)
+            log.info("%s: %s now succeeds", self.name, what)
 
     def _votes_for_upstream(self, announced: FetchedMonitorList, report: Report) -> _UpstreamVotes:
         votes, reasons = report.votes, report.reasons

@@ -69,9 +69,8 @@ def run(argv: Sequence[str]) -> int:
         log.warning("--key: %s", world_readable_warning(options.tls.key))
     if options.keep_alive_s >= REPORT_MAX_AGE_S:
         log.warning(
-            "--keep-alive %g is too long: reports expire after %g s. Unless a health change "
-            "triggers a report sooner, this agent's reports will expire and its votes will be "
-            "ignored. Set a lower value",
+            "--keep-alive %g is too long: by default, reports expire after %g s "
+            "(report-max-age), and this agent's votes are then ignored. Set a lower value",
             options.keep_alive_s,
             REPORT_MAX_AGE_S,
         )

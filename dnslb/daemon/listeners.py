@@ -432,7 +432,8 @@ class RaftListener:
         # Limit repeated warnings, since anyone who can connect could otherwise flood the log.
         needs_fix = kind in (RejectionReason.HANDSHAKE_FAILED, RejectionReason.HTTP2)
         new = needs_fix and self._is_new((peer.limit_key, sentence))
-        log.log(logging.WARNING if new else logging.DEBUG, "raft: refused %s: %s", peer, sentence)
+        level = logging.WARNING if new else logging.DEBUG
+        log.log(level, "a connection to the Raft port from %s failed: %s", peer, sentence)
 
     def _is_new(self, what: tuple[object, str]) -> bool:
         now = mono_s()

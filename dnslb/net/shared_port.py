@@ -193,7 +193,9 @@ class SharedPort:
                 return await accept_tls(stream, context)
             except _CLOSED_ERRORS as error:
                 self._on_refused(
-                    RejectionReason.HANDSHAKE_FAILED, peer, describe_handshake_error(error)
+                    RejectionReason.HANDSHAKE_FAILED,
+                    peer,
+                    describe_handshake_error(error, "client"),
                 )
                 return None
         self._on_refused(RejectionReason.HANDSHAKE_TIMEOUT, peer, "the TLS handshake took too long")

@@ -93,8 +93,10 @@ class CertificateNames:
             having = f"role {', '.join(sorted(self.roles))}" if self.roles else "no role"
             return f"the certificate of {whose} has {having}, but the role member is required"
         if instance_id not in self.instances:
-            ids = ", ".join(map(repr, sorted(self.instances))) or "no instance"
-            return f"the certificate of {whose} is for {ids}, not for {instance_id!r}"
+            if not self.instances:
+                return f"the certificate of {whose} has no member id (expected {instance_id!r})"
+            ids = ", ".join(map(repr, sorted(self.instances)))
+            return f"the certificate is for member {ids}, not for {instance_id!r}"
         return None
 
     def why_not_agent(self) -> str | None:
@@ -461,17 +463,20 @@ _REJECTIONS = frozenset(
 _VERIFY_MESSAGES = {
     2: "its issuer is not in our CA file",
     3: "our revocation list (CRL) is not from the CA that issued the certificate",
-    9: "it is not valid yet (is a clock wrong?)",
-    10: "it has expired",
     12: "our revocation list (CRL) has expired",
-    18: "it is self-signed, not issued by our CA",
-    19: "it comes from an unknown CA",
-    20: "it comes from an unknown CA",
-    21: "it comes from an unknown CA",
-    23: "it has been revoked",
-    26: "it is not valid for this purpose (TLS client or server authentication)",
-    62: "it is for another host name",
-    64: "it is for another address",
+}
+# The remaining reasons, each of which completes "the certificate ...".
+_CERTIFICATE_FAULTS = {
+    9: "is not valid yet (is a clock wrong?)",
+    10: "has expired",
+    18: "is self-signed, not issued by our CA",
+    19: "comes from an unknown CA",
+    20: "comes from an unknown CA",
+    21: "comes from an unknown CA",
+    23: "has been revoked",
+    26: "is not valid for this purpose (TLS client or server authentication)",
+    62: "is for another host name",
+    64: "is for another address",
 }
 _UNTRUSTED_CA_CODES = frozenset({2, 18, 19, 20, 21})
 
@@ -487,15 +492,18 @@ def is_hang_up(error: ssl.SSLError) -> bool:
 
 def describe_verify_error(error: ssl.SSLCertVerificationError) -> str:
     """Return why the peer's certificate was rejected."""
+    if fault := _CERTIFICATE_FAULTS.get(error.verify_code):
+        return f"it {fault}"
     return _VERIFY_MESSAGES.get(error.verify_code, error.verify_message)
 
 
-def describe_handshake_error(error: BaseException) -> str:
+def describe_handshake_error(error: BaseException, peer: str = "peer") -> str:
     """Describe an error during or right after a TLS handshake, for the operator.
 
     In TLS 1.3, the client's handshake completes before the server verifies the client certificate.
     A client that is disconnected before any response should therefore use
-    `describe_early_disconnect`.
+    `describe_early_disconnect`. ``peer`` names the owner of a rejected certificate, such as
+    "server".
     """
     cause: BaseException | None = error
     while cause is not None and not isinstance(cause, ssl.SSLError):
@@ -503,7 +511,9 @@ def describe_handshake_error(error: BaseException) -> str:
     if cause is None:
         return "the peer closed the connection during the TLS handshake"
     if isinstance(cause, ssl.SSLCertVerificationError):
-        return f"the peer's certificate was rejected: {describe_verify_error(cause)}"
+        fault = _CERTIFICATE_FAULTS.get(cause.verify_code)
+        fault = fault or f"was rejected ({describe_verify_error(cause)})"
+        return f"the {peer}'s certificate {fault}"
     if is_hang_up(cause):
         return "the peer closed the connection during the TLS handshake"
     # Only errors from OpenSSL have a `reason` attribute.
@@ -619,7 +629,7 @@ def read_own_certificate(files: TlsFiles, host: str) -> OwnCertificate:
             if not waiting:
                 break
     except ssl.SSLCertVerificationError as error:
-        why = _VERIFY_MESSAGES.get(error.verify_code, error.verify_message)
+        why = describe_verify_error(error)
         if error.verify_code in _UNTRUSTED_CA_CODES:
             why = f"it is not signed by {files.ca}"
         raise OwnCertificateRejected(

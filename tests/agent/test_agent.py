@@ -161,7 +161,11 @@ async def test_unreadable_monitor_list_keeps_previous_list(
     assert stage.source.lists[-1].monitors == (ONE,)
     assert "D" in upstream.said
     warnings = [one for one in caplog.records if one.levelno >= logging.WARNING]
-    assert warnings[0].getMessage().startswith("https://a/: the monitor list cannot be read: ")
+    assert (
+        warnings[0]
+        .getMessage()
+        .startswith("https://a/: the list of health checks cannot be read: ")
+    )
 
 
 async def test_unsupported_monitors_are_logged(

@@ -65,7 +65,8 @@ async def test_reports_are_posted_to_every_address(start: Start, autojump_clock:
     assert replicas.at(A).said == replicas.at(B).said == ["U", "D"]
     assert stage.source.lists[-1].monitors == (ONE,)
     assert stage.agent.status_line() == (
-        f"https://lb/ at {A}: reporting on 1 monitors; https://lb/ at {B}: reporting on 1 monitors"
+        f"https://lb/ at {A}: reporting on 1 health check; "
+        f"https://lb/ at {B}: reporting on 1 health check"
     )
 
 

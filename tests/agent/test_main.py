@@ -127,7 +127,7 @@ async def test_unreachable_upstream_is_logged_once_and_agent_keeps_running(tmp_p
     assert first.endswith(f"info dnslb {__version__} starting as an agent")
     assert "warning --key: " in lines[0]
     assert "holds a secret but is world-readable" in lines[0]
-    assert "--keep-alive 60 is too long: reports expire after 45 s" in lines[1]
+    assert "--keep-alive 60 is too long: by default, reports expire after 45 s" in lines[1]
     assert lines[2].endswith(f"info metrics are at {url}")
     assert lines[3].endswith("info agent fra-1 started")
     assert lines[4].endswith("warning https://127.0.0.1:1/: connection refused")

@@ -33,7 +33,7 @@ async def test_server_certificate_from_unknown_ca_is_rejected(
 ) -> None:
     files = authorities.authority.issue(common_name="fra-1", trusting=authorities.stranger)
     sentence, reached = await fails(authorities.upstream(healthd.url, files))
-    assert sentence == "the peer's certificate was rejected: it comes from an unknown CA"
+    assert sentence == "the server's certificate comes from an unknown CA"
     assert not reached
 
 
@@ -43,7 +43,7 @@ async def test_server_certificate_for_another_address_is_rejected(
     healthd = GoHealthd(authorities.authority.issue("192.0.2.1", name="elsewhere"), [])
     await nursery.start(healthd.serve)
     sentence, _ = await fails(authorities.upstream(healthd.url))
-    assert sentence == "the peer's certificate was rejected: it is for another address"
+    assert sentence == "the server's certificate is for another address"
 
 
 def no_certificate(stage: Stage) -> TlsFiles:

@@ -105,7 +105,7 @@ async def test_member_certificates_complete_a_mutual_tls_handshake(pki: Path) ->
     assert names is not None
     assert names.why_not_member("fra-2") is None
     assert names.why_not_member("fra-1") == (
-        "the certificate of 'fra-2' is for 'fra-2', not for 'fra-1'"
+        "the certificate is for member 'fra-2', not for 'fra-1'"
     )
 
 
@@ -123,7 +123,7 @@ async def test_other_roles_are_identified_and_cannot_act_as_members(pki: Path, r
         f"the certificate of 'fra-2' has role {role}, but the role member is required"
     )
     _, _, theirs = await meet(server_context(other), client_context(member))
-    assert "it is not valid for this purpose" in theirs
+    assert "certificate is not valid for this purpose" in theirs
 
 
 # --------------------------------------------------------------------------- what is refused
@@ -145,23 +145,23 @@ async def test_a_wrong_ca_and_a_wrong_time_are_refused(tmp_path: Path) -> None:
     good = made_at(ours, "good", now)
     assert (await meet(server_context(server), client_context(good)))[1:] == ("", "")
     for client, why in (
-        (replace(made_at(foreign, "a", now), ca=ours / "ca.crt"), "it comes from an unknown CA"),
-        (made_at(ours, "b", now - 5 * DAY_S), "it has expired"),
-        (made_at(ours, "c", now + 2 * DAY_S), "it is not valid yet (is a clock wrong?)"),
+        (replace(made_at(foreign, "a", now), ca=ours / "ca.crt"), "comes from an unknown CA"),
+        (made_at(ours, "b", now - 5 * DAY_S), "has expired"),
+        (made_at(ours, "c", now + 2 * DAY_S), "is not valid yet (is a clock wrong?)"),
     ):
         _, told, theirs = await meet(server_context(server), client_context(client))
-        assert told == f"the peer's certificate was rejected: {why}"
+        assert told == f"the peer's certificate {why}"
         _, _, theirs = await meet(
             server_context(replace(client, ca=ours / "ca.crt")), client_context(good)
         )
-        assert theirs == f"the peer's certificate was rejected: {why}"
+        assert theirs == f"the peer's certificate {why}"
 
 
 async def test_a_host_that_was_not_named_is_refused(pki: Path) -> None:
     issue("fra-1", *MEMBER)
     files = tls_files(pki, "fra-1")
     _, _, theirs = await meet(server_context(files), client_context(files), "localhost")
-    assert theirs == "the peer's certificate was rejected: it is for another host name"
+    assert theirs == "the peer's certificate is for another host name"
 
 
 # --------------------------------------------------------------------------------------- files

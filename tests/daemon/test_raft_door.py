@@ -119,11 +119,11 @@ async def test_members_authenticate_each_other_by_certificate(pki: Path) -> None
         assert await stream.receive_some() == MAGIC
         assert other.verify_peer(stream, "fra-1") is None
         assert other.verify_peer(stream, "fra-2") == (
-            "the certificate of 'fra-1' is for 'fra-1', not for 'fra-2'"
+            "the certificate is for member 'fra-1', not for 'fra-2'"
         )
         await trio.aclose_forcefully(stream)
         await other.aclose()
-    assert house.proofs == [("the certificate of 'fra-2' is for 'fra-2', not for 'fra-1'", None)]
+    assert house.proofs == [("the certificate is for member 'fra-2', not for 'fra-1'", None)]
 
 
 async def test_certificate_without_member_role_is_not_accepted_as_member(pki: Path) -> None:
@@ -175,7 +175,7 @@ async def test_certificate_from_unknown_ca_is_rejected_and_logged_once(
     assert house.counters.refused[("raft", "handshake_failed")] == 3
     told = [record.getMessage() for record in caplog.records if record.levelno >= logging.WARNING]
     assert len(told) == 1
-    assert "the peer's certificate was rejected: it comes from an unknown CA" in told[0]
+    assert "the client's certificate comes from an unknown CA" in told[0]
 
 
 async def test_renewed_certificate_is_used_for_new_connections(
@@ -250,7 +250,7 @@ async def test_missing_certificate_or_port_in_use_fails_startup(pki: Path, tmp_p
 @pytest.mark.parametrize(
     ("name", "role", "hosts", "instance_id", "told"),
     [
-        ("a", "member", ("127.0.0.1",), "b", "is for 'a', not for 'b'"),
+        ("a", "member", ("127.0.0.1",), "b", "is for member 'a', not for 'b'"),
         ("c", "viewer", (), "c", "it is not valid for this purpose"),
         ("d", "member", ("192.0.2.1",), "d", "it is for another address"),
     ],
@@ -295,7 +295,7 @@ async def test_replacement_certificate_of_another_member_is_not_loaded(
         house.door.check_certificate(alerts, wall_s())
         (row,) = alerts.merge_into(picture()).attention
         assert (row.severity, row.kind) == ("warning", "certificate-not-in-force")
-        assert "the certificate of 'fra-2' is for 'fra-2', not for 'fra-1'" in row.sentence
+        assert "the certificate is for member 'fra-2', not for 'fra-1'" in row.sentence
         # As a client, too, it goes on with the old one.
         stream = await house.door.secured(tcp)(house.address)
         await stream.send_all(MAGIC)

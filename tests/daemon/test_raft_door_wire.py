@@ -90,13 +90,15 @@ async def test_member_cannot_impersonate_another(pki: Path) -> None:
     one = Member("fra-1", paths(pki, "fra-1"))
     liar = Member("fra-2", paths(pki, "fra-2"), tells="fra-3")
     async with running(one, liar):
-        with pytest.raises(CommandRefused, match="is for 'fra-2', not for 'fra-3'"):
+        with pytest.raises(CommandRefused, match="is for member 'fra-2', not for 'fra-3'"):
             await liar.transport.probe("fra-1", one.address)
         # Nor is anybody believed who answers at another's address.
-        with pytest.raises(CommandRefused, match=r"does not identify fra-3.*'fra-2'"):
+        with pytest.raises(
+            CommandRefused, match=r"identity of fra-3 .* cannot be verified.*'fra-2'"
+        ):
             await one.transport.probe("fra-3", liar.address)
     [told] = one.driver.sentences()
-    assert "the certificate of 'fra-2' is for 'fra-2', not for 'fra-3'" in told
+    assert "the certificate is for member 'fra-2', not for 'fra-3'" in told
 
 
 async def test_flood_with_another_certificate_does_not_evict_member(
@@ -128,7 +130,7 @@ async def test_dialing_member_gets_reason_for_tls_rejection(pki: Path, tmp_path:
     foreign = paths(tmp_path, "fra-2")
     two = Member("fra-2", foreign)
     async with running(one, two):
-        with pytest.raises(CommandRefused, match="the peer's certificate was rejected: it comes"):
+        with pytest.raises(CommandRefused, match="the peer's certificate comes"):
             await two.transport.probe("fra-1", one.address)
         # Trusting both sides' CA, it gets as far as being refused itself.
         assert foreign.ca is not None

@@ -39,7 +39,7 @@ async def test_reconnecting_grpc_client_gets_one_warning_that_names_our_raftadmi
             with contextlib.suppress(trio.BrokenResourceError):
                 await ask(stream, PREFACE)
     [warning] = warnings(caplog)
-    assert warning.startswith("raft: refused ")
+    assert warning.startswith("a connection to the Raft port from ")
     assert "127.0.0.1:" in warning
     assert "gRPC" in warning
     assert "use the raftadmin that is installed with dnslb" in warning

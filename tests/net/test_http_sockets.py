@@ -188,7 +188,7 @@ async def test_client_without_valid_certificate_is_disconnected(
         (RejectionReason.HANDSHAKE_FAILED, "the peer presented no certificate"),
         (
             RejectionReason.HANDSHAKE_FAILED,
-            "the peer's certificate was rejected: it comes from an unknown CA",
+            "the client's certificate comes from an unknown CA",
         ),
     ]
     assert len(house.requests) == 1

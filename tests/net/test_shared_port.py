@@ -259,12 +259,12 @@ async def test_rejected_tls_client_receives_the_reason(
     for files, ours, theirs in (
         (
             TlsFiles(ca=trusting.ca, cert=foreign.cert, key=foreign.key),
-            "the peer's certificate was rejected: it comes from an unknown CA",
+            "the client's certificate comes from an unknown CA",
             "the peer rejected our certificate (unknown CA)",
         ),
         (
             authority.issue("old", "x", not_after=PAST),
-            "the peer's certificate was rejected: it has expired",
+            "the client's certificate has expired",
             "the peer rejected our certificate (expired)",
         ),
         (

@@ -80,8 +80,8 @@ async def test_invalid_client_certificate_is_rejected_with_reason(
     expired = authority.issue("old", "old.example.org", not_after=PAST)
     for client, sentence in (
         (TlsFiles(ca=server_files.ca), "the peer presented no certificate"),
-        (foreign, "the peer's certificate was rejected: it comes from an unknown CA"),
-        (expired, "the peer's certificate was rejected: it has expired"),
+        (foreign, "the peer's certificate comes from an unknown CA"),
+        (expired, "the peer's certificate has expired"),
     ):
         peer, ours, theirs = await meet(server, client_context(client))
         assert peer == PeerIdentity()
@@ -97,19 +97,19 @@ async def test_invalid_server_certificate_is_rejected_with_reason(
     client = client_context(authority.issue("agent1", "agent1.example.org"))
     foreign = Authority.make(tmp_path / "foreign").issue("server", HOST)
     for files, sentence in (
-        (authority.issue("other", "other.example.org"), "it is for another host name"),
-        (authority.issue("old", HOST, not_after=PAST), "it has expired"),
-        (foreign, "it comes from an unknown CA"),
+        (authority.issue("other", "other.example.org"), "is for another host name"),
+        (authority.issue("old", HOST, not_after=PAST), "has expired"),
+        (foreign, "comes from an unknown CA"),
     ):
         _peer, _ours, theirs = await meet(server_context(files), client)
-        assert theirs == f"the peer's certificate was rejected: {sentence}"
+        assert theirs == f"the peer's certificate {sentence}"
 
 
 async def test_certificate_for_another_ip_address_is_rejected(authority: Authority) -> None:
     client = client_context(authority.issue("agent1", "agent1.example.org"))
     server = server_context(authority.issue("server", HOST))
     _peer, _ours, theirs = await meet(server, client, "192.0.2.1")
-    assert theirs == "the peer's certificate was rejected: it is for another address"
+    assert theirs == "the peer's certificate is for another address"
 
 
 async def test_revoked_client_certificate_is_rejected(
@@ -120,7 +120,7 @@ async def test_revoked_client_certificate_is_rejected(
     server = server_context(replace(server_files, crl=authority.revoke(bad)))
     assert (await meet(server, client_context(good)))[1] == ""
     assert (await meet(server, client_context(bad)))[1] == (
-        "the peer's certificate was rejected: it has been revoked"
+        "the peer's certificate has been revoked"
     )
 
 
@@ -408,12 +408,12 @@ def test_certificate_with_matching_instance_id_is_accepted_as_member() -> None:
     ("names", "instance_id", "why"),
     [
         # A host of fra-1 is called like another instance: that makes it nobody else.
-        (MEMBER, "fra-2", "the certificate of 'fra-1' is for 'fra-1', not for 'fra-2'"),
-        (MEMBER, "FRA-1", "the certificate of 'fra-1' is for 'fra-1', not for 'FRA-1'"),
+        (MEMBER, "fra-2", "the certificate is for member 'fra-1', not for 'fra-2'"),
+        (MEMBER, "FRA-1", "the certificate is for member 'fra-1', not for 'FRA-1'"),
         (
             replace(MEMBER, uris=("urn:dnslb:role:member",)),
             "fra-1",
-            "the certificate of 'fra-1' is for no instance, not for 'fra-1'",
+            "the certificate of 'fra-1' has no member id (expected 'fra-1')",
         ),
         (
             replace(MEMBER, uris=("urn:dnslb:role:agent", "urn:dnslb:instance:fra-1")),

@@ -161,8 +161,8 @@ def expired_certificate(stage: Stage) -> TlsFiles:
     ("files", "sentence"),
     [
         (no_certificate, "the peer presented no certificate"),
-        (foreign_certificate, "the peer's certificate was rejected: it comes from an unknown CA"),
-        (expired_certificate, "the peer's certificate was rejected: it has expired"),
+        (foreign_certificate, "the client's certificate comes from an unknown CA"),
+        (expired_certificate, "the client's certificate has expired"),
     ],
 )
 async def test_invalid_client_certificate_fails_handshake(

@@ -30,7 +30,7 @@ from tests.system.waiting import leading, wait_for
 PAGES = {("status",), ("members",), ("changes",), ("overrides",)}
 MOVING = re.compile(
     "no new leader is elected yet|did not catch up|cannot change the membership yet"
-    "|before it could transfer|knows of no leader|no leader is known"
+    "|before it could transfer|knows of no leader|cannot find a leader|no leader is known"
     "|is no longer the leader; nothing was changed"
 )
 """How a member refuses while the leadership moves; on a busy machine it does at any time."""

@@ -86,7 +86,7 @@ class EpochCheckingFence:
             await self._memory.record_marker(zone)
         except StoreError as error:
             raise ProviderTemporary(
-                f"Updates to {zone} are delayed: this instance claimed the zone's ownership "
+                f"updates to {zone} are delayed: this instance claimed the zone's ownership "
                 "marker, but could not record the claim in the cluster state, and will retry: "
                 f"{error}"
             ) from error
@@ -115,14 +115,13 @@ class EpochCheckingFence:
         if held.epoch in (token.epoch, NOBODYS_EPOCH):
             return
         raise ProviderRefusal(
-            f"Another cluster wrote the ownership marker of {zone}, so nothing is written to "
-            f"that zone. The marker (owner {held.owner_id!r}) has epoch {held.epoch}, but this "
-            f"cluster has epoch {token.epoch}. If this member lost its data and bootstrapped a "
-            "new cluster, rejoin the original one: run dnslbctl raft remove_server for it on "
-            "another member, move its state directory away, start it without "
-            "--raft-bootstrap, then run dnslbctl raft add_voter. If this cluster replaces the "
-            f"other one: stop the old cluster, then run 'dnslb fence reset {zone} --config "
-            "FILE'."
+            f"another cluster wrote the ownership marker of {zone} (owner {held.owner_id!r}, "
+            f"epoch {held.epoch}; this cluster has epoch {token.epoch}), so dnslb does not "
+            "update that zone. If this cluster replaces the other one, stop the old cluster and "
+            f"run 'dnslb fence reset {zone} --config FILE'. If this member lost its data and "
+            "bootstrapped by mistake, move its state directory away, start it without "
+            "--raft-bootstrap, and replace it in the original cluster (dnslbctl raft "
+            "remove_server, then add_voter)"
         )
 
     async def reset(self, zone: str, *, only: FencingToken | None = None) -> None:
@@ -133,10 +132,10 @@ def _check_copy(zone: str, held: FencingToken | None, token: FencingToken, since
     if held is None or held[:2] != token[:2] or held.nonce == token.nonce or held.term <= since:
         return
     raise FenceLost(
-        "Another process is running with a copy of this member's directory, for example on a "
+        "another process is running with a copy of this member's directory, for example on a "
         f"cloned machine or from a restored backup. It took the ownership marker of {zone}, so "
         "this instance has stopped writing. Stop one of the two processes; to keep this "
-        f"instance, run 'dnslb fence reset {zone} --config FILE'."
+        f"instance, run 'dnslb fence reset {zone} --config FILE'"
     )
 
 

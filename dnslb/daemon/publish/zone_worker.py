@@ -699,7 +699,7 @@ class ZoneChangeForwarder:
         self._tells = True
         where = f" at provider {self._provider}" if self._provider else ""
         sentence = f"DNS updates{where} are not possible: {error}"
-        step = "start that server or restore the network path to it; dnslb resumes automatically"
+        step = "restore that server; dnslb then resumes updates automatically"
         facts = AlertFacts(server=error.silent_server)
         self._alerts.put("critical", SERVER_SILENT, DNS_SERVER, sentence, step, facts)
 

@@ -251,7 +251,9 @@ class MembershipChanges:
     def _require_member(self, member_id: str) -> RaftServer:
         found = self._configuration.find(member_id)
         if found is None:
-            raise CommandRefused(f"{member_id} is not a member.")
+            raise CommandRefused(
+                f"{member_id} is not a member; `dnslbctl members` lists the members."
+            )
         return found
 
     def _refuse_unless_leading(self) -> None:
@@ -273,9 +275,9 @@ class MembershipChanges:
         now = self._node.member.journal.configuration_index
         if previous_index not in (0, now):
             raise CommandRefused(
-                "Nothing was changed: the command expected the membership at index "
-                f"{previous_index}, but it is at index {now}. Review it with `dnslbctl raft "
-                "get_configuration` and try again."
+                f"PREVIOUS_INDEX is {previous_index}, but the membership last changed at log "
+                f"index {now}, so nothing was changed. Review the membership with `dnslbctl "
+                "members` and try again."
             )
 
     def _living(self) -> frozenset[str]:
@@ -424,6 +426,7 @@ MUTATING_COMMANDS = frozenset(
         *("leadership_transfer", "leadership_transfer_to_server", "remove_server"),
     )
 )
+_TAKE_PREVIOUS_INDEX = frozenset(("add_nonvoter", "add_voter", "demote_voter", "remove_server"))
 TOKEN_COMMANDS = frozenset(("await", "forget"))
 LEADER_COMMANDS = MUTATING_COMMANDS | TOKEN_COMMANDS | {"verify_leader"}
 READ_ONLY = frozenset(("applied_index", "get_configuration", "last_index", "state", "stats"))
@@ -526,7 +529,8 @@ class RaftCommands:
             try:
                 return await doing(command)
             except CommandRefused as refused:
-                self.note("raft-refused", f"{_command_line(command)}: {refused}", by=command.by)
+                text = f'the command "raft {_command_line(command)}" failed: {refused}'
+                self.note("raft-refused", text, by=command.by)
                 raise
 
         token = operations.begin(command.name, work)
@@ -733,4 +737,8 @@ def _parse_index(text: str, name: str) -> int:
 
 
 def _command_line(command: ClusterCommand) -> str:
-    return " ".join((command.name, *command.arguments))[:300]
+    """Return the command as typed, without the default PREVIOUS_INDEX that clients append."""
+    arguments = command.arguments
+    if command.name in _TAKE_PREVIOUS_INDEX and arguments[-1] == "0":
+        arguments = arguments[:-1]
+    return " ".join((command.name, *arguments))[:300]

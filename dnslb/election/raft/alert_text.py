@@ -6,6 +6,7 @@ placeholder for an address that only the receiver knows.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
@@ -15,9 +16,9 @@ from dnslb.model.status import NO_FACTS, AlertFacts, Severity
 LISTED_MAX = 4
 RAFT = "dnslbctl raft"
 OTHER_CLUSTER = (
-    "stop the member that is in the wrong cluster, move its state directory away, and start "
-    "it without --raft-bootstrap; dnslbctl status then shows how to add it to the right "
-    "cluster"
+    "stop the member that is in the wrong cluster (after dnslb raft recover, each member that "
+    "was not recovered), move its state directory away, and start it without --raft-bootstrap. "
+    f"Then add it to the right cluster with {RAFT} add_voter ID ADDRESS"
 )
 
 
@@ -84,8 +85,8 @@ def unreachable_member_alert(
 ) -> AlertText:
     """Return the alert for a member that does not respond to the leader.
 
-    ``heard_by`` lists the members that do reach it. ``known_step`` is the next step for the
-    connection failure seen at its address, if any.
+    ``why`` is the network error, if any. ``heard_by`` lists the members that do reach it.
+    ``known_step`` is the next step for the connection failure seen at its address, if any.
     """
     step = (
         f"start {member_id}, or fix the network between it and {leader}; only if it is "
@@ -105,9 +106,8 @@ def unreachable_member_alert(
             f"the running process is a clone of {member_id}, started from a copy of its state "
             f"directory; stop it, and start {member_id} on its original state directory"
         )
-    return AlertText(
-        "warning", f"{member_id} at {address} is not responding to the leader: {why}", step
-    )
+    sentence = f"{member_id} at {address} is not responding to the leader"
+    return AlertText("warning", f"{sentence} ({why})" if why else sentence, step)
 
 
 def no_leader_alert(
@@ -128,15 +128,18 @@ def no_leader_alert(
     member uses the "wan" timing profile.
     """
     sentence = (
-        f"{me} has no leader in its view of the cluster, so DNS updates may have stopped. "
-        f"{reached} of {voters} voters reachable (quorum {needed})"
+        f"{me} cannot find a leader: {reached} of {voters} voters reachable (quorum {needed}). "
+        "DNS updates have stopped"
     )
+    if missing and voters > needed:
+        sentence += f", unless the other voters have a leader that {me} cannot reach"
     if missing:
         sentence += f". {_join_truncated(list(missing.values()), '; ')}"
     if reached < needed:
         able = [one for one in missing if one not in replaced]
         few = needed - reached
-        step = f"restart {_format_choice(able, few)}, or fix the network between them and {me}"
+        them = "it" if len(able) == 1 else "them"
+        step = f"start {_format_choice(able, few)}, or fix the network between {them} and {me}"
         if len(able) < few:
             own = "its original state directory" if few == 1 else "their original state directories"
             step = f"start {_format_choice(list(missing), few)} with {own}"
@@ -186,38 +189,51 @@ def _slow_cluster_step(is_wan: bool) -> str:
 
 
 def no_failure_tolerance_alert(
-    needed: Sequence[str], voters: int, majority: int, unreached: Sequence[str]
+    needed: Sequence[str], voters: int, majority: int, unreached: Collection[frozenset[str]]
 ) -> AlertText:
     """Return the alert for a cluster that could not survive the failure of certain voters.
 
-    ``needed`` lists the voters without which no leader could be elected. ``unreached`` describes
+    ``needed`` lists the voters without which no leader could be elected. ``unreached`` holds
     the pairs of voters that are not connected.
     """
     return AlertText(
         "warning",
-        f"failure tolerance 0: if {' or '.join(needed)} fails, DNS updates stop, because the "
-        f"remaining voters could not form a quorum ({majority} of {voters} voters) to elect a "
-        f"leader. Not connected: {_join_truncated(unreached, ', ')}",
+        f"failure tolerance 0: {_join_truncated(_describe_disconnections(unreached), '; ')}. "
+        f"If {' or '.join(needed)} fails, the cluster loses its quorum ({majority} of {voters} "
+        "voters) and DNS updates stop",
         "start the members that are down, and replace any that are permanently lost. Then "
         "check that all members can reach each other at the addresses that dnslbctl members "
         "lists",
     )
 
 
-def bootstrap_unreachable_alert(me: str, missing: Mapping[str, str]) -> AlertText:
+def _describe_disconnections(pairs: Collection[frozenset[str]]) -> list[str]:
+    """Describe the disconnected pairs by voter, starting with the most isolated voter."""
+    texts, left = [], list(pairs)
+    while left:
+        [(one, _)] = Counter(sorted(name for pair in left for name in pair)).most_common(1)
+        others = sorted(name for pair in left if one in pair for name in pair - {one})
+        texts.append(f"{one} is not connected to {' or '.join(others)}")
+        left = [pair for pair in left if one not in pair]
+    return texts
+
+
+def bootstrap_unreachable_alert(
+    me: str, missing: Mapping[str, str], known_step: str = ""
+) -> AlertText:
     """Return the alert for a bootstrap that is waiting to reach other initial members.
 
-    ``missing`` maps each of them to the reason why it was not reached.
+    ``missing`` maps each of them to the reason why it was not reached. ``known_step`` replaces the
+    general advice if one of those failures has a known fix.
     """
     names = " and ".join(sorted(missing))
     sentence = f"bootstrap is waiting to reach {names}; DNS is not updated until then"
     why = _join_truncated([missing[one] for one in sorted(missing)], "; ")
-    step = f"start dnslb on {names} (dnslb cluster join FILE)"
-    return AlertText(
-        "info",
-        f"{sentence}. {why}",
-        f"{step}; if it is already running, open its Raft port to {me}",
+    step = (
+        f"start dnslb on {names} (dnslb cluster join FILE); if it is already running, open its "
+        f"Raft port to {me}"
     )
+    return AlertText("info", f"{sentence}. {why}", known_step or step)
 
 
 def missed_bootstrap_alert(me: str, address: str, there: str, cluster_id: str) -> AlertText:
@@ -255,4 +271,5 @@ def _format_choice(names: Sequence[str], count: int) -> str:
 def _join_truncated(texts: Sequence[str], between: str) -> str:
     more = len(texts) - LISTED_MAX
     shown = between.join(texts[:LISTED_MAX])
-    return f"{shown}{between}and {more} more" if more > 0 else shown
+    noun = "member" if more == 1 else "members"
+    return f"{shown}{between}and {more} more {noun}" if more > 0 else shown

@@ -17,7 +17,7 @@ import trio
 
 from dnslb.election.raft import alert_text
 from dnslb.election.raft.admin import MembershipChanges
-from dnslb.election.raft.handshake import Hello
+from dnslb.election.raft.handshake import ConnectionFailure, Hello, ProbeFailed
 from dnslb.election.raft.join_version_check import may_join
 from dnslb.election.raft.lease import PROFILES, promise_s
 from dnslb.election.raft.log import BOOTSTRAP_EPOCH, RaftConfiguration, RaftServer
@@ -66,7 +66,7 @@ class ClusterBootstrap:
         self.is_planned = me in first_members
         self._is_bootstrap_member = may_found and me == min(first_members, default=None)
         self._address = first_members.get(me, "")
-        self._missing_peer_reasons: dict[str, str] = {}
+        self._failures: dict[str, ConnectionFailure] = {}
         self._peers_with_cluster_id: dict[str, tuple[float, str]] = {}
         self._peer_hellos: dict[str, Hello] = {}
 
@@ -96,13 +96,15 @@ class ClusterBootstrap:
         since, _ = self._peers_with_cluster_id.pop(peer, (self._clock.now().mono, ""))
         try:
             hello = await self._node.transport.probe(peer, address)
-        except CommandRefused as refused:
-            self._missing_peer_reasons[peer] = str(refused).removesuffix(".")
+        except ProbeFailed as refused:
+            self._failures[peer] = refused.failure
             return
         if not may_join(hello.command_version, self._node.member.settings.command_version):
-            self._missing_peer_reasons[peer] = f"{peer} runs an older dnslb version"
+            self._failures[peer] = ConnectionFailure(
+                f"{peer} runs an older dnslb version", step=f"upgrade dnslb on {peer}"
+            )
             return
-        self._missing_peer_reasons.pop(peer, None)
+        self._failures.pop(peer, None)
         if hello.cluster_id:
             self._peers_with_cluster_id[peer] = since, hello.cluster_id
         else:
@@ -149,8 +151,9 @@ class ClusterBootstrap:
             if self._clock.now().mono < since + OTHER_CLUSTER_GRACE_S:
                 return None
             return alert_text.missed_bootstrap_alert(member.id, self._address, there, cluster_id)
-        return (
-            alert_text.bootstrap_unreachable_alert(member.id, self._missing_peer_reasons)
-            if self._missing_peer_reasons
-            else None
-        )
+        if not self._failures:
+            return None
+        failures = sorted(self._failures.items())
+        missing = {peer: one.sentence.removesuffix(".") for peer, one in failures}
+        step = next((one.step for _, one in failures if one.step), "")
+        return alert_text.bootstrap_unreachable_alert(member.id, missing, step)

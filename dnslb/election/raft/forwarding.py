@@ -116,7 +116,9 @@ class LeaderForwarding:
                 f"{member.id} was removed from its cluster {words}; run this command on a "
                 "current member"
             )
-        raise NoLeader(f"{member.id} knows of no leader (term {member.term}); nothing was changed")
+        raise NoLeader(
+            f"{member.id} cannot find a leader, so nothing was changed; dnslbctl status shows why"
+        )
 
     # ------------------------------------------------------------------------------- requests
 

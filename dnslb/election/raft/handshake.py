@@ -36,7 +36,7 @@ from dnslb.election.raft.alert_text import (
     replace_member_commands,
 )
 from dnslb.election.raft.log import RaftConfiguration, decode
-from dnslb.errors import InvalidValue
+from dnslb.errors import CommandRefused, InvalidValue
 
 _encode = msgspec.msgpack.Encoder().encode
 
@@ -199,29 +199,39 @@ class ConnectionFailure:
     """The next step for the operator, or "" if unknown."""
     kind: RefusalKind | Literal["tls"] = "other"
     """The category of the failure; "tls" means that one side lacks TLS or a valid certificate."""
-    network_error: str = ""
-    """Why the peer could not be reached, without its name and address."""
+    reason: str = ""
+    """The network error or the reason for the refusal, without the peer's name and address."""
 
     def __str__(self) -> str:
-        return f"{self.sentence.removesuffix('.')}: {self.step}." if self.step else self.sentence
+        return f"{self.sentence.removesuffix('.')}; {self.step}." if self.step else self.sentence
 
     @classmethod
     def refusal(
         cls,
         text: str,
         address: str = ADDRESS_PLACEHOLDER,
-        before: str = "",
+        event: str = "",
         *,
         removed: bool = False,
     ) -> Self:
         """Build a connection failure from the text that `why_refused` returned.
 
         ``address`` replaces the address placeholder in the text's advice to the operator.
+        ``event`` says which connection was rejected.
         """
         kind, why, step = legacy_text.parse_refusal(text)
         step = OTHER_CLUSTER if kind == "other-cluster" else step
         step = step.replace(ADDRESS_PLACEHOLDER, address)
-        return cls(f"{before}{why}.", removed=removed, step=step, kind=kind)
+        sentence = f"{event} because {why}." if event else f"{why}."
+        return cls(sentence, removed=removed, step=step, kind=kind, reason=why)
+
+
+class ProbeFailed(CommandRefused):
+    """The expected member was not found at an address."""
+
+    def __init__(self, failure: ConnectionFailure) -> None:
+        super().__init__(str(failure))
+        self.failure = failure
 
 
 @dataclass(frozen=True, slots=True)
@@ -261,33 +271,36 @@ def _refusal(us: LocalIdentity, hello: Hello) -> tuple[str, str] | None:
     unique id) of that member's state directory (`safety.md` 5.2).
     """
     if hello.to != us.id:
-        return f"This is {us.id}, not {hello.to}", _wrong_member_step(us, hello)
+        return (
+            f"{hello.id} expected member {hello.to}, but reached member {us.id}",
+            _wrong_member_step(us, hello),
+        )
     if hello.purpose == "probe":
         return None
     if hello.id == us.id:
-        return f"Two instances have the id {us.id}", "give one of them a different --instance-id"
+        return f"two instances have the id {us.id}", "give one of them a different --instance-id"
     if us.cluster_id and hello.cluster_id and us.cluster_id != hello.cluster_id:
-        return (
-            f"{hello.id} belongs to cluster {hello.cluster_id}, {us.id} to {us.cluster_id}",
-            legacy_text.OTHER_CLUSTER_STEP,
-        )
+        theirs, ours = (f"{one.id} belongs to cluster {one.cluster_id}" for one in (hello, us))
+        return f"{theirs}, but {ours}", legacy_text.OTHER_CLUSTER_STEP
     member = us.configuration.find(hello.id)
     if member is not None and member.incarnation != hello.incarnation:
+        commands = replace_member_commands(hello.id, hello.id, member.address)
         return (
             f"{hello.id} lost its state directory, or another instance is using its id",
-            replace_member_commands(hello.id, hello.id, member.address),
+            f"if its state is lost, run {commands}",
         )
+    add = add_voter_command(hello.id)
     if is_removed(us, hello):
         words = us.removed_members.get(hello.id)
         how = f"was removed from this cluster {words}" if words else "is no longer a member"
         return (
             f"{hello.id} {how}",
-            f"stop it and move its state directory away, or {add_voter_command(hello.id)}",
+            f"stop {hello.id} and move its state directory away, or add it again with {add}",
         )
     if member is None and us.cluster_id and (us.leads or not hello.cluster_id):
         return (
             f"{hello.id} is not a member of this cluster",
-            f"stop it, or {add_voter_command(hello.id)}",
+            f"stop {hello.id}, or add it with {add}",
         )
     return None
 
@@ -296,8 +309,8 @@ def _wrong_member_step(us: LocalIdentity, hello: Hello) -> str:
     """Return the next step for a peer that expected a different member at this address."""
     is_member = us.cluster_id and us.cluster_id == hello.cluster_id
     if is_member or hello.purpose == "probe":
-        return f"check the address of {hello.to}"
-    return f"if it replaces {hello.to}, {replace_member_commands(hello.to, us.id)}"
+        return f"check the id and address given for {hello.to}"
+    return f"if {us.id} replaces {hello.to}, run {replace_member_commands(hello.to, us.id)}"
 
 
 def is_removed(us: LocalIdentity, hello: Hello) -> bool:

@@ -443,7 +443,7 @@ class RaftElection:
             await trio.lowlevel.checkpoint()
             return None
         if member.leader is None:
-            raise NoLeader(f"{member.id} knows of no leader")
+            raise NoLeader(f"{member.id} cannot find a leader")
         return await self._forwarding.forward_query(member.leader, path, parameters)
 
     async def snapshot(self) -> Backup:

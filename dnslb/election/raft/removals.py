@@ -52,7 +52,7 @@ class RemovalNotices:
 
     def _remember(self, removal: MemberRemovedMessage) -> str:
         at = to_time(round(self._clock.now().wall - removal.age_s))
-        words = f"by {removal.by} at {at} (index {removal.index})"
+        words = f"by {removal.by} at {at} (log index {removal.index})"
         known = self._node.removed_members
         known.pop(removal.id, None)
         known[removal.id] = words
@@ -66,8 +66,8 @@ class RemovalNotices:
         if before is None:
             cluster = self._node.member.configuration.cluster_id
             us = self._node.member.id
-            before = f"{us} is no longer a member of the cluster {cluster}: {failure.sentence}"
-            self._node.removed_members[us] = f"({failure.sentence})"
+            before = f"the leader of the cluster {cluster} reports that {failure.reason}"
+            self._node.removed_members[us] = "(as reported by the leader)"
         self._mark_self_removed(before)
 
     def _mark_self_removed(self, sentence: str) -> None:

@@ -209,7 +209,9 @@ class PeerLiveness:
                 return PeerContact(None, ours, 0, True)
             match, heard_at = member.match_of(name), member.heard_at(name)
             heard_s, reached = self._contact(heard_at, name)
-            return PeerContact(heard_s, match, max(0, ours - match), reached)
+            # Until a member responds, a new leader knows nothing about its log.
+            lag = None if heard_at is None else max(0, ours - match)
+            return PeerContact(heard_s, match, lag, reached)
         told = self._progress.get(name) if self._has_progress(now) else None
         last = self._progress_last
         if name == member.id:
@@ -219,7 +221,9 @@ class PeerLiveness:
             return PeerContact(heard_s, reached=reached)
         if told is None:
             return PeerContact(reached=self._is_heard(name, now))
-        heard_s = None if told.age_s is None else told.age_s + now - self._progress_at
+        if told.age_s is None:
+            return PeerContact(match=told.match, reached=told.reached)
+        heard_s = told.age_s + now - self._progress_at
         return PeerContact(heard_s, told.match, max(0, last - told.match), told.reached)
 
     def _contact(self, heard_at: float | None, name: str) -> tuple[float | None, bool | None]:
@@ -345,7 +349,8 @@ class ClusterStatus:
         self._software: dict[str, SoftwareInfoMessage] = {}
         self._refusals: dict[str, tuple[float, ConnectionFailure]] = {}
         self._clone_failures: dict[str, tuple[float, str]] = {}
-        self._members: set[str] = set()
+        # When each current member was first seen in the cluster configuration.
+        self._member_since: dict[str, float] = {}
         self._last_seen: tuple[Role, int, str | None] | None = None
         self._logged_leader = (0, "")
         self._terms: deque[int] = deque(maxlen=int(TERMS_S / UPDATE_INTERVAL_S))
@@ -603,7 +608,7 @@ class ClusterStatus:
     @property
     def _command_to_add(self) -> str:
         """The command that adds this member to the cluster, or updates its address."""
-        return f"{alert_text.add_voter_command(self._me.id, self._me.address)} 0"
+        return alert_text.add_voter_command(self._me.id, self._me.address)
 
     @property
     def _facts_to_add(self) -> AlertFacts:
@@ -640,7 +645,7 @@ class ClusterStatus:
         is_alone = member.configuration.voters == {me.id}
         hands_over = member.role == "leader" and not is_alone
         before = f"{alert_text.RAFT} leadership_transfer; then " if hands_over else ""
-        return f"{before}{self._command_to_add}"
+        return f"run {before}{self._command_to_add}"
 
     def _add_member_alerts(self, rows: _AlertsByKey, now: float) -> None:
         member = self._node.member
@@ -653,9 +658,9 @@ class ClusterStatus:
             if now - known[0] <= REFUSED_S
         }
         members = {one.id for one in member.configuration.members}
-        for gone in self._members - members:
+        for gone in self._member_since.keys() - members:
             self._refusals.pop(gone, None)
-        self._members = members
+        self._member_since = {one: self._member_since.get(one, now) for one in members}
         for one in member.configuration.members:
             if one.id == self._me.id:
                 continue
@@ -674,12 +679,14 @@ class ClusterStatus:
                 one.id, (0.0, ConnectionFailure("reason unknown", False))
             )
             heard_at = member.heard_at(one.id) if member.role == "leader" else now
-            since = max(self._leader_since, -math.inf if heard_at is None else heard_at)
+            since = max(
+                self._leader_since, self._member_since[one.id] if heard_at is None else heard_at
+            )
             if not failure.spoken and now - since > SILENT_S:
                 rows[SILENT, one.id] = alert_text.unreachable_member_alert(
                     one.id,
                     one.address,
-                    failure.network_error or "no response",
+                    failure.reason,
                     self._me.id,
                     heard_by=self.liveness.peers_reaching(one.id),
                     copy_runs=one.id in self._clone_failures,
@@ -729,9 +736,8 @@ class ClusterStatus:
         if member.role != "leader" or len(voters) < 3 or not needed:
             self._no_tolerance_since = now
         elif now - self._no_tolerance_since > RESERVE_S:
-            pairs = sorted(" and ".join(sorted(pair)) for pair in unreached)
             rows[RESERVE, "cluster"] = alert_text.no_failure_tolerance_alert(
-                needed, len(voters), majority(len(voters)), pairs
+                needed, len(voters), majority(len(voters)), unreached
             )
 
     def _connected_voters(self) -> Collection[str]:

@@ -38,6 +38,7 @@ from dnslb.election.raft.handshake import (
     HandshakeRefusal,
     Hello,
     LocalIdentity,
+    ProbeFailed,
     RunIdMessage,
     frame,
     greeting_frame,
@@ -54,7 +55,7 @@ from dnslb.election.raft.messages import (
     from_bytes,
     to_bytes,
 )
-from dnslb.errors import CommandRefused, InvalidValue
+from dnslb.errors import InvalidValue
 from dnslb.net.backoff import Backoff
 from dnslb.net.clock import mono_s
 from dnslb.net.dial_errors import describe_connect_error
@@ -283,7 +284,8 @@ class Transport:
                 run = await self.runs.check_peer(stream, reader, hello)
             else:
                 self.runs.mark_unreachable(peer)
-                self._handler.refused(peer, ConnectionFailure.refusal(refusal, address))
+                event = f"closed the connection to {peer}"
+                self._handler.refused(peer, ConnectionFailure.refusal(refusal, address, event))
         finally:
             if run is None:
                 await _close(stream)
@@ -309,18 +311,18 @@ class Transport:
                 await stream.send_all(MAGIC + greeting_frame(hello))
                 greeting = await _read_greeting(stream, reader)
                 if isinstance(greeting, HandshakeRefusal):
-                    before, removed = f"{where} rejected the connection: ", greeting.removed
+                    event = f"the connection to {where} was rejected"
                     return ConnectionFailure.refusal(
-                        greeting.sentence, address, before, removed=removed
+                        greeting.sentence, address, event, removed=greeting.removed
                     )
                 if greeting.id != peer:
                     return ConnectionFailure(
-                        f"The member at {address} is {greeting.id}, not {peer}."
+                        f"the member at {address} is {greeting.id}, not {peer}."
                     )
                 unverified = self._verify_peer(stream, peer)
                 if unverified is not None:
                     return ConnectionFailure(
-                        f"The certificate at {address} does not identify {peer}: {unverified}",
+                        f"the identity of {where} cannot be verified because {unverified}",
                         step=issue_certificate_step(peer),
                     )
                 kept = True
@@ -335,14 +337,15 @@ class Transport:
                     "it closed the connection during the TLS handshake",
                 )
             failure = ConnectionFailure(
-                f"{where} cannot be reached: {why}.",
+                f"{where} cannot be reached ({why}).",
                 spoken=False,
                 step=step,
                 kind="tls" if step else "other",
-                network_error=why,
+                reason=why,
             )
             error = e if isinstance(e, ssl.SSLError) else e.__cause__
             if isinstance(error, ssl.SSLError) and (stream or not is_hang_up(error)):
+                why = _describe_connection_error(e)
                 is_plain = error.reason == "WRONG_VERSION_NUMBER"
                 step = (
                     enable_peer_tls_step(peer, address)
@@ -350,11 +353,11 @@ class Transport:
                     else check_certificates_step(peer)
                 )
                 failure = ConnectionFailure(
-                    f"{where}: {_describe_connection_error(e)}.", step=step, kind="tls"
+                    f"the TLS connection to {where} failed ({why}).", step=step, kind="tls"
                 )
         except ValueError as e:
             failure = ConnectionFailure(
-                f"{where} does not speak dnslb's Raft protocol: {e}",
+                f"{where} does not speak dnslb's Raft protocol ({e})",
                 step=f"check what is listening at {address}",
             )
         finally:
@@ -365,22 +368,20 @@ class Transport:
     async def probe(self, peer: str, address: str) -> Hello:
         """Connect briefly to verify that ``peer`` is at ``address``, and return its `Hello`.
 
-        Raises `CommandRefused` if there is no response, or it comes from another member or a clone.
+        Raises `ProbeFailed` if there is no response, or it comes from another member or a clone.
         """
         greeted = await self._connect_and_greet(peer, address, "probe")
         if isinstance(greeted, ConnectionFailure):
-            raise CommandRefused(str(greeted))
+            raise ProbeFailed(greeted)
         stream, reader, hello = greeted
-        silence = f"{peer} at {address} did not complete the handshake."
+        silence = ConnectionFailure(f"{peer} at {address} did not complete the handshake.")
         try:
             with trio.fail_after(CLONE_CHECK_S):
                 if await self.runs.is_clone(stream, reader, hello):
-                    raise CommandRefused(
-                        f"The process at {address} is a clone of {peer}, not the real member: "
-                        "stop that process."
-                    )
+                    clone = f"the process at {address} is a clone of {peer}, not the real member"
+                    raise ProbeFailed(ConnectionFailure(clone, step="stop that process"))
         except (OSError, trio.TooSlowError, trio.BrokenResourceError, InvalidValue) as e:
-            raise CommandRefused(silence) from e
+            raise ProbeFailed(silence) from e
         finally:
             await _close(stream)
         return hello
@@ -435,8 +436,8 @@ class Transport:
         if unverified is not None:
             refusal = legacy_text.refusal(unverified, issue_certificate_step(hello.id))
         if refusal is not None:
-            before = "" if refusal.startswith(hello.id) else f"rejected {hello.id}: "
-            self._handler.refused(hello.id, ConnectionFailure.refusal(refusal, before=before))
+            event = f"rejected a connection from {hello.id}"
+            self._handler.refused(hello.id, ConnectionFailure.refusal(refusal, event=event))
             removed = unverified is None and is_removed(us, hello)
             said = HandshakeRefusal(refusal[:SENTENCE_LENGTH_MAX], removed)
             await stream.send_all(greeting_frame(said))
@@ -516,7 +517,8 @@ async def _read_greeting(stream: trio.abc.Stream, reader: FrameReader) -> Greeti
 def _describe_connection_error(error: BaseException) -> str:
     """Describe a connection error for the operator, using its cause if it wraps a TLS error."""
     if isinstance(error, OSError) and not isinstance(error, ssl.SSLError):
-        return describe_connect_error(error)
+        why = describe_connect_error(error)
+        return why[:1].lower() + why[1:]
     if isinstance(error.__cause__, ssl.SSLError):
         return describe_handshake_error(error)
     return "the peer closed the connection"

@@ -401,14 +401,14 @@ def _describe_error(error: Exception, tls: bool, shows_certificate: bool) -> str
     for cause in _causes(error):
         if isinstance(cause, ssl.SSLError):
             if not is_hang_up(cause):
-                return describe_handshake_error(error)
+                return describe_handshake_error(error, "server")
         elif isinstance(cause, socket.gaierror):
             return "the host name cannot be resolved"
         elif isinstance(cause, OSError) and cause.errno not in _DISCONNECT_ERRNOS:
             return os.strerror(cause.errno or 0).lower()
     if tls and isinstance(error, httpx.ConnectError):
         why = "; it may have rejected our certificate" if shows_certificate else ""
-        return f"{describe_handshake_error(error)}{why}"
+        return f"{describe_handshake_error(error, 'server')}{why}"
     if not isinstance(error, httpx.RemoteProtocolError) or any(
         w in str(error) for w in _DISCONNECT_PHRASES
     ):

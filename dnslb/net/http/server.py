@@ -149,7 +149,7 @@ class HttpServer:
                 done = True
         except (*_CLOSED_ERRORS, OSError) as error:
             client.report_rejection(
-                RejectionReason.HANDSHAKE_FAILED, describe_handshake_error(error)
+                RejectionReason.HANDSHAKE_FAILED, describe_handshake_error(error, "client")
             )
             return False
         if not done and mono_s() >= waiting.deadline:

@@ -547,7 +547,8 @@ class HealthdReceiver:
             RejectionReason.GRACE_ENDED,
         ):
             return
-        self._warn((kind, peer.limit_key), "%s: %s", peer, bounded_message(sentence))
+        text = "a connection to the agent port from %s failed: %s"
+        self._warn((kind, peer.limit_key), text, peer, bounded_message(sentence))
 
     def _on_error(self, error: Exception) -> None:
         self._counts["errors"] += 1

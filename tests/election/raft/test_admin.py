@@ -77,7 +77,7 @@ async def test_node_that_does_not_catch_up_is_removed_again(
     [
         ("c", "b:1", "b:1 is already the address of the member b"),
         ("a", "z:1", "a is the leader, so it cannot change its own membership"),
-        ("z", "c:1", "This is c, not z"),
+        ("z", "c:1", "expected member z, but reached member c"),
     ],
 )
 async def test_add_with_a_mismatched_id_or_address_is_refused(
@@ -146,7 +146,7 @@ async def test_membership_change_with_a_stale_previous_index_is_refused(
     async with node_cluster("b", "c") as (_, leader):
         await trio.sleep(1)
         admin, now = administration(leader), leader.member.journal.configuration_index
-        with pytest.raises(CommandRefused, match=rf"index 2, but .* at index {now}"):
+        with pytest.raises(CommandRefused, match=rf"INDEX is 2, but .* at log index {now}"):
             await admin.demote("b", previous_index=2)
         index = await admin.demote("b", previous_index=now)
         assert leader.member.configuration.voters == {"a", "c"}

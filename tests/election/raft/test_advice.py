@@ -34,7 +34,7 @@ async def test_advice_for_a_new_node_at_the_address_of_a_failed_member_works(
         made.daemons["c"] = d = RaftDaemon("d", tmp_path / "d", place="c")
         await made.open("c")
         await trio.sleep(3)
-        assert "This is d, not c" in a.rows["raft-refused", "c"]
+        assert "expected member c, but reached member d" in a.rows["raft-refused", "c"]
         with pytest.raises(CommandRefused, match="remove_server c` first"):
             await a.raft("add_voter", "d", "c:1", "0")
         await follow(a, a.steps["raft-refused", "c"])
@@ -66,16 +66,16 @@ def test_no_leader_advice_names_the_members_to_restart() -> None:
             "a", reached, voters, needed, dict.fromkeys(missing, "")
         ).step
 
-    assert step(1, 3, "b", "c").startswith("restart b or c")
-    assert step(1, 2, "b").startswith("restart b,")
-    assert step(1, 5, "b", "c", "d", "e").startswith("restart 2 of b, c, d, e,")
-    assert step(1, 4, "b", "c", "d").startswith("restart 2 of b, c, d,")
+    assert step(1, 3, "b", "c").startswith("start b or c")
+    assert step(1, 2, "b").startswith("start b,")
+    assert step(1, 5, "b", "c", "d", "e").startswith("start 2 of b, c, d, e,")
+    assert step(1, 4, "b", "c", "d").startswith("start 2 of b, c, d,")
     assert "As a last resort, if 2 voters are permanently lost" in step(1, 4, "b", "c", "d")
     assert "raft recover" not in step(2, 3, "c")
     assert step(2, 3, "c") == "fix the network between a and c, which may be the leader"
     assert "raft-profile" in step(3, 3)
     lost = alert_text.no_leader_alert("a", 1, 3, 2, {"b": "", "c": ""}, replaced=["b"]).step
-    assert lost.startswith("restart c,")
+    assert lost.startswith("start c,")
     lost = alert_text.no_leader_alert("a", 1, 2, 2, {"b": ""}, replaced=["b"]).step
     assert lost.startswith(
         "start b with its original state directory. As a last resort, if 1 voter is permanently"

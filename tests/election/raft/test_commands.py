@@ -77,13 +77,15 @@ async def test_unreachable_or_misidentified_node_is_not_added(
         before = a.member.node.member.journal.last
         assert "c:1 cannot be reached" in await refused(a, "add_voter", "c", "c:1", "0")
         await made.open("d")
-        assert "This is d, not c" in await refused(a, "add_voter", "c", "d:1", "0")
+        assert "expected member c, but reached member d" in await refused(
+            a, "add_voter", "c", "d:1", "0"
+        )
         assert "b:1 is already the address of the member b" in await refused(
             a, "add_voter", "c", "b:1", "0"
         )
         assert "host:port" in await refused(a, "add_voter", "c", "nowhere", "0")
         assert "a whole number" in await refused(a, "add_voter", "d", "d:1", "-1")
-        assert "is at index" in await refused(a, "add_voter", "d", "d:1", "99")
+        assert "PREVIOUS_INDEX is 99" in await refused(a, "add_voter", "d", "d:1", "99")
         other = await made.open("e", bootstrap=True)
         assert other.member.view().role == "follower"
         assert "e belongs to cluster" in await refused(a, "add_voter", "e", "e:1", "0")
@@ -166,7 +168,7 @@ async def test_change_that_would_lose_quorum_is_refused_with_the_voter_counts(
         assert "check that c is running" in a.steps["raft-refused", "c"]
         await trio.sleep(11)
         assert a.rows["raft-silent", "c"] == (
-            "c at c:1 is not responding to the leader: Connection refused"
+            "c at c:1 is not responding to the leader (connection refused)"
         )
         removed = index(await a.raft("remove_server", "c", "0"))
         again = await a.raft("remove_server", "c", "0")

@@ -119,9 +119,9 @@ async def test_isolated_leader_loses_its_lease_before_a_successor_gets_one(
         await trio.sleep(6)
         # The successor writes meanwhile: this one may speak for itself only.
         row = a.rows["raft-no-leader", "a"]
-        assert "has no leader in its view of the cluster, so DNS updates may have stopped" in row
+        assert "a cannot find a leader" in row
         assert "b at b:1" in row
-        assert a.steps["raft-no-leader", "a"].startswith("restart b or c, or fix")
+        assert a.steps["raft-no-leader", "a"].startswith("start b or c, or fix")
         assert "(quorum 2)" in row
 
 

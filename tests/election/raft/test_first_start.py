@@ -52,7 +52,7 @@ async def test_bootstrap_waits_until_all_members_are_reachable(
         first, last = order[0], order[2]
         row = made.daemons[first].rows[WAITING, first]
         assert row.startswith(f"bootstrap is waiting to reach {last};")
-        assert "Connection refused" in row
+        assert "connection refused" in row
         await made.open(last)
         begun = trio.current_time()
         leader = await made.wait_lease()
@@ -279,3 +279,16 @@ async def test_member_closes_connections_to_other_clusters_after_joining_one(
         await trio.sleep(3)
         assert b.member.node.transport.peers == {"a"}
         assert "b" not in y.member.node.transport.peers
+
+
+async def test_bootstrap_alert_gives_the_step_for_the_actual_failure(
+    autojump_clock: Clock, tmp_path: Path
+) -> None:
+    async with trio.open_nursery() as nursery:
+        made = RaftCluster(tmp_path, nursery, first_members={"a": "a:1", "b": "c:1"})
+        await made.open("c")
+        a = await made.open("a")
+        await trio.sleep(5)
+        assert "a expected member b, but reached member c" in a.rows[WAITING, "a"]
+        assert a.steps[WAITING, "a"] == "check the id and address given for b"
+        nursery.cancel_scope.cancel()

@@ -187,7 +187,7 @@ async def test_nothing_is_forwarded_without_a_leader(autojump_clock: Clock, tmp_
         for daemon in (a, made.daemons["c"]):
             await made.shut(daemon)
         await trio.sleep(3)
-        with pytest.raises(NoLeader, match="b knows of no leader"):
+        with pytest.raises(NoLeader, match="b cannot find a leader"):
             await b.raft("barrier")
         with pytest.raises(NoLeader):
             await b.member.perform(Command("sync", (), "eve"), 5)

@@ -10,6 +10,7 @@ import trio
 import trio.testing
 
 from dnslb.election.raft import peer_messages
+from dnslb.election.raft.log import RaftServer
 from dnslb.election.raft.peer_messages import ClusterProgressMessage, MemberProgress
 from dnslb.election.raft.status import (
     REPORT_AGE_S_MAX,
@@ -117,14 +118,16 @@ async def test_disconnected_followers_raise_a_zero_failure_tolerance_alert(
         await trio.sleep(5.0)
         assert row not in a.rows, "a restart takes as long"
         await trio.sleep(10.0)
-        assert a.rows[row].startswith("failure tolerance 0: if a fails, DNS updates stop")
-        assert a.rows[row].endswith("Not connected: b and c")
+        assert "If a fails, the cluster loses its quorum (2 of 3 voters)" in a.rows[row]
+        assert a.rows[row].startswith("failure tolerance 0: b is not connected to c. ")
         made.hidden.clear()
         await trio.sleep(5.0)
         assert row not in a.rows
         await made.shut(made.daemons["c"])
         await trio.sleep(15.0)
-        assert a.rows[row].startswith("failure tolerance 0: if a or b fails")
+        assert a.rows[row].startswith(
+            "failure tolerance 0: c is not connected to a or b. If a or b fails"
+        )
 
 
 @pytest.mark.parametrize(
@@ -155,3 +158,20 @@ def test_pair_is_disconnected_if_either_side_reports_it_but_not_without_reports(
     assert disconnected_pairs("abc", {"a": {"b", "c"}}) == frozenset()
     assert disconnected_pairs("abc", {"b": {"a"}}) == {frozenset("bc")}
     assert disconnected_pairs("abc", {"b": {"a"}, "c": {"a", "b"}}) == {frozenset("bc")}
+
+
+async def test_new_member_has_time_to_respond_before_it_is_reported(
+    autojump_clock: Clock, tmp_path: Path
+) -> None:
+    async with raft_cluster(tmp_path, "b", "c") as (made, a):
+        await trio.sleep(60)
+        node = a.member.node
+        await node.propose_configuration(
+            node.member.configuration.with_member(RaftServer("d", "d:1", "nonvoter", "dd"))
+        )
+        await trio.sleep(3)
+        assert ("raft-silent", "d") not in a.rows
+        for daemon in (a, made.daemons["b"]):
+            assert next(m for m in daemon.member.view().members if m.id == "d").lag is None
+        await trio.sleep(10)
+        assert ("raft-silent", "d") in a.rows

@@ -235,9 +235,9 @@ def test_only_the_leader_of_its_cluster_reports_a_peer_as_removed(
 @pytest.mark.parametrize(
     ("us", "values", "sentence"),
     [
-        (US, {"to": "z"}, "This is a, not z"),
-        (US, {"id": "a"}, "Two instances have the id a"),
-        (US, {"cluster_id": "c2"}, "b belongs to cluster c2, a to c1"),
+        (US, {"to": "z"}, "expected member z, but reached member a"),
+        (US, {"id": "a"}, "two instances have the id a"),
+        (US, {"cluster_id": "c2"}, "b belongs to cluster c2, but a belongs to cluster c1"),
         (US, {"incarnation": "ff"}, "raft remove_server b; then dnslbctl raft add_voter b b:1"),
         (
             US,
@@ -245,13 +245,13 @@ def test_only_the_leader_of_its_cluster_reports_a_peer_as_removed(
             "raft remove_server b; then dnslbctl raft add_voter b b:1",
         ),
         (US, {"id": "d", "cluster_id": ""}, "d is not a member of this cluster"),
-        (replace(US, leads=True), {"id": "z"}, "z is no longer a member: stop it"),
+        (replace(US, leads=True), {"id": "z"}, "z is no longer a member: stop z"),
         (replace(US, leads=True), {"id": "z", "cluster_id": ""}, "z is not a member of this"),
-        (DEPARTED, {"id": "z"}, "z was removed from this cluster by eve (index 9): stop it"),
+        (DEPARTED, {"id": "z"}, "z was removed from this cluster by eve (index 9): stop z"),
         (
             DEPARTED,
             {"id": "z", "cluster_id": ""},
-            "z is not a member of this cluster: stop it, or dnslbctl raft add_voter z",
+            "z is not a member of this cluster: stop z, or add it with dnslbctl raft add_voter z",
         ),
     ],
 )

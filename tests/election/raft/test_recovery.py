@@ -101,11 +101,13 @@ async def test_recovered_cluster_and_surviving_old_cluster_refuse_each_other(
         assert b"the new one alone knows it" not in leader.machine.lines
         assert b"again the old ones alone" not in alone.machine.lines
         # The old ones dial the new one; made to dial them, it is refused as well.
-        assert "a belongs to cluster c1, c to c2: stop" in " ".join(leader.refusals)
+        assert "a belongs to cluster c1, but c belongs to cluster c2; stop" in " ".join(
+            leader.refusals
+        )
         alone.node.transport.set_peers({"a": "a:1", "b": "b:1"})
         await trio.sleep(5)
         told = " ".join((*alone.refusals, *leader.refusals))
-        assert "c belongs to cluster c2, a to c1: stop" in told
+        assert "c belongs to cluster c2, but a belongs to cluster c1; stop" in told
         assert alone.node.transport.peers == frozenset()
         old = MembershipChanges(leader.node, leader.clock)
         await old.remove("c")

@@ -37,7 +37,9 @@ async def test_removed_member_reports_its_removal_and_who_requested_it(
         cluster = a.member.view().cluster_id
         at = to_time(round(c.clock.now().wall - 2))
         told = c.rows["raft-removed", "c"]
-        assert told == f"c was removed from the cluster {cluster} by eve at {at} (index {removed})"
+        assert (
+            told == f"c was removed from the cluster {cluster} by eve at {at} (log index {removed})"
+        )
         assert ("membership", told) in c.events
         view = c.member.view()
         assert (view.role, view.leader) == ("removed", None)
@@ -64,11 +66,8 @@ async def test_member_removed_while_down_learns_of_it_at_its_next_start(
         await made.open("c")
         await trio.sleep(10)
         sentence = c.rows["raft-removed", "c"]
-        assert sentence.startswith("c is no longer a member of the cluster")
-        assert (
-            f": {successor.name} at {successor.name}:1 rejected the connection: c was removed"
-            in sentence
-        )
+        assert sentence.startswith("the leader of the cluster ")
+        assert " reports that c was removed from this cluster by eve" in sentence
         assert "by eve at" in sentence
         assert c.member.view().role == "removed"
         assert "raft-no-leader" not in str(c.rows)
@@ -83,7 +82,7 @@ async def test_member_removed_while_down_learns_of_it_at_its_next_start(
                 await made.shut(other)
         await trio.sleep(10)
         assert ("raft-no-leader", "c") in c.rows
-        assert "c knows of no leader" in await refused(c, "barrier")
+        assert "c cannot find a leader" in await refused(c, "barrier")
 
 
 async def test_refused_member_is_not_reported_as_unreachable(
@@ -99,7 +98,8 @@ async def test_refused_member_is_not_reported_as_unreachable(
         assert "c lost its state directory" in a.rows["raft-refused", "c"]
         assert a.severities["raft-refused", "c"] == "warning"
         assert a.steps["raft-refused", "c"] == (
-            "dnslbctl raft remove_server c; then dnslbctl raft add_voter c c:1"
+            "if its state is lost, run dnslbctl raft remove_server c; then "
+            "dnslbctl raft add_voter c c:1"
         )
         assert ("raft-silent", "c") not in a.rows
         await made.shut(c)
@@ -107,7 +107,7 @@ async def test_refused_member_is_not_reported_as_unreachable(
         await trio.sleep(5)
         assert "c lost its state directory" in a.rows["raft-refused", "c"]
         await trio.sleep(15)
-        assert "Connection refused" in a.rows["raft-silent", "c"]
+        assert "connection refused" in a.rows["raft-silent", "c"]
         assert ("raft-refused", "c") not in a.rows
 
 

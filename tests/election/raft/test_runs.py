@@ -72,7 +72,7 @@ async def test_clone_of_a_running_member_is_rejected(autojump_clock: Clock, tmp_
         await made.open("copy")
         await trio.sleep(5)
         assert not takes_part(copy)
-        with pytest.raises(CommandRefused, match="The process at copy:1 is a clone of b"):
+        with pytest.raises(CommandRefused, match="the process at copy:1 is a clone of b"):
             await a.raft("add_voter", "b", "copy:1", "0")
 
 

@@ -110,7 +110,8 @@ async def test_dial_attempts_back_off_and_never_stop(
         await trio.sleep(60)
         assert 55 < len(net.dialled) < 130
         assert (
-            net.drivers["b"].sentences()[0] == "a at nowhere cannot be reached: Connection refused."
+            net.drivers["b"].sentences()[0]
+            == "a at nowhere cannot be reached (connection refused)."
         )
 
 

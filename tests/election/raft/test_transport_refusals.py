@@ -28,7 +28,8 @@ async def test_refusal_reason_is_reported_on_both_ends(
         await trio.sleep(SETTLED_S)
         [sentence] = net.drivers["a"].sentences()
         assert "raft remove_server b; then dnslbctl raft add_voter b" in sentence
-        assert net.drivers["b"].sentences()[0] == f"a at a rejected the connection: {sentence}"
+        why = sentence.removeprefix("rejected a connection from b ")
+        assert net.drivers["b"].sentences()[0] == f"the connection to a at a was rejected {why}"
         assert ("connected", "b") not in net.drivers["a"].told
 
 
@@ -75,7 +76,8 @@ async def test_wrong_member_id_at_an_address_is_reported(
         b.set_peers({"c": "a"})
         await trio.sleep(1)
         assert net.drivers["b"].sentences()[0] == (
-            "c at a rejected the connection: This is a, not c: check the address of c."
+            "the connection to c at a was rejected because b expected member c, but reached member "
+            "a; check the id and address given for c."
         )
 
 
@@ -91,14 +93,14 @@ async def test_peer_certificate_must_match_the_member_id(
         b.set_peers({"a": "a"})
         await trio.sleep(SETTLED_S)
         [sentence] = net.drivers["a"].sentences()
-        assert "the certificate is for 'c', not for 'b': issue a certificate" in sentence
+        assert "the certificate is for 'c', not for 'b'; issue a certificate" in sentence
         assert "dnslb pki issue b " in sentence
     async with network() as net:
         await net.add("a")
         b = await net.add("b", prove=of_c_only)
         b.set_peers({"a": "a"})
         await trio.sleep(SETTLED_S)
-        assert "does not identify a" in net.drivers["b"].sentences()[0]
+        assert "the identity of a at a cannot be verified" in net.drivers["b"].sentences()[0]
 
 
 async def test_peer_that_responds_with_another_id_is_disconnected(
@@ -115,7 +117,7 @@ async def test_peer_that_responds_with_another_id_is_disconnected(
         b._dial = dial
         b.set_peers({"a": "somewhere"})
         await trio.sleep(SETTLED_S)
-        assert net.drivers["b"].sentences() == ["The member at somewhere is z, not a."]
+        assert net.drivers["b"].sentences() == ["the member at somewhere is z, not a."]
         assert b.peers == frozenset()
 
 
@@ -156,7 +158,7 @@ async def test_probe_returns_the_peer_identity_and_leaves_no_stream_open(
 
 @pytest.mark.parametrize(
     ("peer", "address", "sentence"),
-    [("c", "a", "This is a, not c"), ("a", "nowhere", "cannot be reached")],
+    [("c", "a", "expected member c, but reached member a"), ("a", "nowhere", "cannot be reached")],
 )
 async def test_failed_probe_reports_the_reason(
     peer: str, address: str, sentence: str, autojump_clock: trio.testing.MockClock
