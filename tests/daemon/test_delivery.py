@@ -314,7 +314,7 @@ async def test_webhook_with_untrusted_certificate_gets_no_message(
     with served(received, context) as url:
         error = await deliver(NotifyConfig(webhook=Secret(url)), FIRING)
         assert error is not None
-        assert "it comes from an unknown CA" in error
+        assert "certificate comes from an unknown CA" in error
         assert received.bodies == []
         monkeypatch.setenv("SSL_CERT_FILE", str(authority.ca_file))
         error = await deliver(NotifyConfig(webhook=Secret(url)), FIRING)

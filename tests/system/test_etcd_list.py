@@ -294,7 +294,7 @@ async def test_mutual_tls_works_and_certificate_errors_raise_an_alert(
         store.report("ams", {A: True, B: True})
         await b.wait_votes("ams", "up up")
     strangers = {
-        "it comes from an unknown CA": other.issue("dnslb.test", name="stranger"),
+        "certificate comes from an unknown CA": other.issue("dnslb.test", name="stranger"),
         "the peer rejected our certificate": other.issue("dnslb.test", name="unknown", trusting=ca),
     }
     for sentence, files in strangers.items():

@@ -172,7 +172,11 @@ def test_1_5_leader_steps_down_if_its_transfer_does_not_complete() -> None:
 
 @pytest.mark.parametrize(
     ("target", "sentence"),
-    [("c", "log index 0 of 3"), ("d", "must be another voter"), ("a", "must be another voter")],
+    [
+        ("c", "not confirmed any log entry"),
+        ("d", "must be another voter"),
+        ("a", "must be another voter"),
+    ],
 )
 def test_transfer_to_an_ineligible_member_is_refused(target: str, sentence: str) -> None:
     stage = leading()
@@ -180,6 +184,14 @@ def test_transfer_to_an_ineligible_member_is_refused(target: str, sentence: str)
     with pytest.raises(CommandRefused, match=sentence):
         stage.member.transfer_leadership(target, stage.now)
     assert stage.member.lease() is not None
+
+
+def test_transfer_to_a_lagging_member_is_refused() -> None:
+    stage = leading()
+    stage.answer("b")
+    stage.propose(b"x")
+    with pytest.raises(CommandRefused, match=r"b is still catching up \(log index 3 of 4\)"):
+        stage.member.transfer_leadership("b", stage.now)
 
 
 def test_1_5_transfer_target_campaigns_at_once_and_waits_only_the_passed_time() -> None:
