@@ -121,7 +121,7 @@ def read_arguments(
             findings.error("command line", unknown_flag_error(argument, flags))
         elif value is None:
             findings.error(
-                _origin(argument).place(), f"needs a value: expected {flag.kind.expected}"
+                _origin(argument).place(), f"missing value; expected {flag.kind.expected}"
             )
         else:
             given = texts.setdefault(name, [])

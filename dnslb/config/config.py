@@ -19,9 +19,9 @@ from dnslb.config.flag_types import (
     CLASS,
     CLOUDFLARE_ZONES,
     COMMAND,
-    HOST,
     LABEL,
     LB_ITEM,
+    LISTEN_HOST,
     MEMBER,
     MOVED,
     NAME,
@@ -146,7 +146,7 @@ class Config:
     )
     listen: Flag[str] = Flag(
         "listen",
-        HOST,
+        LISTEN_HOST,
         "127.0.0.1",
         "listen address of the read-only HTTP server for Prometheus metrics (/metrics) and "
         "for liveness and readiness probes (/healthz, /readyz); it exposes no secrets",
@@ -155,8 +155,8 @@ class Config:
         "port",
         integer(0, 65535),
         8080,
-        "port of the metrics server; 0 picks a free port. Without this flag, dnslb uses 8080, "
-        "or a free port if 8080 is in use",
+        "port of the metrics server; 0 picks a free port",
+        "8080, or a free port if 8080 is in use",
     )
     control_socket: Flag[Path] = Flag(
         "control-socket",
@@ -271,10 +271,13 @@ class Config:
         7 * 86400.0,
         "retention period of the journal (the history of health reports and decisions); 0 "
         "disables the journal",
-        "7 days; disabled with k8s unless --state-dir is set",
+        "168h; disabled with k8s unless --state-dir is set",
     )
     journal_mb_max: Flag[int] = Flag(
-        "journal-max-size", integer(1, 1_000_000), 256, "maximum size of the journal on disk, in MB"
+        "journal-max-size",
+        integer(1, 1_000_000, "MB"),
+        256,
+        "maximum size of the journal on disk, in MB",
     )
     loadbalancers: tuple[LoadBalancer, ...]
     """The parsed load balancers that are in effect."""
@@ -521,7 +524,7 @@ class EtcdConfig:
         "etcd",
         list_of(URL),
         (),
-        "URL of the etcd server in which healthd stores the agents' reports; may be repeated",
+        "URL of the etcd server of a Go dnslb setup, to read agent reports; may be repeated",
         "none",
     )
     api: Flag[str] = Flag(

@@ -83,6 +83,8 @@ def _read_source(
             return EndpointSource(text, (pattern("tcp"), pattern("http")))
         if text.startswith(SRV):
             name, slash, path = text.removeprefix(SRV).partition("/")
+            if not name:
+                raise InvalidValue("srv:// needs a name, such as srv://_http._tcp.web.example.org")
             name = _to_host(name)
             return EndpointSource(SRV + name, (pattern(_protocol_of(name, slash), slash + path),))
     raise InvalidValue(f"expected {EXPECTED_SOURCE}, {describe_found(text)}")

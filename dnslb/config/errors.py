@@ -32,9 +32,15 @@ class Problem(NamedTuple):
     place: str
     """The location: a flag, an environment variable, or a file with line and key. May be empty."""
     sentence: str
+    file: str = ""
+    """The configuration file that lacks a required key.
+
+    The text output names it instead of ``place``, which is the key's flag.
+    """
 
     def __str__(self) -> str:
-        return f"{self.place}: {self.sentence}" if self.place else self.sentence
+        place = self.file or self.place
+        return f"{place}: {self.sentence}" if place else self.sentence
 
 
 class ConfigProblems(ConfigError):
@@ -76,9 +82,9 @@ class ProblemCollector:
         self.source: Path | None = None
         """The path of the configuration file, if there is one."""
 
-    def error(self, place: str, sentence: str) -> None:
+    def error(self, place: str, sentence: str, file: str = "") -> None:
         if len(self._problems) < PROBLEMS_MAX:
-            self._problems[Problem(place, sentence)] = None
+            self._problems[Problem(place, sentence, file)] = None
         else:
             self._omitted_count += 1
 

@@ -76,6 +76,8 @@ def _json_problem(file: str, text: str) -> Problem | None:
         try:
             json.loads(text)
         except json.JSONDecodeError as error:
+            if error.pos >= len(text.rstrip()):
+                return Problem(file, "invalid JSON (unexpected end of file)")
             why = error.msg[:1].lower() + error.msg[1:].removesuffix(" at")
             hint = lookalike_hint(text.split("\n")[error.lineno - 1])
             return Problem(

@@ -141,13 +141,14 @@ def choice(*words: str) -> ValueKind[str]:
     )
 
 
-def integer(low: int, high: int) -> ValueKind[int]:
+def integer(low: int, high: int, unit: str = "") -> ValueKind[int]:
     def read(text: str) -> int:
         if not re.fullmatch(r"-?[0-9]{1,18}", text) or not low <= int(text) <= high:
             raise ValueError
         return int(text)
 
-    return ValueKind("N", f"a whole number from {low} to {high}", read, (int,))
+    number = f"a whole number of {unit}" if unit else "a whole number"
+    return ValueKind("N", f"{number} from {low} to {high}", read, (int,))
 
 
 def duration(low_s: float, high_s: float) -> ValueKind[float]:
@@ -227,7 +228,7 @@ def _path(text: str) -> Path:
 
 TEXT: ValueKind[str] = ValueKind("TEXT", "printable text", _printable)
 COMMAND: ValueKind[str] = ValueKind("TEXT", "a command and its arguments", _command)
-PATH: ValueKind[Path] = ValueKind("PATH", "the path of a file or directory", _path)
+PATH: ValueKind[Path] = ValueKind("PATH", "a path", _path)
 
 
 def _ip_address(text: str) -> str:
@@ -260,9 +261,16 @@ def _host_header(text: str) -> str:
     return text
 
 
+def _listen_host(text: str) -> str:
+    if re.fullmatch(r"([\w.-]{0,253}|\[[0-9A-Fa-f:.]{2,45}\]):[0-9]{1,5}", text):
+        raise InvalidValue(f"{text!r} includes a port; give only the host, and set port separately")
+    return _host(text)
+
+
 HOST_HEADER: ValueKind[str] = ValueKind("HOST", "a host name, or host name:port", _host_header)
 IP_ADDRESS: ValueKind[str] = ValueKind("ADDRESS", "an IPv4 or IPv6 address", _ip_address)
 HOST: ValueKind[str] = ValueKind("HOST", "an IP address or a host name", _host)
+LISTEN_HOST: ValueKind[str] = replace(HOST, read=_listen_host)
 
 
 def is_host_name(host: str) -> bool:

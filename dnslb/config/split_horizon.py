@@ -83,6 +83,5 @@ def find_errors(
             yield place, f"expected {what} ({', '.join(providers)}), found none"
         for one in addresses:
             if any(providers) and one not in providers:
-                known = f"this name is managed by {', '.join(map(repr, providers))}"
-                hint = typo_hint(one, providers)
-                yield place, f"the {what} name the provider {one[:80]!r}, but {known}{hint}"
+                hint = typo_hint(one, providers) or f"; expected {' or '.join(providers)}"
+                yield place, f"{one[:80]!r} is not a provider of this load balancer{hint}"

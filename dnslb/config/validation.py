@@ -42,6 +42,7 @@ from dnslb.net import file_io_timeouts
 _CLOCK_DRIFT = 0.1  # the clock drift between members that safety.md assumes
 _RETRY_JITTER = 1.2  # As in client-go, jitter may stretch a retry period by this factor.
 _KEEP_ALIVE_S = 30.0  # a health agent sends a report at least this often
+_LOOPBACK_WARNINGS_MAX = 3
 _SOCKET_PATH_BYTES_MAX = 107  # The longest path of a Unix socket; see unix(7).
 
 
@@ -84,9 +85,11 @@ def _require(
     for flag in wanted:
         if not values.is_given(flag) and values.is_valid(flag):
             is_located = values.table is not None and flag.is_per_provider
-            has_key = values.document is not None and flag.key and not is_located
-            step = f"; add {flag.key} to the configuration file" if has_key else ""
-            findings.error(values.place(flag), f"required with {wanted_by}{step}")
+            sentence, file = f"required with {wanted_by}", ""
+            if values.document is not None and flag.key and not is_located:
+                sentence = f"missing key {flag.key}, which is {sentence}"
+                file = values.document.name
+            findings.error(values.place(flag), sentence, file=file)
 
 
 def _check_election(values: SettingValues, findings: ProblemCollector) -> None:
@@ -99,10 +102,10 @@ def _check_election(values: SettingValues, findings: ProblemCollector) -> None:
         )
     else:
         sentence = (
-            'required; add election = "singleton" to the configuration file for a single '
-            'instance, or "raft" or "k8s" for a cluster'
+            'missing key election; add election = "singleton" for a single instance, or "raft" or '
+            '"k8s" for a cluster'
         )
-    findings.error("--election", sentence)
+    findings.error("--election", sentence, file=values.document.name if values.document else "")
 
 
 def _check_agents(values: SettingValues, findings: ProblemCollector) -> None:
@@ -127,13 +130,13 @@ def _check_agents(values: SettingValues, findings: ProblemCollector) -> None:
         )
     elsewhere = [agent for agent in agents if agent != values[Config.instance_id]]
     if elsewhere and not receivers and values.is_valid(HealthdConfig.listen):
+        step = f"set {values.spell(HealthdConfig.listen)} to accept reports from remote agents"
+        if len(elsewhere) == count:
+            step += f", or list this instance as {values[Config.instance_id]!r}"
         findings.warn(
             values.place(Config.agents),
             "dnslb cannot receive votes from "
-            f"{', '.join(elsewhere[:3])}{' and others' if elsewhere[3:] else ''}"
-            f", because neither {values.spell(HealthdConfig.listen)} nor "
-            f"{values.spell(EtcdConfig.urls)} is set. For remote agents, set one of them. "
-            f"To let this instance vote, list it by its name, {values[Config.instance_id]}",
+            f"{', '.join(elsewhere[:3])}{' and others' if elsewhere[3:] else ''}; {step}",
         )
 
 
@@ -454,8 +457,16 @@ def _check_exec_quorum(
 
 
 def _check_pitfalls(loadbalancers: Sequence[LoadBalancer], findings: ProblemCollector) -> None:
-    for name, one in find_pitfalls(loadbalancers):
-        findings.warn(format_key_path(("lb", name)), f"{one.sentence}; {one.mend}")
+    """Warn about each pitfall, but list only the first few names with a loopback address."""
+    loopback_count = 0
+    for _, one in find_pitfalls(loadbalancers):
+        is_loopback_published = one.kind == "loopback-published"
+        loopback_count += is_loopback_published
+        if not is_loopback_published or loopback_count <= _LOOPBACK_WARNINGS_MAX:
+            findings.warn("", f"{one.sentence}; {one.mend}")
+    if (more := loopback_count - _LOOPBACK_WARNINGS_MAX) > 0:
+        names = "1 more name is" if more == 1 else f"{more} more names are"
+        findings.warn("", f"{names} configured to publish an address that clients cannot reach")
 
 
 def find_pitfalls(loadbalancers: Sequence[LoadBalancer]) -> Iterator[tuple[str, ConfigWarning]]:

@@ -20,6 +20,7 @@ _NUMBER = r"[0-9]{1,12}(?:\.[0-9]{1,9})?"
 _PLAIN = re.compile(_NUMBER)
 _PART = re.compile(rf"({_NUMBER})(ms|h|m|s)")
 _DURATION = re.compile(rf"(?:{_NUMBER}(?:ms|h|m|s)){{1,8}}")
+_DAYS = re.compile(r"([0-9]{1,6})d")
 _PERCENTAGE = re.compile(rf"({_NUMBER})%")
 
 
@@ -27,6 +28,8 @@ def parse_duration(text: str) -> float:
     """Parse a Go-style duration such as ``1h30m``, or a bare number of seconds, into seconds."""
     if _PLAIN.fullmatch(text):
         return float(text)
+    if days := _DAYS.fullmatch(text):
+        raise InvalidValue(f"days are not supported here; write {text!r} as {int(days[1]) * 24}h")
     if not _DURATION.fullmatch(text):
         raise InvalidValue(f"expected {EXPECTED_DURATION}")
     return sum(float(number) * _UNITS[unit] for number, unit in _PART.findall(text))

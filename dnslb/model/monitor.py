@@ -360,6 +360,5 @@ class Monitor:
 def _unknown_protocol(url: str, protocol: str) -> InvalidValue:
     return InvalidValue(
         f"invalid endpoint {url!r}: unknown protocol {protocol!r}; expected one of "
-        f"{', '.join(PROTOCOLS)} (tcp works for any TCP service; the configuration also accepts "
-        "services such as smtp, ssh, postgres and redis)"
+        f"{', '.join(PROTOCOLS)}"
     )

@@ -44,6 +44,9 @@ def to_name(text: str) -> str:
             raise InvalidValue(
                 f"{text!r} is not a valid DNS name: label {label!r} is longer than 63 characters"
             )
+        if not label:
+            where = "contains two consecutive dots" if i else "starts with a dot"
+            raise InvalidValue(f"{text!r} is not a valid DNS name: it {where}")
         if not _LABEL.fullmatch(label):
             raise InvalidValue(f"{text!r} is not a valid DNS name: invalid label {label!r}")
     return name

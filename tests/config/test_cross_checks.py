@@ -21,9 +21,9 @@ def test_an_election_must_be_given(loader: Loader) -> None:
 
 def test_missing_settings_are_named_as_keys_if_there_is_a_file(loader: Loader) -> None:
     (problem,) = loader.problems("port = 1", argv=["-instance-id=one"])
-    assert 'add election = "singleton" to the configuration file' in problem
+    assert problem.startswith('dnslb.toml: missing key election; add election = "singleton"')
     assert loader.problems('etcd = "http://192.0.2.1:1"') == [
-        "--agent: required with etcd; add agents to the configuration file"
+        "dnslb.toml: missing key agents, which is required with etcd"
     ]
 
 
@@ -82,9 +82,10 @@ class TestAgents:
         assert [warning.removesuffix(" to tolerate one faulty agent") for warning in few] == told
 
     def test_remote_agents_without_a_vote_transport_give_a_warning(self, loader: Loader) -> None:
-        told = "--agent: dnslb cannot receive votes from b, c, d and others, because neither "
+        told = "--agent: dnslb cannot receive votes from b, c, d and others; set --healthd-listen"
         warnings = loader.warnings(argv=[*MINIMAL, "-agent=one,b,c,d,e"])
-        assert [w for w in warnings if w.startswith(told)]
+        (warning,) = [w for w in warnings if w.startswith(told)]
+        assert "list this instance" not in warning, "it is listed already"
 
     def test_remote_agents_with_etcd_give_no_transport_warning(self, loader: Loader) -> None:
         argv = [*MINIMAL, "-agent=one,b,c", "-etcd=http://192.0.2.1:1"]
@@ -300,7 +301,8 @@ class TestReportAge:
         argv = [*MINIMAL, "-etcd=http://192.0.2.1:1", "-agent=a,b,c"]
         told = "--report-max-age: 30s is not longer than the agents' default keep-alive"
         warnings = loader.warnings(argv=[*argv, "-report-max-age=30"])
-        assert [w for w in warnings if w.startswith(told)]
+        (warning,) = [w for w in warnings if w.startswith(told)]
+        assert "list this instance" not in warning, "it is listed already"
         assert not [w for w in loader.warnings(argv=argv) if "report-max-age" in w]
 
 

@@ -30,7 +30,7 @@ def test_valid_durations_are_parsed(text: str, seconds: float) -> None:
 @pytest.mark.parametrize(
     "text",
     [
-        *("", "s", "1d", "-1", "+1", "1 s", " 1", "1s ", "1.", ".5", "1e3", "nan", "inf", "1h 30m"),
+        *("", "s", "1w", "-1", "+1", "1 s", " 1", "1s ", "1.", ".5", "1e3", "nan", "inf", "1h 30m"),
         *("1_000", "\u0661", "1µs", "1,5s", "0x10", "1s" * 9, "9" * 13),
     ],
 )
@@ -64,3 +64,8 @@ def test_valid_percentages_are_parsed(text: str, share: float) -> None:
 def test_invalid_percentage_is_rejected(text: str) -> None:
     with pytest.raises(InvalidValue, match="expected a percentage"):
         parse_percentage(text)
+
+
+def test_days_are_rejected_with_their_value_in_hours() -> None:
+    with pytest.raises(InvalidValue, match="write '7d' as 168h"):
+        parse_duration("7d")

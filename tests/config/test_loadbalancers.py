@@ -333,16 +333,17 @@ def test_min_published_is_a_number_or_a_share(loader: Loader) -> None:
     ("item", "told"),
     [
         ('""', "invalid endpoint '': expected protocol://address:port"),
-        ('"192.0.2.1:80"', "invalid endpoint '192.0.2.1:80': expected"),
+        ('"192.0.2.1:80"', "'192.0.2.1:80' has no protocol; write tcp://192.0.2.1:80"),
         (
             '"gopher://192.0.2.1:70"',
-            (
-                "invalid endpoint 'gopher://192.0.2.1:70': unknown protocol 'gopher'; "
-                "expected one of tcp, http, https, dns, tls, exec, none"
-            ),
+            "unknown protocol 'gopher'; use tcp for any TCP service, or one of ",
         ),
+        ('"htp://192.0.2.1"', "unknown protocol 'htp'; did you mean http?"),
         ('"http://example.300:80"', "'example.300' is not an IPv4 or IPv6 address"),
-        ('"http://a..example:80"', "'a..example' is not a valid DNS name: invalid label ''"),
+        (
+            '"http://a..example:80"',
+            "'a..example' is not a valid DNS name: it contains two consecutive",
+        ),
         ('"http://192.0.2.1:0"', "invalid port 0: must be between 1 and 65535"),
         ('"tcp://192.0.2.1:80/x"', "tcp checks do not support a path"),
         ('"http://192.0.2.1:80/a b"', "invalid path '/a b': expected at most 1024 printable ASCII"),
@@ -443,7 +444,7 @@ def test_errors_in_lb_flags_name_the_load_balancer(loader: Loader) -> None:
     ]
 
 
-@pytest.mark.parametrize("text", ["192.0.2.300", "192.0.2.0/24", "192.0.2.1:80"])
+@pytest.mark.parametrize("text", ["192.0.2.300", "192.0.2.0/24"])
 def test_malformed_address_error_allows_for_a_bare_address(loader: Loader, text: str) -> None:
     (problem,) = loader.problems(f'[lb]\n"a.example" = ["{text}"]')
     assert f"invalid endpoint '{text}': expected one IP address" in problem
@@ -586,13 +587,21 @@ def test_likely_unintended_endpoints_give_warnings_with_a_fix(loader: Loader) ->
     )
     follows = '[lb."shop.example.org"]\nendpoints = ["https://www.example.org"]\n'
     warnings = loader.warnings(www + api + follows)
-    found = sorted(line for line in warnings if line.startswith("lb."))
+    found = sorted(line for line in warnings if "example.org" in line)
     assert len(found) == 2
-    assert found[0].startswith(
-        'lb."api.example.org": the health check of 192.0.2.1 for api.example.org'
-    )
+    assert found[0].startswith("the health check of 192.0.2.1 for api.example.org")
     assert "instead of www.example.org" in found[0]
-    assert found[1].startswith(
-        'lb."www.example.org": www.example.org is configured to publish 127.0.0.1'
-    )
+    assert found[1].startswith("www.example.org is configured to publish 127.0.0.1")
     assert 'address = "192.0.2.1"' in found[1]
+
+
+def test_only_the_first_names_with_a_loopback_address_are_listed(loader: Loader) -> None:
+    names = "".join(f'"n{i}.example.org" = ["http://127.0.0.1:80"]\n' for i in range(26))
+    found = [one for one in loader.warnings(f"[lb]\n{names}") if "configured to publish" in one]
+    assert len(found) == 4
+    assert found[-1].startswith("23 more names are configured to publish")
+
+
+def test_listen_address_with_a_port_points_to_the_port_setting(loader: Loader) -> None:
+    (problem,) = loader.problems('listen = "127.0.0.1:8080"')
+    assert problem.endswith("includes a port; give only the host, and set port separately")

@@ -88,10 +88,7 @@ def test_checks_use_the_public_name_without_the_view_suffix(loader: Loader, tabl
     [
         (
             '{ insid = "10.0.0.1" }',
-            (
-                "the per-provider addresses name the provider 'insid', but this name is managed "
-                "by 'inside', 'outside'; did you mean inside?"
-            ),
+            "'insid' is not a provider of this load balancer; did you mean inside?",
         ),
         ("{}", "expected per-provider addresses (inside, outside), found none"),
         ('{ inside = "10.0.0" }', "[0]: '10.0.0' is not an IPv4 or IPv6 address"),

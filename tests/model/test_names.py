@@ -45,7 +45,7 @@ def test_non_ascii_names_are_encoded_with_idna_2008(text: str, name: str) -> Non
         ("_straße.example", "not allowed"),
         ("-ß.example", "hyphen"),
         ("ß" * 60 + ".example", "too long"),
-        ("ß..example", "invalid label ''"),
+        ("ß..example", "two consecutive dots"),
         ("a b.ß", "invalid label 'a b'"),
         ("。", "got an empty string"),
     ],

@@ -202,7 +202,8 @@ class _Converter:
 
     def run(self) -> None:
         if self.file.root.entries is None:
-            self._error(self.file.root, "", "expected a mapping of keys to values")
+            expected = "expected a YAML configuration of the Go dnslb, with key: value lines"
+            self._error(self.file.root, "", expected)
             return
         lines: dict[str, int] = {}
         for key, node in self.file.root.entries:
