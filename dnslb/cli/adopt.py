@@ -63,7 +63,7 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
     if typed in (None, held.owner_id):
         is_fenced = with_provider(config, _is_fenced, limit_s=WORK_S_MAX)
         risk = (
-            f"Provider {config.provider_text} rejects their writes once the zone is adopted"
+            "The DNS provider rejects their writes once the zone is adopted"
             if is_fenced
             else "Otherwise they may write to the zone once more"
         )

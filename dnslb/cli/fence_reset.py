@@ -32,9 +32,7 @@ from dnslb.model.names import to_qualified_name
 USAGE = FENCE_RESET.usage
 AFTER_RESET = (
     "Without a marker, {} claimed by the next instance that writes there, whatever its owner "
-    "id. Make sure that only the intended installation is running. If two instances with the "
-    "same owner id write there, the older one is fenced out and stops updating DNS. With "
-    'election = "singleton", it stays fenced out until it is restarted.'
+    "id. Make sure that only the intended installation is running."
 )
 
 
@@ -83,7 +81,7 @@ def _reset_all(wanted: Arguments, environ: Mapping[str, str] | None) -> int:
     if not ours:
         survey.require_complete()
         print(
-            f"No zone has a marker with our owner id ({format_zone_count(survey.held)} "
+            f"No zone has a marker with your owner id ({format_zone_count(survey.held)} "
             "checked): there is nothing to reset."
         )
         return 0

@@ -341,6 +341,6 @@ async def _daemon_has_same_endpoints(socket: Path, config: Config, name: str) ->
     try:
         rows: list[Endpoint] = (await call_control_api(socket, f"/endpoints?lb={name}")).value
     except CommandRefused:
-        return not wanted
+        return lb is None
     known = {key(row["endpoint"], row["address"], row["priority"]) for row in rows}
     return wanted <= known if lb is not None and lb.sources else wanted == known

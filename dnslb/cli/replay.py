@@ -157,17 +157,18 @@ def _row_to_json(row: ChangeComparison) -> dict[str, object]:
 
 
 def _print_comparison(rows: Sequence[ChangeComparison], since_wall: float) -> None:
+    width = max((len(str(row.key)) for row in rows), default=0)
     if rows:
-        print(f"{'TIME':24}  {'MADE IN':7}  REPLAY DELAY  CHANGE")
+        print(f"{'TIME':24}  {'SEEN IN':7}  REPLAY OFFSET  {'RECORD':{width}}  CHANGE")
     for row in rows:
         who = (
-            "reality" if row.retold_wall is None else "replay" if row.real_wall is None else "both"
+            "journal" if row.retold_wall is None else "replay" if row.real_wall is None else "both"
         )
         later = "" if row.later_s is None else f"{round(row.later_s, 1) + 0.0:+.1f} s"
-        print(f"{to_time(row.wall)}  {who:7}  {later:>12}  {row.key}: {row.reason}")
+        print(f"{to_time(row.wall)}  {who:7}  {later:>13}  {row.key!s:{width}}  {row.reason}")
     both = sum(None not in (row.real_wall, row.retold_wall) for row in rows)
     real = sum(row.retold_wall is None for row in rows)
     print(
-        f"DNS changes since {to_time(since_wall)}: {both} identical, {real} only in reality, "
+        f"DNS changes since {to_time(since_wall)}: {both} identical, {real} only in the journal, "
         f"{len(rows) - both - real} only in the replay"
     )

@@ -121,7 +121,7 @@ def test_each_endpoint_is_tried_once(file: Path, web: WebServers, capsys: Captur
     argv = configure(file, good, dead, f"exec://127.0.0.1:{web.port}/bin/false")
     assert main.run(argv, {}) == 0
     shown = capsys.readouterr()
-    assert "1 of 2 checks passed from this machine (a check shared by several" in shown.out
+    assert "1 of 2 checks passed from this machine; 1 exec check not run" in shown.out
     failure = f"{dead} failed its health check: connection refused"
     assert f'warning: lb."www.example.org": {failure}' in shown.err.splitlines()
     assert main.run([*argv, "--json"], {}) == 0

@@ -131,7 +131,7 @@ def test_names_that_need_manual_input_get_an_explanation() -> None:
         visited("gone.example.org", DetectionResult("http", A, problem=Reason("refused"))),
     )
     assert "old.example.org is a CNAME for www.example.org, so it cannot have address" in text
-    assert "new.example.org is not in DNS yet: enter the addresses of its servers" in text
+    assert "new.example.org is not in DNS yet; enter the addresses of its servers" in text
     assert "cannot auto-detect a health check for gone.example.org" in text
 
 

@@ -200,7 +200,7 @@ def test_policy_without_the_zone_list_is_answered_with_the_flag_for_the_id(
 
 
 def test_flag_of_another_provider_is_rejected(aws: MotoRoute53) -> None:
-    with pytest.raises(DnslbError, match="--cloudflare-url does not apply"):
+    with pytest.raises(DnslbError, match="--cloudflare-url cannot be used with"):
         look_up({"cloudflare-url": aws.url})
 
 

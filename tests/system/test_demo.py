@@ -65,7 +65,9 @@ def test_endpoint_failure_and_recovery_show_in_the_zone(tmp_path: Path) -> None:
     everyone = {f"192.0.2.{i}" for i in range(1, 5)}
 
     def enough(told: str) -> bool:
-        answers = re.findall(r"-> www\.demo\.test A  (.*?)(?:   \(|$)", told, flags=re.MULTILINE)
+        answers = re.findall(
+            r"-> zone file: www\.demo\.test A  (.*?)(?:   \(|$)", told, flags=re.MULTILINE
+        )
         sets = iter([set(answer.split()) for answer in answers])
         # One after the other; what came before is gone from `sets`.
         seen = all(wanted in sets for wanted in (everyone, everyone - {"192.0.2.2"}, everyone))
@@ -88,7 +90,7 @@ def test_failover_continues_after_the_leader_is_killed(tmp_path: Path) -> None:
             return False
         after, heir = told[found.end() :], found[2]
         return (
-            "-> www.demo.test A  192.0.2.1  192.0.2.4 " in after
+            "-> zone file: www.demo.test A  192.0.2.1  192.0.2.4 " in after
             # Who wrote it, and why.
             and re.search(rf"\[{heir}\] .*192\.0\.2\.3", after) is not None
         )
@@ -114,7 +116,7 @@ def test_a_killed_demo_leaves_no_process(tmp_path: Path) -> None:
     """Not even a member that stands still, as one does in the demo."""
     with demo("--plain", tmp=tmp_path, stderr=tmp_path / "stderr") as (process, stdout):
         for line in stdout:
-            if "-> www.demo.test A" in line:
+            if "-> zone file: www.demo.test A" in line:
                 break
         everybody = (int(entry.name) for entry in Path("/proc").iterdir() if entry.name.isdecimal())
         members = [pid for pid in everybody if state_of(pid)[1] == process.pid]

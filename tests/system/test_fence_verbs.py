@@ -104,7 +104,7 @@ def test_fence_reset_removes_the_marker_only_after_confirmation(
     foreign, before = ground.foreign(), ground.version()
     assert verbs.run("fence", "reset", ZONE) == 1
     assert "has owner id 'tests'" in verbs.out
-    assert 'stops updating DNS. With election = "singleton", it stays fenced out' in verbs.out
+    assert "Make sure that only the intended installation is running" in verbs.out
     assert "use --yes; nothing was changed" in verbs.err
     typed("example.com\n", monkeypatch)
     assert verbs.run("fence", "reset", ZONE) == 1

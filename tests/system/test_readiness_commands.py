@@ -41,6 +41,8 @@ def test_check_provider_fails_for_the_blocked_name_only(
 def test_plan_shows_the_blocked_name_and_the_plan_of_init_fails(
     flags: list[str], capsys: pytest.CaptureFixture[str]
 ) -> None:
-    with pytest.raises(DnslbError, match=r"^www\.example\.org cannot fail over: .*included file"):
+    with pytest.raises(DnslbError, match=r"^www\.example\.org cannot fail over \(see above\)"):
         plan.run(flags, requires_readiness=True)
-    assert "critical: www.example.org cannot fail over" in capsys.readouterr().out
+    shown = capsys.readouterr().out
+    assert "critical: www.example.org cannot fail over" in shown
+    assert "included file" in shown

@@ -253,6 +253,8 @@ def _collect_failures(
             advice = name_advice.get(one.checks[0].monitor, "")
             if (cause := result.reason.cause) is not None:
                 advice = f"; {cause_advice(cause)}"
+            elif result.reason.status and not one.checks[0].monitor.path:
+                advice = f"; dnslb requested {DEFAULT_PATH}, because the URL has no path"
             yield EndpointFailure(one.name, one.endpoint, result.message + advice), 1
     for name, servers in visits.items():
         seen = {

@@ -124,7 +124,7 @@ def _endpoint_warnings(trial: EndpointCheckSummary) -> Iterator[str]:
         )
         yield str(Problem(format_key_path(("lb", one.name)), text))
     if (more := len(trial.failed) - DEAD_MAX) > 0:
-        yield f"{_count(more, 'more endpoint')} failed the health check"
+        yield f"{_count(more, 'more endpoint')} failed the health check; --json lists them all"
     for one in trial.notices[:DEAD_MAX]:
         yield str(Problem(format_key_path(("lb", one.name)), str(one)))
     yield from _origin_lines(trial, is_stale=True)
@@ -245,12 +245,14 @@ def _summary(
         ),
         *_providers(config),
         ("guard", _guard(config)),
-        ("metrics", f"http://{_host(config.listen)}:{config.port}/metrics"),
+        ("metrics", _metrics(config)),
         ("control socket", str(config.control_socket.absolute())),
         ("state", str(config.state_dir.absolute())),
     ]
     if trial is not None:
-        rows.insert(2, ("health checks", _describe_check_results(trial, config.endpoints_total)))
+        commands = sum(check.protocol == "exec" for check in checks)
+        results = _describe_check_results(trial, config.endpoints_total, commands)
+        rows.insert(2, ("health checks", results))
     if places:
         places = [f"{p} ({_count(listed[p], 'endpoint')})" if listed.get(p) else p for p in places]
         step = "to look up and check their endpoints, run dnslb plan"
@@ -276,16 +278,18 @@ def _summary(
     return [(title, _printable(text)) for title, text in rows]
 
 
-def _describe_check_results(trial: EndpointCheckSummary, endpoints_total: int) -> str:
+def _describe_check_results(
+    trial: EndpointCheckSummary, endpoints_total: int, commands: int
+) -> str:
+    """Summarize the health checks. ``commands`` is the number of exec checks, which are not run."""
     left = trial.total - trial.tried
     more = f"; {left} more skipped or timed out" if left else ""
     if trial.connect_only:
-        more = f"; {trial.connect_only} accepted a connection but gave no valid response{more}"
+        more = f"; {trial.connect_only} more connected but failed the protocol exchange{more}"
+    if commands:
+        more += f"; {_count(commands, 'exec check')} not run"
     if trial.total < endpoints_total:
-        return (
-            f"{trial.living} of {trial.tried} checks passed from this machine{more} (a check "
-            "shared by several endpoints counts once; only network checks are run)"
-        )
+        return f"{trial.living} of {_count(trial.tried, 'check')} passed from this machine{more}"
     return f"{trial.living} of {_count(trial.tried, 'endpoint')} healthy from this machine{more}"
 
 
@@ -298,6 +302,12 @@ def _describe_recovery_delay(names: Sequence[str]) -> str:
         f"{UP_AFTER_S:g} s, set by up-after for {join_limited(names, PLACES_SHOWN_MAX)}; "
         "remove up-after to publish a previously stable server as soon as it recovers"
     )
+
+
+def _metrics(config: Config) -> str:
+    if not config.port:
+        return f"on {config.listen}, at a free port chosen at startup"
+    return f"http://{_host(config.listen)}:{config.port}/metrics"
 
 
 def _agents(config: Config) -> str:

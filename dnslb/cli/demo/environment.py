@@ -166,9 +166,9 @@ class DemoOutput:
     def print_dns_answer(self, addresses: tuple[str, ...], after_s: float | None) -> None:
         """Print the addresses now in the zone file, and how long the change took."""
         shown = "  ".join(addresses) or "nothing"
-        late = f"   ({after_s:.1f} s later)" if after_s is not None else ""
+        late = f"   ({after_s:.1f} s after the event)" if after_s is not None else ""
         self._print_timed(
-            f"{NAME} A  {shown}{late}", _GREEN if addresses else _RED, self._result_mark
+            f"zone file: {NAME} A  {shown}{late}", _GREEN if addresses else _RED, self._result_mark
         )
 
     def print_summary(self, writes: int) -> None:

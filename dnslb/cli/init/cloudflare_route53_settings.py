@@ -109,8 +109,8 @@ async def connect_native_provider(
         }:
             where = f"{first.zone} is hosted by {first.keeper}" if first.keeper else provider
             raise DnslbError(
-                f"--{key} does not apply to the provider of {first_name} ({where}): omit it, or "
-                "choose the provider with --provider"
+                f"--{key} cannot be used with the provider that init detected for {first_name} "
+                f"({where}); omit it, or choose the provider with --provider"
             )
     if provider not in NATIVE_SERVICES:
         return dict(places)

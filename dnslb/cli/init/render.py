@@ -177,7 +177,7 @@ def describe_findings(site: SurveyedName) -> str:
             "CNAME with address records"
         )
     if not standing.addresses:
-        return f"{name} is not in DNS yet: enter the addresses of its servers"
+        return f"{name} is not in DNS yet; enter the addresses of its servers"
     if site.port:
         return f"{name}: {_service_check(site).describe(site.port, _WHY_PORT[site.port_is])}"
     assert visit is not None

@@ -20,9 +20,7 @@ It allows for servers that look up the client's host name before they send their
 """
 DNS_PORT = 53
 EXEC_ADVICE = 'use an exec check, such as "exec://ADDRESS/PATH/TO/PLUGIN {host}"'
-UDP_ADVICE = (
-    f"dnslb cannot check UDP services other than DNS, such as a VPN: for those, {EXEC_ADVICE}"
-)
+UDP_ADVICE = f"For a UDP service other than DNS, {EXEC_ADVICE}"
 LOGGED = "the server logs each check"
 MAY_BE_LOGGED = "the server may log each check"
 _DEFAULT_COVERAGE = (
@@ -252,6 +250,8 @@ ANY_RESPONSE = ServiceCheck(
     "by sending a line of text and accepting any response (its protocol was not recognized)",
     MAY_BE_LOGGED,
     VERSION.text,
+    coverage="This detects only a stopped or hung server. For a web server, use http:// or "
+    "https:// endpoints instead",
 )
 HTTP = ServiceCheck(
     "http",

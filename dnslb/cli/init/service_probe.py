@@ -56,7 +56,7 @@ async def choose_check(name: str, addresses: Sequence[str], port: int) -> Servic
             )
             return replace(usual, method=guess)
         coverage = (
-            f"no server accepts TCP connections on port {port}: start the service and run "
+            f"no server accepts TCP connections on port {port}; start the service and run "
             f"dnslb init again. {catalog.UDP_ADVICE}"
         )
         return await servers.find_dns() or replace(CONNECT, coverage=coverage, is_usable=False)

@@ -296,7 +296,7 @@ async def _resolve_name_servers(name: str) -> tuple[str, tuple[NameServer, ...],
                     raise
     except LookupFailed as error:
         raise DnslbError(
-            f"{name} {error}: check the network, or specify the zone's provider with --provider"
+            f"{name} {error}; check the network, or specify the zone's provider with --provider"
         ) from error
     return zone, tuple(sorted(servers, key=lambda one: ":" in one.address)), hosts
 
