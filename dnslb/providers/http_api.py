@@ -6,6 +6,7 @@ Credentials are sent only over TLS or to loopback, and are redacted from errors 
 from __future__ import annotations
 
 import random
+import ssl
 from collections.abc import Callable, Mapping
 from ipaddress import ip_address
 from typing import Literal, NamedTuple, Protocol, TypeVar, runtime_checkable
@@ -192,6 +193,7 @@ class HttpApi:
     - ``diagnose``: interprets the body of an error response.
     - ``budget``: paces the requests. With a budget, a throttled request is repeated briefly.
     - ``advice``: troubleshooting advice to add to the error message, by HTTP status.
+    - ``url_advice``: what to check if nothing accepts the connection, or a response is not JSON.
     - ``hang_up_advice``: the likely cause if the server closes the connection without a response.
     """
 
@@ -206,6 +208,7 @@ class HttpApi:
         diagnose: Callable[[ClientResponse], Diagnosis] = lambda answer: Diagnosis(),
         budget: CallBudget | None = None,
         advice: Mapping[int, str] = {},
+        url_advice: str = "",
         hang_up_advice: str = "",
         dump: Dump | None = None,
         tls: TlsFiles | None = None,
@@ -221,6 +224,7 @@ class HttpApi:
         self._diagnose = diagnose
         self._budget = budget
         self._advice = advice
+        self._url_advice = f"; {url_advice}" if url_advice else ""
         self._hang_up_advice = hang_up_advice
         self._dump = dump
         self._tls = tls or TlsFiles()
@@ -334,6 +338,8 @@ class HttpApi:
             )
             if hung_up and self._hang_up_advice:
                 why += f"; {self._hang_up_advice}"
+            elif not (error.sent or error.by_proxy or _is_tls_failure(error)):
+                why += self._url_advice
             raise ProviderTemporary(
                 f"request to {self._description} failed while {what}: {why}"
             ) from error
@@ -391,6 +397,12 @@ class HttpApi:
         return ProviderTemporary(f"{said}; will retry", _retry_after_s(answer))
 
 
+def _is_tls_failure(error: BaseException | None) -> bool:
+    while error is not None and not isinstance(error, ssl.SSLError):
+        error = error.__cause__
+    return error is not None
+
+
 def _retry_after_s(answer: ClientResponse) -> float | None:
     """Return the response's Retry-After in seconds, or None if it has no such number."""
     text = answer.headers.get("retry-after", "").strip()
@@ -416,5 +428,8 @@ class JsonApi(HttpApi):
         """Decode the JSON ``body`` of a response as ``kind``, or raise `ProviderError`."""
         try:
             return msgspec.json.decode(body, type=kind)
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        except msgspec.ValidationError as error:
             raise self.invalid_response(what, error, writes=writes) from error
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+            why = "the body is not JSON" + ("" if writes else self._url_advice)
+            raise self.invalid_response(what, why, writes=writes) from error

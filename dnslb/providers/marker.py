@@ -33,8 +33,8 @@ _NAMES = "~names~"
 _APEX = "@"
 SINGLETON_TERM = 0
 _RESET = (
-    "If the instance that wrote the marker is permanently stopped, remove its marker with "
-    "'dnslb fence reset {zone} --config FILE', then restart this instance"
+    "If the instance that wrote the marker is permanently stopped, run "
+    "'dnslb fence reset {zone} --config FILE' and restart this instance"
 )
 
 
@@ -216,13 +216,18 @@ def check_can_acquire(
         )
     raise FenceLost(
         f"the ownership marker of {zone} is held by another instance with owner id "
-        f"{held.owner_id!r} and the same or a newer term ({_describe_terms(held, token)}), so "
-        f"the zone will not be updated. {_RESET.format(zone=zone)}"
+        f"{held.owner_id!r} ({_describe_terms(held, token)}), so this instance does not update "
+        f"the zone. {_RESET.format(zone=zone)}"
     )
 
 
 def _describe_terms(held: FencingToken, token: FencingToken) -> str:
-    return f"epoch {held.epoch}, term {held.term}; ours is epoch {token.epoch}, term {token.term}"
+    """Compare the marker's token with ours by the first part in which they differ."""
+    if held.epoch != token.epoch:
+        return f"its epoch is {held.epoch}, ours is {token.epoch}"
+    if held.term != token.term:
+        return f"its term is {held.term}, ours is {token.term}"
+    return "same epoch and term as ours"
 
 
 def check_can_reset(zone: str, held: FencingToken | None, only: FencingToken | None) -> None:
@@ -241,9 +246,8 @@ def check_can_reset(zone: str, held: FencingToken | None, only: FencingToken | N
 def _check_owner(zone: str, held: FencingToken, token: FencingToken, over: str | None) -> None:
     if held.owner_id not in (token.owner_id, over):
         raise ProviderRefusal(
-            f"the zone {zone} belongs to the owner id {held.owner_id!r}, but this installation "
+            f"{zone} belongs to the owner id {held.owner_id!r}, but this installation "
             f"uses {token.owner_id!r}, so the zone will not be updated. If this is the same "
-            f"installation, set owner-id = {held.owner_id!r}. If the other "
-            f"installation has stopped, take the zone over with 'dnslb adopt {zone} --config "
-            "FILE'. If you need both installations, give each its own zone"
+            f"installation, set owner-id = {held.owner_id!r}; if the other one has stopped, run "
+            f"'dnslb adopt {zone} --config FILE'"
         )

@@ -352,5 +352,5 @@ def _no_answer(error: BaseException) -> QueryFailure:
         return QueryFailure("closes the connection")
     why = os.strerror(number).lower()
     if number in _UNREACHABLE_ERRNOS:
-        return QueryFailure(f"cannot be reached from here: {why}", unreachable=True)
-    return QueryFailure(f"does not respond: {why}")
+        return QueryFailure(f"cannot be reached from here ({why})", unreachable=True)
+    return QueryFailure(f"does not respond ({why})")

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from dnslb.cli.check.provider_readonly import ProviderFinding, ReadOnlyProviderCheck
 from dnslb.config.load import load_config
 from dnslb.daemon.factory import make_provider_bundle
@@ -21,3 +23,30 @@ async def test_a_zone_file_that_is_missing_is_named(tmp_path: Path) -> None:
     (error,) = (finding for finding in findings if finding.level == "error")
     assert error.subject == "www.example.org"
     assert "example.org.zone or db.example.org" in error.sentence
+
+
+async def zone_file_findings(tmp_path: Path, name: str, *, has_canary: bool) -> list[str]:
+    (tmp_path / "example.org.zone").write_text(
+        "$TTL 60\n@ SOA ns hostmaster 1 3600 600 86400 60\n@ NS ns\nns A 127.0.0.1\n"
+    )
+    flags = ["-election", "singleton", "-instance-id", "t1", "-provider", "file"]
+    flags += ["-file-dir", str(tmp_path), "-file-reload-command", "true", "-verify-servers", "off"]
+    config = load_config([*flags, "-lb", f"{name}=http://192.0.2.1:80"], {"HOME": str(tmp_path)})
+    publication = make_provider_bundle(config, Clock())
+    assert publication is not None
+    findings: list[ProviderFinding] = []
+    await ReadOnlyProviderCheck(config, publication, findings.append).run(has_canary=has_canary)
+    return [finding.sentence for finding in findings]
+
+
+@pytest.mark.parametrize("has_canary", [False, True])
+async def test_reloading_is_called_untested_only_without_a_canary(
+    tmp_path: Path, has_canary: bool
+) -> None:
+    found = await zone_file_findings(tmp_path, "www.example.org", has_canary=has_canary)
+    assert any("reloading has not been tested" in one for one in found) != has_canary
+
+
+async def test_new_name_with_an_underscore_gets_a_warning(tmp_path: Path) -> None:
+    found = await zone_file_findings(tmp_path, "a_b.example.org", has_canary=False)
+    assert any(one.startswith("contains an underscore") for one in found)

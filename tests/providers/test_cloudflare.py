@@ -258,7 +258,7 @@ async def test_updates_continue_if_patches_that_change_nothing_are_rejected(
 
 async def test_missing_permissions_are_named(bench: CloudflareBench, api: Cloudflare) -> None:
     api.may_list_zones, api.is_read_only = False, True
-    with pytest.raises(ProviderRefusal, match=r"Zone:Zone:Read; .* needs cloudflare-zones"):
+    with pytest.raises(ProviderRefusal, match=r"Zone:Zone:Read, or .* in cloudflare-zones"):
         await bench.provider.find_zone(WWW)
     bench.restart(zone_ids={ZONE: ZONE_ID})
     with pytest.raises(ProviderRefusal, match=f"Zone:DNS:Edit for {ZONE}"):

@@ -253,3 +253,8 @@ async def test_write_missing_from_read_back_has_unknown_outcome(serve: Serve) ->
 def test_plain_http_to_a_remote_host_is_rejected() -> None:
     with pytest.raises(ConfigError, match="use https"):
         PowerDnsService("http://192.0.2.53:8081", lambda: KEY)
+
+
+async def test_response_that_is_not_json_points_to_the_url(serve: Serve) -> None:
+    with pytest.raises(ProviderTemporary, match="the body is not JSON; check powerdns-url"):
+        await provider(await serve(b"GET", answer(200, HTML))).find_zone(WWW)

@@ -32,7 +32,7 @@ async def test_permission_check_of_hundreds_of_names_changes_nothing(named: Star
         "the server lets the key 'dnslb-key' change the records of 450 names and the "
         "ownership marker (tested without a real write"
     )
-    assert "PowerDNS or BIND before 9.18.11" in sentence
+    assert "add --canary NAME" in sentence
     assert (server.serial(ZONE), server.records(ZONE)) == before
     await provider.aclose()
 

@@ -116,7 +116,7 @@ async def test_refusal_for_ungranted_name_suggests_the_missing_grant(named: Star
             write(provider, AFTER),
             ProviderRefusal,
             "although it accepts updates",
-            "no rule denies",
+            "update-policy",
         )
         right = f'update-policy {{ grant "dnslb-key." name {WWW}. A AAAA; }}'
         await assert_refused(server, write(provider, AFTER), ProviderRefusal, right)

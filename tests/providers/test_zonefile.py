@@ -650,7 +650,7 @@ async def test_failed_reload_raises_critical_alert_until_it_succeeds(
         await trio.testing.wait_all_tasks_blocked()
         (notice,) = await write(provider)
         assert (
-            "failed (exit code 1) for example.org (output: the door is shut); the zone file was "
+            'failed (exit code 1) for example.org (output "the door is shut"); the zone file was '
             "updated, but the name server may still serve the old records" in notice
         )
         await until(lambda: bool(board.rows))

@@ -163,7 +163,7 @@ async def test_unserved_marker_of_an_earlier_run_shows_without_a_write(
     await site.run(5)
     assert (site.is_blocked, site.writes) == (True, 0)
     site.load()
-    assert "reloading has not been tested" in (await site.probe.caveat(ZONE)).text
+    assert "no file-reload-command is set" in (await site.probe.caveat(ZONE)).text
 
 
 @pytest.mark.parametrize(("dry_run", "why"), [(True, "dry run"), (False, "paused")])

@@ -76,9 +76,8 @@ async def test_advice_names_setting_that_makes_check_pass(
     serve = serving(lambda *asked: GOOD if is_good(*asked) else answer("404 Not Found"))
     async with endpoints.serving(serve) as port:
         monitor = Monitor("http", "127.0.0.1", port)
-        default = ", the default path" if help_.startswith("http") else ""
         assert await explained(monitor) == (
-            f"HTTP 404 (requested http://127.0.0.1:{port}/healthz{default}); "
+            "HTTP 404 for the default path /healthz; "
             f"the check passes with {help_.format(port=port)}"
         )
 
@@ -131,8 +130,14 @@ async def test_advice_suggests_tcp_check_for_non_http_server() -> None:
 async def test_failure_message_quotes_start_of_response_body(body: str, words: str) -> None:
     async with endpoints.serving(serving(lambda *_: answer("400 Bad Request", body))) as port:
         said = await explained(Monitor("http", "127.0.0.1", port))
-        expected = f"HTTP 400 (requested http://127.0.0.1:{port}/healthz"
-        assert said == expected + (f', body "{words}")' if words else ")")
+        expected = "HTTP 400 for the default path /healthz"
+        assert said == expected + (f', body "{words}"' if words else "")
+
+
+async def test_failure_message_omits_a_path_that_the_url_shows() -> None:
+    async with endpoints.serving(serving(lambda *_: answer("500 Oops", "no database"))) as port:
+        said = await explained(Monitor("http", "127.0.0.1", port, path="/ready"))
+    assert said == 'HTTP 500, body "no database"'
 
 
 async def test_advice_for_401_suggests_credentials_or_expected_status() -> None:
@@ -140,9 +145,7 @@ async def test_advice_for_401_suggests_credentials_or_expected_status() -> None:
     async with endpoints.serving(serve) as port:
         monitor = Monitor("http", "127.0.0.1", port)
         said = await explained(monitor)
-        assert said.endswith(
-            "; authentication is required: set user and password, or add 401 to expect"
-        )
+        assert said.endswith("; set user and password, or add 401 to expect")
         assert (await http.check(replace(monitor, expect=(200, 299, 401, 401)))).healthy
         options = HttpOptions(headers=(("Authorization", SourcedValue("env:TOKEN", "1234")),))
         said = await explained(replace(monitor, http=options))
@@ -158,7 +161,7 @@ async def test_previously_healthy_server_gets_only_one_diagnostic_request() -> N
 
     async with endpoints.serving(serving(answers)) as port:
         said = await explained(Monitor("http", "127.0.0.1", port), has_lived=True)
-    assert said.endswith('/healthz, body "the database is away")')
+    assert said.endswith('/healthz, body "the database is away"')
     assert len(asked) == 2
 
 

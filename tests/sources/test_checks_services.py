@@ -135,7 +135,7 @@ async def test_prober_repeats_the_recorded_exchange_and_closes_with_fin(service:
         ("postgres", b"E\0\0\0\x13SFATAL\0C28000\0\0", "success"),
         ("postgres", b"E\0\0\0\x13SFATAL\0C57P03\0\0", "starting up"),
         ("mysql", b"\x03\0\0\0\xff\x6a\x04", "success"),
-        ("mysql", b"\x03\0\0\0\xff\x10\x04", "1040 (too many connections)"),
+        ("mysql", b"\x03\0\0\0\xff\x10\x04", "1040, too many connections"),
         ("smtp", b"220-mail.example.org\r\n220 ready\r\n", "success"),
         ("smtp", b"421 4.3.2 not now\r\n", "code 421"),
         ("imap", b"* BYE overloaded\r\n", "rejects connections"),

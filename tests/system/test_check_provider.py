@@ -78,7 +78,7 @@ def test_healthy_provider_passes_and_is_not_modified(check: Check) -> None:
     before = ground.version()
     code, out = check.text()
     assert code == 0, out + check.err
-    assert re.search(rf"ok +{WWW}: in {ZONE}: A 192.0.2.1, 192.0.2.2 \(TTL 60\)", out)
+    assert re.search(rf"ok +{WWW}: has A 192.0.2.1, 192.0.2.2 \(TTL 60\) in zone {ZONE}", out)
     assert re.search(rf"ok +{ZONE}: the ownership marker is ours \(epoch 1700000000, term 0\)", out)
     assert re.search(r"clock skew is within 2 s", out)
     is_bind = isinstance(ground, BindGround)
@@ -96,9 +96,9 @@ def test_all_problems_are_reported_at_once(
     errors = check.errors()
     assert len(errors) == 3
     assert any(
-        "www.example.com and 1 more name: the provider has no zone for it" in e for e in errors
+        "www.example.com and a.example.net: the provider has no zone for it" in e for e in errors
     )
-    assert f"ftp.{ZONE}: is a CNAME to mail.{ZONE} in {ZONE}" in errors[1]
+    assert f"ftp.{ZONE}: is a CNAME to mail.{ZONE}, so" in errors[1]
     assert "belongs to owner id 'them'" in errors[2]
     assert f"'dnslb adopt {ZONE} --config FILE'" in errors[2]
     assert ground.version() == before

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -146,7 +147,7 @@ def test_a_canary_beside_a_daemon_disturbs_nobody(named: StartNamed, tmp_path: P
         done = run(stage, "check", "provider", "--canary", f"canary.{ZONE}")
         assert done.returncode == 0, done.stdout + done.stderr
         assert "a test write that imitated a former leader was refused" in done.stdout
-        assert "served by 127.0.0.1" in done.stdout
+        assert re.search(r"127.0.0.1:\d+ returned the test record", done.stdout)
         assert ground.markers() == markers
         stage.endpoints[0].down()
         stage.wait(lambda: ground.values(WWW) == {"192.0.2.2"})

@@ -27,7 +27,7 @@ ZONE = "example.org"
 NS1, NS2, NS3 = (NameServer(f"192.0.2.{i}", 53, f"ns{i}.example.org") for i in (1, 2, 3))
 OLD, NEW = ("192.0.2.101",), ("192.0.2.102",)
 DOWN = QueryFailure("does not respond within 1 s")
-NO_ROUTE = QueryFailure("cannot be reached from here: network is unreachable", unreachable=True)
+NO_ROUTE = QueryFailure("cannot be reached from here (network is unreachable)", unreachable=True)
 
 
 def key(name: str = "www", rtype: str = "A") -> RRsetKey:

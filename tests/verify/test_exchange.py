@@ -141,7 +141,7 @@ async def test_a_closed_port_is_noticed_at_once(nursery: trio.Nursery) -> None:
         await socket.bind(("127.0.0.1", 0))
         port = socket.getsockname()[1]
     assert await ask(NameServer("127.0.0.1", port)) == QueryFailure(
-        "does not respond: connection refused"
+        "does not respond (connection refused)"
     )
 
 
@@ -153,7 +153,7 @@ async def test_unreachable_network_is_not_blamed_on_server(
 
     monkeypatch.setattr(dns_query, "_exchange", no_way)
     found = await ask(NameServer("2001:db8::53"))
-    assert found == QueryFailure("cannot be reached from here: network is unreachable", True)
+    assert found == QueryFailure("cannot be reached from here (network is unreachable)", True)
 
 
 async def test_concurrent_queries_per_server_are_limited(nursery: trio.Nursery) -> None:

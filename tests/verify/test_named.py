@@ -131,7 +131,7 @@ async def test_a_server_that_is_down_or_refuses_gives_no_answer(
     watching.expect("192.0.2.1")
     await watching.until(lambda: len(watching.lagging) == 2)
     assert watching.lagging == {
-        told_as(down): "does not respond: connection refused",
+        told_as(down): "does not respond (connection refused)",
         told_as(elsewhere): "returns REFUSED",
     }
     assert all(lag.silent for lag in watching.told[-1].lagging)

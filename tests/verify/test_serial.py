@@ -27,7 +27,7 @@ async def test_serial_or_failure_is_reported_for_each_server(named: StartNamed) 
     assert [one.sentence for one in found] == [
         "returns serial 2",
         "returns REFUSED",
-        "does not respond: connection refused",
+        "does not respond (connection refused)",
     ]
     assert found[0].server == f"127.0.0.1:{server.port}"
 

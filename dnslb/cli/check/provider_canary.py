@@ -80,6 +80,8 @@ class CanaryTest:
         # Whether the TXT record of the condition probe may exist.
         self._txt_may_exist = False
         self._is_zone_served = False
+        # The provider's notices that were reported; creating and deleting can yield the same one.
+        self._notices: set[str] = set()
         self._cleanup_error = "it was interrupted"
         self._work_scope = trio.CancelScope()
         self._cleanup_scope = trio.CancelScope(shield=True)
@@ -223,7 +225,7 @@ class CanaryTest:
             return
         took_s = self._mono() - began_mono
         self._record_result(
-            "readable_seconds", took_s, f"readable at the provider {_ms(took_s)} after the write"
+            "readable_seconds", took_s, f"test record read back after {_ms(took_s)}"
         )
         asked = self.measured["ttl_asked"]
         sentence = f"requested a TTL of {asked} s; the provider stored {rrset.ttl} s"
@@ -321,11 +323,11 @@ class CanaryTest:
                 self._report(
                     "warning",
                     f"{server} did not return the test record within "
-                    f"{self._config.verify.timeout_s:g} s (it {last}); if it is a secondary, "
+                    f"{self._config.verify.timeout_s:g} s; it {last}. If it is a secondary, "
                     "check NOTIFY and zone transfers to it",
                 )
             else:
-                self._report("ok", f"served by {server} {_ms(took_s)} after the write")
+                self._report("ok", f"{server} returned the test record after {_ms(took_s)}")
 
         async with trio.open_nursery() as nursery:
             for server in found.servers:
@@ -397,6 +399,9 @@ class CanaryTest:
             with trio.move_on_after(CLOSE_S_MAX, shield=True):
                 await prepared.aclose()
         for notice in receipt.notices:
+            if notice in self._notices:
+                continue
+            self._notices.add(notice)
             # A notice is normally a warning. With zone files it is an error, because it means that
             # the reload command failed.
             self._report("warning" if self._config.file is None else "error", notice)

@@ -57,13 +57,15 @@ class ReadOnlyProviderCheck:
     async def run(self, *, has_canary: bool = False) -> None:
         """Check the provider, and then each zone and its names, reporting every finding.
 
-        With ``has_canary``, fencing is left to the canary test, which reports what it measures.
+        With ``has_canary``, fencing and reloading are left to the canary test, which reports what
+        it measures.
         """
         zones = await self._find_zones([lb.name for lb in self._config.loadbalancers])
-        if not has_canary:
+        # Without a zone the provider may be unreachable, so an "ok" for it would mislead.
+        if zones and not has_canary:
             self._report_fencing(self._provider.capabilities)
         for zone, names in sorted(zones.items()):
-            await self._check_zone(zone, names)
+            await self._check_zone(zone, names, has_canary=has_canary)
         if (skew_s := self._publication.clock_skew_s()) is not None:
             self._report_clock_skew(skew_s)
 
@@ -103,8 +105,8 @@ class ReadOnlyProviderCheck:
         provider = self._config.provider_text
         if capabilities.fenced:
             sentence = (
-                "fenced: each write checks the ownership marker atomically, so a former leader "
-                "cannot change DNS"
+                "fencing is enabled, so a former leader cannot change DNS (each write checks the "
+                "ownership marker atomically)"
             )
             self._report_finding(ProviderFinding("ok", provider, sentence))
         elif capabilities.shared:
@@ -117,7 +119,7 @@ class ReadOnlyProviderCheck:
             )
             self._report_finding(ProviderFinding("warning", provider, sentence))
 
-    async def _check_zone(self, zone: str, names: list[str]) -> None:
+    async def _check_zone(self, zone: str, names: list[str], *, has_canary: bool) -> None:
         configured = frozenset(key for name in names for key in self._rrsets.get(name, ()))
         try:
             reading = await self._provider.read(zone, frozenset(names), configured=configured)
@@ -134,6 +136,7 @@ class ReadOnlyProviderCheck:
         names = [name for name in names if name not in blocked]
         for name in names:
             self._report_finding(_existing_records_finding(reading, name, self._is_cname(name)))
+            self._report_underscore(reading, name)
             self._report_long_ttl(reading, name)
             if self._config.has_proxy and (
                 found := proxy_finding(reading, name, self._policies[name])
@@ -145,7 +148,9 @@ class ReadOnlyProviderCheck:
             )
         if names:
             await self._check_write_permission(zone, names)
-            if finding := await check_untested_precondition(self._publication, zone):
+            finding = await check_untested_precondition(self._publication, zone)
+            will_reload = has_canary and self._config.file is not None
+            if finding and not (will_reload and finding.level == "info"):
                 self._report_finding(finding)
 
     async def _check_write_permission(self, zone: str, names: list[str]) -> None:
@@ -163,6 +168,17 @@ class ReadOnlyProviderCheck:
 
     def _is_cname(self, name: str) -> bool:
         return RRsetKey(name, CNAME) in self._rrsets.get(name, ())
+
+    def _report_underscore(self, reading: ZoneReading, name: str) -> None:
+        """Warn about a name to which the zone file provider may refuse to add addresses."""
+        if self._config.file is None or "_" not in name or self._is_cname(name):
+            return
+        if not any(RRsetKey(name, rtype) in reading.rrsets for rtype in ADDRESS_RTYPES):
+            sentence = (
+                "contains an underscore, which named rejects by default (check-names); choose "
+                "another name, or add its first address record to the zone file manually"
+            )
+            self._report_finding(ProviderFinding("warning", name, sentence))
 
     def _report_long_ttl(self, reading: ZoneReading, name: str) -> None:
         rtypes = (CNAME,) if self._is_cname(name) else ADDRESS_RTYPES
@@ -216,10 +232,9 @@ async def check_marker_owner(fence: Fence, zone: str, owner_id: str | None) -> P
         sentence = f"the ownership marker is ours (epoch {held.epoch}, term {held.term})"
         return ProviderFinding("ok", zone, sentence)
     sentence = (
-        f"belongs to owner id {held.owner_id!r} (epoch {held.epoch}, term {held.term}), but this "
-        f"configuration uses {owner_id!r}, so dnslb will not update the zone. If this is the same "
-        f"installation, set owner-id = {held.owner_id!r}. If the other one has stopped, take the "
-        f"zone over with 'dnslb adopt {zone} --config FILE'"
+        f"belongs to owner id {held.owner_id!r}, but this configuration uses {owner_id!r}, so "
+        "dnslb will not update the zone. If this is the same installation, set owner-id = "
+        f"{held.owner_id!r}; if the other one has stopped, run 'dnslb adopt {zone} --config FILE'"
     )
     return ProviderFinding("error", zone, sentence)
 
@@ -241,28 +256,27 @@ def _write_untested_finding(zone: str, *, is_marked: bool) -> ProviderFinding:
 def _existing_records_finding(reading: ZoneReading, name: str, is_cname: bool) -> ProviderFinding:
     if not is_cname and (target := reading.cnames.get(name)) is not None:
         sentence = (
-            f"is a CNAME to {target} in {reading.zone}, so it cannot have "
-            "address records; remove the CNAME, or remove the name from the "
-            "configuration"
+            f"is a CNAME to {target}, so it cannot have address records; remove the CNAME from "
+            f"{reading.zone}, or remove the name from the configuration"
         )
         return ProviderFinding("error", name, sentence)
     if (wildcard := reading.wildcards.get(name)) is not None:
         sentence = (
             f"currently matches the wildcard {wildcard.owner} ({', '.join(wildcard.rtypes)}). "
-            "Once it has its own record, the wildcard no longer applies to it or its subdomains, "
-            "so dnslb needs your approval to create one, and cannot fail over until then. Run "
-            "'dnslb plan' to see what would be lost, then 'dnslbctl approve'"
+            "Its own record would hide the wildcard, so it cannot fail over until you approve "
+            "that record; review it with 'dnslb plan', then run 'dnslbctl approve'"
         )
         return ProviderFinding("warning", name, sentence)
     found = [reading.rrsets.get(RRsetKey(name, rtype)) for rtype in MANAGED_RTYPES]
-    shown = "; ".join(
+    shown = " and ".join(
         f"{rrset.key.rtype} {', '.join(rrset.values)} (TTL {rrset.ttl})" for rrset in found if rrset
     )
-    absent = "no CNAME record yet" if is_cname else "no address records yet"
-    return ProviderFinding("ok", name, f"in {reading.zone}: {shown or absent}")
+    absent = "no CNAME record yet" if is_cname else "no A or AAAA records yet"
+    return ProviderFinding("ok", name, f"has {shown or absent} in zone {reading.zone}")
 
 
 def _subject(names: Iterable[str]) -> str:
     first, *others = names
-    noun = "name" if len(others) == 1 else "names"
-    return f"{first} and {len(others)} more {noun}" if others else first
+    if len(others) > 1:
+        return f"{first} and {len(others)} other names"
+    return " and ".join([first, *others])

@@ -27,7 +27,7 @@ def proxy_finding(
         )
     if not exists and policy.proxied is None:
         return "warning", (
-            "has no record yet, so dnslb cannot tell whether it should be proxied, and may "
-            "refuse to create it; set proxied = true or proxied = false for this name"
+            "has no record yet. If the zone uses Cloudflare's proxy, dnslb will not create one "
+            "until you set proxied = true or proxied = false for this name"
         )
     return None

@@ -48,10 +48,8 @@ async def service_notices(results: Mapping[Monitor, CheckResult]) -> list[tuple[
                 if result.reason.kind == "connect-only":
                     notices[monitor] = (
                         f"accepts connections, but the {monitor.service} exchange failed "
-                        f"({result.reason.detail}). The service may be hung or down behind a "
-                        "proxy, or the port may expect TLS or the PROXY protocol. This "
-                        "failure triggers a failover only if the server has passed the full "
-                        "check before"
+                        f"({result.reason.detail}). Until that exchange has succeeded once, "
+                        "dnslb treats the endpoint as up whenever its port is open"
                     )
                 elif result.reason.kind == "login-refused":
                     notices[monitor] = (

@@ -254,9 +254,8 @@ def update_error(
         # refusal blocks only that name, whereas a temporary error delays the whole zone.
         return ProviderRefusal(
             f"the server {server} failed to apply an update of {zone} (SERVFAIL); check its log "
-            "for missing DNSSEC keys ('no active private keys'), a full disk, a journal (.jnl) "
-            "that named cannot write, or a name that exceeds 'max-records-per-type' or "
-            "'max-types-per-name' (100 each by default)"
+            "for missing DNSSEC keys ('no active private keys'), a full disk, an unwritable .jnl "
+            "file, or an exceeded 'max-records-per-type'"
         )
     return _unexpected(server, zone, rcode, "an update")
 
@@ -330,7 +329,7 @@ def untrusted_response_error(server: PrimaryServer, why: str) -> ProviderTempora
 def unreachable_error(server: PrimaryServer, why: str) -> ProviderTemporary:
     return ServerUnresponsive(
         f"the {legacy_text.unreachable_server(server)} by TCP ({why[:1].lower()}{why[1:]}); check "
-        "that named is running and listening on that address, and that no firewall blocks it",
+        "that named is running and reachable",
         str(server),
     )
 
@@ -356,8 +355,8 @@ def invalid_hostname_error(server: PrimaryServer, zone: str, name: str) -> Provi
 def delegation_error(server: PrimaryServer, name: str, cut: str, zone: str) -> ProviderRefusal:
     return ProviderRefusal(
         f"{name} is below the NS or DNAME record of {cut} in {zone}, so the server {server} does "
-        f"not serve it; set bind-server to the primary of {cut}, or configure one "
-        "[provider.NAME] table for each server"
+        f"not serve it; set bind-server to the primary of {cut}, or add a [provider.NAME] table "
+        "for that primary"
     )
 
 
@@ -388,14 +387,12 @@ def _refused_message(server: PrimaryServer, zone: str, policy: str, *, rehearsed
         return f"{who}; set bind-key-file to a TSIG key that the zone's 'update-policy' allows"
     if rehearsed:
         return (
-            f"{who}, although it accepts updates in general; check that the zone in its "
-            f"named.conf has 'update-policy {{ {policy} }};' and that no rule denies this name. "
-            f"If the zone was just frozen, run 'rndc thaw {zone}'"
+            f"{who}, although it accepts updates in general; check that the zone has "
+            f"'update-policy {{ {policy} }};' in named.conf, and is not frozen ('rndc thaw {zone}')"
         )
     return (
-        f"{who}; check that the zone in its named.conf has 'update-policy {{ {policy} }};', that "
-        f"the zone is not frozen ('rndc thaw {zone}'), and that this server is the "
-        "primary, not a secondary. Its log gives the cause"
+        f"{who}; check that the zone has 'update-policy {{ {policy} }};' in named.conf, is not "
+        f"frozen ('rndc thaw {zone}'), and is a primary, not a secondary"
     )
 
 

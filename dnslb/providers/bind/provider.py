@@ -315,7 +315,7 @@ class Rfc2136Provider:
         what += " and the ownership marker" if marked else ""
         return (
             f"the server lets {self._link.server.key_description} change {what} (tested without "
-            "a real write, so per-name deny rules may be missed on PowerDNS or BIND before 9.18.11)"
+            "a real write; add --canary NAME to test one)"
         )
 
     async def caveat(self, zone: str) -> Caveat | None:

@@ -106,10 +106,7 @@ def _needs(permission: str) -> dict[int, str]:
 
 
 def _needs_dns(zone: Zone) -> dict[int, str]:
-    return _needs(
-        f"Zone:DNS:Edit for {zone.name} (zone id {zone.id}; if you set it in cloudflare-zones, "
-        "check that too)"
-    )
+    return _needs(f"Zone:DNS:Edit for {zone.name} (zone id {zone.id})")
 
 
 class CloudflareApi:
@@ -120,7 +117,7 @@ class CloudflareApi:
 
     async def zones(self) -> list[Zone]:
         """List the zones to which the token has access."""
-        advice = _needs("Zone:Zone:Read; a valid token without it needs cloudflare-zones")
+        advice = _needs("Zone:Zone:Read, or list the zone ids in cloudflare-zones")
         what = "listing the zones"
         zones, _ = await self._list("/zones", {"per_page": ZONES_PER_PAGE}, what, Zone, advice)
         return zones

@@ -54,9 +54,9 @@ class BatchConditionProbe:
             if _address_edit(name, await self._read(zone, name)) == _address_edit(name, current):
                 return ConditionResult(
                     "holds",
-                    f"fencing works: {who} refused a conditional update that was based on an "
-                    "outdated ownership marker, so it would also refuse a write from a stalled "
-                    "former leader",
+                    f"fencing works in this test: {who} refused a write that imitated a stalled "
+                    "former leader. dnslb cannot guarantee this, so it still reports the provider "
+                    "as unfenced",
                 )
         return ConditionResult(
             "ignored",

@@ -16,9 +16,10 @@ from dnslb.providers.generic_provider import AsyncCache
 T = TypeVar("T")
 
 SERVER = "/api/v1/servers/localhost"
+URL_ADVICE = "check powerdns-url, and that pdns.conf has api=yes"
 ADVICE = {
     401: "check that powerdns-key matches api-key in pdns.conf",
-    404: "check powerdns-url, and that pdns.conf has api=yes",
+    404: URL_ADVICE,
     502: "check that PowerDNS is running, and that webserver-allow-from in pdns.conf lists the "
     "proxy",
 }

@@ -21,6 +21,7 @@ from dnslb.providers.http_dump import Dump
 from dnslb.providers.powerdns.api import (
     ADVICE,
     HANG_UP_ADVICE,
+    URL_ADVICE,
     ApiRecordContent,
     ApiRRset,
     ApiZone,
@@ -74,6 +75,7 @@ class PowerDnsService:
                 lambda: {"X-API-Key": self.key()},
                 renew=lambda: self.key_file is not None and self.key_file.renew(),
                 advice=ADVICE,
+                url_advice=URL_ADVICE,
                 hang_up_advice=HANG_UP_ADVICE,
                 dump=dump,
                 tls=tls,

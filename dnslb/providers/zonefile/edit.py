@@ -582,9 +582,8 @@ def reject_unloadable_rrset(
     if is_odd and CHECK_NAMES not in unenforced_bind_limits(text, changes):
         raise ProviderRefusal(
             f"{name} contains an underscore, and by default named refuses to load a zone with "
-            "an address at such a name. Choose another name. If your server accepts "
-            f"underscores (check-names ignore), add one such address record to {place} by "
-            "hand: dnslb takes that as proof that the server accepts them"
+            "an address at such a name. Choose another name or, if your server has "
+            f"'check-names ignore', add the first address record to {place} by hand"
         )
     had = 0 if before is None else len(before.values)
     is_long = had <= RECORDS_MAX < count and _MAX_RECORDS not in lifted

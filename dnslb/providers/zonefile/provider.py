@@ -267,8 +267,8 @@ class ZoneFileProvider:
         """
         await trio.lowlevel.checkpoint()
         return (
-            f"dnslb has permission to replace {self._path(zone)} (whether name servers can load "
-            "the file was not tested)"
+            f"dnslb has permission to replace {self._path(zone)}; to check that name servers can "
+            "load it, run named-checkzone"
         )
 
     async def caveat(self, zone: str) -> Caveat:

@@ -68,7 +68,7 @@ class ReloadCommand:
             if code is None
             else f"failed (exit code {code})"
         )
-        words = f" (output: {said})" if said else ""
+        words = f' (output "{said}")' if said else ""
         return (
             f"the reload command {name!r} {how} for {zone}{words}; the zone file was updated, but "
             "the name server may still serve the old records"

@@ -318,12 +318,11 @@ def _caveat(command: ReloadCommand | None, *, is_tested: bool) -> Caveat:
     test = "'dnslb run' tests it at startup"
     if not is_tested:
         test = "with verify-servers off, 'dnslb run' does not test it either"
-    unknown = f"Zone reloading has not been tested; {test}"
     if command is None:
-        text = "no file-reload-command is set; most name servers need one to load a changed zone"
-        return Caveat(f"{text}. {unknown}", is_warning=True)
+        text = "no file-reload-command is set, but most name servers need one to load a change"
+        return Caveat(text, is_warning=True)
     if shutil.which(command.program) is None:
         where = "" if os.sep in command.program else " in the PATH of this shell"
-        text = f"file-reload-command: {command.program!r} is not an executable program{where}"
-        return Caveat(f"{text}. {unknown}", is_warning=True)
-    return Caveat(f"file-reload-command is set, but was not run. {unknown}")
+        text = f"file-reload-command {command.program!r} is not an executable program{where}"
+        return Caveat(text, is_warning=True)
+    return Caveat(f"zone reloading has not been tested; {test}")

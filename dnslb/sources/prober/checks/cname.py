@@ -152,7 +152,9 @@ class TargetResolver:
         ``name`` is the published name.
         """
         if not found.error:
-            return None if found.addresses else _unresolved(f"{host} has no address")
+            if found.addresses:
+                return None
+            return _unresolved(f"{host.removesuffix('.')} has no A or AAAA record")
         cached = self._hosts.get(host, _Host())
         since = cached.failing_since
         if since is None or not await self._resolves_any(name, since, waiting):

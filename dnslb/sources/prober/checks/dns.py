@@ -29,9 +29,7 @@ ATTEMPTS = 3
 """How often the query is sent within the timeout, so that one lost packet fails no check."""
 _DATAGRAM_BYTES_MAX = 4096
 _RECURSION_AVAILABLE = 0x0080
-SERVER_FAILURE = failed(
-    "the server returned SERVFAIL (it may be a DNS proxy with no working backend)"
-)
+SERVER_FAILURE = failed("the server returned SERVFAIL; if it is a DNS proxy, check its backends")
 
 
 async def check(monitor: Monitor) -> CheckResult:

@@ -319,7 +319,7 @@ REQUESTS_MAX = 10
 """The maximum number of requests per check, as in Go's net/http (defaultCheckRedirect)."""
 CHUNK = 4096
 _HUNG_UP_CODES = frozenset({errno.ECONNRESET, errno.EPIPE})
-_TOO_MANY_REDIRECTS = failed(f"stopped after {REQUESTS_MAX} redirects")
+TOO_MANY_REDIRECTS = failed(f"stopped after {REQUESTS_MAX} redirects")
 _BAD_REQUEST = 400
 _NGINX_WANTS_CERTIFICATE = b"No required SSL certificate was sent"
 """The text in nginx's error page for a missing client certificate. nginx completes the TLS
@@ -339,7 +339,14 @@ _NO_INTERMEDIATE = CheckResult(False, Reason("certificate", cause="intermediate-
 # OpenSSL's X509_V_ERR_CERT_NOT_YET_VALID and X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT_LOCALLY, from
 # x509_vfy.h.
 _NOT_YET_VALID, _NO_LOCAL_ISSUER = 9, 20
-_CERTIFICATE_REASONS = {10: Reason("certificate-expired"), 62: Reason("certificate-name")}
+SELF_SIGNED = Reason("certificate", "it is self-signed and not trusted")
+WRONG_ADDRESS = Reason("certificate", "it is for another address")
+_CERTIFICATE_REASONS = {
+    10: Reason("certificate-expired"),
+    18: SELF_SIGNED,
+    62: Reason("certificate-name"),
+    64: WRONG_ADDRESS,
+}
 """Failure reasons by OpenSSL's X509_V_ERR_* code."""
 
 _Stream = trio.abc.Stream
@@ -407,7 +414,7 @@ async def check(
                 return _regex_search_result(result, await keeper.search(expression, answer.body))
             else:
                 return result
-        return _TOO_MANY_REDIRECTS
+        return TOO_MANY_REDIRECTS
     except CheckFailed as failure:
         return _with_redirect(place, failure.result)
 

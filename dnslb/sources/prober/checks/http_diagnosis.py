@@ -33,6 +33,12 @@ _MARKUP = re.compile(
     rb"<(head|script|style)\b.*?</\1\s*>|<!--.*?-->|<[^>]*>", re.DOTALL | re.IGNORECASE
 )
 _UNAUTHORIZED = Reason("status", status=401)
+_SET_SERVER_NAME = "set server-name to a name in the certificate"
+_CERTIFICATE_FIXES = {
+    http.SELF_SIGNED: "set ca to trust it",
+    http.WRONG_ADDRESS: _SET_SERVER_NAME,
+    Reason("certificate-name"): _SET_SERVER_NAME,
+}
 _MAY_BE_SECRET = re.compile(r"[@=]|pass|secret|token|key|credential", re.IGNORECASE)
 
 
@@ -65,25 +71,40 @@ def _advice(monitor: Monitor, why: Reason) -> str:
 async def explain(
     monitor: Monitor, names: Collection[str], trust: TrustStore, why: Reason, *, has_lived: bool
 ) -> str:
-    """Return diagnostic text to append to ``why``, the reason of a check with a bad response."""
-    asked = f"requested {http.first_target(monitor)}"
+    """Return diagnostic text to append to ``why``, the reason of a check with a bad response.
+
+    The text has no parentheses, because alerts and logs put the whole reason in parentheses. It
+    names the path only if the endpoint's URL does not show it.
+    """
+    asked = ""
+    if not monitor.path and not why.redirected_to and why.kind == "status":
+        asked = f" for the default path {DEFAULT_PATH}"
     if not has_lived and http.expression_of(monitor) is None:
         for attempt, settings in _attempts(monitor, names):
             with trio.move_on_after(monitor.timeout_s):
                 if (await http.check(attempt, trust, names)).healthy:
-                    default = ", the default path" if attempt.path != monitor.path else ""
-                    return f" ({asked}{default}); the check passes with {' and '.join(settings)}"
+                    if not asked and not monitor.path and attempt.path:
+                        asked = f"; dnslb requested the default path {DEFAULT_PATH}"
+                    return f"{asked}; the check passes with {' and '.join(settings)}"
+    if not has_lived and (fix := _CERTIFICATE_FIXES.get(why)):
+        return f"; {fix}"
     if why == NOT_HTTP.reason:
-        return f" ({asked}); to check only the port, use tcp://{monitor.host_port}"
-    words = ""
-    with trio.move_on_after(monitor.timeout_s):
-        words = await _body_excerpt(monitor, trust)
-    told = f' ({asked}, body "{words}")' if words else f" ({asked})"
+        return f"; to check only the port, use tcp://{monitor.host_port}"
     if why == _UNAUTHORIZED and _has_login(monitor):
-        told += "; the server rejects the configured user and password"
-    elif why == _UNAUTHORIZED and not has_lived:
-        told += "; authentication is required: set user and password, or add 401 to expect"
-    return told
+        return f"{asked}; the server rejects the configured user and password"
+    if why == _UNAUTHORIZED and not has_lived:
+        return f"{asked}; set user and password, or add 401 to expect"
+    words = ""
+    # The excerpt comes from the first response, which is not the bad one after a redirect.
+    if not (why.redirected_to or why.leads_to or why == http.TOO_MANY_REDIRECTS.reason):
+        with trio.move_on_after(monitor.timeout_s):
+            words = await _body_excerpt(monitor, trust)
+    if not words:
+        return asked
+    if why.kind == "status":
+        return f'{asked}, body "{words}"'
+    where = "" if monitor.path else f" from the default path {DEFAULT_PATH}"
+    return f'; received "{words}"{where}'
 
 
 def _has_login(monitor: Monitor) -> bool:

@@ -20,7 +20,7 @@ async def exchange(connection: Connection) -> bytes:
     await _read_header(connection, _BIND_RESPONSE)
     code = int.from_bytes(await connection.read(await _read_header(connection, _ENUMERATED)))
     if code in _FAILURES:
-        raise CheckFailed(failed(f"the LDAP server is {_FAILURES[code]} (result code {code})"))
+        raise CheckFailed(failed(f"the LDAP server is {_FAILURES[code]}, result code {code}"))
     return _UNBIND
 
 

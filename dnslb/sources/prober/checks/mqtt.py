@@ -20,6 +20,6 @@ async def exchange(connection: Connection) -> bytes:
         raise unexpected("MQTT")
     _, code = await connection.read(2)
     if code == _UNAVAILABLE:
-        raise CheckFailed(failed("the MQTT broker is unavailable (return code 3)"))
+        raise CheckFailed(failed("the MQTT broker is unavailable, return code 3"))
     # A broker that refuses anonymous clients is working, and closes the connection itself.
     return DISCONNECT if code == _ACCEPTED else b""

@@ -142,7 +142,7 @@ def _result_of_error(code: int, state: ServerState) -> CheckResult:
             return REFUSED
         if code in _HOST_REJECTED:
             return SUCCESS
-    meaning = f" ({_OVERLOADED[code]})" if code in _OVERLOADED else ""
+    meaning = f", {_OVERLOADED[code]}" if code in _OVERLOADED else ""
     return failed(f"MySQL responded with error {code}{meaning}")
 
 

@@ -49,5 +49,7 @@ async def _start(connection: Connection, message: bytes = STARTUP) -> tuple[byte
         raise unexpected("PostgreSQL")
     body = await connection.read(length - 4)
     if kind == b"E" and _CANNOT_CONNECT_NOW in body.split(b"\0"):
-        raise CheckFailed(failed("PostgreSQL is starting up, shutting down or in recovery (57P03)"))
+        raise CheckFailed(
+            failed("PostgreSQL is starting up, shutting down or in recovery, SQLSTATE 57P03")
+        )
     return kind, body

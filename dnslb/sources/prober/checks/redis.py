@@ -62,7 +62,7 @@ def _failure(line: bytes) -> CheckFailed:
     code = error[1].decode()
     if error[1] in _LOGIN_ERRORS:  # without a login the role is unknown, not wrong
         return CheckFailed(
-            not_checked(f"Redis refuses to report its role ({code}); check the password setting")
+            not_checked(f"Redis returned {code} instead of its role; check the password setting")
         )
     return CheckFailed(failed(f"Redis responded with the error {code}"))
 
