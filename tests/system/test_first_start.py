@@ -38,9 +38,7 @@ def test_three_hosts_bootstrap_a_cluster_in_any_start_order(
     first = f"-raft-first-members={','.join(places)}"
     cluster.start("m3", first)
     cluster.start("m1", first)
-    cluster.wait(
-        lambda: has_row(cluster, "m3", "raft-waiting", "m2; DNS is not updated until then")
-    )
+    cluster.wait(lambda: has_row(cluster, "m3", "raft-waiting", "m2, so DNS is not updated yet"))
     cluster.start("m2", first)
     leader = cluster.leader()
     cluster.wait(lambda: len(cluster.status(leader)["agents"]) == 3)

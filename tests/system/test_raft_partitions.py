@@ -156,7 +156,7 @@ def test_a_leader_that_is_cut_off_writes_nothing_any_more(
     said = f"{old} (this member) is no longer the leader"
     scene.wait(lambda: said in scene.cluster.ctl(old, "events").stdout)
     scene.wait(lambda: LEADERLESS in scene.kinds(old))
-    assert f"error alert firing: {old} has no leader" in scene.cluster[old].log
+    assert f"error alert firing: {old} cannot find a leader" in scene.cluster[old].log
     assert scene.writers()[since:]
     assert old not in scene.writers()[since:]
     scene.network.heal(*cut)

@@ -119,9 +119,8 @@ class EpochCheckingFence:
             f"epoch {held.epoch}; this cluster has epoch {token.epoch}), so dnslb does not "
             "update that zone. If this cluster replaces the other one, stop the old cluster and "
             f"run 'dnslb fence reset {zone} --config FILE'. If this member lost its data and "
-            "bootstrapped by mistake, move its state directory away, start it without "
-            "--raft-bootstrap, and replace it in the original cluster (dnslbctl raft "
-            "remove_server, then add_voter)"
+            "bootstrapped by mistake, move its state directory away and start it without "
+            "--raft-bootstrap"
         )
 
     async def reset(self, zone: str, *, only: FencingToken | None = None) -> None:

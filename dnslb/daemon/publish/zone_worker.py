@@ -152,7 +152,7 @@ class WriteGate:
         names = (change.key.name for change in plan.changes)
         for scope in covering_scopes(self.provider_of(plan.zone), plan.zone, *names):
             if (pause := self.pauses.get(scope)) is not None:
-                return f"not sent: paused by {pause.by}: {pause.reason}"
+                return f'not sent: paused by {pause.by} (reason "{pause.reason}")'
         return None
 
     def write_scope(self, token: FencingToken, limit_s: float) -> WriteScope:

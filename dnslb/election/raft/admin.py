@@ -15,6 +15,7 @@ import trio
 from dnslb.election.interfaces import EventRecorder
 from dnslb.election.raft.elector import RaftElector
 from dnslb.election.raft.forwarding import LeaderForwarding
+from dnslb.election.raft.handshake import ProbeFailed
 from dnslb.election.raft.join_version_check import may_join
 from dnslb.election.raft.log import RaftConfiguration, RaftServer, Suffrage, majority
 from dnslb.election.raft.node import RaftNode, await_outcome
@@ -137,7 +138,13 @@ class MembershipChanges:
         _validated_member(
             member_id, address, suffrage, "0"
         )  # Validate the id and address before connecting.
-        hello = await self._node.transport.probe(member_id, address)
+        try:
+            hello = await self._node.transport.probe(member_id, address)
+        except ProbeFailed as e:
+            if e.failure.spoken or e.failure.step:
+                raise
+            step = f"start dnslb on {member_id} first, or check the address"
+            raise ProbeFailed(replace(e.failure, step=step)) from e
         if not may_join(hello.command_version, us.command_version):
             raise CommandRefused(
                 f"{member_id} runs an older dnslb release than the leader: upgrade it first."
@@ -234,7 +241,7 @@ class MembershipChanges:
         if not voters:
             only = ", ".join(self._configuration.voters)
             raise CommandRefused(
-                f"{only} is the only voter: without it, no leader could be elected."
+                f"{only} is the only voter; without it, no leader could be elected."
             )
         with trio.move_on_after(self._node.member.settings.timings.election_s_max):
             await self._poll_until(lambda: why_not_electable(voters, self._living()) is None)
@@ -529,7 +536,8 @@ class RaftCommands:
             try:
                 return await doing(command)
             except CommandRefused as refused:
-                text = f'the command "raft {_command_line(command)}" failed: {refused}'
+                why = str(refused).removesuffix(".")
+                text = f'the command "raft {_command_line(command)}" failed: {why}'
                 self.note("raft-refused", text, by=command.by)
                 raise
 

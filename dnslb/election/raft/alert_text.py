@@ -7,7 +7,7 @@ placeholder for an address that only the receiver knows.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
 from dnslb.api.legacy_text import ADDRESS_PLACEHOLDER
@@ -15,11 +15,11 @@ from dnslb.model.status import NO_FACTS, AlertFacts, Severity
 
 LISTED_MAX = 4
 RAFT = "dnslbctl raft"
-OTHER_CLUSTER = (
-    "stop the member that is in the wrong cluster (after dnslb raft recover, each member that "
-    "was not recovered), move its state directory away, and start it without --raft-bootstrap. "
-    f"Then add it to the right cluster with {RAFT} add_voter ID ADDRESS"
+_RESET = (
+    "move its state directory away, and start it without --raft-bootstrap; dnslbctl status then "
+    "shows how to add it"
 )
+OTHER_CLUSTER = f"stop the member whose cluster is outdated or unwanted, {_RESET}"
 
 
 class AlertText(NamedTuple):
@@ -46,13 +46,17 @@ def issue_certificate_step(member_id: str) -> str:
     return f"issue a certificate for it with dnslb pki issue {member_id} --role member --host HOST"
 
 
-def check_certificates_step(member_id: str) -> str:
-    """Return the next step after a failed TLS handshake."""
+def check_certificates_step(*member_ids: str) -> str:
+    """Return the next step after a failed TLS handshake with the given members."""
     return (
-        f"check that {member_id} and this member have valid certificates from the same CA "
-        "(raft-ca, raft-crt, raft-key), and that their clocks are correct "
-        "(docs/operations/security.md)"
+        f"check that {join_names([*member_ids, 'this member'])} have valid certificates from the "
+        "same CA (raft-ca, raft-crt, raft-key)"
     )
+
+
+def left_behind_step(me: str, peer: str) -> str:
+    """Return the next step for a member without a leader whose peer is in another cluster."""
+    return f"if {peer} was recovered with dnslb raft recover, stop {me}, {_RESET}"
 
 
 def enable_local_tls_step(member_id: str) -> str:
@@ -115,26 +119,24 @@ def no_leader_alert(
     reached: int,
     voters: int,
     needed: int,
-    missing: Mapping[str, str],
+    missing: Collection[str],
     *,
+    causes: Sequence[str] = (),
     replaced: Collection[str] = (),
     is_wan: bool = False,
 ) -> AlertText:
     """Return the alert for a member that knows of no leader.
 
-    ``reached`` counts the reachable voters, including this member. ``missing`` maps each other
-    voter to the reason why it is not connected. ``replaced`` lists those whose address now has a
-    different member or directory, so that starting them would not help. ``is_wan`` is whether this
-    member uses the "wan" timing profile.
+    ``reached`` counts the reachable voters, including this member. ``missing`` lists the other
+    voters, and ``causes`` says why they are not connected. ``replaced`` lists those whose address
+    now has a different member or directory, so that starting them would not help. ``is_wan`` is
+    whether this member uses the "wan" timing profile.
     """
-    sentence = (
-        f"{me} cannot find a leader: {reached} of {voters} voters reachable (quorum {needed}). "
-        "DNS updates have stopped"
-    )
-    if missing and voters > needed:
-        sentence += f", unless the other voters have a leader that {me} cannot reach"
-    if missing:
-        sentence += f". {_join_truncated(list(missing.values()), '; ')}"
+    # The missing voters may have a leader of their own, which goes on updating DNS.
+    effect = "it cannot update DNS" if missing and voters > needed else "DNS updates have stopped"
+    count = f"{reached} of {voters} voters reachable (quorum {needed})"
+    facts = "; ".join([count, *causes[:LISTED_MAX]])
+    sentence = f"{me} cannot find a leader, so {effect}: {facts}"
     if reached < needed:
         able = [one for one in missing if one not in replaced]
         few = needed - reached
@@ -145,9 +147,8 @@ def no_leader_alert(
             step = f"start {_format_choice(list(missing), few)} with {own}"
         too_many = voters - needed + 1
         step += (
-            f". As a last resort, if {too_many} voter{'s are' if too_many > 1 else ' is'} "
-            "permanently lost, preview a recovery with dnslb raft recover --config FILE "
-            "--dry-run"
+            f"; only if {too_many} voter{'s are' if too_many > 1 else ' is'} permanently lost, "
+            "see dnslb raft recover --help"
         )
     elif missing:
         step = (
@@ -189,21 +190,27 @@ def _slow_cluster_step(is_wan: bool) -> str:
 
 
 def no_failure_tolerance_alert(
-    needed: Sequence[str], voters: int, majority: int, unreached: Collection[frozenset[str]]
+    needed: Sequence[str],
+    voters: int,
+    majority: int,
+    unreached: Collection[frozenset[str]],
+    rejected: Sequence[str] = (),
 ) -> AlertText:
     """Return the alert for a cluster that could not survive the failure of certain voters.
 
     ``needed`` lists the voters without which no leader could be elected. ``unreached`` holds
-    the pairs of voters that are not connected.
+    the pairs of voters that are not connected. ``rejected`` lists the voters that are running but
+    cannot connect, each of which has its own alert.
     """
+    step = "start any member that is down, or fix the network between them; see dnslbctl members"
+    if rejected:
+        step = f"resolve the raft-refused alert for {join_names(rejected)}"
     return AlertText(
         "warning",
         f"failure tolerance 0: {_join_truncated(_describe_disconnections(unreached), '; ')}. "
         f"If {' or '.join(needed)} fails, the cluster loses its quorum ({majority} of {voters} "
         "voters) and DNS updates stop",
-        "start the members that are down, and replace any that are permanently lost. Then "
-        "check that all members can reach each other at the addresses that dnslbctl members "
-        "lists",
+        step,
     )
 
 
@@ -219,29 +226,28 @@ def _describe_disconnections(pairs: Collection[frozenset[str]]) -> list[str]:
 
 
 def bootstrap_unreachable_alert(
-    me: str, missing: Mapping[str, str], known_step: str = ""
+    me: str, missing: Collection[str], causes: Sequence[str], known_step: str = ""
 ) -> AlertText:
     """Return the alert for a bootstrap that is waiting to reach other initial members.
 
-    ``missing`` maps each of them to the reason why it was not reached. ``known_step`` replaces the
-    general advice if one of those failures has a known fix.
+    ``missing`` lists them, and ``causes`` says why they were not reached. ``known_step`` replaces
+    the general advice if one of those failures has a known fix.
     """
-    names = " and ".join(sorted(missing))
-    sentence = f"bootstrap is waiting to reach {names}; DNS is not updated until then"
-    why = _join_truncated([missing[one] for one in sorted(missing)], "; ")
+    names = join_names(sorted(missing))
+    sentence = f"bootstrap is waiting for {names}, so DNS is not updated yet"
     step = (
         f"start dnslb on {names} (dnslb cluster join FILE); if it is already running, open its "
         f"Raft port to {me}"
     )
-    return AlertText("info", f"{sentence}. {why}", known_step or step)
+    return AlertText("info", f"{sentence}: {'; '.join(causes[:LISTED_MAX])}", known_step or step)
 
 
 def missed_bootstrap_alert(me: str, address: str, there: str, cluster_id: str) -> AlertText:
     """Return the alert for an empty initial member whose peers have already formed a cluster."""
     return AlertText(
         "warning",
-        f"{me} has an empty state directory, but {there} already belongs to the cluster "
-        f"{cluster_id}. {me} is waiting to be added to the cluster and does not vote yet",
+        f"{me} has an empty state directory and is waiting to be added to the cluster "
+        f"{cluster_id}, to which {there} already belongs",
         f"run on {there}: {replace_member_commands(me, me, address)}",
         AlertFacts(command=add_voter_command(me, address)),
     )
@@ -249,7 +255,7 @@ def missed_bootstrap_alert(me: str, address: str, there: str, cluster_id: str) -
 
 def bootstrap_incomplete_alert(without_vote: Sequence[str]) -> AlertText:
     """Return the alert for a bootstrap in which some initial members are not voters yet."""
-    names, command = " and ".join(without_vote), f"{RAFT} remove_server {without_vote[0]}"
+    names, command = join_names(without_vote), f"{RAFT} remove_server {without_vote[0]}"
     return AlertText(
         "info",
         f"bootstrap is waiting for {names} to catch up with the leader and be promoted to "
@@ -259,10 +265,15 @@ def bootstrap_incomplete_alert(without_vote: Sequence[str]) -> AlertText:
     )
 
 
+def join_names(names: Sequence[str]) -> str:
+    """Join names as in prose: ``a``, ``a and b`` or ``a, b and c``."""
+    return " and ".join(filter(None, (", ".join(names[:-1]), *names[-1:])))
+
+
 def _format_choice(names: Sequence[str], count: int) -> str:
     """Format a choice of ``count`` names: ``m1 or m2``, ``m1 and m2`` or ``2 of m1, m2, m3``."""
     if len(names) <= count:
-        return " and ".join(names)
+        return join_names(names)
     if count == 1:
         return " or ".join(names)
     return f"{count} of {', '.join(names)}"

@@ -17,7 +17,7 @@ import trio
 
 from dnslb.election.raft import alert_text
 from dnslb.election.raft.admin import MembershipChanges
-from dnslb.election.raft.handshake import ConnectionFailure, Hello, ProbeFailed
+from dnslb.election.raft.handshake import ConnectionFailure, Hello, ProbeFailed, summarize_failures
 from dnslb.election.raft.join_version_check import may_join
 from dnslb.election.raft.lease import PROFILES, promise_s
 from dnslb.election.raft.log import BOOTSTRAP_EPOCH, RaftConfiguration, RaftServer
@@ -154,6 +154,6 @@ class ClusterBootstrap:
         if not self._failures:
             return None
         failures = sorted(self._failures.items())
-        missing = {peer: one.sentence.removesuffix(".") for peer, one in failures}
+        causes = summarize_failures(self._failures, self._others)
         step = next((one.step for _, one in failures if one.step), "")
-        return alert_text.bootstrap_unreachable_alert(member.id, missing, step)
+        return alert_text.bootstrap_unreachable_alert(member.id, self._failures, causes, step)

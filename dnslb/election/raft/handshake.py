@@ -33,6 +33,7 @@ from dnslb.api.legacy_text import ADDRESS_PLACEHOLDER, RefusalKind
 from dnslb.election.raft.alert_text import (
     OTHER_CLUSTER,
     add_voter_command,
+    join_names,
     replace_member_commands,
 )
 from dnslb.election.raft.log import RaftConfiguration, decode
@@ -224,6 +225,31 @@ class ConnectionFailure:
         step = step.replace(ADDRESS_PLACEHOLDER, address)
         sentence = f"{event} because {why}." if event else f"{why}."
         return cls(sentence, removed=removed, step=step, kind=kind, reason=why)
+
+
+def summarize_failures(
+    failures: Mapping[str, ConnectionFailure], addresses: Mapping[str, str]
+) -> list[str]:
+    """Return one clause for each distinct reason why peers are not connected.
+
+    Both mappings are keyed by member id.
+    """
+    groups: dict[str, list[str]] = {}
+    for peer, failure in sorted(failures.items()):
+        groups.setdefault(failure.reason or failure.sentence, []).append(peer)
+    clauses = []
+    for peers in groups.values():
+        failure = failures[peers[0]]
+        if not failure.reason:
+            clauses.append(failure.sentence.removesuffix("."))
+        elif not failure.spoken:
+            where = join_names([f"{peer} at {addresses[peer]}" for peer in peers])
+            clauses.append(f"{where} cannot be reached ({failure.reason})")
+        elif failure.kind == "tls":
+            clauses.append(f"TLS to {join_names(peers)} failed ({failure.reason})")
+        else:
+            clauses.append(failure.reason)
+    return clauses
 
 
 class ProbeFailed(CommandRefused):

@@ -19,7 +19,7 @@ from dnslb.election.raft.admin import MembershipChanges
 from dnslb.election.raft.alert_text import AlertText
 from dnslb.election.raft.bootstrap import ClusterBootstrap
 from dnslb.election.raft.forwarding import LeaderForwarding
-from dnslb.election.raft.handshake import ConnectionFailure
+from dnslb.election.raft.handshake import ConnectionFailure, summarize_failures
 from dnslb.election.raft.lease import WAN
 from dnslb.election.raft.log import RaftServer, majority
 from dnslb.election.raft.node import RaftNode
@@ -252,6 +252,11 @@ class PeerLiveness:
 
 
 UPDATE_INTERVAL_S = 1.0
+SETTLE_UPDATES = 3
+"""How many alert updates are skipped after this process has stalled.
+
+Until the peers have been heard again, they all seem to have been silent during the stall.
+"""
 LEADERLESS_S = 5.0
 """How long the cluster may have no leader before an alert fires."""
 QUORUMLESS_S = 1.0
@@ -510,11 +515,19 @@ class ClusterStatus:
     # --------------------------------------------------------------------------------- alerts
 
     async def run(self, alerts: Alerts) -> None:
+        skips = 0
         while True:
+            begun = self._clock.now().mono
             self._send_alerts()
             self.liveness.send_progress()
-            self._update_alerts(alerts)
+            if not skips:
+                self._update_alerts(alerts)
             await trio.sleep(UPDATE_INTERVAL_S)
+            # Stalls do not add up, so that an overloaded member still updates its alerts.
+            if skips:
+                skips -= 1
+            elif self._clock.now().mono - begun > REPORT_AGE_S_MAX:
+                skips = SETTLE_UPDATES
 
     async def poll_peers(self) -> None:
         """Poll the peers for their local alerts and configuration differences, until cancelled."""
@@ -736,8 +749,13 @@ class ClusterStatus:
         if member.role != "leader" or len(voters) < 3 or not needed:
             self._no_tolerance_since = now
         elif now - self._no_tolerance_since > RESERVE_S:
+            rejected = [
+                one
+                for one in sorted(voters)
+                if (REFUSED, one) in rows and self._refusals[one][1].spoken
+            ]
             rows[RESERVE, "cluster"] = alert_text.no_failure_tolerance_alert(
-                needed, len(voters), majority(len(voters)), unreached
+                needed, len(voters), majority(len(voters)), unreached, rejected
             )
 
     def _connected_voters(self) -> Collection[str]:
@@ -755,35 +773,38 @@ class ClusterStatus:
         return self._node.member.settings.timings == WAN
 
     def _no_leader_alert(self) -> AlertText:
-        voters, peers = self._node.member.configuration.voters, self._node.transport.peers
+        configuration, peers = self._node.member.configuration, self._node.transport.peers
+        voters = configuration.voters
         reached = voters & {self._me.id, *self.liveness.responsive_peers()}
-        missing, untrusted, replaced, is_left_behind = {}, [], [], False
+        missing: dict[str, ConnectionFailure] = {}
         for one in sorted(voters - reached):
             how = "connected but not responding" if one in peers else "not connected"
-            _, failure = self._refusals.get(one, (0.0, ConnectionFailure(f"{one} is {how}")))
-            missing[one] = failure.sentence.removesuffix(".")
-            is_left_behind |= failure.kind == "other-cluster"
-            if failure.kind == "tls":
-                untrusted.append(one)
-            elif failure.kind == "replaced":
-                replaced.append(one)
+            _, missing[one] = self._refusals.get(one, (0.0, ConnectionFailure(f"{one} is {how}")))
+
+        def failing(kind: str) -> list[str]:
+            return [one for one, failure in missing.items() if failure.kind == kind]
+
         needed = majority(len(voters))
+        addresses = {one.id: one.address for one in configuration.members}
         row = alert_text.no_leader_alert(
             self._me.id,
             len(reached),
             len(voters),
             needed,
             missing,
-            replaced=replaced,
+            causes=summarize_failures(missing, addresses),
+            replaced=failing("replaced"),
             is_wan=self._is_wan,
         )
-        if is_left_behind:
+        if elsewhere := failing("other-cluster"):
             # The other members may have formed a new cluster, so do not advise reviving the old
             # one.
-            return row._replace(step=alert_text.OTHER_CLUSTER)
-        if untrusted and len(reached) + len(untrusted) >= needed:
-            certificates = alert_text.check_certificates_step(" and ".join(untrusted))
-            return row._replace(step=f"{certificates}; otherwise {row.step}")
+            return row._replace(step=alert_text.left_behind_step(self._me.id, elsewhere[0]))
+        if (untrusted := failing("tls")) and len(reached) + len(untrusted) >= needed:
+            step = alert_text.check_certificates_step(*untrusted)
+            # A connection that is closed without a response may only have reached a proxy.
+            is_certain = all(missing[one].spoken for one in untrusted)
+            return row._replace(step=step if is_certain else f"{step}; otherwise {row.step}")
         ours = self._node.member.configuration.find(self._me.id)
         if ours is None or ours.address == self._me.address:
             return row

@@ -311,7 +311,7 @@ class Transport:
                 await stream.send_all(MAGIC + greeting_frame(hello))
                 greeting = await _read_greeting(stream, reader)
                 if isinstance(greeting, HandshakeRefusal):
-                    event = f"the connection to {where} was rejected"
+                    event = f"the connection to {where} failed"
                     return ConnectionFailure.refusal(
                         greeting.sentence, address, event, removed=greeting.removed
                     )
@@ -353,7 +353,10 @@ class Transport:
                     else check_certificates_step(peer)
                 )
                 failure = ConnectionFailure(
-                    f"the TLS connection to {where} failed ({why}).", step=step, kind="tls"
+                    f"the TLS connection to {where} failed ({why}).",
+                    step=step,
+                    kind="tls",
+                    reason=why,
                 )
         except ValueError as e:
             failure = ConnectionFailure(

@@ -52,7 +52,8 @@ async def test_advice_for_a_member_restarted_with_an_empty_directory_works(
         await made.shut(c)
         c.directory.rename(tmp_path / "lost")
         await made.open("c")
-        await trio.sleep(3)
+        await trio.sleep(10)
+        assert a.steps["raft-no-reserve", "cluster"] == "resolve the raft-refused alert for c"
         await follow(a, a.steps["raft-refused", "c"])
         await trio.sleep(3)
         assert c.member.view().role == "follower"
@@ -70,7 +71,7 @@ def test_no_leader_advice_names_the_members_to_restart() -> None:
     assert step(1, 2, "b").startswith("start b,")
     assert step(1, 5, "b", "c", "d", "e").startswith("start 2 of b, c, d, e,")
     assert step(1, 4, "b", "c", "d").startswith("start 2 of b, c, d,")
-    assert "As a last resort, if 2 voters are permanently lost" in step(1, 4, "b", "c", "d")
+    assert "only if 2 voters are permanently lost" in step(1, 4, "b", "c", "d")
     assert "raft recover" not in step(2, 3, "c")
     assert step(2, 3, "c") == "fix the network between a and c, which may be the leader"
     assert "raft-profile" in step(3, 3)
@@ -78,7 +79,7 @@ def test_no_leader_advice_names_the_members_to_restart() -> None:
     assert lost.startswith("start c,")
     lost = alert_text.no_leader_alert("a", 1, 2, 2, {"b": ""}, replaced=["b"]).step
     assert lost.startswith(
-        "start b with its original state directory. As a last resort, if 1 voter is permanently"
+        "start b with its original state directory; only if 1 voter is permanently"
     )
     four = dict.fromkeys("bcde", "")
     lost = alert_text.no_leader_alert("a", 1, 5, 3, four, replaced=["b", "c", "d"]).step
@@ -174,4 +175,42 @@ async def test_no_leader_advice_warns_if_a_peer_belongs_to_another_cluster(
         await made.open("b", bootstrap=True)
         await trio.sleep(10)
         assert "belongs to cluster" in a.rows["raft-no-leader", "a"]
-        assert a.steps["raft-no-leader", "a"] == alert_text.OTHER_CLUSTER
+        assert a.steps["raft-no-leader", "a"].startswith(
+            "if b was recovered with dnslb raft recover, stop a, move its state directory away"
+        )
+        assert a.steps["raft-refused", "b"] == alert_text.OTHER_CLUSTER
+
+
+async def test_no_leader_alert_states_a_shared_cause_once(
+    autojump_clock: Clock, tmp_path: Path
+) -> None:
+    async with raft_cluster(tmp_path, "b", "c") as (made, a):
+        for name in ("b", "c"):
+            await made.shut(made.daemons[name])
+        await trio.sleep(10)
+        assert a.rows["raft-no-leader", "a"] == (
+            "a cannot find a leader, so it cannot update DNS: 1 of 3 voters reachable (quorum 2); "
+            "b at b:1 and c at c:1 cannot be reached (connection refused)"
+        )
+
+
+async def test_stalled_leader_does_not_report_healthy_members_as_unresponsive(
+    autojump_clock: Clock, tmp_path: Path
+) -> None:
+    async with raft_cluster(tmp_path, "b", "c") as (made, _):
+        await trio.sleep(15)
+        # The order in which tasks resume varies, so stall several times.
+        for _stall in range(8):
+            autojump_clock.jump(15)
+            for _tick in range(25):
+                await trio.sleep(0.5)
+                kinds = {kind for one in made.daemons.values() for kind, _ in one.rows}
+                assert not kinds & {"raft-silent", "raft-no-reserve"}
+
+
+async def test_adding_an_unreachable_member_advises_starting_it(
+    autojump_clock: Clock, tmp_path: Path
+) -> None:
+    async with raft_cluster(tmp_path, "b") as (_, a):
+        with pytest.raises(CommandRefused, match=r"refused\); start dnslb on d first"):
+            await a.raft("add_voter", "d", "d:1", "0")

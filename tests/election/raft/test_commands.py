@@ -178,8 +178,8 @@ async def test_change_that_would_lose_quorum_is_refused_with_the_voter_counts(
         assert ("raft-silent", "c") not in a.rows
         index(await a.raft("remove_server", "b", "0"))
         assert suffrages(a) == {"a": "voter"}
-        assert "only voter: without it" in await refused(a, "remove_server", "a", "0")
-        assert "only voter: without it" in await refused(a, "demote_voter", "a", "0")
+        assert "only voter; without it" in await refused(a, "remove_server", "a", "0")
+        assert "only voter; without it" in await refused(a, "demote_voter", "a", "0")
 
 
 async def test_removing_the_leader_is_completed_by_its_successor(

@@ -51,7 +51,7 @@ async def test_bootstrap_waits_until_all_members_are_reachable(
             assert not writers(made)
         first, last = order[0], order[2]
         row = made.daemons[first].rows[WAITING, first]
-        assert row.startswith(f"bootstrap is waiting to reach {last};")
+        assert row.startswith(f"bootstrap is waiting for {last},")
         assert "connection refused" in row
         await made.open(last)
         begun = trio.current_time()
@@ -101,7 +101,7 @@ async def test_member_that_lost_its_disk_waits_to_be_added(
         await trio.sleep(30)
         a = made.daemons["a"]
         assert a.member.view().leader is None
-        assert f"b already belongs to the cluster {cluster}" in a.rows[WAITING, "a"]
+        assert f"the cluster {cluster}, to which b already belongs" in a.rows[WAITING, "a"]
         assert "remove_server a; then dnslbctl raft add_voter a a:1" in a.steps[WAITING, "a"]
         leader = await made.wait_lease(but="a")
         # One of three, and a knows nothing any more.

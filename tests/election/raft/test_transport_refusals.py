@@ -29,7 +29,7 @@ async def test_refusal_reason_is_reported_on_both_ends(
         [sentence] = net.drivers["a"].sentences()
         assert "raft remove_server b; then dnslbctl raft add_voter b" in sentence
         why = sentence.removeprefix("rejected a connection from b ")
-        assert net.drivers["b"].sentences()[0] == f"the connection to a at a was rejected {why}"
+        assert net.drivers["b"].sentences()[0] == f"the connection to a at a failed {why}"
         assert ("connected", "b") not in net.drivers["a"].told
 
 
@@ -76,7 +76,7 @@ async def test_wrong_member_id_at_an_address_is_reported(
         b.set_peers({"c": "a"})
         await trio.sleep(1)
         assert net.drivers["b"].sentences()[0] == (
-            "the connection to c at a was rejected because b expected member c, but reached member "
+            "the connection to c at a failed because b expected member c, but reached member "
             "a; check the id and address given for c."
         )
 
