@@ -17,11 +17,17 @@ from dnslb.cli.help_lookup import render
 from dnslb.cli.help_pages import RAFT_RECOVER
 from dnslb.cli.options import DEAD, FROM_SNAPSHOT
 from dnslb.cli.provider_access import load_command_config, prompt_operator, with_provider
-from dnslb.cli.raft_restore import restore_snapshot
+from dnslb.cli.raft_restore import describe_agent_quorum, restore_snapshot
 from dnslb.config.config import Config
 from dnslb.daemon import factory
 from dnslb.daemon.publish.provider_with_hooks import ProviderBundle
-from dnslb.election.raft.log import RaftConfiguration, RaftInvariantError, RaftLog, RaftServer
+from dnslb.election.raft.log import (
+    RaftConfiguration,
+    RaftInvariantError,
+    RaftLog,
+    RaftServer,
+    majority,
+)
 from dnslb.election.raft.recovery import LostCluster, inspect_lost_cluster, recover_cluster
 from dnslb.election.raft.sqlite_store import SqliteStore, why_no_store
 from dnslb.election.state_directory import StateDirectory
@@ -83,9 +89,9 @@ def _recover(config: Config, store: SqliteStore, dead: Sequence[str]) -> int:
     journal = RaftLog(store)
     remains = inspect_lost_cluster(journal, config.instance_id)
     us = RaftServer(config.instance_id, str(config.raft.address), "voter", journal.incarnation)
+    _validate_dead_ids(remains, dead)
     _print(_describe_stored_state(config, remains))
     _print(_describe_recovery(config, remains, us))
-    _validate_dead_ids(remains, dead)
     newest = _highest_marker_epoch(config)
     if config.dry_run:
         print("Nothing was changed (--dry-run).")
@@ -249,8 +255,8 @@ def _describe_fencing(config: Config) -> Iterator[str]:
 def _describe_provider_fencing(config: Config) -> str:
     if _is_fenced(config):
         return (
-            "An old member can still write to a zone until the new cluster has claimed its "
-            f"ownership marker. After that, provider {config.provider_text} rejects such "
+            "Old members can still write to a zone until the new cluster claims the zone's "
+            f"ownership marker. After that, the provider ({config.provider_text}) rejects their "
             "writes."
         )
     return (
@@ -288,4 +294,7 @@ def _describe_next_steps(
         lines.append(f"  dnslbctl raft add_voter {one.id} {one.address}      # on {us.id}")
     if remains.others:
         lines.append(f"Adjust these paths on a member whose raft-dir is not {place}.")
+    left = set(config.agents) - {one.id for one in remains.others}
+    if config.agents and len(left) < majority(len(config.agents)):
+        lines.append(describe_agent_quorum(config.agents))
     return lines

@@ -5,14 +5,14 @@ survives.
 from __future__ import annotations
 
 import secrets
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from dnslb.config.config import Config
 from dnslb.decide.explanations import plural
 from dnslb.election import state_codec
 from dnslb.election.raft.backup import is_empty
-from dnslb.election.raft.log import RaftServer
+from dnslb.election.raft.log import RaftServer, majority
 from dnslb.election.raft.recovery import restore
 from dnslb.election.raft.sqlite_store import DATABASE_NAME, SqliteStore
 from dnslb.election.state_directory import StateDirectory
@@ -66,7 +66,17 @@ def restore_snapshot(config: Config, path: Path, newest_marker: Callable[[], int
     records = len(saved.state.checkpoint.owned)
     print(f"Restored {plural(records, 'managed record')} and {plural(orders, 'override')}.")
     print("Start dnslb on this host, then add the other members with dnslbctl raft add_voter.")
+    if len(config.agents) > 1:
+        print(describe_agent_quorum(config.agents))
     return 0
+
+
+def describe_agent_quorum(agents: Sequence[str]) -> str:
+    """Return the warning that a fixed list of agents still counts the hosts that were lost."""
+    return (
+        f"Failover needs reports from {majority(len(agents))} of the agents listed in `agents` "
+        f"({', '.join(agents)}). Remove any lost hosts from that list, or bring them back."
+    )
 
 
 def _read(path: Path) -> bytes:

@@ -184,7 +184,11 @@ def from_bytes(data: bytes, place: str, way_out: str = FILE_RECOVERY_STEP) -> Sa
 
 def from_snapshot(data: bytes, place: str) -> SavedState:
     """Decode the snapshot file ``place``. Raises `StoreError` if it is invalid or too new."""
-    advice = "Try another file saved by 'dnslbctl raft snapshot save'"
+    advice = "Use a file saved by 'dnslbctl raft snapshot save'"
+    try:
+        _formats.decode(data)
+    except (msgspec.MsgspecError, ValueError, RecursionError) as e:
+        raise StoreError(f"{place} is not a valid snapshot, or is truncated. {advice}.") from e
     return _decode(data, place, "is not a valid snapshot", advice)
 
 

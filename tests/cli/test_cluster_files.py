@@ -231,7 +231,7 @@ def test_command_that_would_overwrite_existing_files_is_refused(
     [
         ('owner-id = "x"\nowner-idd = 1\n', "owner-idd"),
         (COMMON.replace("keys/tsig.key", "keys/none.key"), "keys/none.key cannot be read"),
-        (COMMON.replace("keys/tsig.key", "raft.key"), "that file name is reserved"),
+        (COMMON.replace("keys/tsig.key", "raft.key"), "the name of raft.key is reserved"),
         ("instance-identifier = '''\na'''\n", "cannot rewrite the per-host settings"),
         ('agents = ["alone"]\n' + COMMON, "lists alone, which is not a member of this cluster"),
     ],

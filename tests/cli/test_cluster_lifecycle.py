@@ -94,7 +94,7 @@ def test_renewal_keeps_the_flags_of_an_agent(folder: Path, capsys: Captured) -> 
     cluster("join", "far.dnslb", "-dir", "far")
     edit(folder / "far/agent.env", "-name far", "-name far -debug")
     assert renew(folder / "far", "far") == {"agent.crt", "agent.key"}
-    assert "-name far -debug" in capsys.readouterr().out
+    assert "--name far --debug" in capsys.readouterr().out
 
 
 def test_renewal_keeps_an_agent_port_certificate_of_another_ca(folder: Path) -> None:

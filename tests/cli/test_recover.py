@@ -180,9 +180,14 @@ def test_unfenced_provider_gets_advice_to_shut_down_other_members(verb: Verb) ->
     bind = ["-provider", "bind", "-owner-id", "o", "-bind-key-file", str(key)]
     bind += ["-bind-server", "127.0.0.1"]
     assert verb.run("-dry-run", *bind) == 0
-    assert "After that, provider bind rejects such writes" in verb.out
+    assert "After that, the provider (bind) rejects their writes" in verb.out
     assert verb.run("-dry-run", *bind, "-bind-ownership=false") == 0
     assert "Provider bind has no fencing" in verb.out
+
+
+def test_recover_warns_if_the_lost_members_are_needed_as_agents(verb: Verb) -> None:
+    assert verb.run(*BOTH, "-agent", "a", "-agent", "b", "-agent", "c") == 0
+    assert "Failover needs reports from 2 of the agents listed in `agents` (a, b, c)." in verb.out
 
 
 def test_the_guide_shows_what_is_printed(tmp_path: Path, capsys: Captured) -> None:

@@ -65,7 +65,7 @@ def test_recovered_member_fences_out_the_surviving_old_cluster(
     assert "use --dead m1 --dead m2; nothing was changed" in shown.stderr
     done = recover(cluster, "m3", *dead)
     assert done.returncode == 0, done.stderr
-    assert "After that, provider bind rejects such writes" in done.stdout
+    assert "After that, the provider (bind) rejects their writes" in done.stdout
 
     cluster.start("m3")
     cluster.wait(lambda: token(ground).epoch > before.epoch)

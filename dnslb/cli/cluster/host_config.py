@@ -62,8 +62,7 @@ def read_shared_config(path: Path) -> tuple[str, dict[str, bytes]]:
         )
         if name in GENERATED_FILES:
             raise DnslbError(
-                f"{path}: {value}: that file name is reserved for the cluster's certificates: "
-                "rename it"
+                f"{path}: the name of {value} is reserved for the cluster's certificates; rename it"
             )
         if files.get(name, content) != content:
             raise DnslbError(

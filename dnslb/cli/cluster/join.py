@@ -9,6 +9,7 @@ on a machine that is already set up.
 from __future__ import annotations
 
 import os
+import re
 import tempfile
 import tomllib
 from pathlib import Path
@@ -358,7 +359,7 @@ def _join_agent(file: HostFile, places: InstallTarget) -> None:
     service = places.service
     if service is None:
         flags = " ".join(f"--{one} {places.etc}/agent/{name}" for one, name in AGENT_FILES.items())
-        words = certificate_renewal.agent_flags(places.etc)
+        words = re.sub(r"(?<!\S)-(?=[a-z]{2})", "--", certificate_renewal.agent_flags(places.etc))
         print(f"Next, start it: dnslb agent {flags} {words}")
     elif changed or not service.is_running:
         service.start()
@@ -394,7 +395,7 @@ def _print_cluster_state(member_id: str) -> None:
         print(f"{member_id} {others}is the leader.")
     for row in status["attention"]:
         if row["kind"] == WAITING:
-            print(f"State: {row['sentence']}.")
+            print(f"{row['sentence']}.")
             print(f"Next: {row['next']}")
 
 

@@ -72,6 +72,11 @@ def create_cluster(
         create_ca(directory, CA_DAYS, wall_s())
     maker.write_new(hosts.names)
     print(f"Keep {directory}/ca.key private: anyone who has it can issue member certificates.")
+    if more and len({one.rpartition(":")[0] for one in members.values()}) < len(members):
+        print(
+            f"Warning: members on the same host cannot all listen for agents on port {REPORT_PORT}"
+            ". After joining, change healthd-listen on them, and --upstream on the agents."
+        )
     if len(members) > 1:
         print("The cluster starts once all members have joined, in any order.")
     if len(members) == 2:
@@ -121,9 +126,8 @@ def add(
         print(f"Then, on another member: dnslbctl raft add_voter {one} {address}")
     if before.voting:
         names = " and ".join((*members, *more))
-        print(
-            f"To let the new hosts vote on endpoint health, add {names} to `agents` on all members."
-        )
+        who = "the new host" if len(members) + len(more) == 1 else "the new hosts"
+        print(f"To let {who} vote on endpoint health, add {names} to `agents` on all members.")
     if members:
         _print_agent_update_steps(hosts)
 
@@ -187,7 +191,7 @@ def remove(names: Sequence[str], directory: Path) -> None:
         if _host_file_path(name).exists():
             print(f"  here: delete {_host_file_path(name)}")
     print(
-        "The removed hosts' certificates stay valid until they expire. If a key may have "
+        "A removed host's certificate stays valid until it expires. If its key may have "
         "leaked, see docs/operations/security.md."
     )
     if hosts.members != before.members:
@@ -211,8 +215,9 @@ def _print_agent_update_steps(hosts: ClusterInventory) -> None:
     """Print the steps that give the agents the new list of members."""
     if hosts.agents:
         names = " ".join(hosts.agents)
-        print(f"Agents need the new list of members. First run dnslb cluster renew {names} here.")
-        print(f"Then, on each agent, move {ETC}/{AGENT_ENV} away and run dnslb cluster join FILE.")
+        print("To give the agents the new list of members:")
+        print(f"  1. here: dnslb cluster renew {names}")
+        print(f"  2. on each agent: move {ETC}/{AGENT_ENV} away, and run dnslb cluster join FILE")
 
 
 class _HostFileBuilder:
@@ -259,13 +264,17 @@ class _HostFileBuilder:
 
     def print_instructions(self, made: Mapping[Path, bytes]) -> None:
         files = "a host file" if len(made) == 1 else f"{len(made)} host files"
-        print(f"Created {files} (a host's configuration, certificate and private keys):")
+        print(f"Created {files}, valid until {self._certificate_expires:%F}:")
         for path in made:
             name = path.stem
             where = self._hosts.members.get(name) or self._hosts.agents[name] or "any address"
             print(f"  {path}  for {name} at {where}")
-        print("Copy each file to its host, and run there: dnslb cluster join FILE")
-        print(f"The certificates expire on {self._certificate_expires:%F}.")
+        print("A host file contains the host's configuration, certificate and private keys.")
+        if len(made) == 1:
+            [path] = made
+            print(f"Copy it to {path.stem}, and run there: dnslb cluster join {path}")
+        else:
+            print("Copy each file to its host, and run there: dnslb cluster join FILE")
 
     def _member_file(self, name: str, authority: CertificateAuthority) -> HostFile:
         address = self._hosts.members[name]
