@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping
 import trio
 
 from dnslb.daemon.alert_log_fields import AlertSubjects
-from dnslb.daemon.alert_log_resolution import describe_condition, successor_kind
+from dnslb.daemon.alert_log_resolution import quote_alert, successor_kind
 from dnslb.daemon.alert_log_throttle import (
     LINES_PER_S,
     AlertChange,
@@ -84,38 +84,59 @@ class AlertLog:
         subjects = AlertSubjects(status)
         lines = self._changes.advance(status.attention, self._mono())
         active = {(row.kind, row.subject) for row in status.attention} if lines else set()
+        # A held change gets a new id, and therefore a new alert, whenever its addresses change.
+        newly_held = {
+            (line.alert.kind, subjects.fields(line.alert).get("lb")): (
+                f"the alert for change {line.alert.subject}"
+            )
+            for line in lines
+            if isinstance(line, AlertChange) and _is_new_held_change(line)
+        }
         for line in lines:
             if isinstance(line, Backlog):
                 _log_backlog(line)
                 continue
             key = (line.alert.kind, line.alert.subject)
             if line.transition == "resolved":
-                successor = successor_kind(line.alert, active, status)
-                self._log_ended(line.alert, self._fields_by_alert.pop(key), successor)
+                about = self._fields_by_alert.pop(key)
+                kind = successor_kind(line.alert, active, status)
+                successor = (
+                    f"the {kind} alert" if kind else newly_held.get((key[0], about.get("lb")))
+                )
+                self._log_ended(line.alert, about, successor, status)
             else:
                 self._fields_by_alert[key] = subjects.fields(line.alert)
                 _log_active(line, self._fields_by_alert[key])
 
     def _log_ended(
-        self, alert: StatusAlert, about: Mapping[str, str], successor: str | None
+        self, alert: StatusAlert, about: Mapping[str, str], successor: str | None, status: Status
     ) -> None:
-        """Log that an alert has ended; ``successor`` is the kind of alert that replaced it, if any.
-
-        The alert's text is left out: it is no longer true, and a log search for it would match.
-        """
+        """Log that an alert has ended; ``successor`` names the alert that replaced it, if any."""
         if self._is_stopping:
             return
         fields = _fields(alert, "resolved", about)
-        condition = describe_condition(alert, about.get("lb", ""))
+        quoted, lb = quote_alert(alert), about.get("lb")
         if successor is not None:
-            text = f"alert replaced: {condition}; see the {successor} alert instead"
+            text = f"alert replaced: {quoted} is superseded by {successor}"
         elif self._mono() - self._lease_lost_mono < _STEP_DOWN_S:
-            text = f"alert closed, because this instance is no longer the leader: {condition}"
+            text = (
+                "alert closed: this instance is no longer the leader, so it stops tracking "
+                f"{quoted}"
+            )
         else:
-            text = f"alert resolved: {condition}"
+            text = f"alert resolved: {quoted} no longer applies"
+            if lb and lb not in status.loadbalancers:
+                text += f", because {lb} was removed from the configuration"
             if alert.kind == "not-published" and alert.subject != MORE:
                 fields |= _event_fields(alert, about) | {"event": "caught-up"}
         log.info("%s", text, extra={"fields": fields})
+
+
+def _is_new_held_change(change: AlertChange) -> bool:
+    """Return whether an alert has just fired whose subject is the id of a held change."""
+    transition, alert = change
+    is_about_id = alert.kind != "held-return" and alert.subject != MORE
+    return transition == "firing" and alert.kind.startswith("held-") and is_about_id
 
 
 def _log_active(change: AlertChange, about: Mapping[str, str]) -> None:

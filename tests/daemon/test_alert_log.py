@@ -43,7 +43,7 @@ class Bench:
         controller = Controller()
         controller.step(SettingsChanged(Settings()), Now(0, 0, 0))
         assert controller.status is not None
-        self._status = replace(controller.status, **status)
+        self.status = replace(controller.status, **status)
         self._stream = io.StringIO()
         set_up_logging(as_json=True, stream=self._stream)
         self.mono = 0.0
@@ -54,7 +54,7 @@ class Bench:
     ) -> list[dict[str, Any]]:
         """Publish a status with these alerts, and return the new lines."""
         self.mono += after_s
-        self.log.observe(replace(self._status, attention=alerts, lease=lease))
+        self.log.observe(replace(self.status, attention=alerts, lease=lease))
         return self.lines()
 
     def lines(self) -> list[dict[str, Any]]:
@@ -79,8 +79,38 @@ def test_alert_is_logged_once_at_its_severity_and_when_it_resolves(
     assert fired["fields"] == {**identity, "state": "firing", "next": "fix it"}
     assert bench.show(one, after_s=86400) == []
     (resolved,) = bench.show()
-    assert brief([resolved]) == ["info alert resolved: missing leader, as seen by member m1"]
+    assert brief([resolved]) == ['info alert resolved: "it failed" no longer applies']
     assert resolved["fields"] == {**identity, "state": "resolved"}
+
+
+@pytest.mark.parametrize(
+    ("text", "quoted"),
+    [
+        ("192.0.2.1 failed; 1 of 2 endpoints healthy", "192.0.2.1 failed"),
+        ("it was changed. It should not be", "it was changed"),
+        ('paused by kim, reason "a; b"', "paused by kim, reason 'a; b'"),
+        ("no response (timeout; retried); check it", "no response (timeout; retried)"),
+    ],
+)
+def test_resolved_line_quotes_the_first_clause_of_the_alert(text: str, quoted: str) -> None:
+    bench = Bench()
+    bench.show(alert("warning", "paused", text=text))
+    assert brief(bench.show()) == [f'info alert resolved: "{quoted}" no longer applies']
+
+
+def test_resolved_line_reports_that_the_name_was_removed() -> None:
+    bench = Bench(loadbalancers={WWW: lb(WWW, ep("http://192.0.2.1:80"))})
+    bench.show(alert("critical", "all-down"))
+    bench.log.observe(replace(bench.status, loadbalancers={}, attention=()))
+    (ended,) = bench.lines()
+    assert ended["msg"].endswith(f", because {WWW} was removed from the configuration")
+
+
+def test_held_change_with_a_new_id_is_logged_as_replaced() -> None:
+    bench = Bench()
+    bench.show(alert("critical", "held-withdrawal", "c1"))
+    _, ended = bench.show(alert("critical", "held-withdrawal", "c2"))
+    assert ended["msg"] == 'alert replaced: "it failed" is superseded by the alert for change c2'
 
 
 def test_alert_that_shutdown_clears_is_not_logged_as_resolved() -> None:
@@ -106,7 +136,7 @@ def test_alert_that_only_changes_its_kind_is_logged_as_replaced(
     bench.show(alert("critical", *before))
     _, ended = bench.show(alert("critical", *after))
     assert ended["msg"].startswith("alert replaced: ")
-    assert ended["msg"].endswith(f"; see the {after[0]} alert instead")
+    assert ended["msg"].endswith(f" is superseded by the {after[0]} alert")
 
 
 def test_alert_that_ends_with_the_lease_is_logged_as_closed() -> None:
@@ -114,7 +144,7 @@ def test_alert_that_ends_with_the_lease_is_logged_as_closed() -> None:
     zone, agent = alert("critical", "zone-error", "example.org"), alert("warning", "agent-silent")
     bench.show(zone, agent, lease=lease)
     (closed,) = bench.show(agent)
-    assert closed["msg"].startswith("alert closed, because this instance is no longer the leader")
+    assert closed["msg"].startswith("alert closed: this instance is no longer the leader")
     (resolved,) = bench.show(after_s=10)
     assert resolved["msg"].startswith("alert resolved: ")
 
@@ -155,7 +185,7 @@ def test_flapping_alert_stays_firing_until_it_is_stable() -> None:
     assert [line["level"] for line in bench.show(one._replace(severity="critical"))] == ["error"]
     other = alert("info", "paused")
     assert bench.show(other) == []
-    assert "info alert resolved: missing reports from agent www.example.org" in brief(
+    assert 'info alert resolved: "it failed" no longer applies' in brief(
         bench.show(other, after_s=STABLE_S)
     )
 

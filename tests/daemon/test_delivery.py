@@ -192,7 +192,7 @@ async def test_a_webhook_gets_a_signed_message() -> None:
 @pytest.mark.parametrize(
     ("answer", "sentence"),
     [
-        ((404, "no_service"), "returned HTTP 404 no_service"),
+        ((404, "no_service"), 'returned HTTP 404 (body "no_service")'),
         ((302, ""), "returned HTTP 302"),
     ],
 )
@@ -209,7 +209,7 @@ async def test_rejected_delivery_reports_reason_without_secrets(
     [
         (b"\xff\xfe\r\n\r\n", "sent no valid response (illegal status line"),
         (b"HTTP/1.1 200 OK\r\nContent-Length: x\r\n\r\n", "sent no valid response (bad Content-"),
-        (b"HTTP/1.1 500 x\r\nContent-Length: 9\r\n\r\nno", "returned HTTP 500 no"),
+        (b"HTTP/1.1 500 x\r\nContent-Length: 9\r\n\r\nno", 'returned HTTP 500 (body "no")'),
         (
             b"",
             (
@@ -340,7 +340,10 @@ async def test_a_command_gets_the_message_and_no_secrets(
     config = NotifyConfig(command=("sh", "-c", script))
     assert await deliver(config, RESOLVED, 1762.0) is None
     message = json.loads((tmp_path / "message").read_text())
-    assert message["text"] == 'resolved after 12m42s; the alert was "www is down: a & b"'
+    assert message["text"] == (
+        "resolved after 12m42s; the alert began at 1970-01-01T00:16:40Z and was "
+        '"www is down: a & b"'
+    )
     variables = (tmp_path / "env").read_text()
     assert "DNSLB_STATE=resolved\n" in variables
     assert "https_proxy=http://proxy.example.org:3128\n" in variables

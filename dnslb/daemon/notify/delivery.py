@@ -24,7 +24,7 @@ from dnslb.config.value_parsing import format_duration
 from dnslb.control.serializers import alert_message
 from dnslb.daemon.logs import mask_secret
 from dnslb.daemon.notify.incidents import Notification
-from dnslb.decide.explanations import plural
+from dnslb.decide.explanations import format_time, plural
 from dnslb.errors import ConfigError, InvalidValue
 from dnslb.net.http.client import ClientResponse, HttpClient, HttpFailure, ResponseTimeout
 from dnslb.net.http.proxy import VARIABLES, proxy_for
@@ -78,7 +78,8 @@ class WebhookClient:
         said = answer.body[:_RESPONSE_SHOWN_MAX].decode(errors="replace")
         said = "".join(c if c.isprintable() else " " for c in said)
         retry_after_s = _retry_after_s(answer.headers.get("retry-after", ""), wall)
-        return DeliveryFailure(f"returned HTTP {answer.status} {said}".rstrip(), retry_after_s)
+        body = f' (body "{said.strip()}")' if said.strip() else ""
+        return DeliveryFailure(f"returned HTTP {answer.status}{body}", retry_after_s)
 
     async def _answer(
         self, method: str, headers: Mapping[str, str], content: bytes
@@ -198,7 +199,10 @@ def _to_text(message: Notification, wall: float) -> str:
     incident = message.incident
     if message.state == "resolved":
         lasted_s = max(0, round(wall - incident.since_wall))
-        return f'resolved after {format_duration(lasted_s)}; the alert was "{incident.summary}"'
+        return (
+            f"resolved after {format_duration(lasted_s)}; the alert began at "
+            f'{format_time(incident.since_wall)} and was "{incident.summary}"'
+        )
     lines = []
     for row in message.rows[:PROBLEMS_MAX]:
         lines += [f"{row.severity}: {row.sentence}", f"  next: {row.next}"]
