@@ -100,19 +100,20 @@ class AlertList:
         now: Now,
         *,
         waits_for_agents: bool,
+        is_starting: bool = False,
     ) -> tuple[StatusAlert, ...]:
         """Return all active alerts, sorted by severity and then by age.
 
         ``others`` has the alerts that are not about names, zones or held changes. While
         ``waits_for_agents`` is true, agents may just be starting, so unknown health is only
-        informational.
+        informational. While ``is_starting`` is true it is normal, and raises no alert.
         """
         visitors = self._auto_check_alerts.listed()
         noted = {row.subject for row in visitors}
         names = [
             r
             for r in self._balancer_alerts.listed()
-            if r.kind != "unknown" or r.subject not in noted
+            if r.kind != "unknown" or not (is_starting or r.subject in noted)
         ]
         if waits_for_agents:
             names = [r._replace(severity="info") if r.kind == "unknown" else r for r in names]

@@ -35,9 +35,8 @@ def type_conflicts(lb: LoadBalancer, zone: ZoneState) -> list[StatusAlert] | Non
         step = "replace the CNAME with address records, or remove the name from the configuration"
         if key not in zone.rrsets and any((name, one) in zone.blockers for one in ADDRESS_RTYPES):
             # It may be a provider-specific type, such as ALIAS, which the blocker's alert names.
-            text = f"is an alias for {alias} and cannot have address records"
-            step = step.replace("CNAME", "alias")
-        elif key in zone.rrsets:
+            return []
+        if key in zone.rrsets:
             step += '; to fail over between host names instead, set record = "CNAME"'
     elif (blocker := zone.blockers.get(key)) is not None and blocker.is_conflict:
         return []

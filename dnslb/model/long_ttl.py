@@ -25,7 +25,7 @@ def long_ttl(name: str, policy: Policy, ttl: int, provider_ttl_min: int) -> Conf
     if not policy.keeps_ttl:
         return None
     setting = f"ttl = {max(Policy().ttl, provider_ttl_min)}"
-    step = f"set {setting} for this name, or at the top of the configuration file for all names"
+    step = "put that setting in this name's table, or at the top of the file for all names"
     return ConfigWarning(
         LONG_TTL, f"{effect}; to lower it, set {setting} in the configuration file", step
     )

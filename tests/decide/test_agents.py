@@ -168,6 +168,6 @@ def test_displayed_failure_reason_follows_the_latest_report() -> None:
 def test_missing_agents_raise_no_warning_during_the_startup_grace_period() -> None:
     world = World(settings(balancer(WWW, A, B))).start()
     world.wait(5, keep_fresh=False)
-    assert {row.severity for row in world.status.attention} == {"info"}
+    assert world.status.attention == ()
     world.wait(60, keep_fresh=False)
     assert {"critical", "warning"} <= {row.severity for row in world.status.attention}

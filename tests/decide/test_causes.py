@@ -62,6 +62,17 @@ def test_rejected_credentials_explain_the_zones_with_the_same_error() -> None:
     assert [one.part_of for one in found] == [None, "autodns", None]
 
 
+def test_readiness_alert_explains_the_zone_alert_with_the_same_error() -> None:
+    blocked = row(kind="not-ready", subject="www.a.org")
+    blocked = blocked._replace(facts=AlertFacts(provider_error="a.org is frozen"))
+    zones = [
+        row(kind="zone-error", subject=name)._replace(facts=AlertFacts(provider_error=error))
+        for name, error in (("a.org", "www.a.org: a.org is frozen"), ("b.org", "timeout"))
+    ]
+    found = link_to_root_causes([blocked, *zones], ONE_OF_TWO)
+    assert [one.part_of for one in found] == [None, "www.a.org", None]
+
+
 def test_unreachable_name_server_alert_groups_only_its_own_zones() -> None:
     silent = row(kind="server-silent", subject="the DNS server (x)")
     zones = [row(kind="zone-error", subject=name) for name in ("a.org", "b.org")]

@@ -3,8 +3,8 @@
 from dataclasses import replace
 
 from dnslb.decide.alerts.wording import published_suffix
-from tests.decide.test_deaths import WWW, die, farm, living
-from tests.decide.world import balancer
+from tests.decide.test_deaths import WWW, die, farm, living, told
+from tests.decide.world import World, balancer, settings
 
 
 def test_unread_records_are_not_reported_as_missing() -> None:
@@ -22,3 +22,28 @@ def test_restore_is_reported_as_partial_while_a_foreign_address_awaits_approval(
     (row,) = [row for row in world.status.attention if row.kind == "drift-restored"]
     assert "partly restored" in row.sentence
     assert row.sentence.endswith("does not remove 198.51.100.1 without approval")
+
+
+def test_outage_alert_reports_rejected_withdrawals() -> None:
+    world = farm()
+    die(world, *[f"192.0.{i}.{j}" for i in range(10) for j in range(3)][:26])
+    for id_ in list(world.held()):
+        world.command("drop", id_)
+    (sentence,) = told(world)
+    assert sentence.endswith("withdrawals were rejected by an operator")
+
+
+def test_outage_alert_reports_a_flapping_address() -> None:
+    world = living(balancer(WWW, "192.0.2.1", "192.0.2.2"))
+    for state in ("down", "up", "down"):
+        world.vote_all({"192.0.2.1": state})
+        world.wait(4)
+    (sentence,) = told(world)
+    assert sentence.startswith(f"192.0.2.1 in {WWW} is flapping and was withdrawn from DNS")
+
+
+def test_unknown_health_raises_no_alert_during_a_normal_start() -> None:
+    world = World(settings(balancer(WWW, "192.0.2.1"))).start()
+    assert "unknown" not in world.kinds()
+    world.wait(20)
+    assert "unknown" in world.kinds()

@@ -252,13 +252,13 @@ def test_marker_of_a_paused_zone_is_written_only_after_resume(scope: tuple[str, 
     assert (world.fences, world.not_failed_over()) == (2, NAMES[:1])
 
 
-def test_provider_specific_alias_is_not_called_a_cname() -> None:
+def test_provider_specific_alias_is_reported_once_and_not_called_a_cname() -> None:
     name = NAMES[0]
     world = Blocking(settings(balancer(name, *pair(0))), cnames={name: "elsewhere.example"})
     world.blockers = {name: Blocker(f"{name} has a record of type ALIAS")}
     world.start()
     world.vote_all("up")
     world.wait(5)
-    (alert,) = (one for one in world.status.attention if one.kind == "cname")
-    assert alert.sentence.startswith(f"{name} is an alias for elsewhere.example")
+    (alert,) = (one for one in world.status.attention if one.severity == "critical")
+    assert alert.sentence == f"{name} cannot fail over: {name} has a record of type ALIAS"
     assert "CNAME" not in str(alert)

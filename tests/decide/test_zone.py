@@ -31,7 +31,7 @@ def test_failing_writes_back_off_even_if_reads_succeed(kind: str) -> None:
     world.wait(60)
     assert 1 <= world.refused - at_once <= 8
     (row,) = [row for row in world.status.attention if row.kind == "zone-error"]
-    assert f"failed {world.refused} times" in row.sentence
+    assert f"failed {world.refused} times" in row.next
     world.wait(600)
     longest_s = REFUSED_S_MAX if kind == "refused" else BACKOFF_S_MAX
     assert world.refused <= at_once + 8 + 600 / (longest_s / 2)

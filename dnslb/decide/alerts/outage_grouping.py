@@ -45,6 +45,8 @@ _OUTAGE_ALERTS_MAX = 100
 
 Older outages appear only as the alerts of the load balancers that they affect.
 """
+_FLAP_LOOKUP_ENDPOINTS_MAX = 100
+"""The size of the largest load balancer whose endpoint views are built to look up flapping."""
 _first = attrgetter("first_mono")
 
 DnsStatus = Literal[
@@ -150,6 +152,9 @@ class _HeldWithdrawals:
     ids: list[str] = field(default_factory=list)
     names: set[str] = field(default_factory=set)
     endpoints: int = 0
+    rejected_names: set[str] = field(default_factory=set)
+    """The load balancers whose withdrawal an operator rejected; the fields above omit them."""
+    rejected_endpoints: int = 0
 
 
 _NOTHING_HELD = _HeldWithdrawals()
@@ -273,17 +278,18 @@ class OutageGrouper:
         return max(found, key=_first).subject if found else None
 
     def _held_by_outage(self, held: Iterable[HeldChange]) -> dict[_Outage, _HeldWithdrawals]:
-        """Return, for each outage, its withdrawals that still await approval.
-
-        Rejected ones are left out.
-        """
+        """Return, for each outage, its withdrawals that await approval or were rejected."""
         waiting: dict[_Outage, _HeldWithdrawals] = {}
         for question in held:
-            if question.kind != "withdrawal" or question.dropped_by is not None:
+            if question.kind != "withdrawal":
                 continue
             dead = self._failed_addresses.get(question.lb, {})
             for one in [dead[a] for a in question.addresses if a in dead]:
                 ours = waiting.setdefault(one.outage, _HeldWithdrawals())
+                if question.dropped_by is not None:
+                    ours.rejected_names.add(question.lb)
+                    ours.rejected_endpoints += one.endpoints
+                    continue
                 if not ours.ids or ours.ids[-1] != question.id:
                     ours.ids.append(question.id)
                 ours.names.add(question.lb)
@@ -328,8 +334,11 @@ class OutageGrouper:
             total = self._views[name].total
             where = "" if outage.down else f" in {name}"
         if len(outage.addresses) == 1:
-            address = next(iter(outage.addresses)).removesuffix(".")
-            return f"{address}{where} {'failed' if seen else 'was down when first checked'}"
+            address = next(iter(outage.addresses))
+            verb = "failed" if seen else "was down when first checked"
+            if names == 1 and _is_flapping(address, self._views[name]):
+                verb = "is flapping"
+            return f"{address.removesuffix('.')}{where} {verb}"
         site = next(iter(outage.sites)) if len(outage.sites) == 1 else ""
         text = f"{outage.endpoints} of {total} endpoints{where}"
         if site:
@@ -339,6 +348,13 @@ class OutageGrouper:
         took_s = outage.newest_mono - outage.first_mono
         within = f" within {math.ceil(took_s)} s" if took_s > OUTAGE_GAP_S else ""
         return f"{text} failed{within}"
+
+
+def _is_flapping(address: str, view: LoadBalancerView) -> bool:
+    """Return whether the address has recently failed soon after a recovery."""
+    return view.total <= _FLAP_LOOKUP_ENDPOINTS_MAX and any(
+        one.flaps for one in view.endpoints if one.endpoint.address == address
+    )
 
 
 def _describe_down_names(down: list[str]) -> str:
@@ -388,15 +404,19 @@ def _describe_dns_status(outage: _Outage, waiting: _HeldWithdrawals, limit: str)
     It counts endpoints or, if a single address failed, the names that have this address.
     """
     is_one = len(outage.addresses) == 1
-    counts, held = Counter(outage.fates), waiting.endpoints
+    counts, held, rejected = Counter(outage.fates), waiting.endpoints, waiting.rejected_endpoints
     if is_one:
         counts, held = Counter(one[0].fate for one in outage.names.values()), len(waiting.names)
-    counts["published"] -= held
-    counts["held"] = held
-    found = [(s, counts[s]) for s in ("withdrawn", "held", *_WHY_PUBLISHED, "absent", "unknown")]
-    found = [(status, number) for status, number in found if number > 0]
+        rejected = len(waiting.rejected_names)
+    counts["published"] -= held + rejected
+    counts["held"], counts["rejected"] = held, rejected
+    order = ("withdrawn", "held", "rejected", *_WHY_PUBLISHED, "absent", "unknown")
+    found = [(status, counts[status]) for status in order if counts[status] > 0]
     if len(found) == 1 and not (is_one and len(outage.names) > 1):
         return _describe_common_status(found[0][0], limit, is_one=is_one)
+    if [status for status, _ in found] == ["absent"]:
+        # The address may be healthy in other names, which check it differently.
+        return f" for {len(outage.names)} names and is not in DNS for them"
     if is_one:
         names = [
             (status, explanations.plural(number, "other name" if place else "name"))
@@ -413,6 +433,7 @@ def _describe_common_status(status: str, limit: str, *, is_one: bool) -> str:
     return {
         "withdrawn": f" and {was} withdrawn from DNS",
         "held": f", but {its} withdrawal is held for approval{limit}",
+        "rejected": f" but {is_} still in DNS, because an operator rejected {its} withdrawal",
         "absent": f" and {is_} not in DNS",
         "unknown": f"; {its} DNS records have not been read yet",
     }.get(status) or f" but {is_} still in DNS{_WHY_PUBLISHED[status]}"
@@ -424,7 +445,8 @@ def _describe_status_of_some(status: str, endpoints: int, limit: str) -> str:
     return {
         "withdrawn": f"{endpoints} {was} withdrawn from DNS",
         "held": f"{explanations.plural(endpoints, 'withdrawal')} {is_} held for approval{limit}",
-        "published": f"{endpoints} {is_} still in DNS",
+        "rejected": f"{explanations.plural(endpoints, 'withdrawal')} {was} rejected by an operator",
+        "published": f"{endpoints} {'has' if endpoints == 1 else 'have'} not been withdrawn yet",
         "absent": f"{endpoints} {is_} not in DNS",
         "unknown": f"{endpoints} may be in DNS (records not read yet)",
     }.get(status) or f"{endpoints} {is_} kept in DNS{_WHY_PUBLISHED[status]}"
@@ -435,6 +457,7 @@ def _describe_status_in_names(status: str, names: str, limit: str) -> str:
     return {
         "withdrawn": f"was withdrawn from {names}",
         "held": f"needs approval to be withdrawn from {names}{limit}",
+        "rejected": f"is still in DNS for {names} (withdrawal rejected)",
         "published": f"is still in DNS for {names}",
         "absent": f"is not in DNS for {names}",
         "unknown": f"may be in DNS for {names} (records not read yet)",

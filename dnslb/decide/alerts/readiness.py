@@ -9,14 +9,14 @@ from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.decision_settings import Settings
 from dnslb.model.readiness import Blocker
 from dnslb.model.records import RRsetKey
-from dnslb.model.status import NOT_READY, StatusAlert
+from dnslb.model.status import NOT_READY, AlertFacts, StatusAlert
 
 CAUSES_MAX = 10
 """The maximum number of failover problems that get an alert per zone.
 
 Without a limit, each of thousands of names could raise its own alert.
 """
-_RECHECK_ADVICE = "run dnslbctl sync to check again"
+_RECHECK_ADVICE = "once the cause is fixed, run dnslbctl sync to check again"
 
 
 class ReadinessAlerts:
@@ -64,9 +64,8 @@ def _alerts(
         # Each alert needs a unique subject. A name appears twice if its A and AAAA records are
         # blocked for different reasons, so the second alert gets a suffix.
         subject = f"{names[0]} AAAA" if names[0] in rows else names[0]
-        rows[subject] = StatusAlert.new(
-            "critical", NOT_READY, subject, text, blocker.fix or _RECHECK_ADVICE
-        )
+        step, facts = blocker.fix or _RECHECK_ADVICE, AlertFacts(provider_error=blocker.cause)
+        rows[subject] = StatusAlert.new("critical", NOT_READY, subject, text, step, facts)
     if rest := sorted({name for _, names in groups[CAUSES_MAX:] for name in names}):
         text = f"more names in zone {zone} cannot fail over: {join_limited(rest, 3)}"
         step = "run 'dnslb check provider --config FILE' to list every cause"

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from dnslb.model.status import DNS_SERVER, OUTAGE, StatusAlert, ZoneView
+from dnslb.model.status import DNS_SERVER, NOT_READY, OUTAGE, StatusAlert, ZoneView
 
 ZONE_ERRORS = "zone-errors"
 """The alert kind for several failing zones at one provider."""
@@ -17,13 +17,18 @@ _CAUSES = frozenset(
     {
         *(OUTAGE, ZONE_ERRORS, DISAGREEMENTS, "no-quorum-of-agents", "agent-suspect"),
         *("raft-no-leader", "raft-silent", "server-silent", "resigned"),
-        *("broken-zone-file", "credentials-rejected"),
+        *("broken-zone-file", "credentials-rejected", NOT_READY),
     }
 )
 
 
 _NO_MAJORITY_KINDS = ("unknown", "disagreement")
 """The alert kinds for load balancers with endpoints that lack a majority vote."""
+_EXPLAINED_BY_REFUSAL = {
+    "credentials-rejected": ("zone-error", ZONE_ERRORS, "zone-unknown"),
+    NOT_READY: ("zone-error",),
+}
+"""For each kind of alert about a provider's refusal, the kinds that may repeat the same error."""
 
 
 def root_causes_by_subject(rows: Iterable[StatusAlert]) -> dict[str, StatusAlert]:
@@ -46,32 +51,35 @@ def link_to_root_causes(
     if not subjects:
         return rows
     disputed = {row.subject for row in rows if row.kind in _NO_MAJORITY_KINDS}
-    rejected = {
-        row.facts.provider_error: row.subject
+    refusals = [
+        (row.facts.provider_error, row)
         for row in rows
-        if row.kind == "credentials-rejected" and row.facts and row.facts.provider_error
-    }
+        if row.kind in _EXPLAINED_BY_REFUSAL and row.facts and row.facts.provider_error
+    ]
     return [
         row._replace(part_of=cause)
         if row.part_of is None
         and (row.kind != "degraded" or row.subject in disputed)
-        and (cause := _credentials_cause(row, rejected) or _find_root_cause(row, subjects, zones))
+        and (cause := _refusal_cause(row, refusals) or _find_root_cause(row, subjects, zones))
         is not None
         else row
         for row in rows
     ]
 
 
-def _credentials_cause(row: StatusAlert, rejected: Mapping[str, str]) -> str | None:
-    """Return the provider whose rejected credentials explain a zone's alert, or None.
+def _refusal_cause(row: StatusAlert, refusals: Iterable[tuple[str, StatusAlert]]) -> str | None:
+    """Return the subject of the alert that already reports a zone alert's error, or None.
 
-    dnslb does not retry with rejected credentials, so the zone alert's advice would be wrong.
+    ``refusals`` has the candidates, each with its error. Their advice is better: for example, dnslb
+    does not retry with rejected credentials, as the zone's alert would claim.
     """
     if not row.kind.startswith("zone-") or row.facts is None:
         return None
-    # The zone's error may wrap the rejection, e.g. after a partial write.
-    error = row.facts.provider_error
-    return next((subject for rejection, subject in rejected.items() if rejection in error), None)
+    for error, cause in refusals:
+        # The zone's error may wrap the refusal, e.g. after a partial write.
+        if row.kind in _EXPLAINED_BY_REFUSAL[cause.kind] and error in row.facts.provider_error:
+            return cause.subject
+    return None
 
 
 def _find_root_cause(

@@ -62,7 +62,6 @@ fail over. The delay only allows for the retries after a transient error.
 """
 _REVERT_ALERT_S = 3600.0
 """How long an alert stays listed after dnslb has reverted an external change."""
-_SYNC_ADVICE = "dnslb keeps retrying; once the cause is fixed, run dnslbctl sync to retry at once"
 
 
 def load_balancer_alerts(view: LoadBalancerView, settings: Settings) -> list[StatusAlert]:
@@ -86,7 +85,9 @@ def load_balancer_alerts(view: LoadBalancerView, settings: Settings) -> list[Sta
         if view.published and (slow := long_ttl(view.name, lb.policy, view.ttl, ttl_min)):
             rows.append(StatusAlert.new("info", slow.kind, view.name, slow.sentence, slow.mend))
     if view.state == "down":
-        text = f"{view.name} is down: {view.sentence}{published_suffix(view)}"
+        text = f"{view.name} is down: {view.sentence}"
+        if view.published or view.desired:  # Otherwise, the sentence says that DNS has nothing.
+            text += published_suffix(view)
         rows.append(StatusAlert.new("critical", "all-down", view.name, text, next_step))
     elif view.unserved:
         pass  # DNS does not serve this name's records, and the zone's alert already explains why.
@@ -129,8 +130,8 @@ def published_suffix(view: LoadBalancerView) -> str:
         return "; the name has no record of its own in DNS"
     shown = explanations.join_limited(view.published)
     if set(view.published) != set(view.desired):
-        return f"; DNS has {shown} until the change is applied"
-    return f"; DNS now has {shown}"
+        return f"; the DNS update is pending, so DNS still has {shown}"
+    return f"; DNS {'still' if view.rule == 'keep' else 'now'} has {shown}"
 
 
 def check_detection_alert(name: str, sentence: str, next_step: str) -> StatusAlert:
@@ -391,12 +392,16 @@ def zone_failure_alerts(zone: ZoneState, provider: str, now: Now) -> list[Status
             f"{name} has moved from zone {before} to zone {zone.name}, so its old records are "
             f"no longer served, and dnslb cannot update the new zone: {trouble.error}"
         )
-    if trouble.failures > 1:
-        text += f" (failed {trouble.failures} times)"
-    severity = _severity([trouble], now)
-    return [
-        StatusAlert.new(severity, "zone-error", zone.name, text, _SYNC_ADVICE, _facts_of(trouble))
-    ]
+    severity, step = _severity([trouble], now), _retry_step(trouble.failures)
+    return [StatusAlert.new(severity, "zone-error", zone.name, text, step, _facts_of(trouble))]
+
+
+def _retry_step(failures: int = 0) -> str:
+    """Return the next step for a provider failure, whose own text gives the cause and the fix."""
+    count = f" (failed {failures} times)" if failures > 1 else ""
+    return (
+        f"dnslb keeps retrying{count}; once the cause is fixed, run dnslbctl sync to retry at once"
+    )
 
 
 def _facts_of(trouble: FailureStreak) -> AlertFacts:
@@ -410,9 +415,12 @@ def provider_failure_alerts(
     rows = []
     for provider, zones in failing.items():
         if len(zones) > 1:
-            oldest = next(iter(zones.values()))
+            name, oldest = next(iter(zones.items()))
             where = f" at {provider}" if provider else ""
-            text = f"{len(zones)} zones{where} cannot be read or written: {oldest.error}"
+            text = f"{len(zones)} zones{where} cannot be read or written"
+            if any(other.error != oldest.error for other in zones.values()):
+                text += f"; the first to fail was {name}"
+            text += f": {oldest.error}"
             severity, facts = _severity([oldest], now), _facts_of(oldest)
             rows.append(
                 StatusAlert.new(
@@ -420,7 +428,7 @@ def provider_failure_alerts(
                     ZONE_ERRORS,
                     provider_alert_subject(provider),
                     text,
-                    _SYNC_ADVICE,
+                    _retry_step(),
                     facts,
                 )
             )
@@ -490,7 +498,7 @@ def zone_lookup_alerts(
             f"lookup{where} failed: {error}"
         )
         facts = _facts_of(troubles[names[0]])
-        rows.append(StatusAlert.new(severity, "zone-unknown", names[0], text, _SYNC_ADVICE, facts))
+        rows.append(StatusAlert.new(severity, "zone-unknown", names[0], text, _retry_step(), facts))
     return rows
 
 
@@ -585,7 +593,9 @@ def override_and_pause_alerts(
         step = f"dnslbctl resume{' ' + pause.scope if pause.scope else ''}"
         rows.append(StatusAlert.new(severity, "paused", where, text, step))
     for override in operator.overrides.values():
-        if now.wall < _warning_time_wall(override):
+        warning_wall = _warning_time_wall(override)
+        # A short override gets no warning, not even between its expiry and its removal.
+        if now.wall < warning_wall or warning_wall == override.expires_wall:
             continue
         where = f" in {override.lb}" if override.lb else ""
         text = f"{override.endpoint}{where} is {explanations.describe_override(override)}"
@@ -646,9 +656,7 @@ def fenced_out_alert(why: str) -> StatusAlert:
         "dnslb",
         f"this instance was fenced out and has stopped writing to DNS: {why}",
         "stop either this instance or the other writer. If the other writer is permanently "
-        "gone, run dnslb fence reset ZONE --config FILE, then restart this instance. If both "
-        "must run and they manage different names, give each its own zone, or turn off the "
-        "ownership marker in both: set bind-ownership (octoDNS: dnslb-ownership) to off",
+        "gone, run dnslb fence reset ZONE --config FILE, then restart this instance",
     )
 
 
