@@ -242,3 +242,15 @@ def test_plan_comes_from_the_running_daemon_when_agents_are_remote(
     finally:
         ended.set()
         thread.join()
+
+
+async def test_discovered_name_that_the_daemon_lacks_is_a_configuration_difference(
+    tmp_path: Path,
+) -> None:
+    file = tmp_path / "dnslb.toml"
+    file.write_text(f'[lb."www.example.org"]\nendpoints-from = "{tmp_path}/web.json"\n')
+    config = load_config([f"-cfg={file}", *flags_of(tmp_path / "s")[:-2]], {"HOME": str(tmp_path)})
+    ours = net_changes([change_message(HELD)])
+    async with running(tmp_path, picture(lb("api.example.org", ep("tcp://192.0.2.1:80")))):
+        why = await explain_plan_difference(config, ours, ())
+    assert "a different configuration for www.example.org" in why

@@ -182,3 +182,14 @@ def test_plain_address_counts_once_at_its_site(tmp_path: Path, capsys: Captured)
 def test_json_locates_an_error_in_a_flag_with_one_dash(capsys: Captured) -> None:
     assert run(["--json", "--election", "singleton", "--port", "x"], {}) == 1
     assert [error["place"] for error in json.loads(capsys.readouterr().out)["errors"]] == ["-port"]
+
+
+def test_failed_check_without_a_path_names_the_default_path(
+    file: Path, web: WebServers, capsys: Captured
+) -> None:
+    url = f"http://127.0.0.1:{web.port}"
+    argv = configure(
+        file, f"{url}/", more=f'[lb."api.example.org"]\nendpoints = ["{url}"]\nexpect = [204, 204]'
+    )
+    assert main.run(argv, {}) == 0
+    assert "HTTP 200; dnslb requested /healthz, because the URL has no" in capsys.readouterr().err
